@@ -16,103 +16,120 @@ help: ## List the targets
 
 .PHONY: setup
 setup: ## Install what is missing to build, and compile RocksDB once
-	@.ci/setup build
-	@.ci/rocksdb
+	@scripts/setup build
+	@scripts/rocksdb
 
 .PHONY: build
 build: ## Build bin/sidelock
-	@.ci/build
+	@scripts/build
 
 .PHONY: run
 run: build ## Build and start a cluster of one node with a sidecar on http://localhost:5625
 	@exec bin/sidelock dev
 
+PREFIX ?= /usr/local
+
+# Does not build as root: after `make build`, `sudo make install` only copies.
+.PHONY: install
+install: $(if $(SUDO_USER),,build) ## Install the binary: make install PREFIX=~/.local, or make build && sudo make install
+	@[ -x bin/sidelock ] || { echo "bin/sidelock is missing: run make build first, without sudo" >&2; exit 1; }
+	install -D -m 755 bin/sidelock "$(DESTDIR)$(PREFIX:~/%=$(HOME)/%)/bin/sidelock"
+
 .PHONY: test
 test: setup ## Run all tests except the slow ones
-	@.ci/test
+	@scripts/test
+
+.PHONY: lint
+lint: setup ## Run the linters and type checkers
+	@scripts/lint
 
 .PHONY: slow
 slow: setup ## Run the slow tests
-	@.ci/test --slow
+	@scripts/test --slow
 
 .PHONY: sim
 sim: setup ## Simulate sidecars and whole clusters under faults: make sim SEEDS=5000
-	@.ci/sim $(or $(SEEDS),1000) $(or $(SEED),0)
-	@.ci/quorum $(or $(SEEDS),1000) $(or $(SEED),0)
+	@scripts/sim $(or $(SEEDS),1000) $(or $(SEED),0)
+	@scripts/quorum $(or $(SEEDS),1000) $(or $(SEED),0)
 
 .PHONY: mutants
 mutants: setup ## Check that the tests find each of the deliberate bugs (src/mutants/lib.rs)
-	@.ci/mutants
+	@scripts/mutants
 
 .PHONY: chaos
 chaos: setup ## Kill and pause real processes for ten minutes: make chaos SECONDS=600 SEED=1
-	@. .ci/env && SIDELOCK_CHAOS_SECONDS=$(or $(SECONDS),600) SIDELOCK_CHAOS_LOCKS=24 SIDELOCK_SEED=$(or $(SEED),1) \
-		cargo test --locked --test chaos -- --ignored --nocapture no_guarantee_breaks
+	@SIDELOCK_CHAOS_SECONDS=$(or $(SECONDS),600) SIDELOCK_CHAOS_LOCKS=24 SIDELOCK_SEED=$(or $(SEED),1) \
+		scripts/test --test chaos -- --ignored --nocapture no_guarantee_breaks
 
 .PHONY: micro
 micro: setup ## Compare single functions with the stored baseline: make micro STORE=1 stores a new one
-	@.ci/micro $(if $(STORE),--store)
+	@scripts/micro $(if $(STORE),--store)
 
 .PHONY: flame
 flame: build ## Draw flame graphs of sidecar, leader and follower (docs/images/flame-*.svg)
-	@.ci/setup flame
-	. .ci/env && cargo run --locked --package sidelock-loadtest -- flame --sidelock bin/sidelock --out docs/images
+	@scripts/setup flame
+	. scripts/env && cargo run --locked --package sidelock-loadtest -- flame --sidelock bin/sidelock --out docs/images
 
 .PHONY: demo
 demo: build ## Run a demo: twelve workers, a leader that is killed, a late write that is refused
-	@.ci/setup demo
+	@scripts/setup demo
 	@demo/run bin/sidelock
 
 .PHONY: release
 release: build ## Build bin/sidelock-release, fully optimised (some 7 minutes)
-	@.ci/release
+	@scripts/release
 
 .PHONY: dist
 dist: release ## Build everything that a release has into dist/, with checksums
 	rm -rf dist
-	.ci/packages-server dist
-	.ci/packages-image dist
-	for language in python typescript rust go java; do .ci/packages-$$language dist; done
+	scripts/packages-server dist
+	scripts/packages-image dist || [ $$? = 77 ]
+	for language in python typescript rust go java; do scripts/packages-$$language dist; done
 	cd dist && find . -type f ! -path ./SHA256SUMS -print0 | LC_ALL=C sort -z | xargs -0 sha256sum >SHA256SUMS
 
 .PHONY: ui
 ui: build ## Test the web page in Chromium: make ui IMAGES=1 renews the pictures in the docs
-	@.ci/ui bin/sidelock $(if $(IMAGES),--images docs/images)
+	@scripts/ui bin/sidelock $(if $(IMAGES),--images docs/images)
 
 .PHONY: alerts
 alerts: ## Test the alerts, and that each has a runbook
-	@.ci/alerts
+	@scripts/alerts
 
 .PHONY: dashboard
 dashboard: build ## Test the queries of the dashboard and the commands of the runbooks on a real cluster
-	@.ci/dashboard bin/sidelock
+	@scripts/dashboard bin/sidelock
 
 .PHONY: docker
 docker: build ## Build the image and test docker/compose.yaml while nodes are killed and cut off
-	@.ci/docker
+	@scripts/docker
 
 .PHONY: guide
 guide: build ## Run every program of the guides in docs/
-	@.ci/guide bin/sidelock
+	@scripts/guide bin/sidelock
 
 .PHONY: chart
 chart: build ## Test the Helm chart
-	@.ci/chart bin/sidelock
+	@scripts/chart bin/sidelock
 
 .PHONY: test-k8s
 test-k8s: build ## Test the chart and the injector with a real Kubernetes API server
-	@.ci/k8s bin/sidelock
+	@scripts/k8s bin/sidelock
 
 .PHONY: bench
 bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|full
-	@.ci/bench $(or $(FORM),quick)
+	@scripts/bench $(or $(FORM),quick)
 
 .PHONY: openapi
-openapi: build ## Generate openapi/sidelock.json from the code
+openapi: build ## Generate openapi/sidelock.json and openapi/node.json from the code
 	@mkdir -p openapi
 	bin/sidelock openapi > openapi/.new && mv -f openapi/.new openapi/sidelock.json
+	bin/sidelock openapi --node > openapi/.new && mv -f openapi/.new openapi/node.json
+
+.PHONY: reference
+reference: setup ## Generate the commands, settings, limits and metrics in docs/reference from the code
+	@REWRITE=1 scripts/test --test reference
 
 .PHONY: clean
 clean: ## Remove the binary and the build output (RocksDB stays compiled)
 	rm -rf bin
-	cargo clean --package sidelock
+	cargo clean --workspace

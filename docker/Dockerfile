@@ -19,15 +19,16 @@ FROM ${BUILD_IMAGE} AS compiled
 RUN apt-get update \
     && apt-get install -y --no-install-recommends g++ libclang-dev
 WORKDIR /build
-COPY Cargo.toml Cargo.lock build.rs ./
+COPY Cargo.toml Cargo.lock ./
 COPY .cargo .cargo
 COPY src src
 # The binary contains these examples.
 COPY openapi/examples.json openapi/
 # Cargo needs all members of the workspace, even those that it does not compile.
 COPY loadtest loadtest
-COPY tests/formal tests/formal
-COPY tests/quorum tests/quorum
+COPY tests/simulation/formal tests/simulation/formal
+COPY tests/simulation/quorum tests/simulation/quorum
+COPY tests/testkit tests/testkit
 COPY tests/tidy tests/tidy
 # The time of files that the binary contains.
 ARG SOURCE_DATE_EPOCH=0

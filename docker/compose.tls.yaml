@@ -24,7 +24,7 @@ services:
       - certs
       - --out=/certs
       # The last two are for health checks and commands inside a node's container.
-      - --host=core-1.cluster,core-2.cluster,core-3.cluster,localhost,127.0.0.1
+      - --host=core-1.cluster,core-2.cluster,core-3.cluster,core-1.cell,core-2.cell,core-3.cell,localhost,127.0.0.1
       - --sidecar=app-1,app-2
     network_mode: none
     read_only: true

@@ -73,19 +73,19 @@ services:
     <<: *core
     command: [core, --node-id, "1"]
     volumes: ["core-1:/data"]
-    networks: {cluster: {aliases: [core-1.cluster]}, outside: {}}
+    networks: {cluster: {aliases: [core-1.cluster, core-1.cell]}, outside: {}}
     ports: ["127.0.0.1:5701:5627"]
   core-2:
     <<: *core
     command: [core, --node-id, "2"]
     volumes: ["core-2:/data"]
-    networks: {cluster: {aliases: [core-2.cluster]}, outside: {}}
+    networks: {cluster: {aliases: [core-2.cluster, core-2.cell]}, outside: {}}
     ports: ["127.0.0.1:5702:5627"]
   core-3:
     <<: *core
     command: [core, --node-id, "3"]
     volumes: ["core-3:/data"]
-    networks: {cluster: {aliases: [core-3.cluster]}, outside: {}}
+    networks: {cluster: {aliases: [core-3.cluster, core-3.cell]}, outside: {}}
     ports: ["127.0.0.1:5703:5627"]
 
   pod-1:
@@ -153,6 +153,7 @@ services:
 
 networks:
   # For nodes and pods, without internet access. Names like core-1.cluster exist only on this network.
+  # Names like core-1.cell are deprecated: volumes of release 0.1 have them as the addresses of the members.
   cluster:
     internal: true
   # For the ports that are open on this machine.

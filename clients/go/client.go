@@ -1,11 +1,9 @@
 // Package sidelock takes distributed locks from the Sidelock sidecar on this host.
 //
-//	lock, err := sidelock.New("").Lock(ctx, sidelock.Request{Lock: "orders/42", Wait: 5 * time.Second})
-//	if err != nil {
-//		return err
-//	}
-//	defer lock.Release()
-//	return save(lock.Context(), order, lock.Token) // the database refuses smaller tokens
+//	request := sidelock.Request{Lock: "orders/42", Wait: 5 * time.Second}
+//	return sidelock.New("").WithLock(ctx, request, func(ctx context.Context, lock *sidelock.Lock) error {
+//		return save(ctx, order, lock.Token) // the database refuses smaller tokens
+//	})
 //
 // You hold the lock until you release it, and never renew it.
 //
@@ -16,200 +14,117 @@
 package sidelock
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"net"
 	"net/http"
-	"net/url"
 	"os"
-	"strings"
 	"time"
 )
 
-const (
-	answerMax  = 5 * time.Second       // until an answer begins; the sidecar holds none back for longer than 3 s
-	retryEvery = 50 * time.Millisecond // between two requests about one claim, at least
-	defaultTTL = 10 * time.Second
-)
-
-// LockError is a refusal of the sidecar, or the loss of a lock.
-type LockError struct {
-	Code       string        // what to decide by: lock-held, wait-timeout, claim-lost, ..., and sidecar-unreachable if nobody answers
-	Detail     string        // for people
-	Retryable  bool          // whether the same request may succeed later
-	RetryAfter time.Duration // when; 0 if that is not known
-	Reason     string        // why a claim was lost: a reason of the sidecar, deadline-passed or not-found (the sidecar restarted and does not know the claim)
-}
-
-func (e *LockError) Error() string {
-	return "sidelock: " + e.Code + ": " + cmp.Or(e.Reason, e.Detail)
-}
-
-// CodeOf returns the code of a LockError, and "" for any other error.
-func CodeOf(err error) string {
-	if found := (*LockError)(nil); errors.As(err, &found) {
-		return found.Code
-	}
-	return ""
-}
-
-// Request is a claim on one lock (Lock), or on several (Locks): all or nothing.
-type Request struct {
-	Lock  string        `json:"lock,omitempty"`
-	Locks []LockSpec    `json:"locks,omitempty"`
-	Wait  time.Duration `json:"-"` // how long to wait for the lock; 0 tries once
-	TTL   time.Duration `json:"-"` // how long the lock outlives a broken connection, such as a restart of the sidecar, or the last renewal if it is durable; 0 means 10 s
-
-	Mode    string `json:"mode,omitempty"`    // exclusive (default), shared, or semaphore
-	Limit   int    `json:"limit,omitempty"`   // how many permits the semaphore has
-	Permits int    `json:"permits,omitempty"` // how many of them this claim takes; 0 means 1
-
-	Owner    string            `json:"owner,omitempty"`    // the sequential party that this claim belongs to; deadlocks are found between owners
-	Metadata map[string]string `json:"metadata,omitempty"` // text for people who look at the lock
-	Value    string            `json:"value,omitempty"`    // what others can read while you hold the lock, such as the address of a leader
-	Priority int               `json:"priority,omitempty"` // 0 to 9; higher goes first
-	MinHold  time.Duration     `json:"-"`                  // how long the lock stays closed, even if you release it earlier
-
-	// Durable locks outlive this process and its sidecar. They end with Release, or if nobody calls Renew in time.
-	Durable bool `json:"durable,omitempty"`
-}
-
-// LockSpec is one lock of a claim on several.
-type LockSpec struct {
-	Name    string `json:"name"`
-	Mode    string `json:"mode,omitempty"`
-	Limit   int    `json:"limit,omitempty"`
-	Permits int    `json:"permits,omitempty"`
-}
-
-func (r Request) body() []byte {
-	body, _ := json.Marshal(struct { // nothing in it can fail
-		Request
-		WaitMs    int64 `json:"wait_ms"`
-		TTLMs     int64 `json:"ttl_ms"`
-		MinHoldMs int64 `json:"min_hold_ms,omitempty"`
-	}{r, millis(r.Wait), millis(cmp.Or(r.TTL, defaultTTL)), millis(r.MinHold)})
-	return body
-}
-
-// millis counts a fraction of a millisecond as one: a wait of 0 would try once.
-func millis(time time.Duration) int64 { return (time + 999_999).Milliseconds() }
-
-// Client takes locks from one sidecar. Many goroutines can use it at once.
+// Client takes locks from one sidecar. Many goroutines can use it at once; set its fields before that. Clients with the same
+// address and token file share their connections, so a client is cheap and needs no closing.
 type Client struct {
 	// TokenFile has the token, if the sidecar requires one. New takes it from SIDELOCK_API_TOKEN_FILE. The file is read for
 	// each request, so you can replace the token at any time.
 	TokenFile string
 
-	address string // as the caller knows it
-	url     string
-	http    http.Client
+	// NoHolderInfo stops claims from carrying the program, process id, goroutine and call site. New sets it if
+	// SIDELOCK_HOLDER_INFO is 0.
+	NoHolderInfo bool
+
+	// InjectTrace writes the W3C trace context of ctx into header, which makes each claim part of your trace. Only
+	// traceparent and tracestate are sent. With OpenTelemetry:
+	//
+	//	client.InjectTrace = func(ctx context.Context, header http.Header) {
+	//		propagation.TraceContext{}.Inject(ctx, propagation.HeaderCarrier(header))
+	//	}
+	InjectTrace func(ctx context.Context, header http.Header)
+
+	address string
 }
 
 // New returns a client of the sidecar at http://HOST:PORT or unix:PATH. For "", that is SIDELOCK_URL, or else
 // http://127.0.0.1:5625.
 func New(url string) *Client {
-	url = cmp.Or(url, os.Getenv("SIDELOCK_URL"), "http://127.0.0.1:5625")
-	// No proxy on the way to this host. No connection is used twice: a sidecar that restarts would break the next request.
-	transport := &http.Transport{DisableKeepAlives: true}
-	address := url
-	if path, isUnix := strings.CutPrefix(url, "unix:"); isUnix {
-		url = "http://localhost"
-		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", path)
+	return &Client{
+		TokenFile:    os.Getenv("SIDELOCK_API_TOKEN_FILE"),
+		NoHolderInfo: os.Getenv("SIDELOCK_HOLDER_INFO") == "0",
+		address:      cmp.Or(url, os.Getenv("SIDELOCK_URL"), "http://127.0.0.1:5625"),
+	}
+}
+
+// Lock claims one lock or several, and waits for them if the request says so. The end of ctx ends the wait. Later, it ends
+// the lock's Context, but does not release the lock. After an error, no claim is left behind.
+//
+// You may hand the lock to another goroutine. So deadlocks are found only if you state an Owner, or use WithLock.
+func (c *Client) Lock(ctx context.Context, request Request) (*Lock, error) {
+	var caller goroutineID
+	if request.Reentrant || !c.NoHolderInfo {
+		caller = currentGoroutine()
+	}
+	return c.lock(ctx, request, caller, "")
+}
+
+// TryLock is like Lock, but returns nil and no error if others have the lock until the end of the wait.
+func (c *Client) TryLock(ctx context.Context, request Request) (*Lock, error) {
+	lock, err := c.Lock(ctx, request)
+	switch CodeOf(err) {
+	case "lock-held", "lock-delay", "wait-timeout":
+		return nil, nil
+	}
+	return lock, err
+}
+
+func (c *Client) lock(ctx context.Context, request Request, caller goroutineID, implicitOwner string) (*Lock, error) {
+	request, err := request.resolveFields()
+	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+		return nil, err
+	}
+	call := acquisition{keeper: c.keeper(), request: request, origin: origin{ImplicitOwner: implicitOwner}}
+	if request.Reentrant {
+		if request.Durable {
+			return nil, &LockError{Code: "invalid-request", Detail: "a durable lock cannot be re-entrant"}
+		}
+		call.reentry = newReentryKey(caller, request)
+		if lock, err := call.keeper.reenter(ctx, call.reentry); lock != nil || err != nil {
+			return lock, err
 		}
 	}
-	client := http.Client{Transport: transport}
-	return &Client{os.Getenv("SIDELOCK_API_TOKEN_FILE"), address, strings.TrimRight(url, "/"), client}
+	if !c.NoHolderInfo {
+		call.origin.App = describeCaller(caller)
+	}
+	if c.InjectTrace != nil {
+		call.trace = http.Header{}
+		c.InjectTrace(ctx, call.trace)
+	}
+	return call.run(ctx)
 }
 
-// Get reads any other route of the sidecar's API, such as /v1/locks/orders%2F42, into a struct.
-func (c *Client) Get(ctx context.Context, path string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, answerMax)
-	defer cancel()
-	return c.ask(ctx, "GET", path, nil, into)
-}
-
-func (c *Client) ask(ctx context.Context, method, path string, body []byte, into any) error {
-	answer, err := c.send(ctx, method, path, body, "application/json")
-	if err != nil {
-		return err
-	}
-	defer answer.Close()
-	if err := json.NewDecoder(answer).Decode(into); err != nil {
-		return unreachable(err.Error())
-	}
-	return nil
-}
-
-// send returns the body of a good answer, as soon as that begins.
-func (c *Client) send(ctx context.Context, method, path string, body []byte, accept string) (io.ReadCloser, error) {
-	if place, err := url.Parse(c.url); err != nil || place.Scheme != "http" || place.Host == "" {
-		detail := fmt.Sprintf("the sidecar's address must be http://HOST:PORT or unix:PATH, not %q", c.address)
-		return nil, &LockError{Code: "invalid-request", Detail: detail}
-	}
-	request, err := http.NewRequestWithContext(ctx, method, c.url+path, bytes.NewReader(body))
+// Renew takes over a durable lock, which any process may have taken. It renews the lock for ttl from now; 0 means for as
+// long as before.
+func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (*Lock, error) {
+	keeper := c.keeper()
+	granted, err := keeper.sidecar.renew(ctx, claimID, ttl)
 	if err != nil {
 		return nil, err
 	}
-	request.Header = http.Header{"Accept": {accept}, "Content-Type": {"application/json"}}
-	if c.TokenFile != "" {
-		token, err := os.ReadFile(c.TokenFile)
-		if err != nil {
-			return nil, &LockError{Code: "unauthorized", Detail: "cannot read the token file: " + err.Error()}
-		}
-		request.Header.Set("Authorization", "Bearer "+string(bytes.TrimSpace(token)))
-	}
-	answer, err := c.http.Do(request)
-	if err != nil {
-		detail := "no answer from a sidecar at %s (%v): start it, or set SIDELOCK_URL"
-		return nil, unreachable(fmt.Sprintf(detail, c.address, errors.Unwrap(err)))
-	}
-	if answer.StatusCode < 400 {
-		return answer.Body, nil
-	}
-	defer answer.Body.Close()
-	return nil, refusal(answer)
+	return (&claim{keeper: keeper, id: claimID, durable: true}).start(ctx, granted, nil)
 }
 
-func refusal(answer *http.Response) *LockError {
-	var problem struct {
-		Code, Detail, State, Reason string
-		Retryable                   bool
-		RetryAfterMs                int64 `json:"retry_after_ms"`
-	}
-	if json.NewDecoder(answer.Body).Decode(&problem); problem.Code == "" {
-		return unreachable(answer.Status + " without a problem: is this a sidecar?")
-	}
-	if problem.Code == "claim-lost" {
-		return lost(cmp.Or(problem.Reason, problem.State))
-	}
-	after := time.Duration(problem.RetryAfterMs) * time.Millisecond
-	return &LockError{problem.Code, problem.Detail, problem.Retryable, after, ""}
+// Release gives a durable lock back, which any process may have taken. You can repeat it.
+func (c *Client) Release(claimID string) error { return c.keeper().sidecar.release(claimPath(claimID)) }
+
+// Get reads any other route of the sidecar's API, such as /v1/locks/orders%2F42, into a struct.
+func (c *Client) Get(ctx context.Context, path string, into any) error {
+	return c.keeper().sidecar.ask(ctx, "GET", path, nil, into)
 }
 
-func unreachable(detail string) *LockError {
-	return &LockError{Code: "sidecar-unreachable", Detail: detail, Retryable: true}
+// CloseIdleConnections closes the connections that no lock needs, for example before a test looks for leaked goroutines.
+// The client stays usable.
+func (c *Client) CloseIdleConnections() {
+	keeper := c.keeper()
+	keeper.closeUnusedStream()
+	keeper.sidecar.transport.CloseIdleConnections()
 }
 
-func lost(reason string) *LockError { return &LockError{Code: "claim-lost", Reason: reason} }
-
-// retry repeats a request while a sidecar that restarts cannot answer it, until ctx ends.
-func retry(ctx context.Context, request func() error) error {
-	for {
-		err := request()
-		if refused := (*LockError)(nil); !errors.As(err, &refused) || !refused.Retryable {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(retryEvery):
-		}
-	}
-}
+func (c *Client) keeper() *keeper { return sharedKeeper(endpoint{c.address, c.TokenFile}) }

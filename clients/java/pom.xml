@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What the client and its integrations have in common. `.ci/packages-java` sets the version of the release. -->
+<!-- What the client and its integrations have in common. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
          xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 http://maven.apache.org/xsd/maven-4.0.0.xsd"
          child.project.url.inherit.append.path="false">
@@ -16,7 +16,7 @@
   </modules>
 
   <properties>
-    <revision>0-SNAPSHOT</revision>
+    <revision>0.2.0</revision>
     <!-- Of all files in the jars, so that each build makes the same bytes. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -138,6 +138,65 @@
       </resource>
     </resources>
   </build>
+
+  <profiles>
+    <profile>
+      <!-- `mvn install` also installs each jar as the deprecated version 0-SNAPSHOT, on which older apps depend. -->
+      <id>snapshot-alias</id>
+      <activation>
+        <file>
+          <exists>${basedir}/src/main</exists>
+        </file>
+        <property>
+          <name>!revision</name>
+        </property>
+      </activation>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-resources-plugin</artifactId>
+            <executions>
+              <execution>
+                <id>snapshot-alias</id>
+                <phase>package</phase>
+                <goals>
+                  <goal>copy-resources</goal>
+                </goals>
+                <configuration>
+                  <outputDirectory>${project.build.directory}</outputDirectory>
+                  <resources>
+                    <resource>
+                      <directory>${project.basedir}/..</directory>
+                      <includes>
+                        <include>relocation.xml</include>
+                      </includes>
+                      <filtering>true</filtering>
+                    </resource>
+                  </resources>
+                </configuration>
+              </execution>
+            </executions>
+          </plugin>
+          <plugin>
+            <artifactId>maven-install-plugin</artifactId>
+            <executions>
+              <execution>
+                <id>snapshot-alias</id>
+                <phase>install</phase>
+                <goals>
+                  <goal>install-file</goal>
+                </goals>
+                <configuration>
+                  <file>${project.build.directory}/${project.build.finalName}.jar</file>
+                  <pomFile>${project.build.directory}/relocation.xml</pomFile>
+                </configuration>
+              </execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
+  </profiles>
 
   <name>${project.artifactId}</name>
   <description>Distributed locks from the Sidelock sidecar on this host</description>

@@ -3,6 +3,8 @@
 security:
   uid: null
 injector:
+  # restricted-v2 sets the profile itself, and anyuid refuses pods that name one.
+  seccompProfile: false
   excludedNamespaces: [kube-public, kube-node-lease, openshift, openshift-infra, openshift-monitoring, openshift-ingress, openshift-dns]
 networkPolicy:
   operators:
@@ -17,5 +19,7 @@ monitoring:
     enabled: true
   podMonitor:
     enabled: true
+    # List the namespaces with sidecars in `namespaces`.
+    perNamespace: true
   prometheusRule:
     enabled: true

@@ -1,6 +1,6 @@
 # Default values for a small production cluster. The profiles values-dev.yaml, values-ha.yaml and values-openshift.yaml
 # change some of them.
-# tests/chart/values_table.py copies the comments that start with `# --` to the table in README.md.
+# tests/deploy/chart/values_table.py copies the comments that start with `# --` to the table in README.md.
 
 # -- Replaces the chart's name in the names of all objects
 nameOverride: ""
@@ -20,7 +20,7 @@ image:
   digest: ""
   # -- Image pull policy
   pullPolicy: IfNotPresent
-  # -- Names of image pull secrets
+  # -- Names of image pull secrets. Pods with a sidecar get them too, and look for them in their own namespace
   pullSecrets: []
 
 security:
@@ -128,11 +128,11 @@ fleet:
 tokens:
   # -- Sidecars authenticate with a service account token. Needs `tls.enabled`
   enabled: true
-  # -- Source of the keys that verify tokens: cluster (the keeper gets them from Kubernetes), values, or configMap
+  # -- Source of the keys that verify tokens: cluster (the keeper gets them from Kubernetes), discovery (nodes ask the issuer), values, or configMap
   source: cluster
   # -- Required audience of the tokens
   audience: sidelock
-  # -- Issuer of the tokens, for `source: values`
+  # -- Issuer of the tokens, for `source: discovery` and `source: values`
   issuer: ""
   # -- Key set (JWKS) as JSON, for `source: values`
   jwks: ""
@@ -146,12 +146,16 @@ injector:
   enabled: true
   # -- Number of injector pods
   replicas: 2
+  # -- Port of the injector pods. A private GKE cluster lets the API server reach only 10250 by default
+  port: 8443
   # -- What happens to new pods while no injector answers: Ignore (they start without a sidecar) or Fail
   failurePolicy: Ignore
   # -- Seconds that the API server waits for the injector
   timeoutSeconds: 5
   # -- Ignored namespaces, in addition to kube-system and the release's own
   excludedNamespaces: [kube-public, kube-node-lease]
+  # -- Give sidecars the seccomp profile RuntimeDefault. Use false where the platform assigns it (OpenShift)
+  seccompProfile: true
   # -- Log filter of the injector
   log: ""
   mesh:
@@ -159,6 +163,8 @@ injector:
     outbound: ""
     # -- The same for inbound ports
     inbound: ""
+    # -- Give pods Linkerd's lists of skipped ports. Use false if namespaces have such lists, which those of a pod would hide
+    linkerdPorts: true
   # -- Resources of each injector
   resources:
     requests:
@@ -195,6 +201,8 @@ keeper:
     pullPolicy: IfNotPresent
   # -- Seconds between two checks of the Sidelock cluster
   periodSeconds: 5
+  # -- Pause rollouts while a node is down. For that, the keeper may patch the StatefulSet and delete its pods
+  guardRollouts: true
   # -- Time limit in seconds for removing nodes before an upgrade. After that, the upgrade fails
   shrinkSeconds: 180
   # -- Resources of the keeper
@@ -284,6 +292,8 @@ monitoring:
     labels: {}
     # -- Namespaces with sidecars. Default: all
     namespaces: []
+    # -- Create the PodMonitor and the alerts in each of `namespaces`, for a Prometheus that ignores namespace selectors (OpenShift)
+    perNamespace: false
   prometheusRule:
     # -- Create a PrometheusRule with the alerts
     enabled: false
@@ -299,10 +309,20 @@ monitoring:
     annotations: {}
 
 telemetry:
-  # -- OTLP endpoint for traces and metrics of the nodes, such as `http://collector:4318`. Default: none are sent
+  # -- OTLP endpoint for traces and metrics of nodes and injected sidecars, such as `http://collector.monitoring:4318`. Default: none are sent
   otlpEndpoint: ""
   # -- OTLP protocol: grpc or http/protobuf
   otlpProtocol: http/protobuf
+  # -- Secret whose key `headers` has `name=value,...` for the collector. Each pod reads it from its own namespace
+  headersSecret: ""
+  # -- Authorities of the collector's certificate, as PEM. Default: the public ones
+  ca: ""
+  # -- More `OTEL_` variables by name, such as `OTEL_TRACES_SAMPLER`
+  env: {}
+  # -- Give these settings to injected sidecars too. Annotations of a pod override them
+  sidecars: true
+  # -- Link from the web page to a trace, such as `https://jaeger.example.com/trace/{trace_id}`
+  traceUrl: ""
 
 tests:
   # -- Create the pod of `helm test`, which takes and releases a lock

@@ -1,16 +1,11 @@
 //! Benchmarks of single steps without sockets, disks or other processes: lock table, encoding, local grants.
 //! `make micro` compares the results with the stored baseline.
 
-#[path = "../../tests/lock_manager/test_bench.rs"]
-#[expect(dead_code, reason = "a part of it is enough here")]
-mod test_bench;
+use sidelock_testkit::sidecar::test_bench;
 
-#[path = "../../tests/rules/large_table.rs"]
-#[expect(dead_code, reason = "a part of it is enough here")]
-mod large_table;
+use sidelock_testkit::table::large_table;
 
-#[path = "../../tests/rules/largest_commands.rs"]
-mod largest_commands;
+use sidelock_testkit::table::largest_commands;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hint::black_box;

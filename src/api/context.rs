@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use crate::config::api_token::ApiToken;
-use crate::config::limits;
-use crate::config::watched_file::WatchedFile;
-use crate::sidecar::service::Sidecar;
+use crate::client_streams::ClientStreams;
+use sidelock_config::api_token::ApiToken;
+use sidelock_config::limits;
+use sidelock_config::watched_file::WatchedFile;
+use sidelock_sidecar::service::Sidecar;
 
 /// Settings of the API.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +27,7 @@ pub(super) struct AppState {
     pub(super) config: Config,
     /// One permit for each open stream of `/ui/live`.
     pub(super) page_permits: Arc<Semaphore>,
+    pub(super) clients: ClientStreams,
 }
 
 impl AppState {
@@ -33,6 +35,7 @@ impl AppState {
         Self {
             sidecar,
             config,
+            clients: ClientStreams::default(),
             page_permits: Arc::new(Semaphore::new(limits::LIVE_PAGES_MAX)),
         }
     }

@@ -2,9 +2,9 @@
 
 use axum::http::{Method, StatusCode};
 
-use crate::sidecar::service::{Sidecar, SidecarMode};
-use crate::telemetry::registry::Registry;
-use crate::telemetry::sidecar_metrics::{SidecarMetrics, SidecarStats};
+use sidelock_sidecar::service::{Sidecar, SidecarMode};
+use sidelock_telemetry::registry::Registry;
+use sidelock_telemetry::sidecar_metrics::{SidecarMetrics, SidecarStats};
 
 /// Counts a request when its response begins.
 pub(super) fn count_request(

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
@@ -16,29 +15,18 @@ use tower::{Layer, Service};
 use super::context::AppState;
 use super::metrics;
 use super::origin::check_origin;
-use super::responses::json::{SIDELOCK_MODE, mode_value};
-use super::serve::ProbesOnly;
+use super::responses::mode::{SIDELOCK_MODE, mode_value};
 use super::spans::RequestTrace;
-use crate::views::accept::{accept_quality, accepts_by_name};
-use crate::views::problem::{MEDIA_TYPE as PROBLEM, Problem, ProblemCode};
+use sidelock_http::route::ResponseFormat;
+use sidelock_http::server::check_admitted;
+use sidelock_views::accept::{accept_quality, accepts_by_name};
+use sidelock_views::problem::{MEDIA_TYPE as PROBLEM, Problem, ProblemCode};
 
-/// These routes are answered even if all normal connections are in use.
-const PROBE_ROUTES: &[&str] = &["/livez", "/readyz", "/metrics"];
 /// These routes need no token: the kubelet cannot send one.
 const PUBLIC_ROUTES: &[&str] = &["/livez", "/readyz"];
 
 const JSON: &str = "application/json";
 const EVENTS: &str = "text/event-stream";
-
-/// The media types that a route returns. A request that accepts none of them is rejected before the handler runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ResponseFormat {
-    Json,
-    Events,
-    JsonOrEvents,
-    /// Pages and texts, whatever the client accepts.
-    Any,
-}
 
 /// The middleware of one route.
 #[derive(Clone)]
@@ -146,15 +134,7 @@ where
 
 impl RouteLayer {
     fn check_request(&self, request: &Request, has_token: bool) -> Result<(), Problem> {
-        let probes_only = request.extensions().get::<ProbesOnly>().is_some();
-        if probes_only && !PROBE_ROUTES.contains(&self.route) {
-            let detail = "all connections of this sidecar are in use, so only /livez, /readyz and /metrics \
-                 are answered; try again later";
-            let problem = Problem::new(ProblemCode::Overloaded, detail);
-            return Err(problem
-                .with_retry_after(Duration::from_secs(1))
-                .with_header(header::CONNECTION, HeaderValue::from_static("close")));
-        }
+        check_admitted(request)?;
         if !self.is_public {
             check_origin(&self.state.config.allowed_hosts, request)?;
         }

@@ -4,8 +4,8 @@
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Version, header};
 
-use crate::ui;
-use crate::views::problem::{Problem, ProblemCode};
+use sidelock_ui as ui;
+use sidelock_views::problem::{Problem, ProblemCode};
 
 /// Rejects a request from a web page that is not one of the API's own pages.
 pub(super) fn check_origin(allowed_hosts: &[String], request: &Request) -> Result<(), Problem> {

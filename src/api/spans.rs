@@ -1,5 +1,6 @@
 //! Traces: the trace id of each request, and the spans of requests and claims if the trace is sampled.
 
+use std::cell::Cell;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -8,12 +9,12 @@ use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
 use opentelemetry::propagation::Extractor;
 
-use crate::sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, ClaimView, TraceContext};
-use crate::table::claim::ClaimSummary;
-use crate::table::id::ClaimId;
-use crate::telemetry::names;
-use crate::telemetry::traces::{self, SpanHandle};
-use crate::views::problem::Problem;
+use sidelock_sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, ClaimView, TraceContext};
+use sidelock_table::claim::ClaimSummary;
+use sidelock_table::id::{ClaimId, OwnerId};
+use sidelock_telemetry::traces::{self, SpanHandle};
+use sidelock_telemetry::{names, propagation};
+use sidelock_views::problem::Problem;
 
 /// The trace of a request.
 #[derive(Debug, Clone, Default)]
@@ -26,7 +27,9 @@ pub(super) struct RequestTrace {
 impl RequestTrace {
     /// Starts the span of a request, and adds the trace to its extensions.
     pub(super) fn begin(request: &mut Request, route: &'static str) -> Self {
-        let trace = match traces::is_enabled() {
+        // Probes and scrapes would make an idle sidecar send 30,000 traces a day.
+        let is_probe = || matches!(route, "/livez" | "/readyz" | "/metrics");
+        let trace = match traces::is_enabled() && !is_probe() {
             true => Self::with_span(request, route),
             false => Self::without_span(request.headers()),
         };
@@ -49,9 +52,9 @@ impl RequestTrace {
     }
 
     pub(super) fn without_span(headers: &HeaderMap) -> Self {
-        let trace_id = client_trace_id(headers).map_or_else(|| random_id().into(), Arc::from);
+        let trace_id = propagation::trace_id(&HeaderExtractor(headers));
         Self {
-            trace_id,
+            trace_id: trace_id.unwrap_or_else(random_id).into(),
             span: SpanHandle::default(),
         }
     }
@@ -72,27 +75,6 @@ impl RequestTrace {
     }
 }
 
-/// The trace id of a valid W3C `traceparent`.
-fn client_trace_id(headers: &HeaderMap) -> Option<&str> {
-    let text = headers.get("traceparent")?.to_str().ok()?;
-    let mut parts = text.split('-');
-    let (version, trace_id, parent_id) = (parts.next()?, parts.next()?, parts.next()?);
-    let is_hex = |part: &str, digits: usize| {
-        part.len() == digits
-            && part
-                .bytes()
-                .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
-    };
-    let is_zero = |part: &str| part.bytes().all(|byte| byte == b'0');
-    let is_valid = is_hex(version, 2)
-        && version != "ff"
-        && is_hex(trace_id, 32)
-        && is_hex(parent_id, 16)
-        && !is_zero(trace_id)
-        && !is_zero(parent_id);
-    is_valid.then_some(trace_id)
-}
-
 /// 128 random bits as 32 hexadecimal digits, for trace ids and claim ids.
 pub(super) fn random_id() -> String {
     let mut text = String::with_capacity(32);
@@ -107,6 +89,14 @@ impl Extractor for HeaderExtractor<'_> {
         self.0.get(key)?.to_str().ok()
     }
 
+    fn get_all(&self, key: &str) -> Option<Vec<&str>> {
+        self.0
+            .get_all(key)
+            .iter()
+            .map(|value| value.to_str().ok())
+            .collect()
+    }
+
     fn keys(&self) -> Vec<&str> {
         self.0.keys().map(HeaderName::as_str).collect()
     }
@@ -117,32 +107,66 @@ pub(super) struct ClaimSpan {
     span: SpanHandle,
     /// The context for spans of other components that work on the claim.
     pub(super) context: TraceContext,
+    id: ClaimId,
+    owner: Option<OwnerId>,
+    /// Whether the id may be that of a durable claim, with which anybody can release its locks.
+    is_id_secret: Cell<bool>,
+    /// The name that the cluster has given a durable claim. The span `lock.hold` has it too.
+    shown_id: Cell<Option<ClaimId>>,
+}
+
+/// Only the decision shows whether the id is in use by a durable claim, so the span gets it last.
+impl Drop for ClaimSpan {
+    fn drop(&mut self) {
+        if self.span.is_recording() {
+            let shown = self.shown_id.take().map(|id| id.to_string());
+            let id = shown.unwrap_or_else(|| self.redact(self.id.as_str()));
+            self.span.set_attribute(names::LOCK_CLAIM_ID, id);
+            if let Some(owner) = &self.owner {
+                self.span
+                    .set_attribute(names::LOCK_OWNER, self.redact(owner.as_str()));
+            }
+        }
+    }
 }
 
 impl ClaimSpan {
-    /// Starts the span. Its id is derived from the claim id, so that the span `lock.hold` can link to it.
+    /// Starts the span. Its id is derived from the claim id, so that the span `lock.hold` can link to it. Not so for a
+    /// durable claim: the hash would let a reader test guesses of the id.
     pub(super) fn begin(trace: &RequestTrace, id: &ClaimId, request: &ClaimRequest) -> Self {
         let derived = trace
             .span
             .is_recording()
             .then(|| traces::acquire_span(&trace.trace_id, id.as_str()))
             .flatten();
-        let span_id = derived.map(|derived| derived.span_id());
+        let span_id = derived
+            .filter(|_| !request.is_durable)
+            .map(|derived| derived.span_id());
         let span = trace.span.child("lock.acquire", span_id);
         if let Some(lock) = request.locks.first().filter(|_| span.is_recording()) {
             span.set_attribute(names::LOCK_NAME, lock.name.to_string());
             span.set_attribute(names::LOCK_MODE, lock.mode.as_str());
             span.set_integer(names::LOCK_COUNT, request.locks.len());
-            span.set_attribute(names::LOCK_CLAIM_ID, id.to_string());
-            if let Some(owner) = &request.owner {
-                span.set_attribute(names::LOCK_OWNER, owner.to_string());
-            }
         }
         let context = TraceContext {
             trace_id: Arc::clone(&trace.trace_id),
             traceparent: span.traceparent(),
         };
-        Self { span, context }
+        Self {
+            span,
+            context,
+            id: id.clone(),
+            owner: request.owner.clone(),
+            is_id_secret: Cell::new(request.is_durable),
+            shown_id: Cell::new(None),
+        }
+    }
+
+    fn redact(&self, text: &str) -> String {
+        match self.is_id_secret.get() {
+            true => self.id.redact(text),
+            false => text.to_owned(),
+        }
     }
 
     pub(super) fn record_decision(&self, decision: &Result<ClaimAnswer, ClaimError>) {
@@ -166,6 +190,7 @@ impl ClaimSpan {
     }
 
     fn record_claim(&self, view: &ClaimView) {
+        self.shown_id.set(view.shown_id.clone());
         self.span
             .set_attribute(names::LOCK_CACHED, view.granted_locally);
         self.span
@@ -191,8 +216,9 @@ impl ClaimSpan {
                 self.link_blocker(contention.holder.as_deref());
             }
             ClaimError::Unavailable(_) | ClaimError::Jeopardy(_) => {
-                self.span.set_error(problem.detail());
+                self.span.set_error(self.redact(problem.detail()));
             }
+            ClaimError::Conflict(_) => self.is_id_secret.set(true),
             ClaimError::LockDelay { .. }
             | ClaimError::Deadlock(_)
             | ClaimError::SemaphoreLimit { .. }
@@ -205,7 +231,7 @@ impl ClaimSpan {
             | ClaimError::LockOrder { .. }
             | ClaimError::BeyondPolicy { .. }
             | ClaimError::SpansClusters(_)
-            | ClaimError::Conflict(_)
+            | ClaimError::AmbiguousId(_)
             | ClaimError::Ended(_)
             | ClaimError::NotFound(_)
             | ClaimError::Invalid(_)

@@ -8,24 +8,33 @@ use std::time::Duration;
 
 use ::http::Uri;
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::HeaderMap;
+use reqwest::header::{HeaderMap, LOCATION};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
 use super::exit::{self, Failure};
 use super::staleness::Staleness;
+use crate::config::{address, text_file};
 use crate::tls::credentials::Credentials;
-use crate::tls::https_client;
+use crate::tls::http_client;
+use crate::views::fleet::directory::CLUSTER_HEADER;
 
+const SIDECAR_URL_DEFAULT: &str = "http://127.0.0.1:5625";
 /// Sidecars send this header with every response. No other server sends it.
 const SIDECAR_HEADER: &str = "sidelock-mode";
 /// How long a response may take, in addition to the wait that the request itself asks for. Without a quorum, a sidecar
 /// holds a request for up to 3 s.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Added for a host name: while a name server is down, glibc waits 5 s before it asks the next.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
+/// A node waits up to 5 s for a quorum before it starts a backup.
+const DOWNLOAD_START_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBLEM_BYTES_MAX: usize = 1 << 16;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// A node that is not the leader redirects to it. During elections this can happen several times.
+const REDIRECTS_MAX: usize = 4;
 /// Everything but the unreserved characters of RFC 3986.
 const PATH_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -43,7 +52,7 @@ pub struct SidecarEndpoint {
         long,
         value_name = "URL",
         env = "SIDELOCK_URL",
-        default_value = "http://127.0.0.1:5625"
+        default_value = SIDECAR_URL_DEFAULT
     )]
     url: String,
     /// File with the token of the sidecar's API, if the sidecar requires one
@@ -56,6 +65,12 @@ impl SidecarEndpoint {
         let mut client = Client::new(&self.url, ServerKind::Sidecar, None)?;
         client.token_file.clone_from(&self.api_token_file);
         Ok(client)
+    }
+
+    /// Whether the URL is the default, and nothing listens there.
+    pub fn is_unused_default(&self) -> bool {
+        let address = SIDECAR_URL_DEFAULT.trim_start_matches("http://");
+        self.url == SIDECAR_URL_DEFAULT && std::net::TcpStream::connect(address).is_err()
     }
 }
 
@@ -88,8 +103,15 @@ pub struct Client {
     server_kind: ServerKind,
     /// Read for each request, because tokens are replaced.
     token_file: Option<PathBuf>,
-    /// With credentials, the client uses HTTPS.
-    credentials: Option<Credentials>,
+    /// See [`Self::only_for`].
+    cluster: Option<String>,
+}
+
+/// The cluster to which a node refers for a lock.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
+pub struct ServingCluster {
+    pub cluster: String,
+    pub addresses: Vec<String>,
 }
 
 /// Why a request did not succeed.
@@ -106,6 +128,8 @@ pub enum ClientError {
         detail: String,
         /// When the server suggests to try again.
         retry_after: Option<Duration>,
+        /// Only with `wrong-cluster`.
+        served_by: Option<Box<ServingCluster>>,
     },
 }
 
@@ -116,10 +140,18 @@ impl Client {
         server_kind: ServerKind,
         credentials: Option<&Credentials>,
     ) -> Result<Self, Failure> {
-        // Proxies of the environment are for the internet, but sidecars and nodes are on the local network.
-        let builder = reqwest::Client::builder()
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none());
+        let builder = match credentials {
+            Some(credentials) => {
+                http_client::with_credentials(credentials).map_err(Failure::usage)?
+            }
+            None => http_client::plaintext(),
+        };
+        let builder = builder.redirect(reqwest::redirect::Policy::none());
+        let scheme = match credentials {
+            Some(_) => "https://",
+            None => "http://",
+        };
+        let url = &address::complete_url(url, scheme);
         let (builder, base_url) = match url.strip_prefix("unix:") {
             Some(path) => {
                 let path = path.strip_prefix("//").unwrap_or(path);
@@ -127,15 +159,15 @@ impl Client {
             }
             None => (builder, url.trim_end_matches('/').to_owned()),
         };
-        let scheme = match credentials {
-            Some(_) => "https://",
-            None => "http://",
-        };
         if !base_url.starts_with(scheme) {
             return Err(wrong_scheme(url, server_kind, credentials.is_some()));
         }
+        let connect_timeout = match reqwest::Url::parse(&base_url) {
+            Ok(url) if url.domain().is_some() => CONNECT_TIMEOUT + LOOKUP_TIMEOUT,
+            _ => CONNECT_TIMEOUT,
+        };
         let http = builder
-            .connect_timeout(CONNECT_TIMEOUT)
+            .connect_timeout(connect_timeout)
             .build()
             .map_err(|error| Failure::usage(format_args!("{url:?}: {error}")))?;
         Ok(Self {
@@ -144,8 +176,41 @@ impl Client {
             display_url: url.trim_end_matches('/').to_owned(),
             server_kind,
             token_file: None,
-            credentials: credentials.cloned(),
+            cluster: None,
         })
+    }
+
+    /// Nodes forward no change of this client, and refuse its requests if they belong to another cluster.
+    pub fn only_for(&self, cluster: &str) -> Self {
+        Self {
+            cluster: Some(cluster.to_owned()),
+            ..self.clone()
+        }
+    }
+
+    /// Clients with the same credentials for other nodes, each given as `HOST:PORT`.
+    pub fn at_each(&self, addresses: &[String]) -> Vec<Self> {
+        let scheme = self.base_url.split(':').next().unwrap_or_default();
+        let urls = addresses.iter().map(|it| format!("{scheme}://{it}"));
+        let at = |url: String| Self {
+            base_url: url.clone(),
+            display_url: url,
+            ..self.clone()
+        };
+        urls.map(at).collect()
+    }
+
+    fn prepare(&self, method: Method, url: String) -> reqwest::RequestBuilder {
+        let request = self.http.request(method, url);
+        match &self.cluster {
+            Some(cluster) => request.header(CLUSTER_HEADER, cluster),
+            None => request,
+        }
+    }
+
+    pub async fn delete(&self, path: &str) -> Result<Value, ClientError> {
+        self.request(Method::DELETE, path, None, REQUEST_TIMEOUT)
+            .await
     }
 
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
@@ -167,21 +232,24 @@ impl Client {
     pub async fn download(
         &self,
         path: &str,
-        mut write: impl FnMut(&[u8]) -> io::Result<()>,
+        mut write: impl FnMut(&HeaderMap, &[u8]) -> io::Result<()>,
     ) -> Result<HeaderMap, Failure> {
         let uri = format!("{}{path}", self.base_url);
-        let failed = |error: io::Error| self.unreachable(None, &error);
-        let mut response = self.open_download(&uri).await.map_err(failed)?;
-        let (status, headers) = (response.status(), response.headers().clone());
-        let mut problem = Vec::new();
-        while let Some(part) = tokio::time::timeout(REQUEST_TIMEOUT, response.body_mut().frame())
+        let failed = |error: reqwest::Error| self.unreachable(None, &root_cause(&error));
+        let sent = self.prepare(Method::GET, uri).send();
+        let mut response = tokio::time::timeout(DOWNLOAD_START_TIMEOUT, sent)
             .await
             .map_err(|_elapsed| self.unreachable(None, &"no answer in time"))?
+            .map_err(failed)?;
+        let (status, headers) = (response.status(), response.headers().clone());
+        let mut problem = Vec::new();
+        while let Some(part) = tokio::time::timeout(REQUEST_TIMEOUT, response.chunk())
+            .await
+            .map_err(|_elapsed| self.unreachable(None, &"no answer in time"))?
+            .map_err(failed)?
         {
-            let part = part.map_err(|error| self.unreachable(None, &error))?;
-            let part = part.into_data().unwrap_or_default();
             match status.is_success() {
-                true => write(&part).map_err(|error| {
+                true => write(&headers, &part).map_err(|error| {
                     Failure::new(exit::FAILED, format_args!("cannot write the file: {error}"))
                 })?,
                 false if problem.len() < PROBLEM_BYTES_MAX => problem.extend_from_slice(&part),
@@ -195,22 +263,6 @@ impl Client {
                 Ok(headers)
             }
         }
-    }
-
-    async fn open_download(&self, uri: &str) -> io::Result<::http::Response<reqwest::Body>> {
-        let response = match &self.credentials {
-            Some(credentials) => {
-                let request = ::http::Request::get(uri).body(Bytes::new());
-                let request = request.map_err(io::Error::other)?;
-                let response = https_client::send_once(credentials, request).await?;
-                response.map(reqwest::Body::wrap)
-            }
-            None => {
-                let response = self.http.get(uri).send().await;
-                response.map_err(|error| root_cause(&error))?.into()
-            }
-        };
-        Ok(response)
     }
 
     /// Sends a request and returns the body of the response, `Value::Null` if it is empty.
@@ -248,41 +300,23 @@ impl Client {
                 let value = self.parse_response(status, &headers, &bytes)?;
                 Ok((headers, value))
             }
-            Ok(Err(error)) if self.credentials.is_none() && error.kind() == NOT_HTTP => {
-                Err(self.wrong_server(&error))
-            }
+            Ok(Err(error)) if error.kind() == NOT_HTTP => Err(self.wrong_server(&error)),
             Ok(Err(error)) => Err(self.unreachable(redirected, &error)),
             Err(_elapsed) => Err(self.unreachable(redirected, &"no answer in time")),
         }
     }
 
     /// Follows redirects. Afterwards, `uri` is the last one that was called.
-    async fn send(
-        &self,
-        method: Method,
-        uri: &mut Uri,
-        body: Option<&Value>,
-        token: Option<String>,
-    ) -> io::Result<(StatusCode, HeaderMap, Bytes)> {
-        let Some(credentials) = &self.credentials else {
-            return self.send_plaintext(method, uri, body, token).await;
-        };
-        let body = body.map(|body| body.to_string().into_bytes());
-        let response = https_client::send_request(credentials, method, uri, body.as_deref()).await;
-        // Only nodes use HTTPS, and their headers contain nothing that is not in the body.
-        response.map(|(status, bytes)| (status, HeaderMap::new(), bytes))
-    }
-
     /// Sends the token to the first server only. Another one could misuse it.
-    async fn send_plaintext(
+    async fn send(
         &self,
         method: Method,
         uri: &mut Uri,
         body: Option<&Value>,
         mut token: Option<String>,
     ) -> io::Result<(StatusCode, HeaderMap, Bytes)> {
-        for _ in 0..=https_client::REDIRECTS_MAX {
-            let mut request = self.http.request(method.clone(), uri.to_string());
+        for _ in 0..=REDIRECTS_MAX {
+            let mut request = self.prepare(method.clone(), uri.to_string());
             if let Some(token) = token.take() {
                 request = request.bearer_auth(token);
             }
@@ -295,12 +329,12 @@ impl Client {
                 // Its body may be endless, and its redirect may lead anywhere.
                 return Ok((status, headers, Bytes::new()));
             }
-            match https_client::redirect_target(status, &headers) {
+            match redirect_target(status, &headers) {
                 Some(next) => *uri = next,
                 None => return Ok((status, headers, read_body(response).await?)),
             }
         }
-        Err(io::Error::other(https_client::TOO_MANY_REDIRECTS))
+        Err(io::Error::other("too many redirects"))
     }
 
     fn is_expected_server(&self, headers: &HeaderMap) -> bool {
@@ -324,8 +358,9 @@ impl Client {
         };
         match value.filter(|_| self.is_expected_server(headers)) {
             Some(value) if status.is_success() => Ok(value),
-            Some(value) if value["code"].is_string() => Err(parse_problem(&value)),
-            _ => Err(self.wrong_server(&format_args!("HTTP status {status}"))),
+            value => Err(value
+                .and_then(parse_problem)
+                .unwrap_or_else(|| self.wrong_server(&format_args!("HTTP status {status}")))),
         }
     }
 
@@ -376,11 +411,16 @@ fn wrong_scheme(url: &str, server_kind: ServerKind, uses_tls: bool) -> Failure {
     }
 }
 
+fn redirect_target(status: StatusCode, headers: &HeaderMap) -> Option<Uri> {
+    let next = headers.get(LOCATION)?.to_str().ok()?.parse().ok();
+    next.filter(|_| status.is_redirection())
+}
+
 async fn read_body(mut response: reqwest::Response) -> io::Result<Bytes> {
     let mut body = BytesMut::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
         body.extend_from_slice(&chunk);
-        if body.len() > https_client::RESPONSE_BYTES_MAX {
+        if body.len() > RESPONSE_BYTES_MAX {
             return Err(io::Error::new(NOT_HTTP, "more than 64 MiB"));
         }
     }
@@ -431,6 +471,7 @@ impl ClientError {
                     | "session-lost"
                     | "draining"
                     | "overloaded"
+                    | "partial-change"
             ),
         }
     }
@@ -456,13 +497,13 @@ impl From<ClientError> for Failure {
 }
 
 async fn read_token(path: &Path) -> Result<String, ClientError> {
-    let token = tokio::fs::read_to_string(path).await;
-    let token = token.map_err(|error| ClientError::Problem {
+    let token = text_file::read_token(path).await;
+    token.map_err(|error| ClientError::Problem {
         code: "unauthorized".to_owned(),
         detail: format!("{}: {error}", path.display()),
         retry_after: None,
-    })?;
-    Ok(token.trim().to_owned())
+        served_by: None,
+    })
 }
 
 /// Encodes a text as one segment of a path.
@@ -470,13 +511,22 @@ pub fn encode_path_segment(text: &str) -> String {
     utf8_percent_encode(text, PATH_ENCODE_SET).to_string()
 }
 
-fn parse_problem(value: &Value) -> ClientError {
-    let text = |key: &str| value[key].as_str().map(str::to_owned);
-    ClientError::Problem {
-        code: text("code").unwrap_or_default(),
-        detail: text("detail")
-            .or_else(|| text("title"))
-            .unwrap_or_else(|| "no detail".to_owned()),
-        retry_after: value["retry_after_ms"].as_u64().map(Duration::from_millis),
+fn parse_problem(value: Value) -> Option<ClientError> {
+    #[derive(serde::Deserialize)]
+    struct ProblemDocument {
+        code: String,
+        detail: Option<String>,
+        title: Option<String>,
+        retry_after_ms: Option<u64>,
+        #[serde(flatten)]
+        served_by: Option<ServingCluster>,
     }
+    let problem: ProblemDocument = serde_json::from_value(value).ok()?;
+    let detail = problem.detail.or(problem.title);
+    Some(ClientError::Problem {
+        code: problem.code,
+        detail: detail.unwrap_or_else(|| "no detail".to_owned()),
+        retry_after: problem.retry_after_ms.map(Duration::from_millis),
+        served_by: problem.served_by.map(Box::new),
+    })
 }

@@ -1,5 +1,6 @@
 //! `sidelock acquire`, `renew` and `release`: a lock that outlives the process that took it, for shells and pipelines.
 
+use std::io::Write;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -7,9 +8,10 @@ use serde_json::{Value, json};
 
 use super::claim::acquire::{self, acquire};
 use super::claim::args::{ClaimArgs, ClaimSpec, millis};
-use super::client::{ClientError, REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
+use super::client::{Client, ClientError, REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
 use super::exit::{self, CommandResult, Failure};
 use super::print;
+use super::run::{Signals, wait_for_termination};
 use crate::config::duration;
 
 const EXIT_CODES: &str = "\
@@ -32,9 +34,9 @@ Exit codes:
 pub struct AcquireArgs {
     #[command(flatten)]
     claim: ClaimArgs,
-    /// Lease of the lock, 500ms to 24h. It is not renewed by itself
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration::parse_lease)]
-    ttl: Duration,
+    /// Lease of the lock, 500ms to 31d. It is not renewed by itself. Default: that of the lock's policy, or 1m
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_durable_lease)]
+    ttl: Option<Duration>,
     /// Print the whole claim as JSON
     #[arg(long)]
     json: bool,
@@ -48,8 +50,8 @@ pub struct AcquireArgs {
 pub struct RenewArgs {
     #[command(flatten)]
     sidecar: SidecarEndpoint,
-    /// Lease from now on, 500ms to 24h. It never ends earlier than before. Default: as long as before
-    #[arg(long, value_name = "TIME", value_parser = duration::parse_lease)]
+    /// Lease from now on, 500ms to 31d. It never ends earlier than before. Default: as long as before
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_durable_lease)]
     ttl: Option<Duration>,
     /// Print the whole claim as JSON
     #[arg(long)]
@@ -71,21 +73,47 @@ pub struct ReleaseArgs {
 
 pub async fn run_acquire(args: AcquireArgs) -> CommandResult {
     let client = args.claim.sidecar.client()?;
-    let id = format!("{:032x}", rand::random::<u128>());
+    // As on a terminal, so that Ctrl-Z keeps its effect.
+    let mut signals = Signals::new(true)?;
+    let mut id = format!("{:032x}", rand::random::<u128>());
     let spec = ClaimSpec {
         args: &args.claim,
         ttl: args.ttl,
         program: "sidelock acquire",
         is_durable: true,
     };
-    let Some(lock) = acquire(&client, &spec, &id).await? else {
-        return Ok(args.claim.conflict_exit_code);
+    let acquire_and_print = async {
+        let Some(lock) = acquire(&client, &spec, &mut id).await? else {
+            return Ok(args.claim.conflict_exit_code);
+        };
+        let printed = print_claim(&client, &lock.claim_id, args.json).await;
+        if printed.is_err() {
+            acquire::give_back(&client, &lock.claim_id).await;
+        }
+        printed
     };
-    if !args.json {
-        return print::line(&lock.claim_id);
+    let code = tokio::select! {
+        result = acquire_and_print => return result,
+        code = wait_for_termination(&mut signals) => code,
+    };
+    acquire::give_back(&client, &id).await;
+    Ok(code)
+}
+
+/// Unlike for other output, a closed pipe is an error: nobody could release the lock.
+async fn print_claim(client: &Client, id: &str, as_json: bool) -> CommandResult {
+    let text = match as_json {
+        true => format!("{:#}", client.get(&format!("/v1/claims/{id}")).await?),
+        false => id.to_owned(),
+    };
+    let mut out = std::io::stdout().lock();
+    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+        Ok(()) => Ok(exit::OK),
+        Err(error) => Err(Failure::new(
+            exit::FAILED,
+            format!("cannot print the claim id: {error}"),
+        )),
     }
-    let path = format!("/v1/claims/{}", lock.claim_id);
-    print::json(&client.get(&path).await?)
 }
 
 pub async fn run_renew(args: RenewArgs) -> CommandResult {

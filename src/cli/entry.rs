@@ -5,9 +5,9 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
+use clap::{ArgMatches, FromArgMatches};
 
 use super::args::{Cli, Command, clap_command};
 use super::exit::{self, CommandResult, Failure};
@@ -36,8 +36,8 @@ pub fn main() -> ExitCode {
 /// Parses the arguments. Values of a config file become defaults, so flags and environment variables take precedence.
 fn parse(argv: Vec<OsString>) -> Result<Cli, ExitCode> {
     let mut definition = clap_command();
-    if let Some((command, path, scope)) = find_config_file(&argv) {
-        definition = file::apply_defaults(definition, &command, &path, scope)
+    if let Some((given, path, scope)) = find_config_file(&argv) {
+        definition = file::apply_defaults(&definition, &given, &path, scope)
             .map_err(|error| Failure::usage(error).report())?;
     }
     let parsed = definition
@@ -46,20 +46,21 @@ fn parse(argv: Vec<OsString>) -> Result<Cli, ExitCode> {
     parsed.map_err(|error| report_parse_error(&error))
 }
 
-/// The name of the command, its config file, and whose options the file may hold. Ignores errors in the arguments: the
+/// The arguments, the config file, and whose options the file may hold. Ignores errors in the arguments: the
 /// real parse reports them.
-fn find_config_file(argv: &[OsString]) -> Option<(String, PathBuf, OptionScope)> {
+fn find_config_file(argv: &[OsString]) -> Option<(ArgMatches, PathBuf, OptionScope)> {
     let matches = clap_command()
         .ignore_errors(true)
         .try_get_matches_from(argv)
         .ok()?;
-    let path = matches.get_one::<PathBuf>("config")?;
+    let path = matches.get_one::<PathBuf>("config")?.clone();
     let scope = match matches.value_source("config")? {
         ValueSource::CommandLine => OptionScope::OneCommand,
         // All commands in a container share its environment: the server, and the probes and tools beside it.
         _ => OptionScope::AllCommands,
     };
-    Some((matches.subcommand_name()?.to_owned(), path.clone(), scope))
+    matches.subcommand_name()?;
+    Some((matches, path, scope))
 }
 
 /// Prints the error. Help and version are errors to clap, but succeed.
@@ -97,8 +98,8 @@ fn dispatch(command: Command) -> CommandResult {
         Command::Healthcheck(args) => run_client(healthcheck::run(args)),
         Command::Certs(args) => certs::run(args),
         Command::Completion(args) => completion::run(&args, clap_command()),
-        Command::Version => print::line(concat!("sidelock ", env!("SIDELOCK_VERSION"))),
-        Command::Openapi => openapi::run(),
+        Command::Version => print::line(&format!("sidelock {}", crate::platform::VERSION)),
+        Command::Openapi(args) => openapi::run(&args),
     }
 }
 
@@ -122,7 +123,7 @@ fn run_server(
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
     let result = runtime.block_on(command);
-    logs::shutdown();
+    runtime.block_on(crate::telemetry::exit_flush::flush());
     result
 }
 

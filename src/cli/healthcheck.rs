@@ -6,6 +6,7 @@ use std::time::Duration;
 use reqwest::Method;
 use tokio::time::timeout;
 
+use super::answers::{self, Health};
 use super::client::{Client, ClientError, ServerKind};
 use super::exit::{self, CommandResult, Failure};
 use super::print;
@@ -69,7 +70,7 @@ async fn probe_in_order<'a>(
         let credentials = credentials.filter(|_| url.starts_with("https://"));
         let client = Client::new(url, ServerKind::Any, credentials)?;
         match client.request(Method::GET, path, None, CHECK_TIMEOUT).await {
-            Ok(health) if health["status"].is_string() => return Ok(url),
+            Ok(health) if answers::parse::<Health>(&health).is_ok() => return Ok(url),
             Ok(_other) => failures.push(format!("{url} is neither a sidecar nor a node")),
             Err(ClientError::Unreachable(why) | ClientError::WrongServer(why)) => {
                 failures.push(why)
@@ -137,7 +138,7 @@ mod tests {
         );
         assert_eq!(check_exit_code(CLOSED_PORT).await, exit::FAILED);
         assert_eq!(check_exit_code("unix:/nowhere/socket").await, exit::FAILED);
-        assert_eq!(check_exit_code("localhost:5625").await, exit::USAGE);
+        assert_eq!(check_exit_code("ftp://127.0.0.3:1").await, exit::USAGE);
     }
 
     #[tokio::test]

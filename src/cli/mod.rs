@@ -14,8 +14,10 @@ mod operator;
 mod run;
 mod server;
 
+mod answers;
 mod claim;
 mod client;
+mod page_args;
 mod print;
 mod staleness;
 mod tls_args;

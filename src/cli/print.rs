@@ -57,10 +57,14 @@ pub fn field_text(value: &Value) -> String {
     }
 }
 
-/// Milliseconds in a readable unit.
-pub fn format_millis(value: &Value) -> String {
-    let rounded = |ms| HumanDuration(Duration::from_millis(ms)).to_string();
-    value.as_u64().map(rounded).unwrap_or_default()
+/// The text of a field for a table; nothing if it is absent.
+pub fn optional(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
+/// Milliseconds in a readable unit; nothing if they are absent.
+pub fn format_millis(ms: Option<u64>) -> String {
+    optional(ms.map(|ms| HumanDuration(Duration::from_millis(ms))))
 }
 
 /// Replaces control characters, which names and texts from other clients may contain.

@@ -1,7 +1,6 @@
 //! Whether a response is current, and if not, how old it may be. `Staleness` describes only responses that are not current.
 
 use reqwest::header::{AGE, HeaderMap};
-use serde_json::Value;
 
 use super::print;
 use crate::views::freshness::UNKNOWN_AGE_MS;
@@ -24,12 +23,7 @@ impl Staleness {
     }
 
     /// Reads the same from the fields of a body, which has the age in milliseconds.
-    pub fn from_body(body: &Value) -> Option<Self> {
-        let consistency = body["consistency"].as_str()?;
-        Self::unless_current(consistency, body["age_ms"].as_u64().unwrap_or(0))
-    }
-
-    fn unless_current(consistency: &str, age_ms: u64) -> Option<Self> {
+    pub fn unless_current(consistency: &str, age_ms: u64) -> Option<Self> {
         (consistency != "linearizable").then(|| Self {
             consistency: consistency.to_owned(),
             age_ms,
@@ -52,7 +46,7 @@ impl Staleness {
                 self.consistency
             );
         }
-        let age = print::format_millis(&self.age_ms.into());
+        let age = print::format_millis(Some(self.age_ms));
         format!("this answer is {}, at most {age} old", self.consistency)
     }
 }

@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
+use crate::list::{self, List};
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error("expected ADDRESS:PORT, such as 127.0.0.1:5625, [::1]:5625 or localhost:5625")]
@@ -51,6 +53,7 @@ impl FromStr for ListenAddress {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
+        let text = without_scheme(text);
         if let Some(port) = text.strip_prefix("localhost:") {
             return port
                 .parse()
@@ -96,6 +99,7 @@ pub fn parse_socket_address(text: &str) -> Result<SocketAddr, AddressError> {
 
 /// Parses `HOST:PORT` of another process.
 pub fn parse_host_port(text: &str) -> Result<String, AddressError> {
+    let text = without_scheme(text);
     let (host, port) = text.rsplit_once(':').ok_or(AddressError::HostPort)?;
     let bare = host
         .strip_prefix('[')
@@ -122,6 +126,30 @@ pub fn parse_peer(text: &str) -> Result<(u16, String), AddressError> {
         (Ok(number @ 1..), Ok(address)) => Ok((number, address)),
         (Ok(_) | Err(_), _) => Err(AddressError::Peer),
     }
+}
+
+pub fn parse_host_ports(text: &str) -> Result<List<String>, AddressError> {
+    list::parse(text, parse_host_port)
+}
+
+pub fn parse_peers(text: &str) -> Result<List<(u16, String)>, AddressError> {
+    list::parse(text, parse_peer)
+}
+
+/// Puts `scheme`, such as `http://`, before `HOST:PORT`. Other texts only lose the white space around them.
+pub fn complete_url(text: &str, scheme: &str) -> String {
+    let text = text.trim();
+    let has_scheme = text.contains("://") || text.starts_with("unix:");
+    match parse_host_port(text) {
+        Ok(address) if !has_scheme => format!("{scheme}{address}"),
+        Ok(_) | Err(_) => text.to_owned(),
+    }
+}
+
+/// Not `https://`: only the TLS options turn TLS on, so that scheme could promise too much.
+fn without_scheme(text: &str) -> &str {
+    let text = text.trim().trim_end_matches('/');
+    text.strip_prefix("http://").unwrap_or(text)
 }
 
 #[cfg(test)]

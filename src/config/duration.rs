@@ -1,17 +1,18 @@
-//! Parses durations such as `500ms`, `10s`, `1.5m` and `2h` (a number without a unit is in seconds), and formats measured
+//! Parses durations such as `500ms`, `10s`, `1.5m` and `1h30m` (a number without a unit is in seconds), and formats measured
 //! times for people.
 
 use std::fmt;
 use std::time::Duration;
 
-use super::limits::{HISTORY_AGE_MAX, SESSION_TTL_MAX, TTL_MS_MAX, TTL_MS_MIN};
+use super::limits::{DURABLE_TTL_MS_MAX, HISTORY_AGE_MAX, SESSION_TTL_MAX, TTL_MS_MAX, TTL_MS_MIN};
 
 /// Explains the value name `TIME` in the help of each command that has such an option.
 pub const HELP: &str =
     "TIME is a number of seconds, such as 2.5, or has a unit: 500ms, 30s, 5m, 1h.";
 
-/// The longest duration of any option: the longest lease.
+/// The longest duration of most options: the longest lease of a claim that is not durable.
 pub const MAX: Duration = Duration::from_millis(TTL_MS_MAX);
+const DURABLE_MAX: Duration = Duration::from_millis(DURABLE_TTL_MS_MAX);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
@@ -63,32 +64,61 @@ pub fn parse_history_retention(text: &str) -> Result<Duration, DurationError> {
 }
 
 fn parse_up_to(text: &str, max: Duration) -> Result<Duration, DurationError> {
-    let text = text.trim();
-    let unit_at = text
-        .find(|c: char| c.is_ascii_alphabetic())
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let scale = match unit {
-        "ms" => 0.001,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(DurationError::Grammar),
-    };
-    let number: f64 = number.trim().parse().map_err(|_| DurationError::Grammar)?;
+    let seconds = parse_seconds(text.trim()).ok_or(DurationError::Grammar)?;
     let range = DurationError::Range {
         min: Duration::ZERO,
         max,
     };
-    match Duration::try_from_secs_f64(number * scale) {
+    match Duration::try_from_secs_f64(seconds) {
         Ok(duration) if duration <= max => Ok(duration),
         Ok(_) | Err(_) => Err(range),
+    }
+}
+
+/// In a sum, each part needs a smaller unit than the one before: `1h30` and `1m1m` are mistakes.
+fn parse_seconds(mut text: &str) -> Option<f64> {
+    let (mut seconds, mut last_scale) = (0.0, None);
+    loop {
+        let (number, rest) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+        text = rest.trim_start_matches(char::is_alphabetic);
+        let scale = match &rest[..rest.len() - text.len()] {
+            "ms" => 0.001,
+            "" if last_scale.is_none() => 1.0,
+            "s" | "sec" => 1.0,
+            "m" | "min" => 60.0,
+            "h" => 3_600.0,
+            "d" => 86_400.0,
+            _ => return None,
+        };
+        let number: f64 = number.trim().parse().ok()?;
+        if last_scale.is_some_and(|last: f64| scale >= last || number < 0.0 || seconds < 0.0) {
+            return None;
+        }
+        seconds += number * scale;
+        last_scale = Some(scale);
+        if text.is_empty() {
+            return Some(seconds);
+        }
     }
 }
 
 /// Parses the lease of a claim: 500 ms to one day.
 pub fn parse_lease(text: &str) -> Result<Duration, DurationError> {
     check_range(parse(text)?, Duration::from_millis(TTL_MS_MIN), MAX)
+}
+
+/// Parses the lease of a durable claim: 500 ms to 31 days.
+pub fn parse_durable_lease(text: &str) -> Result<Duration, DurationError> {
+    check_range(
+        parse_min_hold(text)?,
+        Duration::from_millis(TTL_MS_MIN),
+        DURABLE_MAX,
+    )
+}
+
+/// Parses a minimum hold: up to 31 days.
+pub fn parse_min_hold(text: &str) -> Result<Duration, DurationError> {
+    parse_up_to(text, DURABLE_MAX)
 }
 
 /// Parses the lease of a session: 1 s to 5 minutes. A shorter one would end after one lost packet. With a longer one, a

@@ -1,13 +1,16 @@
-//! All limits that apps and operators can run into, each with its unit and its reason.
+//! The limits of the APIs, each with its unit and its reason. Limits of the lock table and of single components stand beside
+//! their code. `docs/reference/limits.md` is generated from both.
 
 use std::time::Duration;
 
-use crate::table::views::contention::CONTENDED_LOCKS_MAX;
-use crate::table::views::diagnostics::DEADLOCKS_SHOWN_MAX;
-use crate::table::views::locks;
+use sidelock_table::views::contention::CONTENDED_LOCKS_MAX;
+use sidelock_table::views::diagnostics::DEADLOCKS_SHOWN_MAX;
+use sidelock_table::views::locks;
 
 /// Bytes of a request body. A claim for 64 locks with the longest names needs half of it.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
+/// The body of `PUT /v1/policies`. The largest set of policies fits, even if JSON escapes all of its text.
+pub const POLICY_SET_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Bytes of the request line and all headers: twice what browsers and proxies commonly send. A lock name of 512 bytes takes
 /// 1.5 KiB of it when it is percent-encoded.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;
@@ -49,17 +52,19 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 pub const TTL_MS_DEFAULT: u64 = 10_000;
 /// Shortest lease of a claim, in milliseconds. With a shorter one, scheduling delays alone would lose claims.
 pub const TTL_MS_MIN: u64 = 500;
-/// Longest lease of a claim, in milliseconds: one day. The lock of a dead app must not stay longer.
+/// Longest lease of a claim that is not durable, in milliseconds: one day. The lock of a dead app must not stay longer.
 pub const TTL_MS_MAX: u64 = 86_400_000;
+/// Longest lease and longest `min_hold_ms` of a durable claim, in milliseconds: 31 days, for a monthly job.
+pub const DURABLE_TTL_MS_MAX: u64 = 2_678_400_000;
 /// Default lease of a session. A dead sidecar keeps its locks for this time.
 pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(10);
 /// Longest lease of a session. The cluster enforces the limit, too.
 pub const SESSION_TTL_MAX: Duration = Duration::from_mins(5);
 /// Bytes of a sidecar's name, which the cluster stores with the session and sends with each of its claims.
 pub const SIDECAR_NAME_BYTES_MAX: usize = 256;
-/// Longest wait for a lock, in milliseconds: one hour. Proxies and people give up earlier.
+/// Longest `wait_ms`: one hour. Proxies and people give up earlier; others send `wait_forever`.
 pub const WAIT_MS_MAX: u64 = 3_600_000;
-/// Longest `min_hold_ms`: the longest lease, because the claim must live that long.
+/// Longest `min_hold_ms` of a claim that is not durable: the longest lease, because the claim must live that long.
 pub const MIN_HOLD_MS_MAX: u64 = TTL_MS_MAX;
 /// Wait of a long poll that names a revision but no time, in milliseconds. Common HTTP clients give up after 30 to 60 s.
 pub const LONG_POLL_MS_DEFAULT: u64 = 25_000;
@@ -67,6 +72,14 @@ pub const LONG_POLL_MS_DEFAULT: u64 = 25_000;
 pub const NODE_LONG_POLL_MAX: Duration = Duration::from_secs(60);
 /// Locks in one claim. Each takes a place in a wait queue and in the search for deadlocks.
 pub const LOCKS_MAX: usize = 64;
+/// Claim ids in one renewal of a client. So many ids of 32 characters fill half a body.
+pub const CLIENT_RENEWAL_IDS_MAX: usize = 1_000;
+/// Events that wait until a client reads its stream.
+pub const CLIENT_EVENTS_MAX: usize = 256;
+/// How long a further event waits for room. After that, the client learns of the end of its claim from a renewal.
+pub const CLIENT_EVENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the wait of a client keeps its place after a restart of the sidecar, until the client repeats its request.
+pub const CLIENT_RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// Permits and limit of a semaphore.
 pub const PERMITS_MAX: u64 = 1_000_000;
 /// Entries in the metadata of a claim. Every node keeps them in memory.
@@ -86,6 +99,26 @@ pub const REDIS_REQUEST_BYTES_MAX: usize = BODY_BYTES_MAX;
 pub const REDIS_ARGUMENTS_MAX: usize = 1_024;
 /// Databases for Redis clients, as in Redis.
 pub const REDIS_DATABASES: i64 = 16;
+/// Channels and patterns to which one Redis connection subscribes.
+pub const REDIS_SUBSCRIPTIONS_MAX: usize = 1_024;
+/// Redis clients of a sidecar that wait in `BLPOP`.
+pub const REDIS_BLOCKED_CLIENTS_MAX: usize = 1_024;
+/// Locks whose Redis waiters a sidecar wakes at once. It reads further locks once a second.
+pub const REDIS_WATCHED_LOCKS_MAX: usize = 4_096;
+/// Cursors of `SCAN` that a sidecar remembers. The oldest is forgotten first.
+pub const REDIS_CURSORS_MAX: usize = 1_024;
+/// Bytes of a pattern of `SCAN` or `KEYS`.
+pub const REDIS_PATTERN_BYTES_MAX: usize = 1_024;
+/// Locks that one `KEYS` command examines.
+pub const REDIS_LISTED_KEYS_MAX: usize = 10_000;
+
+/// Bytes of a file with options, rules, policies, certificates or a token, with YAML aliases expanded. Twice as much as a
+/// Kubernetes ConfigMap holds.
+pub const FILE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Levels of nesting in a YAML file. Policies have five.
+pub const YAML_DEPTH_MAX: usize = 32;
+/// Keys and values in a YAML file: 200 for each of the most policies that a cluster can have.
+pub const YAML_VALUES_MAX: usize = 200_000;
 
 /// Default number of items in a page.
 pub const PAGE_DEFAULT: u64 = 100;
@@ -100,11 +133,18 @@ pub const DEADLOCKS_MAX: u32 = DEADLOCKS_SHOWN_MAX as u32;
 
 /// Default number of contended locks in a response: they fit on a screen.
 pub const CONTENDED_DEFAULT: u32 = 20;
-/// Most contended locks in a response. [`crate::telemetry::contention`] reports no more.
+/// Most contended locks in a response. [`sidelock_telemetry::contention`] reports no more.
 pub const CONTENDED_MAX: u32 = CONTENDED_LOCKS_MAX as u32;
 
 /// The longest time for which history can be kept. The nodes remember for a day more when they applied which entry.
 pub const HISTORY_AGE_MAX: Duration = Duration::from_hours(30 * 24);
+
+/// Series of refused tries, and waits that ended at a sidecar, that the leader keeps for the timeline.
+pub const ATTEMPTS_KEPT_MAX: usize = 10_000;
+/// Series of refused tries in one message of a sidecar. Further ones count only in the contention of that sidecar.
+pub const ATTEMPTS_REPORTED_MAX: usize = 128;
+/// The longest pause between refused tries that count as one series.
+pub const TRY_SERIES_GAP_MAX: Duration = Duration::from_secs(5);
 
 /// Web pages (`/ui`) that are updated live at the same time. Each reads the whole lock table several times per second.
 pub const LIVE_PAGES_MAX: usize = 16;

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::text_file;
+
 /// How often the files are checked. Kubernetes itself takes up to a minute to update a mounted secret.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -40,7 +42,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
     ) -> Result<Self, WatchedFileError> {
         let contents: Result<Vec<_>, _> = paths
             .iter()
-            .map(|path| std::fs::read(path).map_err(|source| read_error(path, source)))
+            .map(|path| text_file::read(path).map_err(|source| read_error(path, source)))
             .collect();
         let contents = contents?;
         let value = parse(&contents).map_err(|reason| WatchedFileError::Invalid {
@@ -104,7 +106,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         let mut known = self.contents.lock().await;
         let mut contents = Vec::new();
         for path in &self.paths {
-            let read = tokio::fs::read(path).await;
+            let read = text_file::read_async(path).await;
             contents.push(read.map_err(|source| read_error(path, source))?);
         }
         if *known == contents {
@@ -129,10 +131,12 @@ impl<T> std::fmt::Debug for WatchedFile<T> {
 }
 
 fn read_error(path: &std::path::Path, source: io::Error) -> WatchedFileError {
-    WatchedFileError::Read {
-        path: path.to_owned(),
-        source,
-    }
+    // A private key that was given instead of its path must not reach the log.
+    let path = match path.to_string_lossy().contains("-----BEGIN") {
+        true => PathBuf::from("the content of a PEM file instead of its path"),
+        false => path.to_owned(),
+    };
+    WatchedFileError::Read { path, source }
 }
 
 fn join_paths(paths: &[PathBuf]) -> String {

@@ -22,8 +22,8 @@ use super::sessions::table_age;
 use super::sessions::table_reader::TableReader;
 use super::storage::data_dir::Storage;
 use super::storage::disk_identity::{ClusterBinding, Departure};
-use crate::platform::clock::SharedClock;
-use crate::telemetry::core_metrics::CoreMetrics;
+use sidelock_platform::clock::SharedClock;
+use sidelock_telemetry::core_metrics::CoreMetrics;
 
 /// Time for the Raft group to stop after a failure.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,24 +1,13 @@
 //! The listeners of a node: gRPC for sidecars and other nodes, HTTP for operators, probes and scrapers.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
-use axum::extract::Request;
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::GracefulShutdown;
 use tokio::net::TcpListener;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
-use tower::ServiceExt;
 
 use super::admin::authorization::PUBLIC_PATHS;
 use super::admin::problem::connections_exhausted;
@@ -31,12 +20,11 @@ use super::raft::service::raft_server;
 use super::sessions::replicated_table::CurrentTable;
 use super::sessions::service::session_server;
 use super::storage::data_dir::Storage;
-use crate::platform::connection_limit::{ConnectionLimit, PROBE_RESERVE};
-use crate::platform::file_descriptors;
-use crate::platform::guarded_body::GuardedBody;
-use crate::platform::listener;
-use crate::tls::connection::Connection;
-use crate::tls::listener::{ClientAuth, ConnectionListener, ListenerTls};
+use sidelock_http::server::{Server, ServerLimits, ServerTls};
+use sidelock_platform::connection_limit::ConnectionLimit;
+use sidelock_platform::file_descriptors;
+use sidelock_platform::listener;
+use sidelock_tls::listener::{ClientAuth, ConnectionListener, HANDSHAKE_TIMEOUT, ListenerTls};
 
 /// An idle connection is probed after this time, and closed if the probe gets no answer within the same time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,14 +34,24 @@ const WINDOW_BYTES: u32 = 4 << 20;
 const STREAMS_MAX: u32 = 1_024;
 /// Bytes of the header of a gRPC call.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// Time to receive the next request's header. It starts with the connection, and with the end of each response.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections of sidecars and nodes. Each sidecar has one to each node, and each costs some 40 KiB with TLS.
 const GRPC_CONNECTIONS_MAX: usize = 32_768;
 /// Connections of operators, probes and scrapers.
 const HTTP_CONNECTIONS_MAX: usize = 1_024;
-/// Time for open calls to end when the node stops.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) const HTTP_LIMITS: ServerLimits = ServerLimits {
+    // hyper's default. Proxies in front of the web page can add large cookies.
+    head_bytes_max: 408 << 10,
+    head_timeout: Duration::from_secs(10),
+    idle_timeout: Duration::from_secs(10),
+    // A backup can go to a slow pipe.
+    stall_timeout: None,
+    check_interval: Duration::from_secs(1),
+    keepalive: false,
+    shutdown_grace: Duration::from_secs(2),
+    probe_paths: PUBLIC_PATHS,
+    connections_exhausted,
+};
 
 /// The state behind the gRPC services.
 pub(super) struct GrpcServices {
@@ -65,10 +63,16 @@ pub(super) struct GrpcServices {
     pub(super) sessions_max: usize,
 }
 
+pub(super) struct HttpListener {
+    socket: TcpListener,
+    tls: Option<ServerTls>,
+    sockets_max: usize,
+}
+
 /// The open listeners with their addresses.
 pub(super) struct NodeListeners {
     pub(super) grpc: ConnectionListener,
-    pub(super) http: ConnectionListener,
+    pub(super) http: HttpListener,
     pub(super) grpc_address: SocketAddr,
     pub(super) http_address: SocketAddr,
 }
@@ -141,13 +145,17 @@ impl ListenerLimits {
         self,
         listener: TcpListener,
         access: &AccessControl,
-    ) -> io::Result<ConnectionListener> {
+    ) -> io::Result<HttpListener> {
         let tls = listener_tls(access, ClientAuth::Optional, "http/1.1");
-        ConnectionListener::new(
-            listener,
-            tls,
-            ConnectionLimit::new(self.http, PROBE_RESERVE),
-        )
+        let config = tls.map(ListenerTls::into_config_source).transpose()?;
+        Ok(HttpListener {
+            socket: listener,
+            tls: config.map(|config| ServerTls {
+                config,
+                handshake_timeout: HANDSHAKE_TIMEOUT,
+            }),
+            sockets_max: self.http,
+        })
     }
 }
 
@@ -194,73 +202,16 @@ pub(super) async fn serve_grpc(
 
 /// Serves HTTP until `shutdown` is cancelled. Open requests then have a moment to finish.
 pub(super) async fn serve_http(
-    mut listener: ConnectionListener,
+    listener: HttpListener,
     shutdown: CancellationToken,
     router: Router,
 ) {
-    let graceful = GracefulShutdown::new();
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => break,
-            Some(_) = connections.join_next(), if !connections.is_empty() => {}
-            connection = listener.accept() => {
-                let served = handle_connection(connection, router.clone(), &graceful);
-                connections.spawn(served);
-            }
-        }
-    }
-    drop(listener);
-    if tokio::time::timeout(DRAIN_TIMEOUT, graceful.shutdown())
-        .await
-        .is_err()
-    {
-        tracing::debug!("closing operators' connections that are still open");
-    }
-}
-
-/// Serves all requests of one connection.
-fn handle_connection(
-    connection: Connection,
-    router: Router,
-    graceful: &GracefulShutdown,
-) -> impl Future<Output = ()> + Send + 'static {
-    let caller = connection.info().clone();
-    let slot = Arc::clone(connection.slot());
-    let close_request = Arc::clone(&slot);
-    let service = service_fn(move |request: hyper::Request<Incoming>| {
-        let busy = slot.mark_busy();
-        let in_reserve = slot.is_in_reserve();
-        let mut request: Request = request.map(Body::new);
-        request.extensions_mut().insert(caller.clone());
-        let router = router.clone();
-        async move {
-            let response = match in_reserve && !PUBLIC_PATHS.contains(&request.uri().path()) {
-                true => connections_exhausted().render(request.uri().path(), ""),
-                false => unwrap_infallible(router.oneshot(request).await),
-            };
-            Ok::<_, Infallible>(response.map(|body| GuardedBody::new(body, busy)))
-        }
-    });
-    let served = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
-        .serve_connection(TokioIo::new(connection), service);
-    let served = graceful.watch(served);
-    async move {
-        tokio::select! {
-            served = served => if let Err(error) = served {
-                tracing::debug!(%error, "operator connection failed");
-            },
-            () = close_request.close_requested() => {
-                tracing::debug!("closed an idle operator connection to accept another one");
-            }
-        }
-    }
-}
-
-fn unwrap_infallible<T>(result: Result<T, Infallible>) -> T {
-    match result {
-        Ok(value) => value,
-    }
+    let server = Server {
+        router,
+        limits: &HTTP_LIMITS,
+        sockets_max: listener.sockets_max,
+        tls: listener.tls,
+        closing: shutdown,
+    };
+    server.serve(vec![listener.socket]).await;
 }

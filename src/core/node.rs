@@ -23,11 +23,11 @@ pub use super::node_config::{Config, StartError};
 use super::node_config::{check_peers, check_plaintext, local_node_config};
 use super::raft::network::PeerChannels;
 use super::storage::data_dir::Storage;
-use crate::config::limits;
-use crate::platform::clock::SharedClock;
-use crate::telemetry::core_metrics::CoreMetrics;
-use crate::telemetry::metrics_push;
-use crate::tls::connector::Connector;
+use sidelock_config::limits;
+use sidelock_platform::clock::SharedClock;
+use sidelock_telemetry::core_metrics::CoreMetrics;
+use sidelock_telemetry::metrics_push;
+use sidelock_tls::connector::Connector;
 
 /// Time for each task to end when the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -91,6 +91,7 @@ impl CoreNode {
             ),
             shutdown_token: shutdown_token.clone(),
             page_permits: Arc::new(Semaphore::new(limits::LIVE_PAGES_MAX)),
+            policy_changes: Arc::default(),
             backup_permit: Arc::new(Semaphore::new(1)),
         };
         let services = GrpcServices {

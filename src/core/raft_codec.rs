@@ -11,8 +11,8 @@ use prost::Message;
 use super::raft_types::{
     CommandBatch, DiskId, LogEntry, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote,
 };
-use crate::wire::convert::disk::{self as stored, StoredDataError};
-use crate::wire::{disk, v1};
+use sidelock_wire::convert::disk::{self as stored, StoredDataError};
+use sidelock_wire::{disk, v1};
 
 /// Why bytes cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -26,17 +26,6 @@ pub enum CodecError {
     Commands(#[from] StoredDataError),
     #[error("it has the unknown format {0}")]
     Format(u32),
-}
-
-impl CodecError {
-    /// Whether a newer version of Sidelock has written the bytes.
-    pub fn is_newer(&self) -> bool {
-        match self {
-            Self::Format(_) => true,
-            Self::Commands(error) => error.is_newer(),
-            Self::Protobuf(_) | Self::Field(_) => false,
-        }
-    }
 }
 
 /// Encodes an entry as a `log.proto` Entry.

@@ -9,10 +9,10 @@ use openraft::alias;
 use openraft::impls::TokioRuntime;
 use prost::Message;
 
-use crate::table::{Command, Reply};
-use crate::telemetry::traces::SpanHandle;
-use crate::wire::convert::disk::{self as stored, StoredDataError};
-use crate::wire::disk;
+use sidelock_table::{Command, Reply};
+use sidelock_telemetry::traces::SpanHandle;
+use sidelock_wire::convert::disk::{self as stored, StoredDataError};
+use sidelock_wire::disk;
 
 openraft::declare_raft_types!(
     /// The Raft group of a cluster.
@@ -39,9 +39,11 @@ pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
 /// Commands that form one log entry and are applied in order. The proposer encodes them once; the log of every node
 /// holds the same bytes.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct CommandBatch {
     commands: Arc<Vec<Command>>,
+    /// When the leader proposed them, in milliseconds since 1970; 0 if that is unknown.
+    unix_ms: u64,
     encoded: Bytes,
     /// The trace span of the proposal, only on the node that proposed it. It is neither stored nor sent. Weak, because
     /// the log keeps entries in memory for long, and the span ends with the reply.
@@ -58,8 +60,18 @@ impl Eq for CommandBatch {}
 
 impl CommandBatch {
     pub fn new(commands: Vec<Command>) -> Self {
+        Self::proposed_at(0, commands)
+    }
+
+    /// A batch whose history records get this time of day.
+    pub fn proposed_at(unix_ms: u64, commands: Vec<Command>) -> Self {
+        let batch = disk::Batch {
+            unix_ms,
+            ..stored::encode_batch(&commands)
+        };
         Self {
-            encoded: stored::encode_batch(&commands).encode_to_vec().into(),
+            unix_ms,
+            encoded: batch.encode_to_vec().into(),
             commands: Arc::new(commands),
             span: Weak::new(),
         }
@@ -84,10 +96,15 @@ impl CommandBatch {
     pub fn decode(encoded: Bytes) -> Result<Self, StoredDataError> {
         let batch = disk::Batch::decode(encoded.clone())?;
         Ok(Self {
+            unix_ms: batch.unix_ms,
             commands: Arc::new(stored::decode_batch(batch)?),
             encoded,
             span: Weak::new(),
         })
+    }
+
+    pub fn unix_ms(&self) -> u64 {
+        self.unix_ms
     }
 
     pub fn commands(&self) -> &[Command] {
@@ -106,9 +123,23 @@ impl fmt::Display for CommandBatch {
     }
 }
 
+/// openraft logs entries. Commands contain session keys, the ids of durable claims, and values.
+impl fmt::Debug for CommandBatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 /// The replies to a [`CommandBatch`], in the order of its commands; empty for entries without commands.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub struct BatchReply(pub Vec<Reply>);
+
+/// Replies contain the same secrets as commands.
+impl fmt::Debug for BatchReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} replies", self.0.len())
+    }
+}
 
 /// 128 random bits, created with the data directory and never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

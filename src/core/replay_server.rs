@@ -1,9 +1,7 @@
 //! Serves the HTTP API and the web page of a replay.
 
-use std::io;
 use std::sync::Arc;
 
-use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -11,34 +9,27 @@ use tokio_util::sync::CancellationToken;
 use super::admin::context::ReplayContext;
 use super::admin::replay::router;
 use super::backup::replay::Replay;
-use super::listeners::serve_http;
-use crate::config::limits::LIVE_PAGES_MAX;
-use crate::platform::connection_limit::{ConnectionLimit, PROBE_RESERVE};
-use crate::tls::listener::ConnectionListener;
+use super::listeners::HTTP_LIMITS;
+use sidelock_config::limits::LIVE_PAGES_MAX;
+use sidelock_http::server::Server;
 
 /// Connections of each listener. A few people look at a replay.
 const CONNECTIONS_MAX: usize = 128;
 
 /// Serves until `shutdown` is cancelled.
-///
-/// # Errors
-/// If a listener cannot be used.
-pub async fn serve(
-    listeners: Vec<TcpListener>,
-    replay: Replay,
-    shutdown: CancellationToken,
-) -> io::Result<()> {
+pub async fn serve(listeners: Vec<TcpListener>, replay: Replay, shutdown: CancellationToken) {
     let router = router(Arc::new(ReplayContext {
         replay,
         shutdown_token: shutdown.clone(),
         page_permits: Arc::new(Semaphore::new(LIVE_PAGES_MAX)),
     }));
-    let listeners = listeners.into_iter().map(|listener| {
-        let limit = ConnectionLimit::new(CONNECTIONS_MAX, PROBE_RESERVE);
-        ConnectionListener::new(listener, None, limit)
-    });
-    let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
-    let servers = listeners.into_iter();
-    join_all(servers.map(|listener| serve_http(listener, shutdown.clone(), router.clone()))).await;
-    Ok(())
+    let sockets_max = CONNECTIONS_MAX * listeners.len();
+    let server = Server {
+        router,
+        limits: &HTTP_LIMITS,
+        sockets_max,
+        tls: None,
+        closing: shutdown,
+    };
+    server.serve(listeners).await;
 }

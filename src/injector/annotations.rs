@@ -4,7 +4,7 @@
 use super::pod::Pod;
 use super::quantity::Quantity;
 use super::warnings::{Warnings, quoted};
-use crate::config::duration;
+use sidelock_config::duration;
 
 /// All labels and annotations of this project begin with it.
 const PREFIX: &str = "sidelock.dev/";
@@ -19,8 +19,14 @@ const TTL: &str = "sidelock.dev/ttl";
 const SOCKET: &str = "sidelock.dev/socket";
 const REDIS: &str = "sidelock.dev/redis";
 const LOG_LEVEL: &str = "sidelock.dev/log-level";
+pub(super) const OTLP_ENDPOINT: &str = "sidelock.dev/otlp-endpoint";
+pub(super) const OTLP_PROTOCOL: &str = "sidelock.dev/otlp-protocol";
+pub(super) const OTLP_SECRET: &str = "sidelock.dev/otlp-secret";
+pub(super) const OTLP_CA: &str = "sidelock.dev/otlp-ca";
+pub(super) const TRACE_RATIO: &str = "sidelock.dev/trace-ratio";
+pub(super) const SERVICE_NAME: &str = "sidelock.dev/service-name";
 /// The annotations for authors of pods.
-const OPTIONS: [&str; 8] = [
+const OPTIONS: [&str; 14] = [
     TTL,
     SOCKET,
     REDIS,
@@ -29,6 +35,12 @@ const OPTIONS: [&str; 8] = [
     CPU.limit,
     MEMORY.request,
     MEMORY.limit,
+    OTLP_ENDPOINT,
+    OTLP_PROTOCOL,
+    OTLP_SECRET,
+    OTLP_CA,
+    TRACE_RATIO,
+    SERVICE_NAME,
 ];
 
 /// The port for the value `true`, which Redis has by default.
@@ -144,13 +156,13 @@ fn warn_about_unknown(pod: &Pod<'_>, warnings: &mut Warnings) {
             let known = OPTIONS.map(|option| &option[PREFIX.len()..]).join(", ");
             let name = quoted(name);
             warnings.add(format_args!(
-                "unknown annotation {name} ignored: the known ones are {known}"
+                "unknown annotation {name} ignored: use {known}"
             ));
         }
     }
 }
 
-fn warn_about_invalid(
+pub(super) fn warn_about_invalid(
     warnings: &mut Warnings,
     name: &str,
     value: &str,

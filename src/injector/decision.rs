@@ -11,6 +11,7 @@ use super::pod_changes;
 use super::settings::Settings;
 use super::sidecar_spec;
 use super::sidecar_spec::SidecarSpec;
+use super::telemetry;
 use super::warnings::Warnings;
 
 #[derive(Debug)]
@@ -113,10 +114,12 @@ fn inject(
              set dnsPolicy to ClusterFirstWithHostNet",
         );
     }
+    let telemetry = telemetry::for_pod(pod, &settings.telemetry, warnings);
     let sidecar = SidecarSpec {
         settings,
         namespace,
         options: &options,
+        telemetry: telemetry.as_ref(),
         pod,
     };
     let mut changed = object.clone();

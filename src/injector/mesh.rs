@@ -62,6 +62,10 @@ pub(super) const PORT_EXCLUSIONS: [PortExclusion; 4] = [
 ];
 
 impl PortExclusion {
+    pub(super) fn is_linkerd(&self) -> bool {
+        self.annotation.starts_with("config.linkerd.io/")
+    }
+
     /// The list for pods without this annotation.
     pub(super) fn default_ports<'a>(&self, defaults: &'a DefaultPortExclusions) -> &'a str {
         match self.inbound {

@@ -25,6 +25,15 @@ pub(super) struct Metadata<'a> {
     labels: Option<BTreeMap<&'a str, &'a str>>,
     #[serde(borrow)]
     annotations: Option<BTreeMap<&'a str, &'a str>>,
+    #[serde(borrow, rename = "ownerReferences")]
+    owners: Option<Vec<Reference<'a>>>,
+}
+
+/// Refers to another object. Kubernetes leaves out empty members.
+#[derive(Debug, Deserialize)]
+struct Reference<'a> {
+    kind: Option<&'a str>,
+    name: Option<&'a str>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -36,6 +45,8 @@ pub(super) struct PodSpec<'a> {
     pub(super) containers: Vec<Object<Container<'a>>>,
     #[serde(borrow)]
     volumes: Option<Vec<Named<'a>>>,
+    #[serde(borrow)]
+    image_pull_secrets: Option<Vec<Reference<'a>>>,
     host_network: Option<bool>,
     pub(super) dns_policy: Option<&'a str>,
     #[serde(borrow)]
@@ -114,6 +125,18 @@ impl<'a> Pod<'a> {
 
     pub(super) fn volume_names(&self) -> impl Iterator<Item = &'a str> {
         self.spec.volumes.iter().flatten().map(|volume| volume.name)
+    }
+
+    pub(super) fn has_pull_secret(&self, name: &str) -> bool {
+        let mut secrets = self.spec.image_pull_secrets.iter().flatten();
+        secrets.any(|secret| secret.name == Some(name))
+    }
+
+    /// Kind and name of the built-in controller that has created the pod.
+    pub(super) fn workload(&self) -> Option<(&'a str, &'a str)> {
+        let owners = self.metadata.owners.iter().flatten();
+        let mut owners = owners.filter_map(|owner| owner.kind.zip(owner.name));
+        owners.find(|(kind, _)| ["ReplicaSet", "StatefulSet", "DaemonSet", "Job"].contains(kind))
     }
 
     /// Whether the pod uses the network of its machine.

@@ -13,11 +13,12 @@ use super::sidecar_spec::SidecarSpec;
 use super::warnings::Warnings;
 
 /// The parts of a pod that change.
-const CHANGED_PATHS: [&str; 4] = [
+const CHANGED_PATHS: [&str; 5] = [
     "/metadata/annotations",
     "/spec/initContainers",
     "/spec/containers",
     "/spec/volumes",
+    "/spec/imagePullSecrets",
 ];
 /// Lists volumes that do not keep the autoscaler from moving the pod.
 const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
@@ -42,10 +43,18 @@ pub(super) fn inject(object: &mut Value, sidecar: &SidecarSpec<'_>) {
     let spec = &mut object["spec"];
     list_mut(spec, "initContainers").insert(position, sidecar.container());
     list_mut(spec, "volumes").extend(sidecar.volumes());
+    for name in &settings.pull_secrets {
+        if !pod.has_pull_secret(name) {
+            list_mut(spec, "imagePullSecrets").push(json!({"name": name}));
+        }
+    }
     let annotations = &mut object["metadata"]["annotations"];
     annotations[annotations::INJECTED] = json!(env!("CARGO_PKG_VERSION"));
     if let Some(CaSource::Inline(pem)) = &settings.ca_source {
         annotations[annotations::CA] = json!(pem);
+    }
+    if let Some(pem) = sidecar.collector_ca() {
+        annotations[annotations::OTLP_CA] = json!(pem);
     }
     extend_annotations(annotations, pod, options, settings);
 }
@@ -137,6 +146,10 @@ fn extend_annotations(
     let list = pod.annotation(SAFE_TO_EVICT).unwrap_or_default();
     annotations[SAFE_TO_EVICT] = json!(mesh::with_names(list, volumes));
     for exclusion in &mesh::PORT_EXCLUSIONS {
+        let is_absent = pod.annotation(exclusion.annotation).is_none();
+        if is_absent && exclusion.is_linkerd() && !settings.annotates_for_linkerd {
+            continue;
+        }
         let ports = match exclusion.inbound {
             true if pod.has_host_network() => continue, // the sidecar uses no port
             true => vec![sidecar_spec::ADMIN_PORT],

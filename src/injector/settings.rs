@@ -1,5 +1,7 @@
 //! The operator's settings for the sidecars of all pods.
 
+use std::collections::BTreeMap;
+
 use super::kubernetes_version::KubernetesVersion;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +20,26 @@ pub struct Settings {
     pub kubernetes_version: Option<KubernetesVersion>,
     /// The ports that the service mesh excludes by default.
     pub default_exclusions: DefaultPortExclusions,
+    /// Whether pods get Linkerd's lists of ports. A list on a pod hides that of its namespace.
+    pub annotates_for_linkerd: bool,
+    /// Whether sidecars name a seccomp profile. OpenShift refuses that in pods with an older constraint, such as `anyuid`.
+    pub sets_seccomp_profile: bool,
+    /// Secrets for pulling `image`, in the namespace of the pod.
+    pub pull_secrets: Vec<String>,
+    /// The link from the sidecar's web page to a trace.
+    pub trace_url: Option<String>,
+    pub telemetry: TelemetrySettings,
+}
+
+/// Where sidecars send traces and metrics.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TelemetrySettings {
+    /// `OTEL_` variables. Sidecars get them only if one names an endpoint.
+    pub variables: BTreeMap<String, String>,
+    /// A secret in the namespace of the pod, with the headers for the collector.
+    pub headers_secret: Option<String>,
+    /// The authorities of the collector, as PEM.
+    pub ca: Option<String>,
 }
 
 /// The source from which a pod gets the certificate authorities of the Sidelock cluster.

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use super::annotations;
 use super::annotations::{PodOptions, ResourceRequirement};
 use super::pod::Pod;
-use super::settings::{CaSource, Settings};
+use super::settings::{CaSource, Settings, TelemetrySettings};
+use super::telemetry;
 
 pub(super) const CONTAINER_NAME: &str = "sidelock";
 /// Keeps the sidecar's state when its container restarts.
@@ -15,7 +16,10 @@ pub(super) const STATE_VOLUME: &str = "sidelock-state";
 pub(super) const SOCKET_VOLUME: &str = "sidelock-socket";
 /// Contains the token and the certificate authorities.
 const IDENTITY_VOLUME: &str = "sidelock-identity";
-pub(super) const VOLUME_NAMES: [&str; 3] = [STATE_VOLUME, SOCKET_VOLUME, IDENTITY_VOLUME];
+/// Contains the certificate authorities of the collector.
+const OTLP_VOLUME: &str = "sidelock-otlp";
+pub(super) const VOLUME_NAMES: [&str; 4] =
+    [STATE_VOLUME, SOCKET_VOLUME, IDENTITY_VOLUME, OTLP_VOLUME];
 
 /// The address of the local API.
 pub(super) const API_URL: &str = "http://127.0.0.1:5625";
@@ -48,6 +52,7 @@ pub(super) struct SidecarSpec<'a> {
     pub(super) settings: &'a Settings,
     pub(super) namespace: &'a str,
     pub(super) options: &'a PodOptions,
+    pub(super) telemetry: Option<&'a TelemetrySettings>,
     pub(super) pod: &'a Pod<'a>,
 }
 
@@ -92,7 +97,15 @@ impl SidecarSpec<'_> {
                 .collect();
             volumes.push(json!({"name": IDENTITY_VOLUME, "projected": {"sources": sources}}));
         }
+        if self.collector_ca().is_some() {
+            let source = annotation_volume_source(annotations::OTLP_CA);
+            volumes.push(json!({"name": OTLP_VOLUME, "projected": {"sources": [source]}}));
+        }
         volumes
+    }
+
+    pub(super) fn collector_ca(&self) -> Option<&str> {
+        self.telemetry?.ca.as_deref()
     }
 
     fn token_source(&self) -> Option<Value> {
@@ -149,6 +162,12 @@ impl SidecarSpec<'_> {
         if let Some(filter) = &self.options.log_filter {
             env.push(json!({"name": "SIDELOCK_LOG", "value": filter}));
         }
+        if let Some(url) = &self.settings.trace_url {
+            env.push(json!({"name": "SIDELOCK_TRACE_URL", "value": url}));
+        }
+        if let Some(settings) = self.telemetry {
+            env.extend(telemetry::env(settings, self.pod, namespace));
+        }
         env
     }
 
@@ -166,6 +185,11 @@ impl SidecarSpec<'_> {
                 json!({"name": IDENTITY_VOLUME, "mountPath": IDENTITY_DIR, "readOnly": true}),
             );
         }
+        if self.collector_ca().is_some() {
+            mounts.push(
+                json!({"name": OTLP_VOLUME, "mountPath": telemetry::CA_DIR, "readOnly": true}),
+            );
+        }
         mounts
     }
 
@@ -176,8 +200,10 @@ impl SidecarSpec<'_> {
             "capabilities": {"drop": ["ALL"]},
             "readOnlyRootFilesystem": true,
             "runAsNonRoot": true,
-            "seccompProfile": {"type": "RuntimeDefault"},
         });
+        if self.settings.sets_seccomp_profile {
+            security_context["seccompProfile"] = json!({"type": "RuntimeDefault"});
+        }
         if self.pod.runs_as_root() {
             security_context["runAsUser"] = json!(NONROOT_UID);
         }
@@ -236,12 +262,16 @@ fn ca_volume_source(ca_source: &CaSource) -> Value {
             "name": name,
             "items": [{"key": CONFIG_MAP_KEY, "path": "ca.pem"}],
         }}),
-        CaSource::Inline(_) => json!({"downwardAPI": {"items": [{
-            "path": "ca.pem",
-            "fieldRef": {
-                "apiVersion": "v1",
-                "fieldPath": format!("metadata.annotations['{}']", annotations::CA),
-            },
-        }]}}),
+        CaSource::Inline(_) => annotation_volume_source(annotations::CA),
     }
+}
+
+fn annotation_volume_source(annotation: &str) -> Value {
+    json!({"downwardAPI": {"items": [{
+        "path": "ca.pem",
+        "fieldRef": {
+            "apiVersion": "v1",
+            "fieldPath": format!("metadata.annotations['{annotation}']"),
+        },
+    }]}})
 }

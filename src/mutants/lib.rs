@@ -37,7 +37,7 @@ mutants! {
     /// An acknowledgement sets the deadline by the newest renewal, not by the renewal that it acknowledges.
     AnyAckMovesDeadline by "lock_manager a_later_unacknowledged_renewal_does_not_move_the_deadline",
     /// The deadline has no margin for clocks that run at different rates.
-    RatesIgnored by "sim 437",
+    RatesIgnored by "sim 511",
     /// The table applies a renewal with an old number.
     OldRenewalCounts by "model",
     /// After a change of leader, session timers continue with their remaining time instead of a full TTL.
@@ -63,9 +63,9 @@ mutants! {
     OldClusterFollowed by "sidecar a_sidecar_follows_a_restored_cluster",
     // Order and identity of operations.
     /// The table applies operations of a sidecar process that another one has replaced.
-    OldGenerationAccepted by "sim 535",
+    OldGenerationAccepted by "rules a_restarted_sidecar_shuts_out_its_predecessors",
     /// A restarted sidecar process uses the generation of its predecessor.
-    SameGeneration by "sim 535",
+    SameGeneration by "lock_manager each_process_opens_the_session_with_a_greater_generation",
     /// The table applies a resent operation again.
     OperationAppliedTwice by "model",
     /// The table keeps no replies for resent operations.
@@ -75,7 +75,7 @@ mutants! {
     /// A restarted sidecar process releases claims that its predecessor still held.
     TakeoverFreesHeld by "sim",
     /// The record of a claim names an operation that was never applied.
-    OldNumbersSaved by "sim 325",
+    OldNumbersSaved by "lock_manager the_number_of_a_request_that_was_never_applied_leaves_the_state_file",
     // Tokens.
     /// The token counter increases by one instead of the length of the reserved block.
     TokenBlockNotCounted by "sim",
@@ -180,6 +180,10 @@ mutants! {
     OwnerHasTwoHere by "lock_manager an_owner_with_a_local_grant_gets_no_second_one_locally",
     /// The sidecar grants an exclusive claim under a shared delegation.
     SharedDelegationCoversExclusive by "sim",
+    /// Claims that have waited at a sidecar join the cluster's queue at its end.
+    ReservedPlacesIgnored by "rules local_waiters_keep_their_places_when_a_delegation_is_recalled",
+    /// A sidecar goes on collecting waiters behind its request although another claim has queued behind it.
+    WaitingRequestNotRecalled by "rules a_waiting_request_is_recalled_by_the_next_claim_of_its_priority",
     // Redis clients.
     /// A transaction takes a lock that somebody else has taken since its client has found it free.
     AbsentKeyNotCompared by "rules a_transaction_has_no_effect_if_anything_that_was_read_has_changed",

@@ -21,6 +21,11 @@ impl Instant {
         self.0
     }
 
+    /// Whole milliseconds since boot.
+    pub fn as_millis(self) -> u64 {
+        u64::try_from(self.0.as_millis()).unwrap_or(u64::MAX)
+    }
+
     /// The time from `earlier` to `self`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
@@ -45,6 +50,11 @@ impl fmt::Debug for Instant {
 /// A source of time. Tests and simulations use their own.
 pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Instant;
+
+    /// Milliseconds since 1970, for people. A simulated machine has booted in 1970.
+    fn unix_ms(&self) -> u64 {
+        self.now().as_millis()
+    }
 }
 
 pub type SharedClock = Arc<dyn Clock>;
@@ -54,6 +64,10 @@ pub type SharedClock = Arc<dyn Clock>;
 pub struct BootClock;
 
 impl Clock for BootClock {
+    fn unix_ms(&self) -> u64 {
+        unix_nanos() / 1_000_000
+    }
+
     #[expect(
         clippy::disallowed_methods,
         reason = "the one place that reads a clock"

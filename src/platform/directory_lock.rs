@@ -8,7 +8,7 @@ use std::path::Path;
 /// A lock of a directory, until this is dropped.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    _files: [File; 2],
+    files: [File; 2],
 }
 
 impl DirectoryLock {
@@ -25,9 +25,36 @@ impl DirectoryLock {
             .mode(0o600)
             .open(dir.join(file_name))?;
         let files = [File::open(dir)?, file];
-        for file in &files {
+        let lock = Self { files };
+        for file in &lock.files {
             file.try_lock()?;
         }
-        Ok(Self { _files: files })
+        Ok(lock)
+    }
+}
+
+impl Drop for DirectoryLock {
+    /// Closing is not enough: a child process shares the lock from its fork to its exec.
+    fn drop(&mut self) {
+        for file in &self.files {
+            file.unlock().ok();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inherited_descriptor_does_not_keep_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = DirectoryLock::acquire(dir.path(), "lock").unwrap();
+        let _inherited = lock.files.each_ref().map(|file| file.try_clone().unwrap());
+        for _attempt in 0..2 {
+            DirectoryLock::acquire(dir.path(), "lock").unwrap_err();
+        }
+        drop(lock);
+        DirectoryLock::acquire(dir.path(), "lock").unwrap();
     }
 }

@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 
+use super::arguments::{checked_ttl, parse_expiry};
+pub use super::arguments::{parse_database, parse_integer, syntax_error};
 use super::keyspace::{Condition, Keyspace};
+use super::libraries::{python_redis_lock, redisson, symfony};
 use super::reply::Reply;
 use super::request::Request;
-use crate::config::limits::TTL_MS_MAX;
-use crate::table::durable::key_view::LONGEST_TTL_MS;
+use super::value::Value;
+use sidelock_table::durable::key_view::LONGEST_TTL_MS;
 
 /// A command, and how many arguments it has, the name not included.
 #[derive(Debug)]
@@ -43,13 +46,19 @@ const fn other(name: &'static str, min: usize, max: usize) -> Command {
     command(name, min, max, Place::Connections)
 }
 
-const COMMANDS: [Command; 36] = [
+const fn scripted(name: &'static str, min: usize, max: usize) -> Command {
+    command(name, min, max, Place::Scripts)
+}
+
+const COMMANDS: &[Command] = &[
     key("SET", 2, MANY),
     key("SETNX", 2, 2),
     key("MSET", 2, MANY),
     key("MSETNX", 2, MANY),
-    key("EXPIRE", 2, 2),
-    key("PEXPIRE", 2, 2),
+    key("EXPIRE", 2, MANY),
+    key("PEXPIRE", 2, MANY),
+    key("EXPIREAT", 2, MANY),
+    key("PEXPIREAT", 2, MANY),
     key("DEL", 1, MANY),
     key("UNLINK", 1, MANY),
     key("DELIFEQ", 2, 2),
@@ -64,7 +73,20 @@ const COMMANDS: [Command; 36] = [
     key("SIDELOCK.TOKEN", 2, 2),
     key("PING", 0, 1),
     key("ECHO", 1, 1),
-    command("PUBLISH", 2, 2, Place::Scripts),
+    key("TIME", 0, 0),
+    key("HEXISTS", 2, 2),
+    key("HGET", 2, 2),
+    scripted("HINCRBY", 3, 3),
+    scripted("INCR", 1, 1),
+    scripted("LPUSH", 2, 2),
+    scripted("ZADD", 3, MANY),
+    scripted("ZREM", 2, MANY),
+    scripted("ZSCORE", 2, 2),
+    scripted("ZCOUNT", 3, 3),
+    scripted("ZREVRANGE", 3, 4),
+    scripted("ZREMRANGEBYSCORE", 3, 3),
+    scripted("PUBLISH", 2, 2),
+    scripted("SELECT", 1, 1),
     other("EVAL", 2, MANY),
     other("EVALSHA", 2, MANY),
     other("SCRIPT", 1, MANY),
@@ -80,6 +102,13 @@ const COMMANDS: [Command; 36] = [
     other("COMMAND", 0, MANY),
     other("INFO", 0, MANY),
     other("QUIT", 0, MANY),
+    other("SUBSCRIBE", 1, MANY),
+    other("PSUBSCRIBE", 1, MANY),
+    other("UNSUBSCRIBE", 0, MANY),
+    other("PUNSUBSCRIBE", 0, MANY),
+    other("BLPOP", 2, MANY),
+    other("SCAN", 1, MANY),
+    other("KEYS", 1, 1),
 ];
 
 /// Finds the command of a request that a script or a connection has sent.
@@ -95,9 +124,12 @@ pub fn find(request: &Request, from: Place) -> Result<&'static Command, Reply> {
     });
     let Some(command) = command else {
         let name = String::from_utf8_lossy(name);
-        return Err(Reply::error(format_args!(
-            "unknown command '{name}': this is Sidelock, which speaks the commands of locks only"
-        )));
+        // The words of Redis. After `ERR unknown command`, Redisson would repeat a script without end.
+        let problem = match from {
+            Place::Scripts => "Unknown Redis command called from script",
+            Place::Anywhere | Place::Connections => "unknown command",
+        };
+        return Err(Reply::unsupported(format_args!("{problem} '{name}'")));
     };
     let (min, max) = command.arguments;
     match (min..=max).contains(&(request.len() - 1)) {
@@ -113,7 +145,22 @@ pub fn find(request: &Request, from: Place) -> Result<&'static Command, Reply> {
 
 /// Runs a command on the copy of the keys.
 pub fn run(keyspace: &mut Keyspace, command: &Command, request: &Request) -> Reply {
-    run_checked(keyspace, command, &request[1..]).unwrap_or_else(|error| error)
+    let arguments = &request[1..];
+    // Libraries have keys beside their locks, which must not become locks.
+    let emulated = redisson::emulate(keyspace, command.name, arguments)
+        .or_else(|| python_redis_lock::emulate(keyspace, command.name, arguments).map(Ok))
+        .or_else(|| symfony::emulate(command.name, arguments).map(Ok));
+    if let Some(result) = emulated {
+        return result.unwrap_or_else(|error| error);
+    }
+    let result = match command.name {
+        // These can fail at a later key.
+        "MSET" | "MSETNX" | "DEL" | "UNLINK" => {
+            keyspace.all_or_nothing(|keyspace| run_checked(keyspace, command, arguments))
+        }
+        _ => run_checked(keyspace, command, arguments),
+    };
+    result.unwrap_or_else(|error| error)
 }
 
 fn run_checked(
@@ -129,8 +176,10 @@ fn run_checked(
             Reply::Integer(is_set.into())
         }
         "MSET" | "MSETNX" => set_many(keyspace, command.name == "MSETNX", arguments)?,
-        "EXPIRE" => expire(keyspace, &first, parse_ttl(&arguments[1], 1_000)?)?,
-        "PEXPIRE" => expire(keyspace, &first, parse_ttl(&arguments[1], 1)?)?,
+        "EXPIRE" => expire(keyspace, b"EX", arguments)?,
+        "PEXPIRE" => expire(keyspace, b"PX", arguments)?,
+        "EXPIREAT" => expire(keyspace, b"EXAT", arguments)?,
+        "PEXPIREAT" => expire(keyspace, b"PXAT", arguments)?,
         "DEL" | "UNLINK" => count(arguments, |key| keyspace.delete(key))?,
         "DELIFEQ" => delete_if_equal(keyspace, &first, &arguments[1])?,
         "DELEX" => match arguments {
@@ -143,7 +192,10 @@ fn run_checked(
         "GET" => keyspace.get(&first)?.map_or(Reply::Null, Reply::Bulk),
         "MGET" => {
             let values = arguments.iter().map(|key| keyspace.get(key));
-            let values = values.map(|value| Ok(value?.map_or(Reply::Null, Reply::Bulk)));
+            let values = values.map(|value| match value {
+                Err(error) if error == Reply::wrong_type() => Ok(Reply::Null),
+                value => Ok(value?.map_or(Reply::Null, Reply::Bulk)),
+            });
             Reply::Array(values.collect::<Result<_, Reply>>()?)
         }
         "GETRANGE" => {
@@ -152,10 +204,13 @@ fn run_checked(
             Reply::Bulk(range(&value, start, end))
         }
         "EXISTS" => count(arguments, |key| keyspace.exists(key))?,
-        "TYPE" => match keyspace.exists(&first)? {
-            true => Reply::status("string"),
-            false => Reply::status("none"),
-        },
+        "TYPE" => Reply::status(
+            keyspace
+                .read(&first)?
+                .value
+                .as_ref()
+                .map_or("none", Value::type_name),
+        ),
         "PTTL" => Reply::Integer(keyspace.ttl_ms(&first)?),
         "TTL" => match keyspace.ttl_ms(&first)? {
             ms @ ..0 => Reply::Integer(ms),
@@ -164,39 +219,60 @@ fn run_checked(
         },
         "SIDELOCK.TOKEN" => {
             let token = keyspace.token(&first, &arguments[1])?;
-            Reply::Integer(i64::try_from(token).unwrap_or(i64::MAX))
+            Reply::count(token)
         }
         "PING" if arguments.is_empty() => Reply::status("PONG"),
         "PING" | "ECHO" => Reply::Bulk(first),
-        // There are no subscribers. Scripts notify waiting clients, which also look by themselves.
+        "TIME" => {
+            let ms = keyspace.unix_ms();
+            Reply::Array(
+                [ms / 1_000, ms % 1_000 * 1_000]
+                    .map(|it| Reply::text(it.to_string()))
+                    .into(),
+            )
+        }
+        "SELECT" => {
+            keyspace.select(parse_database(&first)?);
+            Reply::OK
+        }
+        "HEXISTS" | "HGET" | "HINCRBY" => redisson::run_on_hash(keyspace, command.name, arguments)?,
+        name if name.starts_with('Z') => symfony::run_on_sorted_set(keyspace, name, arguments)?,
+        "INCR" | "LPUSH" => Reply::unsupported("a key cannot be a counter or a list"),
+        // Subscribers get their messages from the state of the lock.
         "PUBLISH" => Reply::Integer(0),
         name => unreachable!("{name} needs a connection"),
     })
 }
 
 fn set(keyspace: &mut Keyspace, arguments: &[Bytes]) -> Result<Reply, Reply> {
-    let (mut condition, mut ttl_ms) = (Condition::None, None);
+    let mut condition = Condition::None;
+    let mut expiry: Option<(Vec<u8>, &Bytes)> = None;
     let mut options = arguments[2..].iter();
     while let Some(option) = options.next() {
         let name = option.to_ascii_uppercase();
-        match (name.as_slice(), &condition, ttl_ms) {
-            (b"NX", Condition::None, _) => condition = Condition::Absent,
-            (b"XX", Condition::None, _) => condition = Condition::Present,
-            (b"IFEQ", Condition::None, _) => {
+        match (name.as_slice(), &condition) {
+            (b"NX", Condition::None | Condition::Absent) => condition = Condition::Absent,
+            (b"XX", Condition::None | Condition::Present) => condition = Condition::Present,
+            (b"IFEQ", Condition::None) => {
                 let value = options.next().ok_or_else(syntax_error)?;
                 condition = Condition::Equals(value.clone());
             }
-            (b"EX" | b"PX", _, None) => {
-                let unit_ms = if name == b"EX" { 1_000 } else { 1 };
-                let ttl = parse_ttl(options.next().ok_or_else(syntax_error)?, unit_ms)?;
-                let ttl =
-                    ttl.ok_or_else(|| Reply::error("invalid expire time in 'set' command"))?;
-                ttl_ms = Some(ttl);
+            (b"EX" | b"PX" | b"EXAT" | b"PXAT", _)
+                if expiry.as_ref().is_none_or(|(unit, _)| *unit == name) =>
+            {
+                expiry = Some((name.clone(), options.next().ok_or_else(syntax_error)?));
+            }
+            (b"GET" | b"KEEPTTL", _) => {
+                return Err(Reply::unsupported("SET has no option GET or KEEPTTL"));
             }
             _ => return Err(syntax_error()),
         }
     }
-    let ttl_ms = ttl_ms.unwrap_or(LONGEST_TTL_MS);
+    let ttl_ms = match expiry {
+        Some((unit, time)) => checked_ttl(parse_expiry(time, &unit, keyspace.unix_ms())?)?
+            .ok_or_else(|| Reply::error("invalid expire time in 'set' command"))?,
+        None => LONGEST_TTL_MS,
+    };
     let is_set = keyspace.set(&arguments[0], &arguments[1], &condition, ttl_ms)?;
     Ok(if is_set { Reply::OK } else { Reply::Null })
 }
@@ -213,7 +289,12 @@ fn set_many(keyspace: &mut Keyspace, if_absent: bool, arguments: &[Bytes]) -> Re
         }
     }
     for [key, value] in pairs {
-        keyspace.set(key, value, &Condition::None, LONGEST_TTL_MS)?;
+        if !keyspace.set(key, value, &Condition::None, LONGEST_TTL_MS)? {
+            let key = String::from_utf8_lossy(key);
+            return Err(Reply::error(format_args!(
+                "{key} cannot be renewed any more"
+            )));
+        }
     }
     Ok(if if_absent {
         Reply::Integer(1)
@@ -222,9 +303,32 @@ fn set_many(keyspace: &mut Keyspace, if_absent: bool, arguments: &[Bytes]) -> Re
     })
 }
 
-/// Without a time, the key ends now.
-fn expire(keyspace: &mut Keyspace, key: &[u8], ttl_ms: Option<u32>) -> Result<Reply, Reply> {
-    let has_changed = match ttl_ms {
+/// If the time is over, the key ends now.
+fn expire(keyspace: &mut Keyspace, unit: &[u8], arguments: &[Bytes]) -> Result<Reply, Reply> {
+    let (key, options) = (&arguments[0], &arguments[2..]);
+    let counts = [b"NX", b"XX", b"GT", b"LT"].map(|name| {
+        options
+            .iter()
+            .filter(|it| it.eq_ignore_ascii_case(name))
+            .count()
+    });
+    let [nx, xx, gt, lt] = counts.map(|count| count > 0);
+    if counts.iter().sum::<usize>() < options.len() || (nx && (xx || gt || lt)) || (gt && lt) {
+        return Err(Reply::error(
+            "the options are NX alone, or XX and one of GT and LT",
+        ));
+    }
+    let ttl_ms = parse_expiry(&arguments[1], unit, keyspace.unix_ms())?;
+    if !options.is_empty() {
+        let is_skipped = match keyspace.ttl_ms(key)? {
+            ..0 => xx || gt,
+            left_ms => nx || (gt && ttl_ms <= left_ms) || (lt && ttl_ms >= left_ms),
+        };
+        if is_skipped {
+            return Ok(Reply::Integer(0));
+        }
+    }
+    let has_changed = match checked_ttl(ttl_ms)? {
         Some(ttl_ms) => keyspace.renew(key, ttl_ms)?,
         None => keyspace.delete(key)?,
     };
@@ -257,33 +361,12 @@ fn range(value: &Bytes, start: i64, end: i64) -> Bytes {
             at
         }
     };
+    let is_reversed = start < 0 && end < start;
     let start = position(start).max(0);
-    let end = position(end).min(length - 1);
-    if start > end {
+    let end = position(end).max(0).min(length - 1);
+    if is_reversed || start > end {
         return Bytes::new();
     }
     let index = |at: i64| usize::try_from(at).unwrap_or(0);
     value.slice(index(start)..=index(end))
-}
-
-/// A time in milliseconds. `None` if it is not positive.
-fn parse_ttl(text: &[u8], unit_ms: i64) -> Result<Option<u32>, Reply> {
-    let ttl_ms = parse_integer(text)?.saturating_mul(unit_ms);
-    if ttl_ms > TTL_MS_MAX.cast_signed() {
-        return Err(Reply::error(format_args!(
-            "the longest time for which a lock can be held without a renewal is {TTL_MS_MAX} ms"
-        )));
-    }
-    Ok(u32::try_from(ttl_ms).ok().filter(|ttl_ms| *ttl_ms > 0))
-}
-
-pub fn parse_integer(text: &[u8]) -> Result<i64, Reply> {
-    let number = std::str::from_utf8(text)
-        .ok()
-        .and_then(|it| it.parse().ok());
-    number.ok_or_else(|| Reply::error("value is not an integer or out of range"))
-}
-
-pub fn syntax_error() -> Reply {
-    Reply::error("syntax error")
 }

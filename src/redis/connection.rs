@@ -5,28 +5,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
+use super::arguments::unknown_subcommand;
 use super::commands::{self, Command, Place, parse_integer, syntax_error};
 use super::executor::{Abort, Executor, KnownKeys, Step};
 use super::interpreter;
 use super::keyspace::Caller;
+use super::listing::Listing;
 use super::reply::{Reply, Version};
 use super::request::Request;
 use super::script_cache::Script;
-use crate::config::api_token::ApiToken;
-use crate::config::limits::{REDIS_ARGUMENTS_MAX, REDIS_DATABASES};
-use crate::config::watched_file::WatchedFile;
-use crate::table::durable::key_view::KEYS_MAX;
-use crate::telemetry::names;
-use crate::telemetry::traces::SpanHandle;
-
-/// The version of Redis whose commands are known here.
-const REDIS_VERSION: &str = "7.4.0";
+use super::server_info::{self, REDIS_VERSION};
+use super::waiting::blocking;
+use super::waiting::subscriptions::Subscriptions;
+use sidelock_config::api_token::ApiToken;
+use sidelock_config::limits::REDIS_ARGUMENTS_MAX;
+use sidelock_config::watched_file::WatchedFile;
+use sidelock_table::durable::key_view::KEYS_MAX;
+use sidelock_telemetry::names;
+use sidelock_telemetry::traces::SpanHandle;
 
 static LAST_ID: AtomicI64 = AtomicI64::new(0);
 
 pub struct Connection {
     executor: Arc<Executor>,
+    listing: Arc<Listing>,
+    subscriptions: Subscriptions,
+    /// The coming reply to `BLPOP`. Later commands wait for it.
+    blocked: Option<BoxFuture<'static, Reply>>,
     /// The client must send this token, if there is one.
     token: Option<Arc<WatchedFile<ApiToken>>>,
     id: i64,
@@ -49,25 +56,76 @@ struct Queue {
     has_failed: bool,
 }
 
+impl Queue {
+    /// A script that an earlier command of the transaction will load.
+    fn loaded_script(&self, sha1: &[u8]) -> Option<Arc<Script>> {
+        self.steps.iter().find_map(|step| match step {
+            Step::Deferred(command, request)
+                if command.name == "SCRIPT" && request[1].eq_ignore_ascii_case(b"LOAD") =>
+            {
+                let script = Script::new(request.get(2)?.clone());
+                sha1.eq_ignore_ascii_case(script.sha1.as_bytes())
+                    .then_some(script)
+            }
+            _ => None,
+        })
+    }
+}
+
 impl Connection {
-    pub fn new(executor: Arc<Executor>, token: Option<Arc<WatchedFile<ApiToken>>>) -> Self {
+    pub fn new(
+        executor: Arc<Executor>,
+        listing: Arc<Listing>,
+        token: Option<Arc<WatchedFile<ApiToken>>>,
+    ) -> Self {
         Self {
+            subscriptions: Subscriptions::new(executor.watchers.clone()),
+            caller: Caller {
+                finished_unlocks: executor.finished_unlocks.clone(),
+                ..Caller::default()
+            },
             executor,
+            listing,
+            blocked: None,
             is_authenticated: token.is_none(),
             token,
             id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
             version: Version::default(),
-            caller: Caller::default(),
+
             watched: KnownKeys::new(),
             queued: None,
             is_closing: false,
         }
     }
 
+    pub fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
+    }
+
+    /// Waits for a message, or for the reply to `BLPOP`. Dropping the future loses nothing.
+    pub async fn next_wake_up(&mut self) -> Reply {
+        let Some(blocked) = &mut self.blocked else {
+            return self.subscriptions.next_message().await;
+        };
+        let reply = tokio::select! {
+            reply = blocked => reply,
+            message = self.subscriptions.next_message() => return message,
+        };
+        self.blocked = None;
+        reply
+    }
+
     /// Runs a request.
     pub async fn answer(&mut self, request: Request) -> Reply {
         let command = match commands::find(&request, Place::Connections) {
             Ok(command) => command,
+            Err(_) if request[0].eq_ignore_ascii_case(b"EXEC") => {
+                self.queued = None;
+                self.watched.clear();
+                let error = Reply::Error("EXECABORT EXEC takes no arguments".to_owned());
+                self.count("EXEC", &error);
+                return error;
+            }
             Err(error) => {
                 if let Some(queue) = &mut self.queued {
                     queue.has_failed = true;
@@ -79,11 +137,12 @@ impl Connection {
         // The protocol has no place for a trace context.
         let no_parent = HashMap::new();
         let span = SpanHandle::from_request("redis", command.name, &no_parent);
+        self.caller.traceparent = span.traceparent();
         self.caller.trace_id = span.trace_id().unwrap_or_default().into();
         let reply = self.run(command, request, &span).await;
         let reply = reply.unwrap_or_else(|error| error);
         if let Reply::Error(text) = &reply {
-            span.set_error(text.clone());
+            span.set_error(error_code(text));
         }
         self.count(command.name, &reply);
         reply
@@ -109,17 +168,24 @@ impl Connection {
         if !self.is_authenticated && !matches!(command.name, "AUTH" | "HELLO" | "QUIT") {
             return Err(Reply::Error("NOAUTH Authentication required.".to_owned()));
         }
+        // In RESP2, a client could not tell other replies from messages.
+        let is_subscriber = self.version == Version::Resp2 && !self.subscriptions.is_empty();
         match command.name {
             "QUIT" => self.is_closing = true,
-            "AUTH" => self.authenticate(&arguments[arguments.len() - 1])?,
-            "HELLO" => return self.greet(arguments),
-            "SELECT" => self.select(&arguments[0])?,
-            "CLIENT" => return self.describe_client(arguments),
-            "COMMAND" => return Ok(Reply::Array(Vec::new())),
-            "INFO" => return Ok(Reply::text(info())),
-            "SCRIPT" => return self.manage_scripts(arguments),
+            "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE" => {
+                return self.run_alone(command.name, arguments).await;
+            }
+            "PING" if is_subscriber => {
+                let text = arguments.first().cloned().unwrap_or_default();
+                return Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text)]));
+            }
+            name if is_subscriber => {
+                return Err(Reply::error(format_args!(
+                    "Can't execute '{name}': a subscriber can only send (P)SUBSCRIBE, (P)UNSUBSCRIBE, PING and QUIT"
+                )));
+            }
+            "BLPOP" | "SCAN" | "KEYS" => return self.run_alone(command.name, arguments).await,
             "WATCH" => self.watch(arguments).await?,
-            "UNWATCH" => self.watched.clear(),
             "MULTI" if self.queued.is_some() => {
                 return Err(Reply::error("MULTI calls can not be nested"));
             }
@@ -134,7 +200,50 @@ impl Connection {
         Ok(Reply::OK)
     }
 
-    /// Runs a command that uses keys, now or with `EXEC`.
+    /// Runs a command that cannot be part of a transaction.
+    async fn run_alone(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
+        if let Some(queue) = &mut self.queued {
+            queue.has_failed = true;
+            return Err(Reply::unsupported(format_args!(
+                "{name} inside MULTI is not allowed"
+            )));
+        }
+        let (caller, executor) = (&self.caller, &self.executor);
+        match name {
+            "SCAN" => self.listing.scan(&caller.prefix, arguments).await,
+            "KEYS" => self.listing.keys(&caller.prefix, &arguments[0]).await,
+            "BLPOP" => {
+                let places = &executor.blocked_clients;
+                self.blocked = Some(blocking::block(
+                    &executor.watchers,
+                    places,
+                    caller,
+                    arguments,
+                )?);
+                Ok(Reply::Several(Vec::new()))
+            }
+            "SUBSCRIBE" | "PSUBSCRIBE" => self.subscriptions.subscribe(caller, name, arguments),
+            _ => Ok(self.subscriptions.unsubscribe(name, arguments)),
+        }
+    }
+
+    /// Runs a command without keys.
+    fn run_keyless(&mut self, command: &Command, arguments: &[Bytes]) -> Result<Reply, Reply> {
+        match command.name {
+            "AUTH" => self.authenticate(&arguments[arguments.len() - 1])?,
+            "HELLO" => return self.greet(arguments),
+            "SELECT" => self.caller.prefix = commands::parse_database(&arguments[0])?,
+            "CLIENT" => return self.describe_client(arguments),
+            "COMMAND" => return Ok(server_info::describe_commands(arguments)),
+            "INFO" => return Ok(server_info::info(arguments)),
+            "SCRIPT" => return self.manage_scripts(arguments),
+            "UNWATCH" => self.watched.clear(),
+            name => unreachable!("{name} is never deferred"),
+        }
+        Ok(Reply::OK)
+    }
+
+    /// Runs a command, now or with `EXEC`.
     async fn run_step(
         &mut self,
         command: &'static Command,
@@ -145,8 +254,8 @@ impl Connection {
         let step = self.step(command, request);
         if let Some(queue) = &mut self.queued {
             queue.size += size;
-            queue.has_failed |= step.is_err() || queue.size > REDIS_ARGUMENTS_MAX;
-            queue.steps.push(step?);
+            queue.has_failed |= queue.size > REDIS_ARGUMENTS_MAX;
+            queue.steps.push(step.unwrap_or_else(Step::Failed));
             return match queue.size > REDIS_ARGUMENTS_MAX {
                 true => {
                     queue.steps.clear();
@@ -156,33 +265,44 @@ impl Connection {
             };
         }
         let step = step?;
+        if let Step::Deferred(command, request) = &step {
+            return self.run_keyless(command, &request[1..]);
+        }
         if span.is_recording()
             && let Some(key) = step.first_key()
         {
             let key = String::from_utf8_lossy(key).into_owned();
             span.set_attribute(names::LOCK_NAME, key);
         }
-        let steps = Arc::from([step]);
-        let watched = KnownKeys::new();
-        match self.executor.run(&self.caller, &steps, &watched).await {
-            Ok(mut replies) => Ok(replies.remove(0)),
-            Err(Abort::Failed(error)) => Err(error),
-            Err(Abort::WatchedChanged) => Ok(Reply::Null),
+        self.executor.run_one(&self.caller, step).await
+    }
+
+    fn load_script(&self, text: &Bytes) -> Result<Arc<Script>, Reply> {
+        let script = Script::new(text.clone());
+        let is_known = self
+            .executor
+            .scripts()
+            .get(script.sha1.as_bytes())
+            .is_some();
+        if !is_known {
+            interpreter::check(&script)?;
+            self.executor.scripts().insert(script.clone());
         }
+        Ok(script)
     }
 
     fn step(&self, command: &'static Command, request: Request) -> Result<Step, Reply> {
         let script = match command.name {
-            "EVAL" => {
-                let script = Script::new(request[1].clone());
-                self.executor.scripts().insert(script.clone());
-                script
-            }
+            "EVAL" => self.load_script(&request[1])?,
             "EVALSHA" => {
                 let script = self.executor.scripts().get(&request[1]);
+                let script = script.or_else(|| self.queued.as_ref()?.loaded_script(&request[1]));
                 script.ok_or_else(|| {
                     Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned())
                 })?
+            }
+            _ if command.place == Place::Connections => {
+                return Ok(Step::Deferred(command, request));
             }
             _ => return Ok(Step::Command(command, request)),
         };
@@ -207,9 +327,17 @@ impl Connection {
             let text = "EXECABORT Transaction discarded because of previous errors.";
             return Err(Reply::Error(text.to_owned()));
         }
-        let steps = queue.steps.into();
+        let steps: Arc<[Step]> = queue.steps.into();
         match self.executor.run(&self.caller, &steps, &watched).await {
-            Ok(replies) => Ok(Reply::Array(replies)),
+            Ok(mut replies) => {
+                for (step, reply) in steps.iter().zip(&mut replies) {
+                    if let Step::Deferred(command, request) = step {
+                        let result = self.run_keyless(command, &request[1..]);
+                        *reply = result.unwrap_or_else(|error| error);
+                    }
+                }
+                Ok(Reply::Array(replies))
+            }
             Err(Abort::WatchedChanged) => Ok(Reply::NullArray),
             Err(Abort::Failed(error)) => Err(error),
         }
@@ -287,7 +415,7 @@ impl Connection {
             Version::Resp2 => 2,
             Version::Resp3 => 3,
         };
-        Ok(Reply::Map(vec![
+        let fields = [
             ("server", Reply::text("redis")),
             ("version", Reply::text(REDIS_VERSION)),
             ("proto", Reply::Integer(protocol)),
@@ -295,17 +423,12 @@ impl Connection {
             ("mode", Reply::text("standalone")),
             ("role", Reply::text("master")),
             ("modules", Reply::Array(Vec::new())),
-        ]))
-    }
-
-    fn select(&mut self, number: &[u8]) -> Result<(), Reply> {
-        let number = parse_integer(number)?;
-        self.caller.prefix = match number {
-            0 => Arc::default(),
-            1..REDIS_DATABASES => format!("db{number}/").into(),
-            _ => return Err(Reply::error("DB index is out of range")),
-        };
-        Ok(())
+        ];
+        Ok(Reply::Map(
+            fields
+                .map(|(name, value)| (Reply::text(name), value))
+                .into(),
+        ))
     }
 
     fn describe_client(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {
@@ -328,17 +451,14 @@ impl Connection {
     fn manage_scripts(&self, arguments: &[Bytes]) -> Result<Reply, Reply> {
         let subcommand = arguments[0].to_ascii_uppercase();
         Ok(match (subcommand.as_slice(), &arguments[1..]) {
-            (b"LOAD", [text]) => {
-                let script = Script::new(text.clone());
-                interpreter::check(&script)?;
-                let sha1 = script.sha1.clone();
-                self.executor.scripts().insert(script);
-                Reply::text(sha1)
-            }
+            (b"LOAD", [text]) => Reply::text(&self.load_script(text)?.sha1),
             (b"EXISTS", names @ [_, ..]) => {
                 let exists = |sha1: &Bytes| self.executor.scripts().get(sha1).is_some();
                 let found = names.iter().map(|sha1| Reply::Integer(exists(sha1).into()));
                 Reply::Array(found.collect())
+            }
+            (b"FLUSH", [mode]) if !matches!(&mode.to_ascii_uppercase()[..], b"SYNC" | b"ASYNC") => {
+                return Err(syntax_error());
             }
             (b"FLUSH", [] | [_]) => {
                 self.executor.scripts().clear();
@@ -352,17 +472,30 @@ impl Connection {
 impl Step {
     fn first_key(&self) -> Option<&Bytes> {
         match self {
+            Self::Command(command, _) if matches!(command.name, "PING" | "ECHO") => None,
             Self::Command(_, request) => request.get(1),
+            Self::Deferred(..) | Self::Failed(_) => None,
             Self::Script { keys, .. } => keys.first(),
         }
     }
 }
 
-fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Reply {
-    let subcommand = String::from_utf8_lossy(subcommand);
-    Reply::error(format_args!(
-        "unknown subcommand '{subcommand}' of {command}: this is Sidelock, which speaks the commands of locks only"
-    ))
+/// The first word of an error, for traces. The rest can quote values, and scripts can choose the first word too.
+fn error_code(text: &str) -> &'static str {
+    let codes = [
+        "CROSSSLOT",
+        "EXECABORT",
+        "NOAUTH",
+        "NOPERM",
+        "NOPROTO",
+        "NOQUORUM",
+        "NOSCRIPT",
+        "TRYAGAIN",
+        "WRONGPASS",
+        "WRONGTYPE",
+    ];
+    let code = codes.into_iter().find(|code| text.starts_with(code));
+    code.unwrap_or("ERR")
 }
 
 fn parse_client_name(name: &[u8]) -> Result<Arc<str>, Reply> {
@@ -372,15 +505,4 @@ fn parse_client_name(name: &[u8]) -> Result<Arc<str>, Reply> {
     text.ok_or_else(|| {
         Reply::error("Client names cannot contain spaces, newlines or special characters.")
     })
-}
-
-/// What clients look at before they use a server.
-fn info() -> String {
-    let bits = usize::BITS;
-    format!(
-        "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\narch_bits:{bits}\r\n\
-         # Persistence\r\nloading:0\r\n\
-         # Replication\r\nrole:master\r\nconnected_slaves:0\r\n\
-         # Cluster\r\ncluster_enabled:0\r\n"
-    )
 }

@@ -5,32 +5,43 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use super::caller::FinishedUnlocks;
 use super::commands::{self, Command};
 use super::interpreter::{self, Budget, BudgetExceeded};
 use super::keyspace::{Caller, Keyspace, KnownKey, claim_id};
+use super::libraries::redisson;
 use super::reply::Reply;
 use super::request::Request;
 use super::script_cache::{Script, ScriptCache};
-use crate::platform::clock::{BootClock, Clock};
-use crate::sidecar::service::{
+use super::spans::TakeSpan;
+use super::waiting::watchers::Watchers;
+use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
+use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_sidecar::service::{
     ClaimError, ClaimRequest, LockContention, Sidecar, TraceContext, Unavailable,
 };
-use crate::table::claim::{LockRequest, Mode};
-use crate::table::command::{Compare, Transaction};
-use crate::table::durable::key_view::{KeyHolder, KeyView, KeysReply};
-use crate::table::id::{ClaimId, LockName, Revision, SessionId, Token};
-use crate::telemetry::sidecar_metrics::DecisionOutcome;
-use crate::views::problem::Problem;
+use sidelock_table::claim::{LockRequest, Mode};
+use sidelock_table::command::{Compare, Transaction};
+use sidelock_table::durable::key_view::{KeyView, KeysReply};
+use sidelock_table::id::{LockName, Revision, SessionId};
+use sidelock_telemetry::sidecar_metrics::DecisionOutcome;
+use sidelock_views::problem::Problem;
 
 /// How often commands run again because others were quicker. Each time, somebody else has succeeded.
 const ATTEMPTS_MAX: usize = 100;
+/// How often a script runs again after the cluster has refused a lease. The second run knows the limits, unless one of them
+/// is reached just then.
+const REFUSED_LEASES_MAX: usize = 2;
 /// Most client libraries wait 3 s for a reply.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// How long to wait before a release is repeated that the cluster has not answered.
+/// When to try again if the cluster has not answered.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// When to look again whether a key was given back.
+const GIVE_BACK_PAUSE: Duration = Duration::from_millis(20);
 /// Keys that this sidecar remembers. They save a read before a release.
 const KNOWN_KEYS_MAX: usize = 65_536;
 
@@ -38,6 +49,10 @@ const KNOWN_KEYS_MAX: usize = 65_536;
 #[derive(Debug, Clone)]
 pub enum Step {
     Command(&'static Command, Request),
+    /// A command without keys. The connection runs it after the transaction, and fills in its reply.
+    Deferred(&'static Command, Request),
+    /// A script that cannot run, with its error.
+    Failed(Reply),
     Script {
         script: Arc<Script>,
         keys: Vec<Bytes>,
@@ -55,11 +70,14 @@ pub enum Abort {
 
 /// What the cluster has made of a transaction.
 enum Sent {
-    Applied,
+    /// With the tokens of the keys that it has taken or renewed.
+    Applied(BTreeMap<LockName, u64>),
     /// Nothing has changed. These are the keys now.
     Keys(Vec<KeyView>),
     /// Others wait for the lock, or it is closed. So it counts as held.
     LockUnavailable(LockName),
+    /// The changes break a rule, such as the `max_hold_ms` of a policy.
+    Invalid(Reply),
 }
 
 /// Keys and their state, as the cluster has reported it.
@@ -68,6 +86,9 @@ pub type KnownKeys = BTreeMap<LockName, KnownKey>;
 /// What all connections share.
 pub struct Executor {
     pub sidecar: Arc<dyn Sidecar>,
+    pub watchers: Arc<Watchers>,
+    pub blocked_clients: Arc<Semaphore>,
+    pub finished_unlocks: Arc<FinishedUnlocks>,
     scripts: Mutex<ScriptCache>,
     /// The locks that Redis clients of this sidecar hold.
     known: Mutex<KnownKeys>,
@@ -78,10 +99,58 @@ pub struct Executor {
 impl Executor {
     pub fn new(sidecar: Arc<dyn Sidecar>) -> Self {
         Self {
+            watchers: Arc::new(Watchers::new(sidecar.clone())),
+            blocked_clients: Arc::new(Semaphore::new(REDIS_BLOCKED_CLIENTS_MAX)),
+            finished_unlocks: Arc::default(),
             sidecar,
             scripts: Mutex::default(),
             known: Mutex::default(),
             long_scripts: Semaphore::new(1),
+        }
+    }
+
+    /// Runs a step outside of `MULTI`.
+    pub async fn run_one(&self, caller: &Caller, step: Step) -> Result<Reply, Reply> {
+        let Step::Script {
+            script,
+            keys,
+            arguments,
+        } = &step
+        else {
+            return self.run_whole(caller, step).await;
+        };
+        let Some(calls) = redisson::split_renewals(script, keys, arguments) else {
+            return self.run_whole(caller, step).await;
+        };
+        let mut runs = Vec::new();
+        for (key, arguments) in calls {
+            runs.push(self.run_whole(
+                caller,
+                Step::Script {
+                    script: script.clone(),
+                    keys: vec![key],
+                    arguments,
+                },
+            ));
+        }
+        let mut results = Vec::new();
+        for reply in join_all(runs).await {
+            match reply? {
+                Reply::Array(result) => results.extend(result),
+                error => return Err(error),
+            }
+        }
+        Ok(Reply::Array(results))
+    }
+
+    async fn run_whole(&self, caller: &Caller, step: Step) -> Result<Reply, Reply> {
+        match self
+            .run(caller, &Arc::from([step]), &KnownKeys::new())
+            .await
+        {
+            Ok(mut replies) => Ok(replies.remove(0)),
+            Err(Abort::Failed(error)) => Err(error),
+            Err(Abort::WatchedChanged) => Ok(Reply::Null),
         }
     }
 
@@ -99,36 +168,61 @@ impl Executor {
         known.extend(watched.clone());
         // Whether the watched keys have certainly not changed before the last run.
         let mut are_watched_current = watched.is_empty();
+        let has_script = steps.iter().any(|step| matches!(step, Step::Script { .. }));
+        let (mut refusals, mut must_read) = (0, false);
         for _ in 0..ATTEMPTS_MAX {
-            let copy = Arc::new(known.clone());
-            let (keyspace, replies) = self.run_on_copy(copy, caller, steps, watched).await?;
+            let copy = Keyspace::new(Arc::new(known.clone()), caller.clone(), BootClock.now());
+            let (keyspace, replies) = self.run_on_copy(copy, steps, watched).await?;
             let mut transaction = keyspace.transaction(rand::random());
-            if keyspace.needs_refresh() {
+            let lost = keyspace.lost_keys();
+            must_read |= keyspace.needs_refresh() || contradicts_watched(&transaction, watched);
+            if must_read {
                 transaction.changes.clear();
+            } else if !lost.is_empty() {
+                known.extend(lost);
+                continue;
             }
             let is_read = transaction.changes.is_empty();
-            if is_read && keyspace.is_fresh() && are_watched_current {
-                if keyspace.was_refused() {
-                    self.record(DecisionOutcome::Refused);
-                }
+            if is_read && !must_read && keyspace.is_fresh() && are_watched_current {
+                self.record_refusals(&keyspace, caller, steps);
                 return Ok(replies);
             }
             compare_watched(&mut transaction, watched);
             match self.send(caller, transaction).await? {
-                Sent::Applied => return Ok(replies),
-                Sent::LockUnavailable(lock) => {
-                    known.insert(lock, unavailable_key());
+                Sent::Applied(tokens) if keyspace.awaited_tokens().count() > 0 => {
+                    return self
+                        .reply_with_tokens(&keyspace, tokens, caller, steps, watched)
+                        .await;
                 }
+                Sent::Applied(_) => {
+                    for id in keyspace.unlock_ids() {
+                        self.finished_unlocks.insert(id.clone(), ());
+                    }
+                    return Ok(replies);
+                }
+                Sent::LockUnavailable(lock) => {
+                    let mut key = keyspace.assumed(&lock);
+                    key.refuse_take();
+                    known.insert(lock, key);
+                }
+                Sent::Invalid(_) if has_script && refusals < REFUSED_LEASES_MAX => {
+                    refusals += 1;
+                    must_read = true;
+                }
+                Sent::Invalid(error) => return Err(Abort::Failed(error)),
                 Sent::Keys(keys) => {
                     for key in keys {
                         let before = watched.get(&key.lock);
-                        if before.is_some_and(|before| before.version != key.version) {
+                        if before.is_some_and(|before| {
+                            before.version != key.version || before.newest_token < key.newest_token
+                        }) {
                             return Err(Abort::WatchedChanged);
                         }
                         let (lock, key) = self.without_delegation(key).await?;
                         known.insert(lock, key);
                     }
                     are_watched_current = true;
+                    must_read = false;
                 }
             }
         }
@@ -136,34 +230,96 @@ impl Executor {
         Err(Abort::Failed(Reply::Error(format!("TRYAGAIN {text}"))))
     }
 
+    /// For a run that has changed nothing. A script counts as refused if it has found a holder that its arguments do not name.
+    fn record_refusals(&self, keyspace: &Keyspace, caller: &Caller, steps: &[Step]) {
+        let is_other = |holder: &[u8]| {
+            steps.iter().any(|step| match step {
+                Step::Script { arguments, .. } => arguments.iter().all(|it| it[..] != *holder),
+                _ => false,
+            })
+        };
+        let mut was_refused = keyspace.was_refused();
+        for (lock, key) in keyspace.existing_keys() {
+            if keyspace.was_refused() || key.value.as_ref().is_some_and(|it| is_other(it.holder()))
+            {
+                was_refused = true;
+                let token = key.before.holder.as_ref().map_or(0, |it| it.token.get());
+                self.sidecar
+                    .record_refused_key(lock, caller.new_claim_info(), token);
+                self.watchers.record_refusal(lock);
+            }
+        }
+        if was_refused {
+            self.record(DecisionOutcome::Refused);
+        }
+    }
+
+    /// A token is known only after the commit. So the steps run once more on the old copy, for their replies.
+    async fn reply_with_tokens(
+        &self,
+        applied: &Keyspace,
+        tokens: BTreeMap<LockName, u64>,
+        caller: &Caller,
+        steps: &Arc<[Step]>,
+        watched: &KnownKeys,
+    ) -> Result<Vec<Reply>, Abort> {
+        if !applied
+            .awaited_tokens()
+            .all(|lock| tokens.contains_key(lock))
+        {
+            return Err(Abort::Failed(Reply::error(
+                "the lock has ended before its token was known",
+            )));
+        }
+        let copy = applied.with_tokens(caller.clone(), tokens);
+        let (keyspace, replies) = self.run_on_copy(copy, steps, watched).await?;
+        match keyspace.has_changes_of(applied) {
+            true => Ok(replies),
+            false => Err(Abort::Failed(Reply::error(
+                "the changes of a script must not depend on a new token: they were applied with a wrong one",
+            ))),
+        }
+    }
+
     /// Sends what one run of the commands has read and changed.
     async fn send(&self, caller: &Caller, transaction: Transaction) -> Result<Sent, Abort> {
         let is_read = transaction.changes.is_empty();
-        let taken = transaction.takes();
-        let taken: Vec<_> = taken.map(|it| (it.id().clone(), it.ttl_ms)).collect();
+        let takes_keys = transaction.takes().next().is_some();
         let leases = transaction.leases();
-        match self.transact(transaction).await {
+        let span = TakeSpan::begin(caller, &transaction);
+        let trace = span.as_ref().map(|span| span.context.clone());
+        let result = self.transact(transaction, trace.unwrap_or_default()).await;
+        if let Some(span) = span {
+            span.finish(&result);
+        }
+        match result {
             Ok(reply) if !reply.is_applied || is_read => Ok(Sent::Keys(reply.keys)),
             Ok(reply) => {
+                let tokens = reply.keys.iter().filter_map(|key| {
+                    let holder = key.holder.as_ref()?;
+                    let is_own = leases.iter().any(|(id, _)| holder.id.as_ref() == Some(id));
+                    is_own.then(|| (key.lock.clone(), holder.token.get()))
+                });
+                let tokens = tokens.collect();
                 self.remember(reply.keys);
                 caller.own_claims.record(leases);
-                if !taken.is_empty() {
+                if takes_keys {
                     self.record(DecisionOutcome::Granted);
                     self.sidecar.metrics().record_grant();
                 }
-                Ok(Sent::Applied)
+                Ok(Sent::Applied(tokens))
             }
             Err(
                 ClaimError::Held(LockContention { lock, .. })
                 | ClaimError::LockDelay { lock, .. }
                 | ClaimError::Closed { lock, .. },
             ) => Ok(Sent::LockUnavailable(lock)),
+            Err(error @ ClaimError::Invalid(_)) if !takes_keys => {
+                Ok(Sent::Invalid(error_reply(error)))
+            }
             Err(error) => {
-                if !taken.is_empty() {
+                if takes_keys {
                     self.record(DecisionOutcome::Failed);
-                }
-                if matches!(error, ClaimError::Unavailable(_)) {
-                    self.give_back(taken);
                 }
                 Err(Abort::Failed(error_reply(error)))
             }
@@ -173,57 +329,64 @@ impl Executor {
     /// Reads keys, for `WATCH`.
     pub async fn read(&self, names: Vec<LockName>) -> Result<KnownKeys, Reply> {
         let version = Revision(0);
-        let compares = names.into_iter().map(|lock| Compare { lock, version });
+        let compares = names.into_iter().map(|lock| Compare::new(lock, version));
         let transaction = Transaction {
             session: SessionId(0),
             attempt: 0,
             compares: compares.collect(),
             changes: Vec::new(),
         };
-        let reply = self.transact(transaction).await.map_err(error_reply)?;
+        let reply = self
+            .transact(transaction, TraceContext::default())
+            .await
+            .map_err(error_reply)?;
         let now = BootClock.now();
         let keys = reply.keys.into_iter();
         let keys = keys.map(|key| (key.lock.clone(), KnownKey::remembered(key, now)));
         Ok(keys.collect())
     }
 
-    async fn transact(&self, transaction: Transaction) -> Result<KeysReply, ClaimError> {
-        let reply = timeout(ANSWER_TIMEOUT, self.sidecar.transact(transaction)).await;
+    /// After a timeout, the sidecar gives back the keys that the transaction may have taken.
+    async fn transact(
+        &self,
+        transaction: Transaction,
+        trace: TraceContext,
+    ) -> Result<KeysReply, ClaimError> {
+        let is_read = transaction.changes.is_empty();
+        let send = async {
+            loop {
+                match self
+                    .sidecar
+                    .transact_traced(transaction.clone(), trace.clone())
+                    .await
+                {
+                    // Nothing has changed, and the sidecar is about to give one of the keys back.
+                    Err(ClaimError::Conflict(_)) => sleep(GIVE_BACK_PAUSE).await,
+                    result => return result,
+                }
+            }
+        };
+        let reply = timeout(ANSWER_TIMEOUT, send).await;
         reply.unwrap_or_else(|_elapsed| {
             let retry_after = RETRY_INTERVAL;
-            Err(Unavailable::NoQuorum { retry_after }.into())
+            let error = Unavailable::NoQuorum { retry_after };
+            Err(match is_read {
+                true => error.into(),
+                false => error.with_unknown_outcome(None).into(),
+            })
         })
-    }
-
-    /// The client learns that it has no lock, but the cluster may still get the request. So the lock is released once the
-    /// cluster answers.
-    fn give_back(&self, taken: Vec<(ClaimId, u32)>) {
-        for (id, ttl_ms) in taken {
-            let sidecar = self.sidecar.clone();
-            let until = BootClock.now() + Duration::from_millis(ttl_ms.into());
-            tokio::spawn(async move {
-                while let Err(ClaimError::Unavailable(_)) = sidecar.release(&id).await
-                    && BootClock.now() < until
-                {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-            });
-        }
     }
 
     async fn run_on_copy(
         &self,
-        known: Arc<KnownKeys>,
-        caller: &Caller,
+        keyspace: Keyspace,
         steps: &Arc<[Step]>,
         watched: &KnownKeys,
     ) -> Result<(Keyspace, Vec<Reply>), Abort> {
-        let now = BootClock.now();
-        let keyspace = Keyspace::new(known.clone(), caller.clone(), now);
-        if let Ok(done) = run_steps(keyspace, steps, watched, Budget::Small) {
+        if let Ok(done) = run_steps(keyspace.clone(), steps, watched, Budget::Small) {
             return Ok(done);
         }
-        let keyspace = Keyspace::new(known, caller.clone(), now);
+
         let stopping = |_| Abort::Failed(Reply::error("the sidecar is stopping"));
         let permit = self.long_scripts.acquire().await.map_err(stopping)?;
         let (steps, watched) = (steps.clone(), watched.clone());
@@ -234,7 +397,8 @@ impl Executor {
         done.map_err(|error| Abort::Failed(Reply::error(error)))
     }
 
-    /// A sidecar may have the lock without using it. A claim gets it back from there.
+    /// A sidecar may have the lock without using it. Nodes find that out, except those of earlier releases. With them, a
+    /// claim gets the lock back from that sidecar.
     async fn without_delegation(&self, key: KeyView) -> Result<(LockName, KnownKey), Abort> {
         let lock = key.lock.clone();
         let holder = key.holder.as_ref();
@@ -247,7 +411,7 @@ impl Executor {
                 name: lock.clone(),
                 mode: Mode::Exclusive,
             }],
-            ttl: crate::config::limits::SESSION_TTL_DEFAULT,
+            ttl: sidelock_config::limits::SESSION_TTL_DEFAULT,
             is_durable: true,
             ..ClaimRequest::default()
         };
@@ -282,6 +446,7 @@ impl Executor {
         let all = self.known();
         let names = steps.iter().flat_map(|step| match step {
             Step::Command(_, request) => request.get(1..2).unwrap_or_default(),
+            Step::Deferred(..) | Step::Failed(_) => &[],
             Step::Script { keys, .. } => keys,
         });
         let names = names.filter_map(|key| caller.lock_name(key).ok());
@@ -320,14 +485,27 @@ impl Executor {
     }
 }
 
+/// A run takes a key for absent once its lease is over. If the client watches the key, that is a change.
+fn contradicts_watched(transaction: &Transaction, watched: &KnownKeys) -> bool {
+    let mut compares = transaction.compares.iter();
+    compares.any(|it| {
+        watched
+            .get(&it.lock)
+            .is_some_and(|key| key.version != it.version)
+    })
+}
+
 /// The watched keys must not change, whether or not the commands use them.
 fn compare_watched(transaction: &mut Transaction, watched: &KnownKeys) {
     for (lock, key) in watched {
-        if !transaction.compares.iter().any(|it| it.lock == *lock) {
-            transaction.compares.push(Compare {
+        let newest_token = Some(key.newest_token);
+        match transaction.compares.iter_mut().find(|it| it.lock == *lock) {
+            Some(compare) => compare.newest_token = newest_token,
+            None => transaction.compares.push(Compare {
                 lock: lock.clone(),
                 version: key.version,
-            });
+                newest_token,
+            }),
         }
     }
 }
@@ -340,9 +518,18 @@ fn run_steps(
 ) -> Result<(Keyspace, Vec<Reply>), BudgetExceeded> {
     let mut replies = Vec::with_capacity(steps.len());
     for step in steps {
-        keyspace.start_command(watched);
+        keyspace.start_command(watched, matches!(step, Step::Script { .. }));
         replies.push(match step {
+            Step::Failed(error) => error.clone(),
             Step::Command(command, request) => commands::run(&mut keyspace, command, request),
+            Step::Deferred(command, request) => {
+                if command.name == "SELECT"
+                    && let Ok(prefix) = commands::parse_database(&request[1])
+                {
+                    keyspace.select(prefix);
+                }
+                Reply::Null
+            }
             Step::Script {
                 script,
                 keys,
@@ -353,30 +540,13 @@ fn run_steps(
     Ok((keyspace, replies))
 }
 
-/// A key that cannot be taken now, although nobody may hold it.
-fn unavailable_key() -> KnownKey {
-    KnownKey {
-        version: Revision(0),
-        holder: Some(KeyHolder {
-            id: None,
-            value: None,
-            left_ms: 0,
-            renewed_at: Revision(0),
-            token: Token::new(1).expect("it is not 0"),
-            is_renewable: false,
-            is_value_reused: false,
-            is_delegated: false,
-        }),
-        since: BootClock.now(),
-        is_fresh: true,
-    }
-}
-
 /// Most clients give up at once on a word that they do not know.
 pub fn error_reply(error: ClaimError) -> Reply {
     let word = match &error {
         ClaimError::Unavailable(Unavailable::Draining) => "ERR",
         ClaimError::Unavailable(Unavailable::Forbidden) | ClaimError::Denied { .. } => "NOPERM",
+        // Clients may repeat the call, so this is only for requests without any effect.
+        ClaimError::Unavailable(Unavailable::Moved { .. }) => "TRYAGAIN",
         ClaimError::Unavailable(_) => "NOQUORUM",
         ClaimError::SpansClusters(_) => "CROSSSLOT",
         _ => "ERR",

@@ -16,18 +16,16 @@ use mlua::{
 
 use super::commands::{self, Place};
 use super::keyspace::Keyspace;
+use super::lua_values::{from_lua, to_lua};
 use super::reply::Reply;
 use super::script_cache::{Script, sha1_hex};
-use crate::platform::clock::{BootClock, Clock};
+use super::server_info::REDIS_VERSION;
+use sidelock_platform::clock::{BootClock, Clock};
 
 /// Compiled scripts that a thread remembers. Apps have a few.
 const COMPILED_MAX: usize = 128;
 /// Lua instructions between two looks at the clock. Scripts of lock libraries have fewer.
 const INSTRUCTIONS_BETWEEN_CHECKS: u32 = 1_000;
-/// Elements of a table that a script returns.
-const ELEMENTS_MAX: i64 = 64;
-/// Tables in tables that a script returns.
-const DEPTH_MAX: usize = 2;
 
 /// How much a script may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +77,17 @@ pub fn run(
     arguments: &[Bytes],
     budget: Budget,
 ) -> Result<Reply, BudgetExceeded> {
-    with_interpreter(|interpreter| interpreter.run(keyspace, script, keys, arguments, budget))
+    let mut finished = Ok(());
+    let reply = keyspace.run_script(keys, |keyspace| {
+        let result = with_interpreter(|interpreter| {
+            interpreter.run(keyspace, script, keys, arguments, budget)
+        });
+        result.unwrap_or_else(|exceeded| {
+            finished = Err(exceeded);
+            Reply::Null
+        })
+    });
+    finished.map(|()| reply)
 }
 
 /// Checks the syntax of a script.
@@ -134,24 +142,25 @@ impl Interpreter {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         let keyspace: Rc<RefCell<Option<Keyspace>>> = Rc::default();
-        let for_calls = keyspace.clone();
+        let strings: Table = lua.globals().get("string")?;
+        let (for_calls, format) = (keyspace.clone(), strings.get::<Function>("format")?);
         let call =
             lua.create_function(move |lua, arguments: Variadic<Value>| {
-                match call_command(&for_calls, &arguments)? {
+                match call_command(&format, &for_calls, &arguments)? {
                     Reply::Error(text) => Err(Error::external(CommandError(text))),
                     reply => to_lua(lua, &reply),
                 }
             })?;
-        let for_calls = keyspace.clone();
+        let (for_calls, format) = (keyspace.clone(), strings.get::<Function>("format")?);
         let protected_call = lua.create_function(move |lua, arguments: Variadic<Value>| {
-            to_lua(lua, &call_command(&for_calls, &arguments)?)
+            to_lua(lua, &call_command(&format, &for_calls, &arguments)?)
         })?;
         let raise = lua.create_function(|_, text: String| -> Result<(), Error> {
             Err(Error::external(CommandError(text)))
         })?;
         let sha1hex = lua.create_function(|_, text: LuaString| Ok(sha1_hex(&text.as_bytes())))?;
         let prelude = lua.load(include_str!("prelude.lua"));
-        let globals = prelude.call((call, protected_call, raise, sha1hex))?;
+        let globals = prelude.call((call, protected_call, raise, sha1hex, REDIS_VERSION))?;
         Ok(Self {
             lua,
             globals,
@@ -177,8 +186,18 @@ impl Interpreter {
             return Ok(function.clone());
         }
         self.limit(budget)?;
+        let text = script
+            .text
+            .strip_prefix(b"#!lua")
+            .filter(|rest| rest.starts_with(b"\n"));
+        let text = text.unwrap_or(&script.text);
+        if text.starts_with(b"#!") {
+            return Err(Error::runtime(
+                "Sidelock accepts `#!lua` only without flags",
+            ));
+        }
         // Bytecode could do anything.
-        let chunk = self.lua.load(&script.text[..]).set_mode(ChunkMode::Text);
+        let chunk = self.lua.load(text).set_mode(ChunkMode::Text);
         let function = chunk.set_name("@user_script").into_function()?;
         if self.compiled.len() >= COMPILED_MAX {
             self.compiled.clear();
@@ -217,15 +236,23 @@ impl Interpreter {
         if let Some(after) = self.keyspace.take() {
             *keyspace = after;
         }
-        from_lua(&result?, 0)
+        from_lua(&result?)
     }
 }
 
-fn call_command(keyspace: &RefCell<Option<Keyspace>>, arguments: &[Value]) -> Result<Reply, Error> {
+/// `format` is `string.format`, which prints numbers as Redis does.
+fn call_command(
+    format: &Function,
+    keyspace: &RefCell<Option<Keyspace>>,
+    arguments: &[Value],
+) -> Result<Reply, Error> {
     let texts = arguments.iter().map(|argument| match argument {
         Value::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
         Value::Integer(number) => Some(number.to_string().into()),
-        Value::Number(number) => Some(number.to_string().into()),
+        Value::Number(number) => format
+            .call::<String>(("%.17g", *number))
+            .ok()
+            .map(Bytes::from),
         _ => None,
     });
     let request: Option<Vec<Bytes>> = texts.collect();
@@ -239,58 +266,6 @@ fn call_command(keyspace: &RefCell<Option<Keyspace>>, arguments: &[Value]) -> Re
     Ok(match commands::find(&request, Place::Scripts) {
         Ok(command) => commands::run(keyspace, command, &request),
         Err(error) => error,
-    })
-}
-
-/// Converts a reply as Redis does.
-fn to_lua(lua: &Lua, reply: &Reply) -> Result<Value, Error> {
-    let table = |key: &str, text: &str| {
-        let table = lua.create_table()?;
-        table.raw_set(key, text)?;
-        Ok::<_, Error>(Value::Table(table))
-    };
-    Ok(match reply {
-        Reply::Status(text) => table("ok", text)?,
-        Reply::Error(text) => table("err", text)?,
-        // Lua 5.1 has only floating-point numbers.
-        Reply::Integer(number) => Value::Number(*number as f64),
-        Reply::Bulk(text) => Value::String(lua.create_string(text)?),
-        Reply::Array(items) => {
-            let items = items.iter().map(|item| to_lua(lua, item));
-            let items = items.collect::<Result<Vec<_>, _>>()?;
-            Value::Table(lua.create_sequence_from(items)?)
-        }
-        Reply::Null | Reply::NullArray | Reply::Map(_) => Value::Boolean(false),
-    })
-}
-
-/// Converts the result of a script as Redis does. `depth` is that of nested tables.
-fn from_lua(value: &Value, depth: usize) -> Result<Reply, Error> {
-    Ok(match value {
-        Value::String(text) => Reply::Bulk(Bytes::copy_from_slice(&text.as_bytes())),
-        Value::Integer(number) => Reply::Integer(*number),
-        Value::Number(number) => Reply::Integer(*number as i64),
-        Value::Boolean(true) => Reply::Integer(1),
-        Value::Table(table) => {
-            if let Some(text) = table.raw_get::<Option<LuaString>>("err")? {
-                return Ok(Reply::Error(text.to_string_lossy()));
-            }
-            if let Some(text) = table.raw_get::<Option<LuaString>>("ok")? {
-                return Ok(Reply::Status(text.to_string_lossy().into()));
-            }
-            if depth == DEPTH_MAX {
-                return Ok(Reply::error("the result has too many nested tables"));
-            }
-            let mut items = Vec::new();
-            for at in 1..=ELEMENTS_MAX {
-                match table.raw_get(at)? {
-                    Value::Nil => break,
-                    item => items.push(from_lua(&item, depth + 1)?),
-                }
-            }
-            Reply::Array(items)
-        }
-        _ => Reply::Null,
     })
 }
 

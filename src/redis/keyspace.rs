@@ -1,110 +1,23 @@
 //! A copy of the keys that one command, script or transaction uses. It runs on the copy; then the difference is sent to the
 //! cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use super::caller::{Caller, OwnClaims, claim_id};
+pub use super::known_key::KnownKey;
+use super::known_key::Restriction;
 use super::reply::Reply;
-use super::value;
-use crate::config::limits::VALUE_BYTES_MAX;
-use crate::platform::clock::Instant;
-use crate::table::claim::{ClaimInfo, LockRequest, Mode};
-use crate::table::command::{Acquire, Change, Compare, Take, Transaction};
-use crate::table::durable::key_view::{KEYS_MAX, KeyHolder, KeyView, LONGEST_TTL_MS};
-use crate::table::id::{ClaimId, LockName, OwnerId, Revision, SessionId};
-
-/// What this sidecar knows about a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KnownKey {
-    pub version: Revision,
-    pub holder: Option<KeyHolder>,
-    /// When the cluster has reported it.
-    pub since: Instant,
-    /// Whether the cluster has reported it since the client sent its command. Otherwise it may be outdated.
-    pub is_fresh: bool,
-}
-
-impl KnownKey {
-    pub fn new(view: KeyView, since: Instant) -> Self {
-        Self {
-            version: view.version,
-            holder: view.holder,
-            since,
-            is_fresh: true,
-        }
-    }
-
-    /// What the cluster has reported for an earlier command.
-    pub fn remembered(view: KeyView, since: Instant) -> Self {
-        Self {
-            is_fresh: false,
-            ..Self::new(view, since)
-        }
-    }
-
-    /// A guess. If it is wrong, the cluster refuses the changes, and reports the key.
-    fn absent(since: Instant) -> Self {
-        Self {
-            version: Revision(0),
-            holder: None,
-            since,
-            is_fresh: false,
-        }
-    }
-
-    /// How much is left of the lease. `None` if the client has asked for no lease, or if no Redis client holds the key.
-    fn left_ms(&self, now: Instant) -> Option<u32> {
-        let holder = self.holder.as_ref()?;
-        let age_ms = u32::try_from(now.since(self.since).as_millis()).unwrap_or(u32::MAX);
-        let has_lease = holder.id.is_some() && holder.left_ms != LONGEST_TTL_MS;
-        has_lease.then(|| holder.left_ms.saturating_sub(age_ms))
-    }
-
-    pub fn has_expired(&self, now: Instant) -> bool {
-        self.left_ms(now) == Some(0)
-    }
-}
-
-/// Who runs the commands.
-#[derive(Debug, Clone, Default)]
-pub struct Caller {
-    /// Before the name of each key: `db1/` for database 1.
-    pub prefix: Arc<str>,
-    /// The name that the client has given to its connection. Empty: none.
-    pub name: Arc<str>,
-    pub trace_id: Arc<str>,
-    pub own_claims: OwnClaims,
-}
-
-/// The claims that a connection has made. It can replace their values, because that steals nothing.
-#[derive(Debug, Clone, Default)]
-pub struct OwnClaims(Arc<Mutex<BTreeSet<ClaimId>>>);
-
-/// Claims that a connection remembers. Later it must name the old value to replace it.
-const OWN_CLAIMS_MAX: usize = 1_024;
-
-impl OwnClaims {
-    /// Records what a transaction of the connection has changed; see [`Transaction::leases`].
-    pub fn record(&self, leases: Vec<(ClaimId, Option<u32>)>) {
-        let mut claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for (id, ttl_ms) in leases {
-            match ttl_ms {
-                Some(_) => claims.insert(id),
-                None => claims.remove(&id),
-            };
-        }
-        while claims.len() > OWN_CLAIMS_MAX {
-            claims.pop_first();
-        }
-    }
-
-    fn contains(&self, id: &ClaimId) -> bool {
-        let claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        claims.contains(id)
-    }
-}
+use super::used_key::{UsedKey, value_of};
+use super::value::Value;
+use sidelock_config::limits::VALUE_BYTES_MAX;
+use sidelock_platform::clock::{Instant, unix_nanos};
+use sidelock_table::claim::{LockRequest, Mode};
+use sidelock_table::command::{Acquire, Change, Compare, Take, Transaction};
+use sidelock_table::durable::key_view::{KEYS_MAX, LONGEST_TTL_MS};
+use sidelock_table::id::{LockName, SessionId};
 
 /// The keys, by the names of their locks.
 #[derive(Debug, Clone, Default)]
@@ -114,25 +27,18 @@ pub struct Keyspace {
     caller: Caller,
     now: Instant,
     was_refused: bool,
+    is_in_script: bool,
     /// Whether a command has read the TTL of a key that may be outdated.
     needs_refresh: bool,
+    /// The time of day at `now`, for commands that state when a key ends.
+    unix_ms: i64,
+    /// The keys that the running script has declared.
+    script_keys: Vec<Bytes>,
+    /// The tokens after the commit, in the run that only makes the replies.
+    granted_tokens: BTreeMap<LockName, u64>,
+    /// Ids for [`Caller::finished_unlocks`], once the changes are applied.
+    unlock_ids: Vec<String>,
 }
-
-#[derive(Debug, Clone)]
-struct UsedKey {
-    before: KnownKey,
-    value: Option<Bytes>,
-    /// A new lease in milliseconds. See [`LONGEST_TTL_MS`].
-    ttl_ms: Option<u32>,
-    /// Whether the client has compared the value, so that it may replace it.
-    is_compared: bool,
-    /// Whether the connection itself has taken the lock.
-    is_own: bool,
-    was_deleted: bool,
-}
-
-/// More of a client's name is not shown.
-const OWNER_NAME_CHARS_MAX: usize = 64;
 
 /// When [`Keyspace::set`] sets a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,12 +57,59 @@ impl Keyspace {
     pub fn new(known: Arc<BTreeMap<LockName, KnownKey>>, caller: Caller, now: Instant) -> Self {
         Self {
             known,
-            used: BTreeMap::new(),
             caller,
             now,
-            was_refused: false,
-            needs_refresh: false,
+            unix_ms: (unix_nanos() / 1_000_000).cast_signed(),
+            ..Self::default()
         }
+    }
+
+    /// The same copy before any command, with the tokens that the cluster has granted.
+    pub(super) fn with_tokens(
+        &self,
+        caller: Caller,
+        granted_tokens: BTreeMap<LockName, u64>,
+    ) -> Self {
+        Self {
+            unix_ms: self.unix_ms,
+            granted_tokens,
+            ..Self::new(self.known.clone(), caller, self.now)
+        }
+    }
+
+    pub(super) fn unix_ms(&self) -> i64 {
+        self.unix_ms
+    }
+
+    pub(super) fn script_keys(&self) -> &[Bytes] {
+        &self.script_keys
+    }
+
+    /// Runs a script. As in Redis, an error undoes nothing, unless Sidelock has refused a part of the script: a library that
+    /// does not work must hold nothing.
+    pub(super) fn run_script(
+        &mut self,
+        keys: &[Bytes],
+        script: impl FnOnce(&mut Self) -> Reply,
+    ) -> Reply {
+        let prefix = self.caller.prefix.clone();
+        self.script_keys = keys.to_vec();
+        let result = self.all_or_nothing(|keyspace| {
+            let reply = script(keyspace);
+            let checked = keyspace
+                .used
+                .values()
+                .try_for_each(|key| key.check_is_lock(keyspace.unix_ms));
+            match checked {
+                _ if reply.is_unsupported() => Err(reply),
+                Err(_) if matches!(reply, Reply::Error(_)) => Err(reply),
+                checked => checked.map(|()| reply),
+            }
+        });
+        self.used.values_mut().for_each(|key| key.is_edited = false);
+        self.script_keys.clear();
+        self.caller.prefix = prefix;
+        result.unwrap_or_else(|error| error)
     }
 
     /// Whether a client could not take a lock because it is held.
@@ -164,10 +117,125 @@ impl Keyspace {
         self.was_refused
     }
 
+    /// The keys that a script could not renew. Scripts of libraries ignore the result of `PEXPIRE`, and report success. An
+    /// error would not do either: one script may renew many locks. So the run must be repeated with these keys.
+    pub fn lost_keys(&self) -> Vec<(LockName, KnownKey)> {
+        let lost = self.used.iter().filter(|(_, key)| key.is_lost);
+        let restricted = |key: &UsedKey| KnownKey {
+            restriction: Some(Restriction::NoUse),
+            ..key.before.clone()
+        };
+        lost.map(|(lock, key)| (lock.clone(), restricted(key)))
+            .collect()
+    }
+
+    /// The state of a key on which this run has relied.
+    pub fn assumed(&self, lock: &LockName) -> KnownKey {
+        let used = self.used.get(lock);
+        used.map_or_else(|| KnownKey::absent(self.now), |key| key.before.clone())
+    }
+
+    /// Undoes the changes of a command that fails. The cluster still compares the keys that it has read.
+    pub fn all_or_nothing<T>(
+        &mut self,
+        command: impl FnOnce(&mut Self) -> KeyResult<T>,
+    ) -> KeyResult<T> {
+        let mut saved = self.used.clone();
+        let result = command(self);
+        if result.is_err() {
+            for (lock, key) in &mut self.used {
+                let unchanged = saved.remove(lock);
+                let unchanged =
+                    unchanged.unwrap_or_else(|| UsedKey::new(key.before.clone(), &self.caller));
+                *key = UsedKey {
+                    is_lost: key.is_lost,
+                    ..unchanged
+                };
+            }
+        }
+        result
+    }
+
+    /// Sets [`Caller::prefix`] for the commands that follow.
+    pub fn select(&mut self, prefix: Arc<str>) {
+        self.caller.prefix = prefix;
+    }
+
     pub fn get(&mut self, key: &[u8]) -> KeyResult<Option<Bytes>> {
         let key = self.key(key)?;
         key.is_compared = true;
-        Ok(key.value.clone())
+        match &key.value {
+            None => Ok(None),
+            Some(Value::String(value)) => Ok(Some(value.clone())),
+            Some(_) => Err(Reply::wrong_type()),
+        }
+    }
+
+    pub(super) fn read(&mut self, name: &[u8]) -> KeyResult<&UsedKey> {
+        Ok(self.key(name)?)
+    }
+
+    /// Sets a hash or a sorted set. The script must set the TTL too.
+    pub(super) fn edit(&mut self, name: &[u8], value: Value) -> KeyResult<()> {
+        check_size(&value)?;
+        let key = self.key(name)?;
+        key.check_owned(name)?;
+        (key.value, key.is_edited) = (Some(value), true);
+        Ok(())
+    }
+
+    /// The token that a key will have after the commit. In the first run, that is only a guess.
+    pub(super) fn coming_token(&mut self, name: &[u8]) -> KeyResult<u64> {
+        let granted = self
+            .granted_tokens
+            .get(&self.caller.lock_name(name)?)
+            .copied();
+        let key = self.key(name)?;
+        key.awaits_token = true;
+        Ok(granted.unwrap_or(key.before.newest_token + 1))
+    }
+
+    pub(super) fn awaited_tokens(&self) -> impl Iterator<Item = &LockName> {
+        self.used
+            .iter()
+            .filter(|(_, key)| key.awaits_token)
+            .map(|(lock, _)| lock)
+    }
+
+    pub(super) fn existing_keys(&self) -> impl Iterator<Item = (&LockName, &UsedKey)> {
+        self.used.iter().filter(|(_, key)| key.value.is_some())
+    }
+
+    pub(super) fn has_changes_of(&self, other: &Self) -> bool {
+        let result = |(lock, key): (&LockName, &UsedKey)| {
+            (lock.clone(), key.value.clone(), key.ttl_ms, key.was_deleted)
+        };
+        self.used
+            .iter()
+            .map(result)
+            .eq(other.used.iter().map(result))
+    }
+
+    pub(super) fn finish_unlock(&mut self, id: String) {
+        if self.unlock_ids.len() < KEYS_MAX {
+            self.unlock_ids.push(id);
+        }
+    }
+
+    pub(super) fn is_unlock_finished(&self, id: &str) -> bool {
+        self.caller.finished_unlocks.get(&id.to_owned()).is_some()
+    }
+
+    pub(super) fn unlock_ids(&self) -> &[String] {
+        &self.unlock_ids
+    }
+
+    /// When a key ends, in milliseconds since 1970 by this sidecar's clock. Always in the future: only the cluster ends leases.
+    pub(super) fn end_unix_ms(&mut self, name: &[u8]) -> KeyResult<i64> {
+        let now = self.now;
+        let key = self.key(name)?;
+        let left_ms = key.ttl_ms.or_else(|| key.before.left_ms(now));
+        Ok(self.unix_ms + i64::from(left_ms.unwrap_or(LONGEST_TTL_MS).max(1)))
     }
 
     pub fn exists(&mut self, key: &[u8]) -> KeyResult<bool> {
@@ -181,9 +249,11 @@ impl Keyspace {
         let needs_refresh = !key.before.is_fresh && key.value.is_some() && key.ttl_ms.is_none();
         let ttl_ms = match (&key.value, key.ttl_ms) {
             (None, _) => -2,
+            (Some(_), _) if key.is_foreign() => -1,
             (Some(_), Some(LONGEST_TTL_MS)) => -1,
             (Some(_), Some(ttl_ms)) => ttl_ms.into(),
-            (Some(_), None) => key.before.left_ms(now).map_or(-1, i64::from),
+            // At 0, Redisson would try again without a pause.
+            (Some(_), None) => key.before.left_ms(now).map_or(-1, |ms| ms.max(1).into()),
         };
         self.needs_refresh |= needs_refresh;
         Ok(ttl_ms)
@@ -197,11 +267,8 @@ impl Keyspace {
         condition: &Condition,
         ttl_ms: u32,
     ) -> KeyResult<bool> {
-        if value::to_text(value).len() > VALUE_BYTES_MAX {
-            return Err(Reply::error(format_args!(
-                "a value has at most {VALUE_BYTES_MAX} bytes"
-            )));
-        }
+        let value = &Value::String(value.clone());
+        check_size(value)?;
         let key = self.key(name)?;
         let holds = match condition {
             Condition::None => true,
@@ -209,7 +276,11 @@ impl Keyspace {
             Condition::Present => key.value.is_some(),
             Condition::Equals(expected) => {
                 key.is_compared = true;
-                key.value.as_ref() == Some(expected)
+                match &key.value {
+                    None => false,
+                    Some(Value::String(value)) => value == expected,
+                    Some(_) => return Err(Reply::wrong_type()),
+                }
             }
         };
         if !holds {
@@ -225,10 +296,12 @@ impl Keyspace {
                     String::from_utf8_lossy(name)
                 )));
             }
-            if !key.is_renewable() {
+            if !self.renew(name, ttl_ms)? {
                 return Ok(false);
             }
         }
+        let key = self.key(name)?;
+        key.is_own = true;
         key.value = Some(value.clone());
         key.ttl_ms = Some(ttl_ms);
         Ok(true)
@@ -236,14 +309,21 @@ impl Keyspace {
 
     /// Returns whether the key exists and can be renewed.
     pub fn renew(&mut self, name: &[u8], ttl_ms: u32) -> KeyResult<bool> {
+        let (now, is_in_script) = (self.now, self.is_in_script);
         let key = self.key(name)?;
         if key.value.is_none() {
             return Ok(false);
         }
         key.check_owned(name)?;
-        let is_renewable = key.is_renewable();
+        // Outside of scripts, the cluster refuses such a lease with an error that states the limit.
+        let is_too_long = is_in_script && key.before.exceeds_hold(ttl_ms, now);
+        let is_renewable = key.was_deleted || (key.is_renewable() && !is_too_long);
         if is_renewable {
             key.ttl_ms = Some(ttl_ms);
+        } else {
+            key.is_lost |= is_in_script;
+            let is_outdated = !key.before.is_fresh;
+            self.needs_refresh |= is_outdated;
         }
         Ok(is_renewable)
     }
@@ -256,17 +336,26 @@ impl Keyspace {
         }
         let existed = key.value.take().is_some();
         key.was_deleted |= existed;
+        key.ttl_ms = None;
+        key.hide_if_foreign();
         Ok(existed)
     }
 
     /// The fencing token of the client that holds the key with this value.
     pub fn token(&mut self, name: &[u8], value: &[u8]) -> KeyResult<u64> {
         let key = self.key(name)?;
-        let holder = key.before.holder.as_ref().filter(|it| it.id.is_some());
-        let Some(holder) = holder.filter(|_| key.value.as_deref() == Some(value)) else {
+        if key.is_foreign() || key.value.as_ref().map(Value::holder) != Some(value) {
             return Err(Reply::error("the lock is not held with this value"));
+        }
+        let holder = key.before.holder.as_ref();
+        let is_same = |old: Value| key.value.as_ref().is_some_and(|it| it.has_holder_of(&old));
+        let Some(holder) = holder.filter(|it| !key.was_deleted && is_same(value_of(it))) else {
+            return Err(Reply::error(
+                "this script or transaction has set the key, so it has no token yet: ask afterwards",
+            ));
         };
-        if holder.is_value_reused {
+        // A field or a member names a thread or an object, which uses it each time.
+        if holder.is_value_reused && matches!(key.value, Some(Value::String(_))) {
             return Err(Reply::error(
                 "the holder before had the same value, so this token may belong to somebody else: use a new random value for each SET",
             ));
@@ -276,7 +365,8 @@ impl Keyspace {
 
     /// The next command decides by itself: what was read before gives it no right to replace a value. Except for keys that
     /// the client watches.
-    pub fn start_command(&mut self, watched: &BTreeMap<LockName, KnownKey>) {
+    pub fn start_command(&mut self, watched: &BTreeMap<LockName, KnownKey>, is_script: bool) {
+        self.is_in_script = is_script;
         for (name, key) in &mut self.used {
             key.is_compared = watched.contains_key(name);
         }
@@ -295,10 +385,10 @@ impl Keyspace {
 
     /// What the cluster must compare and change.
     pub fn transaction(&self, attempt: u64) -> Transaction {
-        let compares = self.used.iter().map(|(lock, key)| Compare {
-            lock: lock.clone(),
-            version: key.before.version,
-        });
+        let compares = self
+            .used
+            .iter()
+            .map(|(lock, key)| Compare::new(lock.clone(), key.before.version));
         let changes = self.used.iter();
         let changes = changes.flat_map(|(lock, key)| self.changes_of(lock, key, attempt));
         Transaction {
@@ -312,47 +402,50 @@ impl Keyspace {
     fn changes_of(&self, lock: &LockName, key: &UsedKey, attempt: u64) -> Vec<Change> {
         let before = key.before.holder.as_ref();
         let before = before.and_then(|holder| Some((holder.id.clone()?, value_of(holder))));
-        let take = |value: &Bytes| {
+        let take = |value: &Value| {
             let ttl_ms = key.ttl_ms.unwrap_or(LONGEST_TTL_MS);
             Change::Take(Box::new(self.take(lock, value, ttl_ms, attempt)))
         };
+        let holder = key.before.holder.as_ref();
+        let is_replaceable = !key.was_deleted && holder.is_some_and(|it| it.is_replaceable);
         match (before, &key.value) {
-            (None, Some(value)) if key.before.holder.is_none() => vec![take(value)],
-            (None, _) => Vec::new(),
+            (Some((id, _)), _) if key.is_foreign() && key.was_deleted => {
+                vec![Change::Release { id }]
+            }
+            _ if key.is_foreign() => Vec::new(),
+            (None, Some(value)) => vec![take(value)],
+            (None, None) => Vec::new(),
             (Some((id, _)), None) => vec![Change::Release { id }],
-            (Some((id, old)), Some(value)) if old == *value && !key.was_deleted => {
+            (Some((id, old)), Some(value))
+                if old.encode() == value.encode() && !key.was_deleted =>
+            {
                 let renewal = key.ttl_ms.map(|ttl_ms| Change::Renew { id, ttl_ms });
                 renewal.into_iter().collect()
             }
-            // Another value is another holder, with a token of its own.
+            (Some((id, old)), Some(value)) if is_replaceable => vec![Change::Replace {
+                id,
+                value: value.encode().into(),
+                ttl_ms: key.ttl_ms.unwrap_or(LONGEST_TTL_MS),
+                keeps_token: value.has_holder_of(&old),
+            }],
             (Some((id, _)), Some(value)) => vec![Change::Release { id }, take(value)],
         }
     }
 
-    fn take(&self, lock: &LockName, value: &Bytes, ttl_ms: u32, attempt: u64) -> Take {
-        let random = rand::random();
-        let id = claim_id(random);
-        // Each claim is an owner of its own: several threads can share a connection.
-        let owner = self.caller.owner_name();
-        let owner = owner.map(|name| OwnerId::parse(&format!("{name}.{:08x}", random >> 96)));
-        let info = ClaimInfo::new(id);
+    fn take(&self, lock: &LockName, value: &Value, ttl_ms: u32, attempt: u64) -> Take {
         Take {
             session: SessionId(0),
             attempt,
             fingerprint: 0,
             acquire: Acquire {
-                info: ClaimInfo {
-                    owner: owner.and_then(Result::ok).unwrap_or(info.owner),
-                    trace_id: self.caller.trace_id.clone(),
-                    ..info
-                },
+                info: self.caller.new_claim_info(),
                 locks: vec![LockRequest {
                     name: lock.clone(),
                     mode: Mode::Exclusive,
                 }],
                 wait: false,
                 metadata: BTreeMap::new(),
-                value: Some(value::to_text(value).into()),
+                value: Some(value.encode().into()),
             },
             ttl_ms,
             min_hold_ms: 0,
@@ -371,73 +464,18 @@ impl Keyspace {
             let known = known.filter(|it| it.is_fresh || !it.has_expired(self.now));
             let before = known.cloned();
             let before = before.unwrap_or_else(|| KnownKey::absent(self.now));
-            let id = before.holder.as_ref().and_then(|it| it.id.as_ref());
-            let used = UsedKey {
-                is_own: id.is_some_and(|id| self.caller.own_claims.contains(id)),
-                value: before.holder.as_ref().map(value_of),
-                ttl_ms: None,
-                is_compared: false,
-                was_deleted: false,
-                before,
-            };
+            let used = UsedKey::new(before, &self.caller);
             self.used.insert(name.clone(), used);
         }
         Ok(self.used.get_mut(&name).expect("it was just inserted"))
     }
 }
 
-impl UsedKey {
-    /// Only Redis clients can release what a Redis client holds.
-    fn check_owned(&self, name: &[u8]) -> KeyResult<()> {
-        let holder = self.before.holder.as_ref();
-        match holder.is_some_and(|holder| holder.id.is_none()) {
-            false => Ok(()),
-            true => Err(Reply::error(format_args!(
-                "{} is held by an app that uses Sidelock's HTTP API, so only that app can change it",
-                String::from_utf8_lossy(name)
-            ))),
-        }
+fn check_size(value: &Value) -> KeyResult<()> {
+    match value.encode().len() > VALUE_BYTES_MAX {
+        true => Err(Reply::error(format_args!(
+            "a value has at most {VALUE_BYTES_MAX} bytes, in Base64 if it is not UTF-8"
+        ))),
+        false => Ok(()),
     }
-
-    /// An operator or a policy may have decided that the present hold is the last one.
-    fn is_renewable(&self) -> bool {
-        let holder = self.before.holder.as_ref();
-        holder.is_none_or(|holder| holder.is_renewable)
-    }
-}
-
-impl Caller {
-    /// The name of the client, in the characters of an owner.
-    fn owner_name(&self) -> Option<String> {
-        let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._~-".contains(it);
-        let characters = self.name.chars().take(OWNER_NAME_CHARS_MAX);
-        let name = characters.map(|it| if is_allowed(it) { it } else { '-' });
-        (!self.name.is_empty()).then(|| name.collect())
-    }
-
-    /// The lock that stands for a key.
-    pub fn lock_name(&self, key: &[u8]) -> KeyResult<LockName> {
-        let invalid = |error: &dyn std::fmt::Display| {
-            let key = String::from_utf8_lossy(key);
-            Reply::error(format_args!(
-                "{key:?} is no name for a lock: the name {error}"
-            ))
-        };
-        let text = std::str::from_utf8(key).map_err(|_| invalid(&"must be UTF-8"))?;
-        let name = match self.prefix.is_empty() {
-            true => LockName::parse(text),
-            false => LockName::parse(&format!("{}{text}", self.prefix)),
-        };
-        name.map_err(|error| invalid(&error))
-    }
-}
-
-/// The id of a claim that a Redis client makes.
-pub fn claim_id(random: u128) -> ClaimId {
-    ClaimId::parse(&format!("redis-{random:032x}")).expect("the text is short")
-}
-
-fn value_of(holder: &KeyHolder) -> Bytes {
-    let value = holder.value.as_deref().map(value::to_bytes);
-    value.unwrap_or_default()
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
     Status(Cow<'static, str>),
     /// Starts with a word in capitals, by which clients tell errors apart.
@@ -16,7 +16,14 @@ pub enum Reply {
     NullArray,
     Array(Vec<Self>),
     /// A list of keys and values for clients of RESP2.
-    Map(Vec<(&'static str, Self)>),
+    Map(Vec<(Self, Self)>),
+    /// A string for clients of RESP2, as is the next.
+    Double(f64),
+    Verbatim(String),
+    /// A message to a subscriber. An array for clients of RESP2.
+    Push(Vec<Self>),
+    /// Any number of replies to one command.
+    Several(Vec<Self>),
 }
 
 /// The version of the protocol that a connection uses.
@@ -27,6 +34,9 @@ pub enum Version {
     Resp3,
 }
 
+/// Ends each error about something that Redis can do, and Sidelock cannot.
+const LOCKS_ONLY: &str = "this is Sidelock, which speaks the commands of locks only";
+
 impl Reply {
     pub const OK: Self = Self::Status(Cow::Borrowed("OK"));
 
@@ -36,6 +46,22 @@ impl Reply {
 
     pub fn error(text: impl std::fmt::Display) -> Self {
         Self::Error(format!("ERR {text}"))
+    }
+
+    pub fn unsupported(problem: impl std::fmt::Display) -> Self {
+        Self::error(format_args!("{problem}: {LOCKS_ONLY}"))
+    }
+
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Error(text) if text.ends_with(LOCKS_ONLY))
+    }
+
+    pub fn wrong_type() -> Self {
+        Self::Error("WRONGTYPE Operation against a key holding the wrong kind of value".to_owned())
+    }
+
+    pub fn count(number: impl TryInto<i64>) -> Self {
+        Self::Integer(number.try_into().unwrap_or(i64::MAX))
     }
 
     pub fn text(text: impl Into<String>) -> Self {
@@ -59,8 +85,20 @@ impl Reply {
                 out.put_slice(bytes);
                 out.put_slice(b"\r\n");
             }
-            Self::Array(items) => {
-                line('*', &items.len());
+            Self::Double(number) if version == Version::Resp3 => {
+                line(',', &number.to_string().to_lowercase())
+            }
+            Self::Double(number) => {
+                Self::text(number.to_string().to_lowercase()).write(version, out)
+            }
+            Self::Verbatim(text) if version == Version::Resp3 => {
+                line('=', &format!("{}\r\ntxt:{text}", text.len() + 4))
+            }
+            Self::Verbatim(text) => Self::text(text).write(version, out),
+            Self::Several(items) => items.iter().for_each(|item| item.write(version, out)),
+            Self::Array(items) | Self::Push(items) => {
+                let is_push = matches!(self, Self::Push(_)) && version == Version::Resp3;
+                line(if is_push { '>' } else { '*' }, &items.len());
                 for item in items {
                     item.write(version, out);
                 }
@@ -71,7 +109,7 @@ impl Reply {
                     Version::Resp3 => line('%', &items.len()),
                 }
                 for (key, value) in items {
-                    Self::text(*key).write(version, out);
+                    key.write(version, out);
                     value.write(version, out);
                 }
             }
@@ -97,7 +135,7 @@ mod tests {
             Reply::Integer(-2),
             Reply::text("a"),
             Reply::Null,
-            Reply::Map(vec![("proto", Reply::Integer(3))]),
+            Reply::Map(vec![(Reply::text("proto"), Reply::Integer(3))]),
         ]);
         let common = "*6\r\n+OK\r\n-ERR two  lines\r\n:-2\r\n$1\r\na\r\n";
         assert_eq!(

@@ -3,7 +3,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::config::limits::{REDIS_ARGUMENTS_MAX, REDIS_REQUEST_BYTES_MAX};
+use sidelock_config::limits::{REDIS_ARGUMENTS_MAX, REDIS_REQUEST_BYTES_MAX};
 
 /// A command and its arguments. Never empty.
 pub type Request = Vec<Bytes>;

@@ -11,14 +11,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
 use super::executor::Executor;
+use super::listing::Listing;
 use super::reply::Reply;
 use super::request::{RequestError, RequestReader};
-use crate::config::api_token::ApiToken;
-use crate::config::limits::SHUTDOWN_GRACE;
-use crate::config::watched_file::WatchedFile;
-use crate::platform::accept_loop::accept_connections;
-use crate::platform::connection_limit::{ConnectionLimit, ConnectionSlot};
-use crate::sidecar::service::Sidecar;
+use sidelock_config::api_token::ApiToken;
+use sidelock_config::limits::{REDIS_REQUEST_BYTES_MAX, SHUTDOWN_GRACE};
+use sidelock_config::watched_file::WatchedFile;
+use sidelock_platform::accept_loop::accept_connections;
+use sidelock_platform::connection_limit::{ConnectionLimit, ConnectionSlot};
+use sidelock_sidecar::service::Sidecar;
 
 /// Bytes that are read at once. A request is usually much shorter.
 const READ_BYTES: usize = 4 * 1_024;
@@ -36,23 +37,20 @@ pub async fn serve(
     token: Option<Arc<WatchedFile<ApiToken>>>,
     closing: CancellationToken,
 ) {
+    let listing = Arc::new(Listing::new(sidecar.clone()));
     let executor = Arc::new(Executor::new(sidecar));
     let slots = ConnectionLimit::new(sockets_max, 0);
     let accepting = listeners.into_iter().map(|listener| {
         let (executor, token, closing) = (executor.clone(), token.clone(), closing.clone());
         let serve = {
-            let closing = closing.clone();
+            let (closing, listing) = (closing.clone(), listing.clone());
             move |socket, slot: Arc<ConnectionSlot>| {
-                let connection = Connection::new(executor.clone(), token.clone());
+                let connection = Connection::new(executor.clone(), listing.clone(), token.clone());
                 let closing = closing.clone();
                 async move {
-                    tokio::select! {
-                        served = serve_connection(socket, connection, &slot) => {
-                            if let Err(error) = served {
-                                tracing::debug!(%error, "connection of a Redis client has ended");
-                            }
-                        }
-                        () = closing.cancelled() => {}
+                    if let Err(error) = serve_connection(socket, connection, &slot, &closing).await
+                    {
+                        tracing::debug!(%error, "connection of a Redis client has ended");
                     }
                 }
             }
@@ -66,6 +64,7 @@ async fn serve_connection(
     mut socket: TcpStream,
     mut connection: Connection,
     slot: &ConnectionSlot,
+    closing: &CancellationToken,
 ) -> io::Result<()> {
     let mut reader = RequestReader::default();
     let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
@@ -73,7 +72,11 @@ async fn serve_connection(
     let _busy = slot.mark_busy();
     loop {
         let mut answered = 0;
-        while !connection.is_closing && answered < BATCH_MAX && output.len() < OUTPUT_BYTES_MAX {
+        while !connection.is_closing
+            && !connection.is_blocked()
+            && answered < BATCH_MAX
+            && output.len() < OUTPUT_BYTES_MAX
+        {
             match reader.read(&mut input) {
                 Ok(Some(request)) => {
                     let reply = connection.answer(request).await;
@@ -102,8 +105,21 @@ async fn serve_connection(
             continue;
         }
         input.reserve(READ_BYTES);
-        if socket.read_buf(&mut input).await? == 0 {
-            return Ok(());
+        // Commands that were read get their replies first: the release that ends a drain is one of them.
+        tokio::select! {
+            biased;
+            () = closing.cancelled() => return Ok(()),
+            reply = connection.next_wake_up() => reply.write(connection.version, &mut output),
+            read = socket.read_buf(&mut input) => {
+                if read? == 0 {
+                    return Ok(());
+                }
+            }
+        }
+        if connection.is_blocked() && input.len() > REDIS_REQUEST_BYTES_MAX {
+            let text = format!("a blocked client can send at most {REDIS_REQUEST_BYTES_MAX} bytes");
+            Reply::error(text).write(connection.version, &mut output);
+            connection.is_closing = true;
         }
     }
 }

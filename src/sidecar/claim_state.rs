@@ -1,8 +1,8 @@
 //! The states of a claim and their reasons, with the texts that clients and logs use. The meaning of a text never
 //! changes.
 
-use crate::table::claim::EndCause;
-use crate::table::reply::Refusal;
+use sidelock_table::claim::EndCause;
+use sidelock_table::reply::Refusal;
 
 /// The state of a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +26,10 @@ pub enum ClaimState {
 }
 
 impl ClaimState {
+    pub fn has_ended(self) -> bool {
+        !matches!(self, Self::Queued | Self::Granted | Self::Jeopardy)
+    }
+
     /// The text for clients and logs.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::sidecar::service::{
+use crate::service::{
     ClaimError, ClaimRequest, DiagnosticResult, HistoryView, LockContention, Unavailable,
 };
-use crate::table::claim::{LockRequest, WaitEdge};
-use crate::table::id::LockName;
-use crate::table::reply::Refusal;
+use sidelock_table::claim::{LockRequest, WaitEdge};
+use sidelock_table::id::LockName;
+use sidelock_table::reply::Refusal;
 
 /// The prefix; empty by default.
 #[derive(Debug, Clone)]

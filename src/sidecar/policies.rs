@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::config::limits;
-use crate::sidecar::name_prefix::NamePrefix;
-use crate::sidecar::service::{ClaimError, ClaimRequest, PolicyNote};
-use crate::table::apply::policy::longest_prefix;
-use crate::table::command::Policy;
-use crate::table::command::PolicySet;
-use crate::table::id::LockName;
+use crate::name_prefix::NamePrefix;
+use crate::service::{ClaimError, ClaimRequest, PolicyNote};
+use sidelock_table::apply::policy::longest_prefix;
+use sidelock_table::command::Policy;
+use sidelock_table::command::PolicySet;
+use sidelock_table::id::LockName;
 
 /// `None` until a leader has sent them.
 #[derive(Debug, Default)]
@@ -49,29 +48,34 @@ impl Policies {
         let Some(policies) = self.all().filter(|policies| !policies.is_empty()) else {
             return Ok(());
         };
-        let mut default_ttl = None;
+        let (mut default_ttl, mut ttl_max) = (None, None);
+        let is_default_wait = request.has_default_wait();
         for lock in &request.locks {
             let Ok(name) = name_prefix.add(&lock.name) else {
                 continue;
             };
+            // An enforced order is only for owners that the app has stated.
+            if request.has_implicit_owner() && must_come_first(&policies, &name) {
+                request.owner = None;
+            }
             let Some((prefix, policy)) = longest_prefix(&policies, name.as_str()) else {
                 continue;
             };
             default_ttl = shorter(default_ttl, policy.ttl_default_ms);
+            ttl_max = shorter(ttl_max, policy.ttl_max_ms);
             request.hold_max = shorter(request.hold_max, policy.hold_max_ms);
+            request.waiters_max = policy.waiters_max;
             if let Some(max) = policy.ttl_max_ms {
                 request.ttl = check("ttl_ms", request.ttl, max, request.is_default_ttl, prefix)?;
             }
             if let Some(max) = policy.wait_max_ms {
-                let longest = Duration::from_millis(limits::WAIT_MS_MAX);
-                let is_default = request.queue && request.wait == longest;
-                request.wait = check("wait_ms", request.wait, max, is_default, prefix)?;
+                request.wait = check("wait_ms", request.wait, max, is_default_wait, prefix)?;
             }
         }
         if request.is_default_ttl
             && let Some(ttl) = default_ttl
         {
-            request.ttl = ttl;
+            request.ttl = ttl.min(ttl_max.unwrap_or(ttl));
         }
         Ok(())
     }
@@ -122,6 +126,13 @@ impl Policies {
     }
 }
 
+/// Whether an enforced order can refuse a claim for this lock.
+fn must_come_first(policies: &PolicySet, name: &LockName) -> bool {
+    let enforced = policies.values().filter(|policy| policy.order_enforced);
+    let mut prefixes = enforced.flat_map(|policy| &policy.after);
+    prefixes.any(|prefix| name.as_str().starts_with(&**prefix))
+}
+
 fn note_of(prefix: &Arc<str>, policy: &Policy) -> Option<Arc<PolicyNote>> {
     let is_empty = policy.description.is_empty() && policy.owner.is_empty();
     (!is_empty).then(|| {
@@ -160,7 +171,7 @@ fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::claim::{LockRequest, Mode};
+    use sidelock_table::claim::{LockRequest, Mode};
 
     fn request(ttl_ms: u64, is_default_ttl: bool) -> ClaimRequest {
         ClaimRequest {

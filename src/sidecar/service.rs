@@ -9,24 +9,25 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 pub use super::claim_state::{ClaimReason, ClaimState};
-use crate::config::duration::HumanDuration;
-use crate::platform::clock::Instant;
-use crate::table::claim::{ClaimInfo, ClaimSummary, LockRequest, WaitEdge};
-use crate::table::command::{PolicySet, Transaction};
-use crate::table::durable::key_view::KeysReply;
-use crate::table::durable::pending_consent::PendingConsent;
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::fleet::placement::MovedSlot;
-use crate::table::id::{ClaimId, LockName, OwnerId, Revision, Token};
-use crate::table::reply::VoteReply;
-pub use crate::table::views::contention::{ContentionView, TimeWindow};
-use crate::table::views::diagnostics::is_complete_cycle;
-pub use crate::table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-pub use crate::table::views::locks::{
+use sidelock_config::duration::HumanDuration;
+use sidelock_config::limits::WAIT_MS_MAX;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{AppInfo, ClaimInfo, ClaimSummary, LockRequest, WaitEdge};
+use sidelock_table::command::{PolicySet, Transaction};
+use sidelock_table::durable::key_view::KeysReply;
+use sidelock_table::durable::pending_consent::PendingConsent;
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_table::id::{ClaimId, LockName, OwnerId, Revision, Token};
+use sidelock_table::reply::VoteReply;
+pub use sidelock_table::views::contention::{ContentionView, TimeWindow};
+use sidelock_table::views::diagnostics::is_complete_cycle;
+pub use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
+pub use sidelock_table::views::locks::{
     Consistency, HistoryQuery, HistoryView, HolderView, LockStateFilter, LockView, TokenStatus,
     WaiterView,
 };
-use crate::telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
 
 /// A request for a claim. Its values are already checked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -39,6 +40,8 @@ pub struct ClaimRequest {
     pub is_default_ttl: bool,
     /// A policy ends the claim after this time, however often it is renewed.
     pub hold_max: Option<Duration>,
+    /// How many claims a policy allows in the queue of the lock.
+    pub waiters_max: Option<u32>,
     /// How long to wait. Zero means: try once.
     pub wait: Duration,
     /// Respond "queued" at once, and keep waiting without a connection.
@@ -55,9 +58,33 @@ pub struct ClaimRequest {
     pub min_hold: Duration,
     /// The cluster keeps the lease, whatever happens to this sidecar.
     pub is_durable: bool,
+    /// The caller repeats the request after a restart of the sidecar, so a later process keeps its place in the queue.
+    pub is_resumable: bool,
+    pub app: Option<Arc<AppInfo>>,
 }
 
 impl ClaimRequest {
+    /// The `wait` that has no limit: a century, which can still be added to an instant.
+    pub const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
+
+    /// Whether `wait` is [`Self::FOREVER`], or what is left of it.
+    pub fn waits_forever(&self) -> bool {
+        self.wait > Self::FOREVER / 2
+    }
+
+    /// Whether the app has stated no limit, so that a policy may set one.
+    pub fn has_default_wait(&self) -> bool {
+        self.waits_forever() || self.queue && self.wait == Duration::from_millis(WAIT_MS_MAX)
+    }
+
+    pub fn has_implicit_owner(&self) -> bool {
+        self.owner.as_ref().is_some_and(OwnerId::is_implicit)
+    }
+
+    fn stated_owner(&self) -> Option<&OwnerId> {
+        self.owner.as_ref().filter(|owner| !owner.is_implicit())
+    }
+
     /// The data that describes a claim with this request, as the cluster gets it.
     pub fn claim_info(&self, claim_id: &ClaimId, trace_id: &Arc<str>) -> ClaimInfo {
         let owner = self.owner.clone();
@@ -66,6 +93,7 @@ impl ClaimRequest {
             owner: owner.unwrap_or_else(|| OwnerId::of(claim_id)),
             priority: self.priority,
             trace_id: trace_id.clone(),
+            app: self.app.clone(),
         }
     }
 
@@ -74,6 +102,7 @@ impl ClaimRequest {
         Self {
             owner: is_owner_named.then_some(info.owner),
             priority: info.priority,
+            app: info.app,
             ..Self::default()
         }
     }
@@ -83,11 +112,12 @@ impl ClaimRequest {
         let has_same_ttl = self.ttl == other.ttl || self.is_default_ttl && other.is_default_ttl;
         self.locks == other.locks
             && has_same_ttl
-            && self.owner == other.owner
+            && self.stated_owner() == other.stated_owner()
             && self.metadata == other.metadata
             && self.value == other.value
             && self.priority == other.priority
             && self.min_hold == other.min_hold
+            && self.is_durable == other.is_durable
     }
 }
 
@@ -96,6 +126,8 @@ impl ClaimRequest {
 pub struct ClaimView {
     /// The id.
     pub claim_id: ClaimId,
+    /// The id under which others see a durable claim, once the cluster has named it.
+    pub shown_id: Option<ClaimId>,
     /// The state.
     pub state: ClaimState,
     /// The reason for the state, if the app did not cause it.
@@ -326,7 +358,7 @@ impl StatusView {
 /// Progress of a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DrainView {
-    /// Claims that have not ended yet.
+    /// Claims that need this sidecar and have not ended yet, and grants that it has yet to give back.
     pub live_claims: u64,
     /// How much longer the sidecar waits for them.
     pub time_left: Duration,
@@ -352,6 +384,8 @@ pub struct ReadResult<T> {
     pub linearizable: bool,
     /// The greatest possible age, if the result is not linearizable.
     pub age: Duration,
+    /// The clusters of a fleet that the result does not cover.
+    pub missing_clusters: Vec<Arc<str>>,
 }
 
 impl<T> ReadResult<T> {
@@ -361,6 +395,7 @@ impl<T> ReadResult<T> {
             value: make(self.value),
             linearizable: self.linearizable,
             age: self.age,
+            missing_clusters: self.missing_clusters,
         }
     }
 }
@@ -497,6 +532,9 @@ pub enum ClaimError {
         /// Prefix of the policy with this limit; empty for the built-in limit.
         policy: Arc<str>,
     },
+    /// These clusters of the fleet each have a claim with the id.
+    #[error("the clusters {} each have a claim with this id", .0.join(" and "))]
+    AmbiguousId(Vec<Arc<str>>),
     /// A validator has denied the claim.
     #[error("{by} has denied the claim: {reason}")]
     ConsentDenied {
@@ -617,7 +655,7 @@ pub struct PolicyNote {
     pub owner: Arc<str>,
 }
 
-/// Why the cluster cannot decide at present. Nothing was changed.
+/// Why the cluster cannot decide at present. Nothing was changed, except with [`Self::OutcomeUnknown`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// Cluster nodes answer, but there is no leader with a quorum.
@@ -684,6 +722,40 @@ pub enum Unavailable {
         /// When trying again may make sense.
         retry_after: Duration,
     },
+    /// A change was sent, and the cluster has not answered. It may have been applied, or be applied later.
+    #[error("{cause}, and the outcome is unknown")]
+    OutcomeUnknown {
+        /// Why there is no answer.
+        cause: Box<Unavailable>,
+        /// The claim that the change is about.
+        claim_id: Option<ClaimId>,
+    },
+}
+
+impl Unavailable {
+    pub(crate) const WRONG_REPLY: Self = Self::UnusableReply {
+        why: "it belongs to another request",
+    };
+
+    /// The same error for a change that may have reached the cluster.
+    #[must_use]
+    pub fn with_unknown_outcome(self, claim_id: Option<ClaimId>) -> Self {
+        match self {
+            Self::OutcomeUnknown { .. } | Self::Moved { .. } | Self::Forbidden => self,
+            cause => Self::OutcomeUnknown {
+                cause: Box::new(cause),
+                claim_id,
+            },
+        }
+    }
+
+    /// Whether the cluster may have applied the request, or may still apply it.
+    pub fn may_have_effect(&self) -> bool {
+        matches!(
+            self,
+            Self::OutcomeUnknown { .. } | Self::UnusableReply { .. }
+        )
+    }
 }
 
 /// The sidecar. Each call returns after its wait plus the time for which requests are held without a quorum.
@@ -709,6 +781,11 @@ pub trait Sidecar: Send + Sync + 'static {
 
     /// The claims that await the consent of this sidecar's identity, without their ids.
     async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError>;
+
+    /// As [`Self::consents`], as far as the clusters of a fleet answer. Also returns the names of the others.
+    async fn known_consents(&self) -> Result<(Vec<PendingConsent>, Vec<Arc<str>>), ClaimError> {
+        Ok((self.consents().await?, Vec::new()))
+    }
 
     /// Agrees to a claim that awaits consent, or denies it. `id` is the shown id.
     async fn vote(
@@ -738,16 +815,29 @@ pub trait Sidecar: Send + Sync + 'static {
         value: Option<Arc<str>>,
     ) -> Result<ClaimView, ClaimError>;
 
-    /// Reads and changes keys; see [`Transaction`]. The node sets the session.
+    /// Reads and changes keys; see [`Transaction`]. The node sets the session. If the call fails or its future is dropped,
+    /// the keys that it may have taken are given back.
     ///
     /// # Errors
     /// The cluster refuses a change, or does not answer.
     async fn transact(&self, transaction: Transaction) -> Result<KeysReply, ClaimError>;
 
+    /// As [`Self::transact`]. The keys that it takes get their spans in this trace.
+    async fn transact_traced(
+        &self,
+        transaction: Transaction,
+        _trace: TraceContext,
+    ) -> Result<KeysReply, ClaimError> {
+        self.transact(transaction).await
+    }
+
     /// Releases or cancels.
     async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError>;
 
-    /// The live claims of this sidecar, by id.
+    /// As [`Self::release`], for a claim whose grant has not reached the app. Its minimum hold does not apply.
+    async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError>;
+
+    /// The live claims of this sidecar, by id. Durable claims have their shown id, because the whole one is a secret.
     fn claims(&self, limit: usize, cursor: Option<&str>) -> Page<ClaimView>;
 
     /// The events of a claim after `after`, oldest first. Waits until there is one. If `after` is `None`, returns the
@@ -758,7 +848,7 @@ pub trait Sidecar: Send + Sync + 'static {
         after: Option<u64>,
     ) -> Result<Vec<ClaimEvent>, ClaimError>;
 
-    /// Binds the claim to an open stream. A bound claim needs no renewal.
+    /// Binds the claim to an open stream. A bound claim needs no renewal. Durable claims count as not found.
     fn bind_stream(&self, id: &ClaimId) -> Result<(), ClaimError>;
 
     /// A bound stream has ended. If the app has closed it, the claim ends. If the connection broke, the claim keeps its
@@ -828,6 +918,11 @@ pub trait Sidecar: Send + Sync + 'static {
         None
     }
 
+    /// Whether a node has reported which clusters there are.
+    fn knows_clusters(&self) -> bool {
+        true
+    }
+
     /// Reports the mode and its reason after every change.
     fn subscribe_mode(&self) -> watch::Receiver<ModeStatus>;
 
@@ -843,6 +938,9 @@ pub trait Sidecar: Send + Sync + 'static {
 
     /// The locks for which claims of this sidecar have waited most.
     fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView;
+
+    /// Counts as contention that a Redis client could not take a key. `token` is that of the holder, or 0.
+    fn record_refused_key(&self, _lock: &LockName, _info: ClaimInfo, _token: u64) {}
 
     /// The metrics.
     fn metrics(&self) -> &SidecarMetrics;

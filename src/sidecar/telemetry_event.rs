@@ -1,14 +1,16 @@
 //! The events of a step of the lock manager, for metrics and traces. No decision depends on it.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::claims::claim::Claim;
 use super::claims::lifecycle::EndOptions;
-use super::service::{ClaimReason, ClaimState, QueueEntry, TraceContext};
-use crate::platform::clock::Instant;
-use crate::table::claim::{ClaimSummary, Mode};
-use crate::table::id::{ClaimId, LockName, OwnerId, Token};
+use super::service::{ClaimError, ClaimReason, ClaimState, QueueEntry, TraceContext};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimInfo, ClaimSummary, LockRequest, Mode};
+use sidelock_table::id::{ClaimId, LockName, OwnerId, Token};
+use sidelock_table::views::contention::FailedAttempts;
 
 /// One event.
 #[derive(Debug, Clone, PartialEq)]
@@ -24,6 +26,8 @@ pub enum TelemetryEvent {
         /// Since when it waited.
         queued_at: Instant,
     },
+    /// A try was refused, or a wait that the cluster may not know has ended without a grant.
+    AttemptFailed(Box<FailedAttempts>),
     /// A claim was granted after it had waited.
     GrantedAfterWait(Box<WaitedGrant>),
     /// A claim with a sampled trace was granted.
@@ -54,6 +58,39 @@ pub enum TelemetryEvent {
     ClusterReplied(Duration),
     /// The session's safe deadline has passed.
     JeopardyEntered,
+}
+
+impl TelemetryEvent {
+    /// A try has found its lock in use. `holder` is anything that changes when the holder does.
+    pub fn refused_try(lock: LockRequest, mut info: ClaimInfo, holder: impl Hash) -> Self {
+        // Each try of a series may have another id, and that of a durable claim is a secret.
+        let id = ClaimId::parse("try").expect("a valid id");
+        if info.owner == OwnerId::of(&info.claim_id) {
+            info.owner = OwnerId::of(&id);
+        }
+        info.claim_id = id;
+        // An implicit owner can be new for each try.
+        let owner = (!info.owner.is_implicit()).then(|| info.owner.as_str());
+        let app = info
+            .app
+            .as_ref()
+            .map(|app| (&app.service, app.pid, &app.thread));
+        let series = hash((lock.name.as_str(), owner, app, holder));
+        Self::AttemptFailed(Box::new(FailedAttempts {
+            series,
+            lock,
+            info,
+            refused_tries: 1,
+            duration: Duration::ZERO,
+            ended_ago: Duration::ZERO,
+        }))
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// See [`TelemetryEvent::GrantedAfterWait`].
@@ -123,8 +160,8 @@ impl TelemetryLog {
             events.push(TelemetryEvent::GrantedAfterWait(Box::new(WaitedGrant {
                 lock: lock.name.clone(),
                 other_locks: other_locks(claim),
-                claim_id: claim.id.clone(),
-                owner: claim.owner(),
+                claim_id: claim.shown_id().clone(),
+                owner: claim.shown_owner(),
                 waited: claim.waited.unwrap_or_default(),
                 handover_time: claim.handover_time,
                 queue_entry: Arc::clone(queue_entry),
@@ -136,10 +173,40 @@ impl TelemetryLog {
                 lock: lock.name.clone(),
                 mode: lock.mode,
                 token,
-                claim_id: claim.id.clone(),
+                claim_id: claim.shown_id().clone(),
                 trace: claim.trace.clone(),
             })));
         }
+    }
+
+    /// A claim was refused. That is contention if its lock was in use.
+    pub fn record_refusal(&mut self, claim: &Claim, error: &ClaimError) {
+        let (name, holder) = match error {
+            ClaimError::Held(held) => (&held.lock, held.holder.as_ref()),
+            ClaimError::LockDelay { lock, .. } => (lock, None),
+            _ => return,
+        };
+        let holder = holder.map(|holder| holder.info.claim_id.as_str());
+        if let Some(lock) = claim.request.locks.iter().find(|lock| lock.name == *name) {
+            self.record(|| TelemetryEvent::refused_try(lock.clone(), claim.info(), holder));
+        }
+    }
+
+    /// A claim on a lock of this sidecar has ended without a grant.
+    pub fn record_local_wait_end(&mut self, claim: &Claim, waited: Duration) {
+        let (Some(_), Some(lock)) = (&claim.queue_entry, claim.request.locks.first()) else {
+            return;
+        };
+        self.record(|| {
+            TelemetryEvent::AttemptFailed(Box::new(FailedAttempts {
+                lock: lock.clone(),
+                info: claim.info(),
+                series: hash((claim.id.as_str(), claim.requested_at)),
+                refused_tries: 0,
+                duration: waited,
+                ended_ago: Duration::ZERO,
+            }))
+        });
     }
 
     /// A claim has ended after it held for this time, if it held.
@@ -164,7 +231,7 @@ impl TelemetryLog {
             state: how.state,
             reason: how.reason,
             held,
-            traced_claim: is_traced.then(|| claim.id.clone()),
+            traced_claim: is_traced.then(|| claim.shown_id().clone()),
         });
     }
 }

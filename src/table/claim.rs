@@ -1,5 +1,6 @@
 //! The data of claims that commands, replies, effects and history share.
 
+use std::fmt;
 use std::sync::Arc;
 
 use crate::id::{ClaimId, ClaimRef, LockName, OwnerId};
@@ -19,6 +20,7 @@ pub struct ClaimInfo {
     pub priority: u8,
     /// The W3C trace id of the request, 32 hex digits, or empty.
     pub trace_id: Arc<str>,
+    pub app: Option<Arc<AppInfo>>,
 }
 
 impl ClaimInfo {
@@ -29,7 +31,55 @@ impl ClaimInfo {
             claim_id,
             priority: 0,
             trace_id: Arc::default(),
+            app: None,
         }
+    }
+}
+
+/// Bytes of each text in an [`AppInfo`]. Every record of the history has them.
+pub const APP_TEXT_BYTES_MAX: usize = 128;
+
+/// The code that has made a claim, as it describes itself. Only for people. Unknown parts are empty or 0.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AppInfo {
+    pub service: Box<str>,
+    pub program: Box<str>,
+    pub pid: u32,
+    /// The thread or task.
+    pub thread: Box<str>,
+    pub call_site: Box<str>,
+}
+
+impl AppInfo {
+    /// Makes any text fit a field. Apps have not chosen these texts, so none is a reason to refuse a claim.
+    pub fn text(text: &str) -> Box<str> {
+        let short = &text[..text.floor_char_boundary(APP_TEXT_BYTES_MAX)];
+        short.replace(char::is_control, " ").into()
+    }
+
+    pub fn text_bytes(&self) -> usize {
+        self.service.len() + self.program.len() + self.thread.len() + self.call_site.len()
+    }
+}
+
+impl fmt::Display for AppInfo {
+    /// As in `billing: worker.py[4242] Thread-1 at jobs.py:17`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let process = match self.pid {
+            0 => self.program.to_string(),
+            pid => format!("{}[{pid}]", self.program),
+        };
+        let parts = [
+            ("", &*self.service),
+            (": ", process.as_str()),
+            (" ", &*self.thread),
+            (" at ", &*self.call_site),
+        ];
+        let known = parts.into_iter().filter(|(_, text)| !text.is_empty());
+        for (index, (separator, text)) in known.enumerate() {
+            write!(f, "{}{text}", if index == 0 { "" } else { separator })?;
+        }
+        Ok(())
     }
 }
 

@@ -38,6 +38,9 @@ pub enum Command {
         /// `None` removes the policy.
         policy: Option<Policy>,
     },
+    /// Replaces all policies with a set that has passed [`crate::apply::policy_set::check`]. Needs
+    /// [`crate::version::Feature::PolicySets`].
+    ReplacePolicies(PolicySet),
     /// Closes or, with `None`, opens all locks under a name prefix.
     SetClosure {
         prefix: Arc<str>,
@@ -94,10 +97,33 @@ pub enum Command {
         /// [`crate::durable::lease::CLOCK_STEP_MS`] counts.
         ms: u32,
     },
+    /// A command from a migrated log, which is applied by the rules of the first release. No leader proposes it.
+    FirstFormat(Box<Command>),
     /// Changes which cluster serves which locks.
     Fleet(Box<FleetCommand>),
     /// Switches on everything that needs at most this version; see [`crate::version`].
     SetTableVersion(u32),
+}
+
+impl Command {
+    /// The descriptions of all claims that a new command brings into the table.
+    pub fn claim_infos_mut(&mut self) -> Vec<&mut ClaimInfo> {
+        match self {
+            Self::Operate(sequenced) => sequenced.operation.claim_infos_mut(),
+            Self::Take(take) => vec![&mut take.acquire.info],
+            Self::Transact(transaction) => {
+                let infos = transaction
+                    .changes
+                    .iter_mut()
+                    .filter_map(|change| match change {
+                        Change::Take(take) => Some(&mut take.acquire.info),
+                        _ => None,
+                    });
+                infos.collect()
+            }
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// A request for a durable claim.
@@ -167,7 +193,9 @@ impl Transaction {
         let changes = self.changes.iter();
         let leases = changes.map(|change| match change {
             Change::Take(take) => (take.id().clone(), Some(take.ttl_ms)),
-            Change::Renew { id, ttl_ms } => (id.clone(), Some(*ttl_ms)),
+            Change::Renew { id, ttl_ms } | Change::Replace { id, ttl_ms, .. } => {
+                (id.clone(), Some(*ttl_ms))
+            }
             Change::Release { id } => (id.clone(), None),
         });
         leases.collect()
@@ -177,7 +205,7 @@ impl Transaction {
     pub fn takes(&self) -> impl Iterator<Item = &Take> {
         self.changes.iter().filter_map(|change| match change {
             Change::Take(take) => Some(take.as_ref()),
-            Change::Renew { .. } | Change::Release { .. } => None,
+            Change::Renew { .. } | Change::Replace { .. } | Change::Release { .. } => None,
         })
     }
 }
@@ -188,6 +216,18 @@ pub struct Compare {
     pub lock: LockName,
     /// See [`crate::durable::key_view::KeyView::version`].
     pub version: Revision,
+    /// No greater token may have been granted. A key that was taken and released has the version 0 again.
+    pub newest_token: Option<u64>,
+}
+
+impl Compare {
+    pub fn new(lock: LockName, version: Revision) -> Self {
+        Self {
+            lock,
+            version,
+            newest_token: None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -199,6 +239,16 @@ pub enum Change {
         id: ClaimId,
         /// In milliseconds.
         ttl_ms: u32,
+    },
+    /// A renewal with another value. The claim stays, so waiters and quotas do not matter, and
+    /// `max_hold_ms` goes on counting.
+    Replace {
+        id: ClaimId,
+        value: Arc<str>,
+        /// In milliseconds.
+        ttl_ms: u32,
+        /// Whether the value stands for the same holder, who has entered or left a re-entrant lock.
+        keeps_token: bool,
     },
     Release {
         id: ClaimId,
@@ -258,6 +308,15 @@ pub enum Operation {
         /// How many tokens the sidecar requests in addition to that of the claim itself.
         block_size: u32,
     },
+    /// Claims a lock for a claim that has waited at the sidecar, at the next place that is reserved for such claims.
+    /// Without a reserved place this is [`Self::Acquire`], as which nodes of table version 1 decode it.
+    AcquireReserved {
+        acquire: Acquire,
+        /// The seq of the [`Self::Delegate`] that has reserved the places.
+        request: Seq,
+        /// How long the claim has waited so far, for history.
+        waited_ms: u64,
+    },
     /// Returns a delegation. Local claims that still hold become plain claims in the same log entry. The first gets the
     /// seq of this operation, each further one the next seq. The session must not use these numbers again.
     ReturnDelegation(DelegationReturn),
@@ -296,11 +355,31 @@ pub enum Operation {
 }
 
 impl Operation {
+    fn claim_infos_mut(&mut self) -> Vec<&mut ClaimInfo> {
+        match self {
+            Self::Acquire(acquire)
+            | Self::AcquireReserved { acquire, .. }
+            | Self::Delegate { acquire, .. } => vec![&mut acquire.info],
+            Self::ReportInUse { info, .. } | Self::ReassignWaiter { info, .. } => vec![info],
+            Self::ReturnDelegation(returned) => {
+                let retained = returned.retained.iter_mut().map(|claim| &mut claim.info);
+                let ended = returned.ended.iter_mut().map(|claim| &mut claim.info);
+                retained.chain(ended).collect()
+            }
+            Self::RefillTokens { .. }
+            | Self::Release(_)
+            | Self::SetValue { .. }
+            | Self::CloseSession
+            | Self::Denied(_) => Vec::new(),
+        }
+    }
+
     /// How many numbers the operation uses up beyond its own.
     pub fn extra_seqs(&self) -> u64 {
         match self {
             Self::ReturnDelegation(returned) => (returned.retained.len() as u64).saturating_sub(1),
             Self::Acquire(_)
+            | Self::AcquireReserved { .. }
             | Self::Delegate { .. }
             | Self::ReportInUse { .. }
             | Self::RefillTokens { .. }
@@ -343,6 +422,9 @@ pub struct DelegationReturn {
     pub ended: Vec<EndedClaim>,
     /// Whether further returns follow with more claims of this delegation. The delegation ends with the last return.
     pub has_more: bool,
+    /// When the sidecar sent this, in milliseconds by a clock of its own; 0 if it reports no times. Each resend has a new
+    /// value, so that an outage does not shift the times of the claims.
+    pub sent_at_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -353,6 +435,8 @@ pub struct EndedClaim {
     pub cause: EndCause,
     /// How long the claim waited, as measured by the sidecar.
     pub waited_ms: u64,
+    /// By the clock of [`DelegationReturn::sent_at_ms`].
+    pub granted_at_ms: u64,
     /// How long the claim held the lock, as measured by the sidecar.
     pub held_ms: u64,
 }
@@ -366,6 +450,10 @@ pub struct RetainedClaim {
     pub token: Token,
     /// Key-value pairs of the app, for people.
     pub metadata: BTreeMap<String, String>,
+    /// How long the claim waited, as measured by the sidecar.
+    pub waited_ms: u64,
+    /// By the clock of [`DelegationReturn::sent_at_ms`].
+    pub granted_at_ms: u64,
     /// How long the claim has held the lock so far, as measured by the sidecar.
     pub held_ms: u64,
 }

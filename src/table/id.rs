@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// Longest lock name, in bytes of UTF-8.
 pub const LOCK_NAME_BYTES_MAX: usize = 512;
-/// Longest claim id or owner, in bytes of ASCII.
+/// Longest claim id or owner, in bytes.
 pub const CLAIM_ID_BYTES_MAX: usize = 128;
 /// Tokens stay exactly representable in an IEEE 754 double, since JSON readers use one.
 pub const TOKEN_MAX: u64 = (1 << 53) - 1;
@@ -88,16 +88,109 @@ text_id!(
     /// The app's id of a claim: `[A-Za-z0-9._~-]{1,128}`, unique within a sidecar and new for each attempt.
     ClaimId, CLAIM_ID_BYTES_MAX, |c| c.is_ascii_alphanumeric() || "._~-".contains(c)
 );
-text_id!(
-    /// An owner never uses two of its claims at the same time. By default, each claim is its own owner.
-    OwnerId, CLAIM_ID_BYTES_MAX, |c| c.is_ascii_alphanumeric() || "._~-".contains(c)
-);
+
+/// An owner never uses two of its claims at the same time. By default, each claim is its own owner.
+///
+/// On the wire and on disk, an owner has the syntax of a claim id, because earlier releases accept nothing else. Other text
+/// is escaped there, and kept here behind the stored form and a NUL. So all releases sort and compare owners alike.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct OwnerId(Arc<str>);
 
 impl OwnerId {
+    /// Begins a stored form in which `~` and two hexadecimal digits stand for a byte.
+    const ESCAPED: &str = "~~";
+    const IMPLICIT: &str = "~auto.";
+
     /// The default owner: the claim itself. Both share one text, because there may be a million claims.
     pub fn of(claim: &ClaimId) -> Self {
-        Self(claim.0.clone())
+        match claim.0.strip_prefix(Self::ESCAPED).and_then(unescape) {
+            Some(text) => Self(format!("{claim}\0{text}").into()),
+            None => Self(claim.0.clone()),
+        }
     }
+
+    /// Parses the form of [`Self::stored`].
+    pub fn parse(stored: &str) -> Result<Self, IdError> {
+        ClaimId::parse(stored).map(|id| Self::of(&id))
+    }
+
+    /// Accepts any text without control characters. If its escaped form is too long, a checksum replaces its end.
+    pub fn from_text(text: &str) -> Result<Self, IdError> {
+        match Self::parse(text) {
+            Err(IdError::InvalidCharacter(_)) => {}
+            plain => return plain,
+        }
+        if let Some(control) = text.chars().find(|c| c.is_control()) {
+            return Err(IdError::InvalidCharacter(control as u32));
+        }
+        let (mut shown, mut checksum) = (text.to_owned(), String::new());
+        loop {
+            match Self::parse(&format!("{}{}{checksum}", Self::ESCAPED, escape(&shown))) {
+                Err(IdError::TooLong(_)) => shown.pop(),
+                escaped => return escaped,
+            };
+            checksum = format!("...{:016x}", OWNER_CHECKSUM.checksum(text.as_bytes()));
+        }
+    }
+
+    /// An owner that a client package has derived from a thread or task. The app has not asked for it.
+    pub fn implicit(id: &ClaimId) -> Result<Self, IdError> {
+        let too_long = |_| IdError::TooLong(CLAIM_ID_BYTES_MAX - Self::IMPLICIT.len());
+        Self::parse(&format!("{}{id}", Self::IMPLICIT)).map_err(too_long)
+    }
+
+    pub fn is_implicit(&self) -> bool {
+        self.0.starts_with(Self::IMPLICIT)
+    }
+
+    /// The text for people.
+    pub fn as_str(&self) -> &str {
+        self.0.split_once('\0').map_or(&*self.0, |(_, text)| text)
+    }
+
+    /// The text for the wire and the disk.
+    pub fn stored(&self) -> &str {
+        self.0
+            .split_once('\0')
+            .map_or(&*self.0, |(stored, _)| stored)
+    }
+}
+
+impl fmt::Display for OwnerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl fmt::Debug for OwnerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.as_str())
+    }
+}
+
+static OWNER_CHECKSUM: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
+
+fn escape(text: &str) -> String {
+    let mut escaped = String::new();
+    for byte in text.bytes() {
+        match byte.is_ascii_alphanumeric() || b"._-".contains(&byte) {
+            true => escaped.push(byte.into()),
+            false => escaped += &format!("~{byte:02X}"),
+        }
+    }
+    escaped
+}
+
+fn unescape(escaped: &str) -> Option<String> {
+    let (first, rest) = escaped.split_once('~')?;
+    let mut bytes = first.as_bytes().to_vec();
+    for part in rest.split('~') {
+        let (digits, plain) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(plain.bytes());
+    }
+    let text = String::from_utf8(bytes).ok()?;
+    (!text.contains(char::is_control)).then_some(text)
 }
 
 macro_rules! number_id {
@@ -145,7 +238,8 @@ pub struct SessionKey(pub u128);
 
 impl fmt::Debug for SessionKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
+        // The key lets a sidecar take the session over.
+        f.write_str("SessionKey(..)")
     }
 }
 

@@ -17,7 +17,9 @@ pub mod invariants;
 pub mod lock_class;
 pub mod refusal;
 pub mod reply;
+mod rules;
 pub mod state;
+pub mod token_floor;
 pub mod version;
 pub mod views;
 

@@ -57,6 +57,12 @@ pub enum PolicyError {
     TooMany(usize),
     #[error("all policies together may have at most {0} bytes of text")]
     TooLarge(usize),
+    #[error("at most {0} policies may exist")]
+    SetTooLong(usize),
+    #[error(
+        "until `sidelock cluster finalize` ends the upgrade, the old and the new policies together must be within the limits: finalize it, or change fewer policies at once"
+    )]
+    NoRoomForBoth,
 }
 
 /// The reply to a request about a durable claim.

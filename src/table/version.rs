@@ -5,15 +5,19 @@
 //! [`crate::command::Command::SetTableVersion`] has reached its version. An operator does that when no node needs to go
 //! back to the release before.
 //!
-//! | version | release | adds |
+//! | version | newest in | adds |
 //! |---|---|---|
-//! | 0 | 0.1.0 | |
-//! | 1 | 0.2.0 | `SetTableVersion`, and the features below |
+//! | 0 | commit 7d63024 | |
+//! | 1 | commit da611dc | `SetTableVersion`, and the features that [`Feature::since`] lists |
+//! | 2 | 0.2.0 | the features that [`Feature::since`] lists |
+//!
+//! From version 1 on, a node refuses a log entry, a snapshot or a table whose version is above its [`NEWEST`]. So a new
+//! version needs no new storage format.
 
 use crate::state::lock_table::Table;
 
 /// The newest version that this program can apply.
-pub const NEWEST: u32 = 1;
+pub const NEWEST: u32 = 2;
 
 /// A change of what commands do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +38,23 @@ pub enum Feature {
     Fleets,
     /// The command [`crate::command::Command::Transact`].
     Transactions,
+    /// The field [`crate::claim::ClaimInfo::app`].
+    AppInfo,
+    /// The command [`crate::command::Command::ReplacePolicies`].
+    PolicySets,
+    /// History records have [`crate::state::record_details::RecordDetails`], with the time of their log entry.
+    RecordDetails,
+    /// The change [`crate::command::Change::Replace`].
+    ReplacedValues,
+    /// A transaction can have more than 128 compares or changes.
+    LongTransactions,
+    /// The condition [`crate::command::Compare::newest_token`].
+    ComparedTokens,
+    /// A request for a delegation reserves places in the queue for the claims that wait at its sidecar.
+    ReservedPlaces,
+    /// A closing slot serves its waiting claims, is in use while claims await consent, and keeps the tokens of free locks until
+    /// it leaves. Before, it refused the waiting claims, and forgot the rest.
+    SlotsDrain,
 }
 
 impl Feature {
@@ -47,6 +68,14 @@ impl Feature {
             | Self::ClosedBeforeConsent
             | Self::Fleets
             | Self::Transactions => 1,
+            Self::AppInfo
+            | Self::PolicySets
+            | Self::ReplacedValues
+            | Self::LongTransactions
+            | Self::ComparedTokens
+            | Self::SlotsDrain
+            | Self::RecordDetails
+            | Self::ReservedPlaces => 2,
         }
     }
 }

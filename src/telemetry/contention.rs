@@ -6,9 +6,9 @@ use std::time::Duration;
 
 pub use super::contention_window::FinishedWait;
 use super::contention_window::{ContentionWindow, Interval, LockStats};
-use crate::platform::clock::Instant;
-use crate::table::id::LockName;
-use crate::table::views::contention::{CONTENDED_LOCKS_MAX, ContentionView, TimeWindow};
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::LockName;
+use sidelock_table::views::contention::{CONTENDED_LOCKS_MAX, ContentionView, TimeWindow};
 
 #[derive(Debug)]
 pub struct ContentionTracker {
@@ -74,8 +74,13 @@ impl ContentionTracker {
 
     /// A claim starts to wait.
     pub fn record_queued(&mut self, now: Instant, lock: &LockName) {
+        self.record_waiting_since(now, lock, now);
+    }
+
+    /// A claim that has begun to wait elsewhere goes on waiting here.
+    pub fn record_waiting_since(&mut self, now: Instant, lock: &LockName, since: Instant) {
         let waiting = self.waiters.entry(lock.clone()).or_default();
-        waiting.add(now);
+        waiting.add(since);
         let waiters = u64::from(waiting.count);
         self.update_windows(now, |interval| interval.record_waiters(lock, waiters));
     }
@@ -104,9 +109,34 @@ impl ContentionTracker {
         self.update_windows(now, |interval| interval.record_wait(lock, &wait));
     }
 
+    /// Replaces the duration of a recorded wait by the one that its app was given.
+    pub fn correct_wait(&mut self, lock: &LockName, wait: &FinishedWait, waited: Duration) {
+        for window in &mut self.windows {
+            if let Some(interval) = window.interval_at(wait.ended_at) {
+                interval.correct_wait(lock, wait, waited);
+            }
+        }
+    }
+
+    /// Claims that did not want to wait have found the lock in use.
+    pub fn record_refused_tries(&mut self, now: Instant, lock: &LockName, count: u32) {
+        if count > 0 {
+            self.update_windows(now, |interval| {
+                interval.record_refused_tries(lock, count.into())
+            });
+        }
+    }
+
     /// A claim no longer holds the lock.
     pub fn record_hold(&mut self, now: Instant, lock: &LockName, held: Duration) {
-        self.update_windows(now, |interval| interval.record_hold(lock, held));
+        let waiters = self.waiters.get(lock).map(|waiting| waiting.count);
+        self.update_windows(now, |interval| {
+            // An interval counts holds only of locks with waiters, and these may have come in an earlier one.
+            if let Some(waiters) = waiters {
+                interval.record_waiters(lock, waiters.into());
+            }
+            interval.record_hold(lock, held);
+        });
     }
 
     /// The cluster recalled the delegation of a lock.
@@ -128,7 +158,7 @@ impl ContentionTracker {
             stats.add_waiters(count, wait_time, waiting.longest_wait(now));
         }
         let mut locks: Vec<(LockName, LockStats)> = locks.into_iter().collect();
-        locks.sort_by_key(|(_, stats)| std::cmp::Reverse(stats.wait_time));
+        locks.sort_by_key(|(_, stats)| std::cmp::Reverse((stats.wait_time, stats.refused_tries)));
         locks.truncate(limit.min(CONTENDED_LOCKS_MAX));
         let locks = locks.into_iter().map(|(name, stats)| {
             let waiting = self.waiters.get(&name);
@@ -171,6 +201,39 @@ mod tests {
             trace_id: "".into(),
             ended_at: at,
         }
+    }
+
+    #[test]
+    fn a_corrected_wait_has_its_new_duration_everywhere() {
+        let (mut tracker, lock) = (ContentionTracker::default(), lock_name("a"));
+        let wait = finished_wait(700, at_seconds(3));
+        tracker.record_wait(at_seconds(3), &lock, wait.clone());
+        tracker.record_refused_tries(at_seconds(40), &lock, 2);
+        let waited = Duration::from_millis(695);
+        tracker.correct_wait(&lock, &wait, waited);
+        for window in TimeWindow::ALL {
+            let report = tracker.report(at_seconds(40), window, 1);
+            let stats = &report.locks[0];
+            assert_eq!(
+                [
+                    report.totals.wait_time,
+                    stats.wait_time,
+                    stats.longest_wait,
+                    stats.samples[0].wait_time
+                ],
+                [waited; 4]
+            );
+            assert_eq!((stats.waits, stats.refused_tries), (1, 2));
+        }
+    }
+
+    #[test]
+    fn a_hold_counts_if_its_waiter_came_in_an_earlier_interval() {
+        let (mut tracker, lock) = (ContentionTracker::default(), lock_name("a"));
+        tracker.record_queued(at_seconds(0), &lock);
+        tracker.record_hold(at_seconds(30), &lock, Duration::from_secs(30));
+        let report = tracker.report(at_seconds(30), TimeWindow::ALL[0], 1);
+        assert_eq!(report.locks[0].holds, 1);
     }
 
     #[test]

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::table::id::LockName;
-use crate::table::views::contention::{ContendedLock, ContentionTotals, TimeWindow, WaitSample};
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::LockName;
+use sidelock_table::views::contention::{ContendedLock, ContentionTotals, TimeWindow, WaitSample};
 
 /// Most locks in one interval.
 const LOCKS_MAX: usize = 256;
@@ -81,6 +81,15 @@ impl ContentionWindow {
             .expect("`advance` leaves at least one interval")
     }
 
+    /// The interval in which an earlier time lies, unless it has left the window.
+    pub(super) fn interval_at(&mut self, at: Instant) -> Option<&mut Interval> {
+        let before = self.current_since?.since(at).as_nanos();
+        let back = before.div_ceil(self.interval_length.as_nanos());
+        self.intervals
+            .iter_mut()
+            .nth_back(usize::try_from(back).ok()?)
+    }
+
     /// Adds up all intervals.
     pub(super) fn sum(
         &mut self,
@@ -95,6 +104,7 @@ impl ContentionWindow {
             totals.waits += interval.totals.waits;
             totals.holds += interval.totals.holds;
             totals.recalls += interval.totals.recalls;
+            totals.refused_tries += interval.totals.refused_tries;
             for (lock, stats) in &interval.locks {
                 locks.entry(lock.clone()).or_default().add(stats);
             }
@@ -148,6 +158,30 @@ impl Interval {
         }
     }
 
+    /// Replaces the duration of a recorded wait.
+    pub(super) fn correct_wait(&mut self, lock: &LockName, wait: &FinishedWait, waited: Duration) {
+        let correct = |sum: Duration| sum.saturating_sub(wait.waited).saturating_add(waited);
+        self.totals.wait_time = correct(self.totals.wait_time);
+        let Some(stats) = self.locks.get_mut(lock) else {
+            return;
+        };
+        stats.wait_time = correct(stats.wait_time);
+        if let Some(sample) = stats.samples.iter_mut().find(|sample| **sample == *wait) {
+            sample.waited = waited;
+        }
+        if stats.longest_wait == wait.waited || stats.longest_wait < waited {
+            let samples = stats.samples.iter().map(|sample| sample.waited);
+            stats.longest_wait = samples.fold(waited, Duration::max);
+        }
+    }
+
+    pub(super) fn record_refused_tries(&mut self, lock: &LockName, count: u64) {
+        self.totals.refused_tries += count;
+        if let Some(stats) = self.stats_for(lock, Duration::ZERO) {
+            stats.refused_tries += count;
+        }
+    }
+
     /// Counts a claim that held the lock and has ended.
     pub(super) fn record_hold(&mut self, lock: &LockName, held: Duration) {
         self.totals.holds += 1;
@@ -196,6 +230,7 @@ pub(super) struct LockStats {
     holds: u64,
     hold_time: Duration,
     recalls: u64,
+    pub(super) refused_tries: u64,
     /// Newest first.
     samples: VecDeque<FinishedWait>,
 }
@@ -218,6 +253,7 @@ impl LockStats {
         self.holds += other.holds;
         self.hold_time += other.hold_time;
         self.recalls += other.recalls;
+        self.refused_tries += other.refused_tries;
         let room = SAMPLES_REPORTED.saturating_sub(self.samples.len());
         self.samples
             .extend(other.samples.iter().take(room).cloned());
@@ -237,6 +273,7 @@ impl LockStats {
             holds: self.holds,
             hold_time: self.hold_time,
             recalls: self.recalls,
+            refused_tries: self.refused_tries,
             samples: samples.map(|wait| wait.into_view(now)).collect(),
         }
     }

@@ -11,7 +11,7 @@ use tracing::callsite::Identifier;
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Filter};
 
-use crate::platform::clock::{Instant, SharedClock};
+use sidelock_platform::clock::{Instant, SharedClock};
 
 /// Lines that may be logged at once.
 const BURST: u32 = 50;
@@ -103,7 +103,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::platform::clock::Clock;
+    use sidelock_platform::clock::Clock;
 
     #[derive(Default)]
     struct ManualClock(AtomicU64);

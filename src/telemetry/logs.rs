@@ -9,8 +9,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
 use super::log_rate_limit::LogRateLimit;
-use super::{otlp_config, traces};
-use crate::platform::clock::BootClock;
+use super::{propagation, resource, traces};
+use sidelock_platform::clock::BootClock;
 
 /// Hides openraft's own lines: it logs each step at `info`, and at `warn` ten calls per second to a node that is down.
 /// `core` logs what operators need to know. The exporters report only problems.
@@ -58,7 +58,7 @@ pub fn start(name: &str, options: LogOptions) {
     let lines = lines
         .with_filter(LogRateLimit::new(Arc::new(BootClock)))
         .with_filter(filter.unwrap_or_else(|| EnvFilter::new(default_filter)));
-    let (spans, export_error) = match traces::export_layer(&otlp_config::resource(name)) {
+    let (spans, export_error) = match traces::export_layer(&resource::describe(name)) {
         Ok(layer) => (layer, None),
         Err(error) => (None, Some(error)),
     };
@@ -72,6 +72,7 @@ pub fn start(name: &str, options: LogOptions) {
     if let Some(error) = export_error {
         tracing::warn!(error, "cannot export traces");
     }
+    propagation::check_configuration();
 }
 
 /// The filter of `SIDELOCK_LOG`, if the variable is set.
@@ -79,11 +80,28 @@ fn filter_from_env() -> Result<Option<EnvFilter>, tracing_subscriber::filter::Pa
     let text = std::env::var(FILTER_VARIABLE).unwrap_or_default();
     match text.trim() {
         "" => Ok(None),
-        text => EnvFilter::try_new(text).map(Some),
+        text => EnvFilter::try_new(with_crate_names(text)).map(Some),
     }
 }
 
-/// Sends the remaining spans before the process ends.
-pub fn shutdown() {
-    traces::shutdown();
+/// Users name a layer by its public path, `sidelock::core`, but the layer logs under its crate's name, `sidelock_core`. Only
+/// `sidelock::cli` and `sidelock::trace` are no crates, so each directive stays and gets a twin.
+fn with_crate_names(filter: &str) -> String {
+    format!("{filter},{}", filter.replace("sidelock::", "sidelock_"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled};
+
+    use super::*;
+
+    #[test]
+    fn a_filter_may_name_a_layer_by_its_public_path() {
+        let filter = with_crate_names("info,sidelock::core=debug,sidelock::cli=debug");
+        let _guard = registry().with(EnvFilter::new(filter)).set_default();
+        assert!(enabled!(target: "sidelock_core::raft", Level::DEBUG));
+        assert!(enabled!(target: "sidelock::cli::entry", Level::DEBUG));
+        assert!(!enabled!(target: "sidelock_sidecar::runtime", Level::DEBUG));
+    }
 }

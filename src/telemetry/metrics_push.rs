@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use opentelemetry::trace::TraceId;
-use opentelemetry_proto::tonic::collector::metrics::v1::{
-    ExportMetricsServiceRequest, ExportMetricsServiceResponse,
-};
+use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::metrics::v1::exemplar::Value as ExemplarNumber;
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
@@ -16,31 +14,45 @@ use opentelemetry_proto::tonic::metrics::v1::{
 };
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prometheus_client::encoding::prometheus_protobuf::prometheus_data_model as prom;
+use tokio_util::sync::CancellationToken;
 
+use super::exit_flush;
 use super::otlp_config::{self, Signal};
-use super::otlp_sender::{OtlpSender, resource, scope, text_attribute};
-use crate::platform::clock::unix_nanos;
+use super::otlp_sender::{Delivery, OtlpSender, resource, scope, text_attribute};
+use sidelock_platform::clock::unix_nanos;
 
 /// Reads the current metrics.
 pub type ReadMetrics = Arc<dyn Fn() -> Vec<prom::MetricFamily> + Send + Sync>;
 
-/// Sends the metrics at each interval. Returns at once if the environment names no collector. `name` is the command.
+/// Sends the metrics at each interval, and once more when this future is dropped. Returns at once if the environment names no
+/// collector. `name` is the command.
 pub async fn run(name: &'static str, read: ReadMetrics) {
-    let Some(mut sender) = OtlpSender::from_environment(Signal::Metrics) else {
-        return;
-    };
-    let resource = resource(name);
+    if let Some(sender) = OtlpSender::from_environment(Signal::Metrics) {
+        exit_flush::run_exporter(|stopping| push(sender, resource(name), read, stopping)).await;
+    }
+}
+
+async fn push(
+    mut sender: OtlpSender,
+    resource: Resource,
+    read: ReadMetrics,
+    stopping: CancellationToken,
+) {
     let start = unix_nanos();
     let mut ticks = tokio::time::interval(otlp_config::metrics_interval());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     ticks.tick().await; // The first tick comes at once.
-    loop {
-        ticks.tick().await;
-        let request = export_request(&resource, &read(), start, unix_nanos());
-        // Metrics that are lost come with the next export.
-        sender
-            .send::<_, ExportMetricsServiceResponse>(request)
-            .await;
+    let mut is_last = false;
+    while !is_last {
+        stopping.run_until_cancelled(ticks.tick()).await;
+        // The values are cumulative, so a retry sends the newest ones.
+        loop {
+            is_last = stopping.is_cancelled();
+            let request = export_request(&resource, &read(), start, unix_nanos());
+            if sender.send(request, &stopping).await != Delivery::Retry {
+                break;
+            }
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The list of all metrics, and of the attributes of spans and log records, with their meaning. `docs/telemetry.md` is generated from it.
+//! The list of all metrics, and of the attributes of spans and log records, with their meaning. `docs/reference/telemetry.md` is generated from it.
 //!
 //! Lock names and claim ids are never labels, because there are too many of them.
 
@@ -110,7 +110,7 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_storage_failed", Gauge, &[], "1 if a write or a sync has failed, else 0; the node then accepts no more writes"),
     metric(Core, "sidelock_disk_free_bytes", Gauge, &[], "Free space in the file system of the data directory"),
     metric(Core, "sidelock_disk_size_bytes", Gauge, &[], "Size of the file system of the data directory"),
-    metric(Core, "sidelock_backup_last_success_seconds", Gauge, &[], "Unix time of the last complete backup that this node has written; 0 if there was none"),
+    metric(Core, "sidelock_backup_last_success_seconds", Gauge, &[], "Unix time of the last complete and confirmed backup that this node has written; 0 if there was none"),
     metric(Core, "sidelock_drill_last_success_seconds", Gauge, &[], "Unix time of the last successful `sidelock drill` with a backup of this node; 0 if there was none"),
     metric(Both, "sidelock_certificate_valid_seconds", Gauge, &[], "Time until the certificate expires; only with TLS"),
     metric(Core, "sidelock_stalls", Counter, &[], "Late timer ticks; after each, no session expires for a while"),

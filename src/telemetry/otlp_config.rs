@@ -1,10 +1,9 @@
 //! Reads the standard `OTEL_` variables: whether, where, how often and by which protocol to send traces, metrics and log
 //! records.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use opentelemetry_sdk::Resource;
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
@@ -26,7 +25,7 @@ impl Signal {
     /// The protocol, or `None` if this signal is not sent. Fails with a text if the variables request something that is not
     /// supported.
     pub fn protocol(self) -> Result<Option<Protocol>, String> {
-        self.protocol_from(&|name| std::env::var(name).ok())
+        self.protocol_from(&|name| read_variable(name).map(|text| text.to_lowercase()))
     }
 
     fn protocol_from(
@@ -84,54 +83,88 @@ impl Signal {
         }
     }
 
+    /// Name and value of this signal's variable with this suffix, or else of the variable for all signals.
+    pub(crate) fn setting(self, suffix: &str) -> Option<(String, String)> {
+        let own = format!("OTEL_EXPORTER_OTLP_{}_{suffix}", self.env_name());
+        let mut names = [own, format!("OTEL_EXPORTER_OTLP_{suffix}")].into_iter();
+        names.find_map(|name| read_variable(&name).map(|value| (name, value)))
+    }
+
     /// The whole URL to which this signal is sent.
     pub fn endpoint(self, protocol: Protocol) -> String {
-        if let Some(own) =
-            read_variable(&format!("OTEL_EXPORTER_OTLP_{}_ENDPOINT", self.env_name()))
-        {
-            return own; // The specification requires this URL without changes.
-        }
-        let base = read_variable("OTEL_EXPORTER_OTLP_ENDPOINT");
-        match protocol {
-            Protocol::Grpc => base.unwrap_or_else(|| "http://localhost:4317".to_owned()),
-            Protocol::HttpProtobuf => {
-                let base = base.unwrap_or_else(|| "http://localhost:4318".to_owned());
-                let signal = self.env_name().to_lowercase();
-                format!("{}/v1/{signal}", base.trim_end_matches('/'))
+        let path = format!("v1/{}", self.env_name().to_lowercase());
+        match (protocol, self.setting("ENDPOINT")) {
+            (Protocol::Grpc, None) => "http://localhost:4317".to_owned(),
+            (Protocol::Grpc, Some((_, address))) if !address.contains("://") => {
+                match self.setting("INSECURE") {
+                    Some((_, text)) if text.eq_ignore_ascii_case("true") => {
+                        format!("http://{address}")
+                    }
+                    _ => format!("https://{address}"),
+                }
             }
+            (Protocol::HttpProtobuf, None) => format!("http://localhost:4318/{path}"),
+            (Protocol::HttpProtobuf, Some((name, base)))
+                if name == "OTEL_EXPORTER_OTLP_ENDPOINT" =>
+            {
+                format!("{}/{path}", base.trim_end_matches('/'))
+            }
+            // The specification requires this URL without changes.
+            (_, Some((_, url))) => url,
         }
+    }
+
+    /// How long the collector may take to answer.
+    pub(crate) fn timeout(self) -> Duration {
+        let millis = self
+            .setting("TIMEOUT")
+            .and_then(|(_, text)| text.parse().ok());
+        Duration::from_millis(millis.filter(|millis| *millis > 0).unwrap_or(10_000))
     }
 
     /// Headers for each export, from a list `key=value,...` with percent-encoded values.
-    pub fn headers(self) -> BTreeMap<String, String> {
-        let text = read_variable(&format!("OTEL_EXPORTER_OTLP_{}_HEADERS", self.env_name()))
-            .or_else(|| read_variable("OTEL_EXPORTER_OTLP_HEADERS"))
-            .unwrap_or_default();
-        let pairs = text.split(',').filter_map(|pair| {
-            let (key, value) = pair.split_once('=')?;
-            let value = percent_encoding::percent_decode_str(value.trim())
-                .decode_utf8()
-                .ok()?;
-            Some((key.trim().to_lowercase(), value.into_owned()))
+    pub(crate) fn headers(self) -> HeaderMap {
+        let (variable, text) = self.setting("HEADERS").unwrap_or_default();
+        let headers = parse_pairs(&text).filter_map(|pair| {
+            let header = pair.and_then(|(key, value)| {
+                Some((
+                    key.parse::<HeaderName>().ok()?,
+                    value.parse::<HeaderValue>().ok()?,
+                ))
+            });
+            if header.is_none() {
+                // The entry may be a secret.
+                tracing::warn!(variable, "header ignored: expected name=value");
+            }
+            header
         });
-        pairs.collect()
+        headers.collect()
+    }
+
+    pub(crate) fn uses_gzip(self) -> bool {
+        let (variable, text) = self.setting("COMPRESSION").unwrap_or_default();
+        let text = text.to_lowercase();
+        if !matches!(text.as_str(), "gzip" | "none" | "") {
+            tracing::warn!(variable, "compression ignored: expected gzip or none");
+        }
+        text == "gzip"
     }
 }
 
-/// An environment variable, unless it is empty.
-fn read_variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|text| !text.is_empty())
+/// An environment variable, unless it is blank.
+pub(crate) fn read_variable(name: &str) -> Option<String> {
+    let text = std::env::var(name).ok()?;
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
-/// Describes this process to the collector. Without `OTEL_SERVICE_NAME`, it is `sidelock-` and the name of the command.
-pub fn resource(command: &str) -> Resource {
-    let named = std::env::var("OTEL_SERVICE_NAME").is_ok_and(|name| !name.is_empty());
-    let mut builder = Resource::builder();
-    if !named {
-        builder = builder.with_service_name(format!("sidelock-{command}"));
-    }
-    let version = opentelemetry::KeyValue::new("service.version", env!("CARGO_PKG_VERSION"));
-    builder.with_attribute(version).build()
+/// The entries of a list `key=value,...` with percent-encoded values. `None` stands for an invalid entry.
+pub(crate) fn parse_pairs(text: &str) -> impl Iterator<Item = Option<(String, String)>> {
+    let entries = text.split(',').filter(|entry| !entry.trim().is_empty());
+    entries.map(|entry| {
+        let (key, value) = entry.split_once('=')?;
+        let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8();
+        Some((key.trim().to_owned(), value.ok()?.into_owned()))
+    })
 }
 
 /// How often metrics are sent.

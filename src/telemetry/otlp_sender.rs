@@ -1,39 +1,89 @@
 //! Sends metrics and log records to an OTLP collector, over gRPC or HTTP.
+//!
+//! Spans use the SDK's exporter. Its other exporters do not fit: one takes only metrics of the SDK's own instruments, and the
+//! other does not report how many records were lost.
 
-use std::collections::BTreeMap;
+use std::io::Write;
 use std::time::Duration;
 
+use flate2::write::GzEncoder;
+use http::HeaderMap;
 use http::uri::PathAndQuery;
+// The answers for all signals have the same encoding.
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse as ExportResponse;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
+use sidelock_tls::http_client::root_cause;
+use tokio_util::sync::CancellationToken;
 use tonic::client::Grpc;
-use tonic::transport::{Channel, Endpoint};
+use tonic::codec::CompressionEncoding;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-use super::otlp_config;
 use super::otlp_config::{Protocol, Signal};
+use super::otlp_failure::{ExportFailure, Retry};
+use super::otlp_transport::Destination;
 
-/// How long the collector may take to answer.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a failure doubles from the first value to the second, for all signals.
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_millis(500);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(15);
+/// A mistaken `Retry-After` must not end the export for good.
+const REQUESTED_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// An answer contains a number and a sentence.
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Delivery {
+    /// The collector has all items but the rejected ones.
+    Accepted { rejected: usize },
+    /// The request must not be sent again.
+    Lost,
+    /// The request may be sent again now: the pause is over.
+    Retry,
+}
 
 pub struct OtlpSender {
     signal: Signal,
-    protocol: Protocol,
-    endpoint: String,
-    headers: BTreeMap<String, String>,
-    http: reqwest::Client,
-    grpc: Option<Grpc<Channel>>,
+    transport: Transport,
+    headers: HeaderMap,
+    uses_gzip: bool,
+    backoff: Duration,
     /// Warned about once for each outage.
     last_error: String,
 }
 
+enum Transport {
+    Grpc(Channel),
+    Http {
+        client: reqwest::Client,
+        url: String,
+    },
+}
+
+impl Transport {
+    fn from_environment(signal: Signal) -> Result<Option<Self>, String> {
+        let Some(protocol) = signal.protocol()? else {
+            return Ok(None);
+        };
+        let destination = Destination::from_environment(signal, protocol)?;
+        Ok(Some(match protocol {
+            Protocol::Grpc => Self::Grpc(destination.grpc_channel()?),
+            Protocol::HttpProtobuf => Self::Http {
+                client: destination.http_client()?,
+                url: signal.endpoint(protocol),
+            },
+        }))
+    }
+}
+
 impl OtlpSender {
-    /// `None` if the environment names no collector for this signal.
+    /// `None` if the environment names no collector for this signal. Must be called within a tokio runtime.
     pub fn from_environment(signal: Signal) -> Option<Self> {
-        let protocol = match signal.protocol() {
-            Ok(protocol) => protocol?,
+        let transport = match Transport::from_environment(signal) {
+            Ok(transport) => transport?,
             Err(error) => {
                 tracing::warn!(error, ?signal, "cannot export telemetry");
                 return None;
@@ -41,86 +91,141 @@ impl OtlpSender {
         };
         Some(Self {
             signal,
-            protocol,
-            endpoint: signal.endpoint(protocol),
+            transport,
             headers: signal.headers(),
-            http: reqwest::Client::new(),
-            grpc: None,
+            uses_gzip: signal.uses_gzip(),
+            backoff: BACKOFF_MIN,
             last_error: String::new(),
         })
     }
 
-    /// Sends a request, to which the collector answers with an `A`. Returns whether the collector has accepted it.
-    pub async fn send<M, A>(&mut self, request: M) -> bool
-    where
-        M: Message + 'static,
-        A: Message + Default + 'static,
-    {
-        let sent = async {
-            match self.protocol {
-                Protocol::Grpc => self.send_grpc::<M, A>(request).await,
-                Protocol::HttpProtobuf => self.send_http(&request).await,
+    /// Sends a request once. After a failure that may pass, also waits until the next attempt is due. Once `stopping` is
+    /// cancelled, only a collector that asks for a pause gets another attempt.
+    pub async fn send(
+        &mut self,
+        request: impl Message + 'static,
+        stopping: &CancellationToken,
+    ) -> Delivery {
+        let is_last = stopping.is_cancelled();
+        let failure = match self.attempt(request).await {
+            Ok(response) => return self.accepted(response),
+            Err(failure) => failure,
+        };
+        self.report(failure.cause);
+        let backoff = self.backoff.mul_f64(rand::random_range(0.5..1.0));
+        self.backoff = BACKOFF_MAX.min(self.backoff * 2);
+        match failure.retry {
+            Retry::After(pause) => {
+                tokio::time::sleep(pause.clamp(backoff, REQUESTED_PAUSE_MAX)).await
             }
-        };
-        let error = match tokio::time::timeout(EXPORT_TIMEOUT, sent).await {
-            Ok(Ok(())) => String::new(),
-            Ok(Err(error)) => error,
-            Err(_elapsed) => format!("no answer within {} s", EXPORT_TIMEOUT.as_secs()),
-        };
-        let is_accepted = error.is_empty();
-        if !is_accepted && error != self.last_error {
+            Retry::WithBackoff if !is_last => {
+                stopping
+                    .run_until_cancelled(tokio::time::sleep(backoff))
+                    .await;
+            }
+            Retry::WithBackoff | Retry::Never => return Delivery::Lost,
+        }
+        Delivery::Retry
+    }
+
+    fn accepted(&mut self, response: ExportResponse) -> Delivery {
+        self.backoff = BACKOFF_MIN;
+        let partial = response.partial_success.unwrap_or_default();
+        let rejected = usize::try_from(partial.rejected_log_records).unwrap_or(0);
+        match (rejected, partial.error_message.as_str()) {
+            (0, "") => self.last_error.clear(),
+            (_, message) => self.report(format!("{rejected} items rejected: {message}")),
+        }
+        Delivery::Accepted { rejected }
+    }
+
+    fn report(&mut self, error: String) {
+        if error != self.last_error {
             tracing::warn!(error, signal = ?self.signal, "the collector did not accept telemetry");
         }
         self.last_error = error;
-        is_accepted
     }
 
-    async fn send_http(&self, request: &impl Message) -> Result<(), String> {
-        let mut post = self.http.post(&self.endpoint);
-        for (key, value) in &self.headers {
-            post = post.header(key, value);
-        }
-        let post = post.header("content-type", "application/x-protobuf");
-        let answer = post.body(request.encode_to_vec()).send().await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        answer
-            .error_for_status()
-            .map_err(|error| error.to_string())?;
-        Ok(())
-    }
-
-    async fn send_grpc<M, A>(&mut self, message: M) -> Result<(), String>
-    where
-        M: Message + 'static,
-        A: Message + Default + 'static,
-    {
-        let client = match &mut self.grpc {
-            Some(client) => client,
-            none => {
-                let endpoint = Endpoint::from_shared(self.endpoint.clone());
-                let endpoint = endpoint.map_err(|error| error.to_string())?;
-                let channel = endpoint.connect().await;
-                none.insert(Grpc::new(channel.map_err(|error| error.to_string())?))
+    async fn attempt(
+        &self,
+        request: impl Message + 'static,
+    ) -> Result<ExportResponse, ExportFailure> {
+        let sent = async {
+            match &self.transport {
+                Transport::Grpc(channel) => self.send_grpc(channel, request).await,
+                Transport::Http { client, url } => {
+                    self.send_http(client.post(url), request.encode_to_vec())
+                        .await
+                }
             }
         };
-        let mut request = tonic::Request::new(message);
-        for (key, value) in &self.headers {
-            let key = key.parse::<tonic::metadata::MetadataKey<tonic::metadata::Ascii>>();
-            if let (Ok(key), Ok(value)) = (key, value.parse()) {
-                request.metadata_mut().insert(key, value);
-            }
-        }
-        client.ready().await.map_err(|error| error.to_string())?;
-        let path = PathAndQuery::from_static(self.signal.grpc_path());
-        let answer = client.unary(request, path, ProstCodec::<M, A>::default());
-        answer.await.map_err(|status| status.to_string())?;
-        Ok(())
+        let timeout = self.signal.timeout();
+        let answer = tokio::time::timeout(timeout, sent).await;
+        answer
+            .map_err(|_elapsed| ExportFailure::transient(format!("no answer within {timeout:?}")))?
     }
+
+    async fn send_http(
+        &self,
+        post: reqwest::RequestBuilder,
+        mut body: Vec<u8>,
+    ) -> Result<ExportResponse, ExportFailure> {
+        let mut post = post
+            .header("content-type", "application/x-protobuf")
+            .header(
+                "user-agent",
+                concat!("sidelock/", env!("CARGO_PKG_VERSION")),
+            )
+            .headers(self.headers.clone());
+        if self.uses_gzip {
+            body = gzip(&body).map_err(|error| ExportFailure::permanent(error.to_string()))?;
+            post = post.header("content-encoding", "gzip");
+        }
+        let mut answer = post.body(body).send().await?;
+        if !answer.status().is_success() {
+            let retry_after = answer.headers().get("retry-after");
+            let retry_after = retry_after.and_then(|value| value.to_str().ok());
+            return Err(ExportFailure::from_http(answer.status(), retry_after));
+        }
+        let mut bytes = Vec::new();
+        while bytes.len() < RESPONSE_BYTES_MAX
+            && let Ok(Some(chunk)) = answer.chunk().await
+        {
+            bytes.extend_from_slice(&chunk);
+        }
+        // The status says that the request has arrived, whatever the body is.
+        Ok(ExportResponse::decode(bytes.as_slice()).unwrap_or_default())
+    }
+
+    async fn send_grpc<M: Message + 'static>(
+        &self,
+        channel: &Channel,
+        message: M,
+    ) -> Result<ExportResponse, ExportFailure> {
+        // A collector compresses its answer like the request.
+        let mut client = Grpc::new(channel.clone()).accept_compressed(CompressionEncoding::Gzip);
+        if self.uses_gzip {
+            client = client.send_compressed(CompressionEncoding::Gzip);
+        }
+        let mut request = tonic::Request::new(message);
+        *request.metadata_mut() = MetadataMap::from_headers(self.headers.clone());
+        let ready = client.ready().await;
+        ready.map_err(|error| ExportFailure::transient(root_cause(&error)))?;
+        let path = PathAndQuery::from_static(self.signal.grpc_path());
+        let answer = client.unary(request, path, ProstCodec::<M, ExportResponse>::default());
+        Ok(answer.await?.into_inner())
+    }
+}
+
+fn gzip(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(bytes)?;
+    encoder.finish()
 }
 
 /// Describes this process; `name` is the command.
 pub fn resource(name: &str) -> Resource {
-    let attributes = otlp_config::resource(name);
+    let attributes = super::resource::describe(name);
     let attributes = attributes
         .iter()
         .map(|(key, value)| text_attribute(key.as_str(), &value.to_string()));

@@ -5,18 +5,19 @@
 //! without receiving its id.
 
 use std::cell::Cell;
-use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use opentelemetry::propagation::{Extractor, TextMapPropagator};
+use opentelemetry::propagation::Extractor;
 use opentelemetry::trace::{
     SpanContext, SpanId, SpanKind, Status, TraceContextExt, TraceFlags, TraceId, TraceState,
     TracerProvider,
 };
 use opentelemetry::{Context, Key, Value};
-use opentelemetry_otlp::SpanExporter;
+use opentelemetry_otlp::{
+    RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig,
+};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{
     Config, IdGenerator, RandomIdGenerator, Sampler, SamplingDecision, SdkTracerProvider,
     ShouldSample,
@@ -29,9 +30,15 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::registry::LookupSpan;
 
 use super::otlp_config::{Protocol, Signal};
+use super::otlp_sender::{BACKOFF_MAX, BACKOFF_MIN};
+use super::otlp_transport::Destination;
+use super::propagation;
 
 /// All spans of Sidelock have this target. The exporting layer sends only these spans.
 const SPAN_TARGET: &str = "sidelock::trace";
+
+/// How long a batch of spans is retried: enough for a collector to restart. The connection limits each single attempt.
+const RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 /// Set if the environment variables enable traces.
 static TRACING: OnceLock<Tracing> = OnceLock::new();
@@ -39,7 +46,6 @@ static TRACING: OnceLock<Tracing> = OnceLock::new();
 struct Tracing {
     provider: SdkTracerProvider,
     sampler: Box<dyn ShouldSample>,
-    propagator: TraceContextPropagator,
 }
 
 /// Creates the layer that exports spans, if the environment variables enable it. Fails with a text if the variables are
@@ -53,9 +59,24 @@ where
     let Some(protocol) = Signal::Traces.protocol()? else {
         return Ok(None);
     };
+    let destination = Destination::from_environment(Signal::Traces, protocol)?;
+    let retries = RetryPolicy::default()
+        .with_max_retries(usize::MAX)
+        .with_initial_delay(BACKOFF_MIN)
+        .with_max_delay(BACKOFF_MAX);
     let exporter = match protocol {
-        Protocol::Grpc => SpanExporter::builder().with_tonic().build(),
-        Protocol::HttpProtobuf => SpanExporter::builder().with_http().build(),
+        Protocol::Grpc => SpanExporter::builder()
+            .with_tonic()
+            .with_retry_policy(retries)
+            .with_timeout(RETRY_PERIOD)
+            .with_channel(destination.grpc_channel()?)
+            .build(),
+        Protocol::HttpProtobuf => SpanExporter::builder()
+            .with_http()
+            .with_retry_policy(retries)
+            .with_timeout(RETRY_PERIOD)
+            .with_http_client(destination.blocking_http_client()?)
+            .build(),
     };
     let exporter = exporter.map_err(|error| error.to_string())?;
     let provider = SdkTracerProvider::builder()
@@ -70,7 +91,6 @@ where
         provider,
         // The sampler that the environment selects.
         sampler: Config::default().sampler,
-        propagator: TraceContextPropagator::new(),
     };
     if TRACING.set(tracing).is_err() {
         return Ok(None); // A second server in this process uses the layer of the first one.
@@ -90,10 +110,10 @@ pub fn is_enabled() -> bool {
     TRACING.get().is_some()
 }
 
-/// Sends the remaining spans. Blocks at most for the export timeout.
-pub(super) fn shutdown() {
+/// Sends the remaining spans. Blocks at most for `timeout`.
+pub(super) fn shutdown(timeout: Duration) {
     if let Some(tracing) = TRACING.get()
-        && let Err(error) = tracing.provider.shutdown()
+        && let Err(error) = tracing.provider.shutdown_with_timeout(timeout)
     {
         tracing::warn!(%error, "some spans were not exported");
     }
@@ -110,32 +130,33 @@ impl Default for SpanHandle {
 }
 
 impl SpanHandle {
-    /// The span of an HTTP request, if the request is sampled. Its parent is the span in the `traceparent` header. Without
-    /// that header, it starts a new trace.
+    /// The span of an HTTP request, if the request is sampled. Its parent is the span that the headers name. Without
+    /// one, it starts a new trace.
     pub fn from_request(method: &str, route: &str, carrier: &dyn Extractor) -> Self {
         let Some(tracing) = TRACING.get() else {
             return Self::default();
         };
         // Most requests have no `traceparent` and are not sampled. They cost only a random number.
-        let parent = carrier.get("traceparent").map(|_| {
-            let empty = Context::new();
-            tracing.propagator.extract_with_context(&empty, carrier)
-        });
-        let given = parent
+        let caller = propagation::extract(carrier);
+        let decided = caller.as_ref().filter(|caller| caller.is_decided);
+        let decided = decided.map(|caller| remote_context(caller.span.clone()));
+        let given = caller
             .as_ref()
-            .map(|parent| parent.span().span_context().clone());
-        let trace = match given.filter(SpanContext::is_valid) {
+            .map(|caller| &caller.span)
+            .filter(|span| span.is_valid());
+        let trace = match given {
             Some(given) => given.trace_id(),
             None => RandomIdGenerator::default().new_trace_id(),
         };
         let kind = SpanKind::Server;
-        let sampled = tracing
-            .sampler
-            .should_sample(parent.as_ref(), trace, route, &kind, &[], &[]);
+        let sampled =
+            tracing
+                .sampler
+                .should_sample(decided.as_ref(), trace, route, &kind, &[], &[]);
         if sampled.decision != SamplingDecision::RecordAndSample {
             return Self::default();
         }
-        let parent = parent.unwrap_or_default();
+        let parent = given.cloned().map(remote_context).unwrap_or_default();
         let preset = Preset {
             trace: Some(trace),
             span: None,
@@ -143,11 +164,17 @@ impl SpanHandle {
         Self::start(&format!("{method} {route}"), "server", &parent, preset)
     }
 
-    /// A child of a span in another process, if its `traceparent` has the flag `sampled`.
+    /// A child of the span whose [`Self::traceparent`] this is.
     pub fn remote_child(name: &str, traceparent: Option<&str>, id: Option<SpanId>) -> Self {
-        let Some(parent) = traceparent
-            .filter(|_| TRACING.get().is_some())
-            .and_then(sampled_context)
+        let (traceparent, tracestate) = split_traceparent(traceparent.unwrap_or_default());
+        Self::from_w3c(name, traceparent, tracestate, id)
+    }
+
+    /// A child of a span in another process, if its `traceparent` has the flag `sampled`.
+    pub fn from_w3c(name: &str, traceparent: &str, tracestate: &str, id: Option<SpanId>) -> Self {
+        let Some(parent) = TRACING
+            .get()
+            .and_then(|_| sampled_context(traceparent, tracestate))
         else {
             return Self::default();
         };
@@ -254,11 +281,12 @@ impl SpanHandle {
         }
     }
 
-    /// The value of the `traceparent` header with which other processes create children of this span.
+    /// The `traceparent` with which others create children of this span. If there is a `tracestate`, it follows after a space.
     pub fn traceparent(&self) -> Option<Arc<str>> {
         let context = self.span_context()?;
         let (trace, span) = (context.trace_id(), context.span_id());
-        Some(format!("00-{trace}-{span}-01").into())
+        let state = context.trace_state().header();
+        Some(format!("00-{trace}-{span}-01 {state}").trim_end().into())
     }
 
     pub fn span_id(&self) -> Option<[u8; 8]> {
@@ -307,11 +335,18 @@ fn derived_span(kind: &str, trace_id: &str, claim_id: &str) -> Option<SpanContex
 }
 
 /// Parses a `traceparent` of W3C Trace Context. Returns `None` if it is invalid or not sampled.
-fn sampled_context(traceparent: &str) -> Option<Context> {
-    let carrier = HashMap::from([("traceparent".to_owned(), traceparent.to_owned())]);
-    let context = TraceContextPropagator::new().extract_with_context(&Context::new(), &carrier);
-    let is_sampled = context.span().span_context().is_sampled();
-    is_sampled.then_some(context)
+fn sampled_context(traceparent: &str, tracestate: &str) -> Option<Context> {
+    let span = propagation::parse_w3c(traceparent, tracestate);
+    span.filter(SpanContext::is_sampled).map(remote_context)
+}
+
+fn remote_context(span: SpanContext) -> Context {
+    Context::new().with_remote_span_context(span)
+}
+
+/// The two W3C headers in a [`SpanHandle::traceparent`].
+pub fn split_traceparent(text: &str) -> (&str, &str) {
+    text.split_once(' ').unwrap_or((text, ""))
 }
 
 thread_local! {
@@ -347,7 +382,7 @@ mod tests {
 
     #[test]
     fn only_sampled_contexts_are_accepted() {
-        let is_accepted = |text: &str| sampled_context(text).is_some();
+        let is_accepted = |text: &str| sampled_context(text, "").is_some();
         assert!(is_accepted(&format!("00-{TRACE}-b7ad6b7169203331-01")));
         assert!(!is_accepted(&format!("00-{TRACE}-b7ad6b7169203331-00")));
         assert!(!is_accepted(&format!("00-{TRACE}-0000000000000000-01")));

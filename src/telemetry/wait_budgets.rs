@@ -8,8 +8,8 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
-use crate::table::apply::policy::longest_prefix;
-use crate::table::command::Policy;
+use sidelock_table::apply::policy::longest_prefix;
+use sidelock_table::command::Policy;
 
 /// The label of [`BudgetCounters`]: the prefix of the policy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -6,7 +6,7 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 
-use crate::platform::clock;
+use sidelock_platform::clock;
 
 /// How far the clocks of other machines may be behind.
 const CLOCK_SKEW_MAX: Duration = Duration::hours(1);

@@ -14,7 +14,7 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 use tonic::transport::server::Connected;
 
-use crate::platform::connection_limit::{BusySlot, ConnectionSlot};
+use sidelock_platform::connection_limit::{BusySlot, ConnectionSlot};
 
 /// The bytes with which every HTTP/2 client starts.
 pub(super) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

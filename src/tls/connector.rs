@@ -1,8 +1,10 @@
 //! Connects to nodes of the cluster: with TLS if there are credentials, else without.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::Uri;
@@ -15,22 +17,29 @@ use tower::Service;
 
 use super::connection::{HTTP2_PREFACE, PlainOrTls};
 use super::credentials::Credentials;
+use super::resolver::Resolver;
 
+/// A node that takes longer to accept a connection counts as unreachable. The look-up of its name has a limit of its own.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Part of every error that the other side reports through TLS.
 pub const ALERT_TEXT: &str = "received fatal alert";
 /// The first byte of a TLS alert.
 const ALERT_RECORD_TYPE: [u8; 1] = [21];
 
-/// Clones share the credentials.
+/// Clones share the credentials and the known addresses.
 #[derive(Debug, Clone, Default)]
 pub struct Connector {
     credentials: Option<Credentials>,
+    resolver: Arc<Resolver>,
 }
 
 impl Connector {
     /// Without credentials, connections are not encrypted.
     pub fn new(credentials: Option<Credentials>) -> Self {
-        Self { credentials }
+        Self {
+            credentials,
+            resolver: Arc::default(),
+        }
     }
 
     pub fn credentials(&self) -> Option<&Credentials> {
@@ -41,7 +50,7 @@ impl Connector {
     /// so the failed request itself does not show the reason. This connects once more and waits for the alert.
     pub async fn fetch_tls_alert(&self, address: &str) -> Option<String> {
         let uri = Uri::try_from(format!("http://{address}")).ok()?;
-        let connection = connect(uri, self.credentials.clone()).await.ok()?;
+        let connection = self.clone().connect(uri).await.ok()?;
         let mut io = connection.into_inner();
         io.write_all(HTTP2_PREFACE).await.ok()?;
         let mut first_byte = [0];
@@ -52,6 +61,26 @@ impl Connector {
             }
             Ok(_) => None,
         }
+    }
+
+    async fn connect(self, uri: Uri) -> io::Result<TokioIo<PlainOrTls>> {
+        let (host, port) = host_and_port(&uri)?;
+        let addresses = self.resolver.resolve(host, port).await?;
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, self.open(host, &addresses));
+        Ok(TokioIo::new(connected.await??))
+    }
+
+    /// With TLS, verifies that the server is `host`.
+    async fn open(&self, host: &str, addresses: &[SocketAddr]) -> io::Result<PlainOrTls> {
+        let socket = TcpStream::connect(addresses).await?;
+        socket.set_nodelay(true)?;
+        let Some(credentials) = &self.credentials else {
+            return Ok(PlainOrTls::Left(socket));
+        };
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let config = credentials.client_config().map_err(io::Error::other)?;
+        let stream = TlsConnector::from(config).connect(name, socket).await?;
+        Ok(PlainOrTls::Right(Box::new(stream.into())))
     }
 }
 
@@ -65,46 +94,16 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        Box::pin(connect(uri, self.credentials.clone()))
+        Box::pin(self.clone().connect(uri))
     }
 }
 
-async fn connect(uri: Uri, credentials: Option<Credentials>) -> io::Result<TokioIo<PlainOrTls>> {
-    match credentials {
-        Some(credentials) => connect_tls(&uri, &credentials, b"h2").await,
-        None => Ok(TokioIo::new(PlainOrTls::Left(connect_tcp(&uri).await?.0))),
-    }
-}
-
-/// Connects with TLS and verifies that the server is the host in `uri`. `protocol` is the ALPN name of the protocol inside.
-pub(super) async fn connect_tls(
-    uri: &Uri,
-    credentials: &Credentials,
-    protocol: &[u8],
-) -> io::Result<TokioIo<PlainOrTls>> {
-    let (socket, host) = connect_tcp(uri).await?;
-    let name = ServerName::try_from(host).map_err(io::Error::other)?;
-    let mut config = credentials.client_config().map_err(io::Error::other)?;
-    if !config.alpn_protocols.iter().any(|known| known == protocol) {
-        Arc::make_mut(&mut config).alpn_protocols = vec![protocol.to_vec()];
-    }
-    let stream = TlsConnector::from(config).connect(name, socket).await?;
-    Ok(TokioIo::new(PlainOrTls::Right(Box::new(stream.into()))))
-}
-
-/// Connects to the host and port of `uri`. Also returns the host.
-async fn connect_tcp(uri: &Uri) -> io::Result<(TcpStream, String)> {
+fn host_and_port(uri: &Uri) -> io::Result<(&str, u16)> {
     let invalid = |reason: &str| {
         let text = format!("{uri}: {reason}");
         io::Error::new(io::ErrorKind::InvalidInput, text)
     };
     let host = uri.host().ok_or_else(|| invalid("no host"))?;
-    let host = host
-        .trim_start_matches('[')
-        .trim_end_matches(']')
-        .to_owned();
     let port = uri.port_u16().ok_or_else(|| invalid("no port"))?;
-    let socket = TcpStream::connect((host.as_str(), port)).await?;
-    socket.set_nodelay(true)?;
-    Ok((socket, host))
+    Ok((host.trim_matches(['[', ']']), port))
 }

@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
 use super::rustls_config::{ClientAuth, PemFiles, TlsError, TlsMaterial};
-use crate::config::watched_file::{WatchedFile, WatchedFileError};
-use crate::platform::clock;
+use sidelock_config::watched_file::{WatchedFile, WatchedFileError};
+use sidelock_platform::clock;
 
 /// Paths of PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -51,8 +51,8 @@ pub fn from_certificate(certificate: &CertificateDer<'_>) -> Option<(Arc<str>, i
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::certificate_authority::{CertificateAuthority, Subject};
-    use crate::tls::pem;
+    use crate::certificate_authority::{CertificateAuthority, Subject};
+    use crate::pem;
 
     fn identity(subject: Subject) -> Option<Arc<str>> {
         let authority = CertificateAuthority::new("test", 1).expect("an authority");

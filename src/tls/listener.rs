@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{self, Stream};
@@ -11,18 +11,23 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::server::TlsStream;
 
 use super::connection::{Connection, ConnectionInfo, PlainOrTls};
 use super::credentials::{CredentialChanges, Credentials};
 use super::identity;
 pub use super::rustls_config::ClientAuth;
 use super::rustls_config::TlsError;
-use crate::platform::accept_loop::{configure_socket, pause_after_error};
-use crate::platform::connection_limit::{ConnectionLimit, ConnectionSlot};
+use sidelock_platform::accept_loop::{configure_socket, pause_after_error};
+use sidelock_platform::connection_limit::{ConnectionLimit, ConnectionSlot};
 
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the clients of a node have for their handshake.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An HTTP/2 connection on which nothing arrives for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the configuration for the next handshake. A connection keeps the certificate with which it began.
+pub type ServerConfigSource = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
 /// The TLS settings of a listener.
 #[derive(Debug)]
@@ -117,9 +122,8 @@ impl ConnectionListener {
                 idle_timeout: None,
             });
         };
-        let acceptor = TlsAcceptor::from(tls.current_config());
         self.handshakes
-            .spawn(handshake(acceptor, socket, peer, slot));
+            .spawn(handshake(tls.current_config(), socket, peer, slot));
         None
     }
 }
@@ -152,6 +156,16 @@ impl TlsState {
 }
 
 impl ListenerTls {
+    /// # Errors
+    /// If the credentials contain no certificate for a server.
+    pub fn into_config_source(self) -> io::Result<ServerConfigSource> {
+        let state = Mutex::new(TlsState::new(self)?);
+        Ok(Box::new(move || {
+            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            state.current_config()
+        }))
+    }
+
     fn server_config(&self) -> Result<ServerConfig, TlsError> {
         let protocol = self.protocol.as_bytes();
         self.credentials.server_config(self.client_auth, protocol)
@@ -169,13 +183,31 @@ async fn accept_socket(
 }
 
 async fn handshake(
-    acceptor: TlsAcceptor,
+    config: Arc<ServerConfig>,
     socket: TcpStream,
     peer: SocketAddr,
     slot: ConnectionSlot,
 ) -> Option<Connection> {
+    let (stream, info) = accept_tls(config, socket, peer, &slot, HANDSHAKE_TIMEOUT).await?;
+    Some(Connection {
+        stream: PlainOrTls::Right(Box::new(stream.into())),
+        info,
+        slot: Arc::new(slot),
+        idle_timeout: None,
+    })
+}
+
+/// Completes a handshake. Returns `None`, and logs the cause, if it fails, takes too long, or its slot is needed.
+pub async fn accept_tls(
+    config: Arc<ServerConfig>,
+    socket: TcpStream,
+    peer: SocketAddr,
+    slot: &ConnectionSlot,
+    time_limit: Duration,
+) -> Option<(TlsStream<TcpStream>, ConnectionInfo)> {
+    let acceptor = TlsAcceptor::from(config);
     let result = tokio::select! {
-        result = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)) => result,
+        result = timeout(time_limit, acceptor.accept(socket)) => result,
         () = slot.close_requested() => {
             tracing::info!(%peer, "closed a connection during its handshake to make room for another one");
             return None;
@@ -201,14 +233,10 @@ async fn handshake(
         // The client has the same rights as one without a certificate.
         tracing::info!(%peer, "the certificate contains no valid identity, or several");
     }
-    Some(Connection {
-        stream: PlainOrTls::Right(Box::new(stream.into())),
-        info: ConnectionInfo {
-            address: peer,
-            encrypted: true,
-            identity,
-        },
-        slot: Arc::new(slot),
-        idle_timeout: None,
-    })
+    let info = ConnectionInfo {
+        address: peer,
+        encrypted: true,
+        identity,
+    };
+    Some((stream, info))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{self, RootCertStore};
 
@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{self, RootCertStore};
 /// A description of the problem.
 pub fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let certificates = certificates.map_err(|error| error.to_string())?;
+    let certificates = certificates.map_err(describe)?;
     match certificates.is_empty() {
         true => Err("it contains no certificate".to_owned()),
         false => Ok(certificates),
@@ -25,7 +25,18 @@ pub fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, St
 /// # Errors
 /// A description of the problem.
 pub fn parse_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(|error| error.to_string())
+    PrivateKeyDer::from_pem_slice(pem).map_err(describe)
+}
+
+/// The library's message quotes a malformed first line. If the line breaks were lost, that line is the whole key.
+fn describe(error: pem::Error) -> String {
+    match error {
+        pem::Error::IllegalSectionStart { .. } | pem::Error::MissingSectionEnd { .. } => {
+            "-----BEGIN ...----- and -----END ...----- must each have a line of their own"
+                .to_owned()
+        }
+        error => error.to_string(),
+    }
 }
 
 /// The trusted authorities in the form that rustls needs.

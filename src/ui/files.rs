@@ -29,6 +29,7 @@ macro_rules! files {
 const FILES: &[(&str, &str, &[u8])] = files![
     "index.html" HTML,
     "style.css" CSS,
+    "timeline.css" CSS,
     "icon.svg" SVG,
     "main.js" JS,
     "overview-stream.js" JS,
@@ -41,6 +42,16 @@ const FILES: &[(&str, &str, &[u8])] = files![
     "line-chart.js" JS,
     "graph.js" JS,
     "graph-layout.js" JS,
+    "url-state.js" JS,
+    "claim-names.js" JS,
+    "timeline/feed.js" JS,
+    "timeline/spans.js" JS,
+    "timeline/lanes.js" JS,
+    "timeline/chart.js" JS,
+    "timeline/details.js" JS,
+    "timeline/ranking.js" JS,
+    "timeline/gestures.js" JS,
+    "panels/timeline.js" JS,
     "panels/header.js" JS,
     "panels/search.js" JS,
     "panels/lock.js" JS,
@@ -92,8 +103,8 @@ mod tests {
 
     #[test]
     fn every_file_of_the_folder_is_served() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/ui/web");
-        for folder in ["", "panels"] {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("web");
+        for folder in ["", "panels", "timeline"] {
             let entries = std::fs::read_dir(root.join(folder)).expect("the folder of the page");
             for entry in entries.map(|entry| entry.expect("an entry").path()) {
                 let name = entry.strip_prefix(&root).expect("below the root");
@@ -114,6 +125,10 @@ mod tests {
                 let target = match quoted.rsplit_once('/') {
                     Some(("/ui", last)) if last != "live" => last.to_owned(),
                     Some((".", last)) if name.starts_with("panels/") => format!("panels/{last}"),
+                    Some((".", last)) if name.starts_with("timeline/") => {
+                        format!("timeline/{last}")
+                    }
+                    Some(("../timeline", last)) => format!("timeline/{last}"),
                     Some(("." | "..", last)) => last.to_owned(),
                     Some(("./panels", last)) => format!("panels/{last}"),
                     _ => continue,

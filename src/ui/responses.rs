@@ -14,6 +14,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::files::{HEADERS, find_file};
+use super::trace_url::TraceUrl;
+use sidelock_platform::clock::{BootClock, Clock};
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -46,7 +48,11 @@ where
         |(overview, mut ticks, permit)| async move {
             ticks.tick().await;
             let event = Event::default().event("overview");
-            let event = event.data(overview().await.to_string());
+            let mut data = overview().await;
+            // The timeline must not depend on the clock of the reader's machine.
+            data["unix_ms"] = BootClock.unix_ms().into();
+            data["trace_url"] = TraceUrl::installed().into();
+            let event = event.data(data.to_string());
             Some((Ok::<_, Infallible>(event), (overview, ticks, permit)))
         },
     );

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
 use super::json_values::ms;
-use crate::table::views::contention::{ContendedLock, ContentionView, WaitSample};
+use sidelock_table::views::contention::{ContendedLock, ContentionView, WaitSample};
 
 /// The sidecars whose waits are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub struct ContentionBody<'a> {
     scope: &'static str,
     /// The totals of all locks, including those that are not listed.
     total: ContentionTotalsBody,
-    /// The most contended locks, the longest total wait first.
+    /// The most contended locks, the longest total wait first, then by refused tries.
     items: Vec<ContendedLockBody<'a>>,
     #[serde(flatten)]
     freshness: FreshnessBody,
@@ -61,6 +61,9 @@ struct ContentionTotalsBody {
     waits: u64,
     /// The number of claims that held a lock and ended.
     holds: u64,
+    /// The number of claims that did not want to wait and found their lock in use, also those of Redis clients.
+    #[schema(required = false)]
+    refused_tries: u64,
     /// How often the cluster recalled a delegation.
     recalls: u64,
 }
@@ -86,6 +89,9 @@ struct ContendedLockBody<'a> {
     holds: u64,
     /// The total time that the lock was held.
     hold_ms: u64,
+    /// The number of claims that did not want to wait and found the lock in use, also those of Redis clients.
+    #[schema(required = false)]
+    refused_tries: u64,
     /// How often the cluster recalled the delegation of this lock.
     recalls: u64,
     /// How much of `wait_ms` may belong to other locks. Memory is bounded, so a lock can take over the counter of
@@ -129,6 +135,7 @@ impl<'a> ContentionBody<'a> {
                 waits: view.totals.waits,
                 holds: view.totals.holds,
                 recalls: view.totals.recalls,
+                refused_tries: view.totals.refused_tries,
             },
             items: view.locks.iter().map(ContendedLockBody::from).collect(),
             freshness: freshness.into(),
@@ -148,6 +155,7 @@ impl<'a> From<&'a ContendedLock> for ContendedLockBody<'a> {
             holds: lock.holds,
             hold_ms: ms(lock.hold_time),
             recalls: lock.recalls,
+            refused_tries: lock.refused_tries,
             overcount_ms: ms(lock.overcount),
             samples: lock.samples.iter().map(WaitSampleBody::from).collect(),
         }

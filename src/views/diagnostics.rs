@@ -8,8 +8,8 @@ use super::freshness::Freshness;
 use super::lock_order::LockOrderBody;
 use super::sessions::SessionList;
 use super::waits::{DeadlockList, WaitGraphBody};
-use crate::table::views::contention::TimeWindow;
-use crate::table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
+use sidelock_table::views::contention::TimeWindow;
+use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
 
 /// The queries behind the web page `/ui`, each with the key of its result.
 pub fn overview_queries(contended: u32, deadlocks: u32) -> [(&'static str, DiagnosticQuery); 5] {

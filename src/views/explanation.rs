@@ -9,7 +9,7 @@ use super::history::HistoryItemBody;
 use super::json_values::{lock_state_name, ms};
 use super::locks::{HolderBody, WaiterBody};
 use super::waits::ClaimSummaryBody;
-use crate::table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
+use sidelock_table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
 
 /// A holder of the lock, and for how long it has held it.
 #[derive(Debug, Serialize, ToSchema)]

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use super::claim_name::name_of;
 use super::history::HistoryItemBody;
-use crate::config::duration::HumanDuration;
-use crate::table::id::ClaimId;
-use crate::table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
+use sidelock_config::duration::HumanDuration;
+use sidelock_table::id::ClaimId;
+use sidelock_table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
 
 /// Number of claims or locks that a sentence names. The others are only counted.
 const NAMED_MAX: usize = 3;
@@ -25,8 +26,8 @@ pub fn describe_lock(view: &LockExplanation) -> String {
     match view.history.first() {
         None => format!("free, without history; {queue}"),
         Some(last) => {
-            let last = HistoryItemBody::from(last);
-            format!("free; {queue}; last: {}", last.summary())
+            let last = HistoryItemBody::from(last).summary_of(&name_of(&last.record.info));
+            format!("free; {queue}; last: {last}")
         }
     }
 }
@@ -39,7 +40,7 @@ fn describe_queue(view: &LockExplanation) -> String {
         1 => "1 claim waits".to_owned(),
         count => format!("{count} claims wait"),
     };
-    let (claim, sidecar) = (&next.waiter.info.claim_id, &next.waiter.identity);
+    let (claim, sidecar) = (name_of(&next.waiter.info), &next.waiter.identity);
     format!("{waiters}, next is {claim} on {sidecar}")
 }
 
@@ -49,14 +50,14 @@ fn describe_holder(details: &HolderDetails) -> String {
     let holder = match (details.is_delegated, &details.local_holder) {
         (false, _) => format!(
             "{} on {sidecar} for {duration}",
-            details.holder.info.claim_id
+            name_of(&details.holder.info)
         ),
         (true, None) => {
             format!("the sidecar {sidecar}, which has had the delegation for {duration}")
         }
         (true, Some(user)) => format!(
             "{} on {sidecar}, which has had the delegation for {duration}",
-            user.info.claim_id
+            name_of(&user.info)
         ),
     };
     if details.holder.break_requested {
@@ -90,7 +91,7 @@ pub fn describe_waiter(view: &LockExplanation, waiter: &WaiterDetails) -> String
     };
     let holder_count = waiter.blockers.iter().filter(is_holder).count();
     let blocker_count = usize::try_from(waiter.blocker_count).unwrap_or(usize::MAX);
-    let blockers = waiter.blockers.iter().map(ToString::to_string);
+    let blockers = waiter.blockers.iter().map(|id| blocker_name(view, id));
     let blockers = join_truncated(blockers, blocker_count);
     let relation = match (holder_count, blocker_count) {
         (0, 1) => "which waits before it",
@@ -108,6 +109,23 @@ pub fn describe_waiter(view: &LockExplanation, waiter: &WaiterDetails) -> String
         text.push_str(&locks);
     }
     text
+}
+
+/// Only the id, if claims of several sidecars have it.
+fn blocker_name(view: &LockExplanation, id: &ClaimId) -> String {
+    let holders = view
+        .holders
+        .iter()
+        .map(|details| match &details.local_holder {
+            Some(user) => &user.info,
+            None => &details.holder.info,
+        });
+    let waiters = view.queue.iter().map(|details| &details.waiter.info);
+    let mut found = holders.chain(waiters).filter(|info| info.claim_id == *id);
+    match (found.next(), found.next()) {
+        (Some(info), None) => name_of(info),
+        _ => id.to_string(),
+    }
 }
 
 /// The other locks of a claim that are not free either; `None` if there are none.
@@ -142,9 +160,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::table::claim::{ClaimInfo, ClaimSummary, Mode};
-    use crate::table::id::{ClaimRef, LockName, Seq, SessionId, Token};
-    use crate::table::views::locks::{HolderView, WaiterView};
+    use sidelock_table::claim::{ClaimInfo, ClaimSummary, Mode};
+    use sidelock_table::id::{ClaimRef, LockName, Seq, SessionId, Token};
+    use sidelock_table::views::locks::{HolderView, WaiterView};
 
     const CLAIM: ClaimRef = ClaimRef {
         session: SessionId(1),

@@ -1,5 +1,6 @@
 //! How current a response is: its consistency, its age, and the mode of the server.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, header};
@@ -9,10 +10,10 @@ use utoipa::ToSchema;
 use super::json_values::ms;
 use super::problem::{Problem, ProblemCode};
 
-pub use crate::table::views::locks::UNKNOWN_AGE_MS;
+pub use sidelock_table::views::locks::UNKNOWN_AGE_MS;
 
 /// How current a read is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Freshness {
     /// Whether the result was current at some moment during the call.
     pub linearizable: bool,
@@ -20,11 +21,13 @@ pub struct Freshness {
     pub age: Duration,
     /// The value of `sidelock_mode`.
     pub mode: &'static str,
+    /// The clusters of a fleet that the result does not cover.
+    pub missing_clusters: Vec<Arc<str>>,
 }
 
 impl Freshness {
     /// The value of `consistency`.
-    pub fn consistency(self) -> &'static str {
+    pub fn consistency(&self) -> &'static str {
         if self.linearizable {
             "linearizable"
         } else {
@@ -36,7 +39,7 @@ impl Freshness {
     ///
     /// # Errors
     /// The answer is too old.
-    pub fn check_age(self, max_age: Option<Duration>) -> Result<(), Problem> {
+    pub fn check_age(&self, max_age: Option<Duration>) -> Result<(), Problem> {
         let Some(max_age) = max_age.filter(|max_age| self.age > *max_age) else {
             return Ok(());
         };
@@ -51,8 +54,16 @@ impl Freshness {
         Err(Problem::new(ProblemCode::Stale, detail))
     }
 
+    /// The value of `missing_clusters`.
+    pub fn missing_names(&self) -> Vec<String> {
+        self.missing_clusters
+            .iter()
+            .map(ToString::to_string)
+            .collect()
+    }
+
     /// The headers `Sidelock-Consistency`, and `Age` in whole seconds, rounded up.
-    pub fn headers(self) -> [(HeaderName, HeaderValue); 2] {
+    pub fn headers(&self) -> [(HeaderName, HeaderValue); 2] {
         let age = u64::try_from(self.age.as_millis().div_ceil(1000)).unwrap_or(u64::MAX);
         [
             (
@@ -76,6 +87,9 @@ pub struct FreshnessBody {
     /// Open enum: normal, jeopardy, read-only.
     #[schema(example = "normal")]
     sidelock_mode: &'static str,
+    /// The clusters of a fleet that this response does not cover; absent if it covers all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    missing_clusters: Vec<String>,
 }
 
 impl From<Freshness> for FreshnessBody {
@@ -84,6 +98,7 @@ impl From<Freshness> for FreshnessBody {
             consistency: freshness.consistency(),
             age_ms: ms(freshness.age),
             sidelock_mode: freshness.mode,
+            missing_clusters: freshness.missing_names(),
         }
     }
 }

@@ -5,10 +5,11 @@ use serde::Serialize;
 use time::OffsetDateTime;
 use utoipa::ToSchema;
 
+use super::app::AppBody;
 use super::json_values::end_cause_name;
-use crate::table::id::Token;
-use crate::table::state::lock_table::HistoryEvent;
-use crate::table::views::locks::HistoryView;
+use sidelock_table::id::Token;
+use sidelock_table::state::lock_table::HistoryEvent;
+use sidelock_table::views::locks::HistoryView;
 
 /// An event in the history of a lock.
 #[derive(Debug, Serialize, ToSchema)]
@@ -18,8 +19,8 @@ pub struct HistoryItemBody<'a> {
     pub revision: u64,
     /// The index of the Raft log entry that caused the event.
     log_index: u64,
-    /// When the node that answers learned of the event, in UTC by its clock. Only for people: another node can report a
-    /// slightly different time. Absent if the node does not know it, for example because it has joined the cluster since.
+    /// When the event happened, in UTC by the clock of the leader. Only for people. Absent if it is unknown. Sidecars report
+    /// the claims of a delegation later, so times need not grow with revisions.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(
         nullable = false,
@@ -32,7 +33,7 @@ pub struct HistoryItemBody<'a> {
     #[schema(example = "granted")]
     pub event: &'static str,
     /// Why the claim ended. Open enum: released, cancelled, lease-expired, stream-closed, grant-too-late,
-    /// session-expired, session-closed, broken, deadlock.
+    /// session-expired, session-closed, broken, max-hold, cluster-restored, deadlock.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub cause: Option<&'static str>,
@@ -46,13 +47,17 @@ pub struct HistoryItemBody<'a> {
     pub claim_id: &'a str,
     /// The owner of the claim.
     pub owner: &'a str,
+    /// The code that has made the claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    app: Option<AppBody<'a>>,
     /// The sidecar of the claim: its host or pod name.
     pub identity: &'a str,
     /// The W3C trace id of the request.
     #[serde(skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
     pub trace_id: &'a str,
-    /// How long the claim waited, measured by its sidecar.
+    /// How long the claim waited, measured by its sidecar. On `queued`: how long it had waited at its sidecar before.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub waited_ms: Option<u64>,
@@ -66,6 +71,19 @@ pub struct HistoryItemBody<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
     pub note: &'a str,
+    /// On `granted`: the sidecar got a delegation. The end of this claim and further grants are listed once it reports them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    delegated: bool,
+    /// On `ended`: the record stands for so many grants of a delegation, beginning with that of this claim. The sidecar
+    /// has only counted them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, minimum = 1)]
+    unlisted_grants: Option<u32>,
+    /// On `left`: the caller did not want to wait, and was refused so many times within `waited_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, minimum = 1)]
+    refused_tries: Option<u32>,
 }
 
 /// A lock in a history record.
@@ -85,6 +103,7 @@ pub struct HistoryLock<'a> {
 impl<'a> From<&'a HistoryView> for HistoryItemBody<'a> {
     fn from(view: &'a HistoryView) -> Self {
         let record = &view.record;
+        let positive = |number: u32| (number > 0).then_some(number);
         let mut body = Self {
             revision: view.revision.0,
             log_index: record.log_index,
@@ -95,9 +114,13 @@ impl<'a> From<&'a HistoryView> for HistoryItemBody<'a> {
             locks_hidden: (view.hidden_lock_count > 0).then_some(view.hidden_lock_count),
             claim_id: record.info.claim_id.as_str(),
             owner: record.info.owner.as_str(),
+            app: AppBody::of(&record.info),
             identity: &record.identity,
             trace_id: &record.info.trace_id,
-            waited_ms: None,
+            waited_ms: positive(record.details.waited_ms).map(u64::from),
+            delegated: record.details.is_delegation,
+            unlisted_grants: positive(record.details.unlisted_grants),
+            refused_tries: positive(record.details.refused_tries),
             held_ms: None,
             note: "",
         };
@@ -171,7 +194,12 @@ pub fn history_event(view: &HistoryView) -> Event {
 impl HistoryItemBody<'_> {
     /// The event in a few words.
     pub fn summary(&self) -> String {
-        let (claim, sidecar) = (self.claim_id, self.identity);
+        self.summary_of(self.claim_id)
+    }
+
+    /// As [`Self::summary`], with another name for the claim.
+    pub(crate) fn summary_of(&self, claim: &str) -> String {
+        let sidecar = self.identity;
         match self.cause {
             Some(cause) => format!("{claim} on {sidecar} {}, {cause}", self.event),
             None => format!("{claim} on {sidecar} {}", self.event),
@@ -189,6 +217,9 @@ pub struct HistoryList<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     next_cursor: Option<&'a str>,
+    /// The clusters of a fleet that this response does not cover; absent if it covers all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    missing_clusters: Vec<String>,
 }
 
 impl<'a> HistoryList<'a> {
@@ -197,6 +228,16 @@ impl<'a> HistoryList<'a> {
         Self {
             items: items.iter().map(HistoryItemBody::from).collect(),
             next_cursor,
+            missing_clusters: Vec::new(),
+        }
+    }
+
+    /// Names the clusters whose records are not in the list.
+    #[must_use]
+    pub fn without(self, missing_clusters: Vec<String>) -> Self {
+        Self {
+            missing_clusters,
+            ..self
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::table::claim::EndCause;
+use sidelock_table::claim::EndCause;
 
 /// Whole milliseconds, rounded down: a remaining time must never be overstated.
 pub fn ms(duration: Duration) -> u64 {

@@ -8,8 +8,8 @@ use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
 use super::policies::OrderRule;
-use crate::table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
-use crate::table::views::diagnostics::{DeclaredOrder, LockOrderView};
+use sidelock_table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
+use sidelock_table::views::diagnostics::{DeclaredOrder, LockOrderView};
 
 /// An observed order: an owner held a lock of one class and took a lock of another class.
 #[derive(Debug, Serialize, ToSchema)]

@@ -7,10 +7,11 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::app::AppBody;
 use super::freshness::Freshness;
 use super::json_values::{lock_state_name, ms};
-use crate::table::claim::Mode;
-use crate::table::views::locks::{HolderView, LockView, WaiterView};
+use sidelock_table::claim::Mode;
+use sidelock_table::views::locks::{HolderView, LockView, WaiterView};
 
 /// `permits` and `limit`.
 fn semaphore_fields(mode: Mode) -> (Option<u32>, Option<u32>) {
@@ -90,6 +91,10 @@ pub struct HolderBody<'a> {
     claim_id: &'a str,
     /// The owner of the claim.
     owner: &'a str,
+    /// The code that has made the claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    app: Option<AppBody<'a>>,
     /// The sidecar of the claim: its host or pod name.
     identity: &'a str,
     /// Open enum: exclusive, shared, semaphore.
@@ -125,6 +130,10 @@ pub struct WaiterBody<'a> {
     claim_id: &'a str,
     /// The owner of the claim.
     owner: &'a str,
+    /// The code that has made the claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    app: Option<AppBody<'a>>,
     /// The sidecar of the claim: its host or pod name.
     identity: &'a str,
     /// Open enum: exclusive, shared, semaphore.
@@ -173,6 +182,7 @@ impl<'a> From<&'a HolderView> for HolderBody<'a> {
         Self {
             claim_id: view.info.claim_id.as_str(),
             owner: view.info.owner.as_str(),
+            app: AppBody::of(&view.info),
             identity: &view.identity,
             mode: view.mode.as_str(),
             permits,
@@ -190,6 +200,7 @@ impl<'a> From<&'a WaiterView> for WaiterBody<'a> {
         Self {
             claim_id: view.info.claim_id.as_str(),
             owner: view.info.owner.as_str(),
+            app: AppBody::of(&view.info),
             identity: &view.identity,
             mode: view.mode.as_str(),
             permits: semaphore_fields(view.mode).0,
@@ -208,15 +219,25 @@ pub struct LockList<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     next_cursor: Option<&'a str>,
+    /// The clusters of a fleet that this response does not cover; absent if it covers all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    missing_clusters: Vec<String>,
 }
 
 impl<'a> LockList<'a> {
     /// Converts a page of locks.
     pub fn new(freshness: Freshness, items: &'a [LockView], next_cursor: Option<&'a str>) -> Self {
-        let items = items.iter().map(|view| LockBody::new(freshness, view));
+        let of_item = Freshness {
+            missing_clusters: Vec::new(),
+            ..freshness
+        };
+        let items = items
+            .iter()
+            .map(|view| LockBody::new(of_item.clone(), view));
         Self {
             items: items.collect(),
             next_cursor,
+            missing_clusters: freshness.missing_names(),
         }
     }
 }

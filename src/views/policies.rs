@@ -6,9 +6,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::config::limits;
-use crate::table::command::{ConsentRule, Policy};
-use crate::table::id::LOCK_NAME_BYTES_MAX;
+use sidelock_config::limits;
+use sidelock_table::apply::policy_set;
+use sidelock_table::command::{ConsentRule, Policy, PolicySet};
+use sidelock_table::id::LOCK_NAME_BYTES_MAX;
 
 const DESCRIPTION_BYTES_MAX: usize = 512;
 const OWNER_BYTES_MAX: usize = 128;
@@ -130,8 +131,16 @@ pub enum OrderRule {
     Warn,
 }
 
+/// The body of `PUT /v1/policies`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PolicyReplacement {
+    /// All policies that the cluster is to have, each with its `prefix`.
+    pub items: Vec<PolicyBody>,
+}
+
 /// All policies.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PolicyList {
     /// The policies, by prefix.
     pub items: Vec<PolicyBody>,
@@ -144,6 +153,35 @@ impl PolicyList {
         Self {
             items: items.collect(),
         }
+    }
+
+    /// Checks each policy, and the set as a whole.
+    ///
+    /// # Errors
+    /// A text that names the first mistake.
+    pub fn to_set(&self) -> Result<PolicySet, String> {
+        let mut policies = PolicySet::new();
+        for (index, body) in self.items.iter().enumerate() {
+            let prefix = body.prefix.as_deref();
+            let prefix = prefix.ok_or_else(|| format!("items[{index}] has no `prefix`"))?;
+            if policies
+                .insert(prefix.into(), body.to_policy(prefix)?)
+                .is_some()
+            {
+                return Err(format!("two policies have the prefix {prefix:?}"));
+            }
+        }
+        policy_set::check(&policies).map_err(|error| error.to_string())?;
+        Ok(policies)
+    }
+
+    /// The policies that a cluster has listed. They are not checked: an earlier release may have accepted more.
+    pub fn to_unchecked_set(&self) -> PolicySet {
+        let policies = self
+            .items
+            .iter()
+            .filter_map(|body| Some((body.prefix.as_deref()?.into(), body.to_unchecked_policy())));
+        policies.collect()
     }
 }
 
@@ -184,9 +222,13 @@ impl PolicyBody {
     pub fn to_policy(&self, prefix: &str) -> Result<Policy, String> {
         let wrong = |text: String| format!("policy {prefix:?}: {text}");
         self.check(prefix).map_err(wrong)?;
+        Ok(self.to_unchecked_policy())
+    }
+
+    fn to_unchecked_policy(&self) -> Policy {
         let text = |text: &Option<String>| text.as_deref().unwrap_or_default().into();
         let ttl = self.ttl_ms.unwrap_or_default();
-        Ok(Policy {
+        Policy {
             description: text(&self.description),
             owner: text(&self.owner),
             ttl_default_ms: ttl.default,
@@ -214,7 +256,7 @@ impl PolicyBody {
                 needed: rule.needed,
                 within_ms: rule.within_ms,
             }),
-        })
+        }
     }
 
     fn check(&self, prefix: &str) -> Result<(), String> {

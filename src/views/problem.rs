@@ -94,6 +94,8 @@ problem_codes! {
         NotLeader = "not-leader", TEMPORARY_REDIRECT, true, "Not the leader";
         NotReady = "not-ready", SERVICE_UNAVAILABLE, true, "Not ready";
         NodeUnreachable = "node-unreachable", SERVICE_UNAVAILABLE, true, "Node unreachable";
+        WrongCluster = "wrong-cluster", MISDIRECTED_REQUEST, false, "Request is for another cluster";
+        PartialChange = "partial-change", SERVICE_UNAVAILABLE, true, "Change has not reached all clusters";
     }
 }
 
@@ -133,6 +135,13 @@ impl Problem {
     #[must_use]
     pub fn with_extension(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.extensions.insert(name.to_owned(), value.into());
+        self
+    }
+
+    /// Replaces the detail.
+    #[must_use]
+    pub fn with_detail(mut self, detail: String) -> Self {
+        self.0.detail = detail.into();
         self
     }
 

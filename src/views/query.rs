@@ -6,8 +6,11 @@ use std::time::Duration;
 use http::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
 
-use crate::table::id::{LOCK_NAME_BYTES_MAX, LockName, Revision};
-use crate::table::views::locks::{Consistency, HistoryQuery, ListQuery, LockStateFilter};
+use crate::problem::Problem;
+use sidelock_table::id::{LOCK_NAME_BYTES_MAX, LockName, Revision};
+use sidelock_table::views::locks::{
+    Consistency, HistoryQuery, HistorySource, ListQuery, LockStateFilter,
+};
 
 /// Index of the name in `/v1/locks/{name}/...` and `/v1/claims/{claim_id}/...`, split at slashes.
 const NAME_SEGMENT: usize = 3;
@@ -24,6 +27,18 @@ pub enum QueryError {
     /// The names of parameters that the path does not have.
     #[error("unknown parameters: {}", .0.join(", "))]
     UnknownParameters(Vec<String>),
+}
+
+impl From<QueryError> for Problem {
+    fn from(error: QueryError) -> Self {
+        let problem = Self::invalid(error.to_string());
+        match error {
+            QueryError::Malformed(_) => problem,
+            QueryError::UnknownParameters(names) => {
+                problem.with_extension("unknown_parameters", names)
+            }
+        }
+    }
 }
 
 type QueryResult<T> = Result<T, QueryError>;
@@ -231,7 +246,15 @@ impl QueryParams {
         // Revisions are below 2^63, so that clients with signed integers can send them.
         let after = self.number("after_revision", 0, i64::MAX as u64)?;
         let since_ms = self.number("since_ms", 0, i64::MAX as u64)?;
+        let source = match self.get("source") {
+            None | Some("table") => HistorySource::Table,
+            Some("attempts") => HistorySource::Attempts,
+            Some(_) => {
+                return malformed("the parameter `source` must be table or attempts".to_owned());
+            }
+        };
         let query = HistoryQuery {
+            source,
             prefix: self.prefix()?,
             after: cursor.unwrap_or_default().max(Revision(after.unwrap_or(0))),
             limit,

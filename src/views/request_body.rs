@@ -8,8 +8,9 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 
-use crate::config::limits;
-use crate::views::problem::{Problem, ProblemCode};
+use crate::problem::{Problem, ProblemCode};
+use sidelock_config::limits;
+use sidelock_config::text_file::BYTE_ORDER_MARK;
 
 /// Reads the body of a request that must have one.
 pub async fn read_body(request: Request) -> Result<Bytes, Problem> {
@@ -50,7 +51,7 @@ pub fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
     }
 }
 
-/// Reads a whole body of any type.
+/// Reads a whole body of any type, without the byte order mark that it may have from a file.
 pub async fn collect_body(
     body: Body,
     bytes_max: usize,
@@ -66,7 +67,10 @@ pub async fn collect_body(
     }
     let collected = Limited::new(body, bytes_max).collect();
     match tokio::time::timeout(timeout, collected).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Ok(body)) => {
+            let body = body.to_bytes();
+            Ok(body.slice_ref(body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&body)))
+        }
         Ok(Err(error)) if error.is::<LengthLimitError>() => too_large(),
         Ok(Err(_)) => Err(Problem::invalid(
             "the body is incomplete, or its chunks are malformed",

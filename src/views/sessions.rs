@@ -4,7 +4,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
-use crate::table::views::diagnostics::{SessionSummary, SessionsView};
+use sidelock_table::views::diagnostics::{SessionSummary, SessionsView};
 
 /// The session of a sidecar.
 #[derive(Debug, Serialize, ToSchema)]

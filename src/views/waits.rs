@@ -3,10 +3,11 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::app::AppBody;
 use super::freshness::{Freshness, FreshnessBody};
-use crate::table::claim::{ClaimSummary, WaitEdge};
-pub use crate::table::views::diagnostics::is_complete_cycle;
-use crate::table::views::diagnostics::{DeadlockView, WaitGraphView};
+use sidelock_table::claim::{ClaimSummary, WaitEdge};
+pub use sidelock_table::views::diagnostics::is_complete_cycle;
+use sidelock_table::views::diagnostics::{DeadlockView, WaitGraphView};
 
 /// A claim and where it comes from.
 #[derive(Debug, Serialize, ToSchema)]
@@ -18,6 +19,10 @@ pub struct ClaimSummaryBody<'a> {
     /// The owner of the claim.
     #[schema(example = "c-7f3a")]
     owner: &'a str,
+    /// The code that has made the claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    app: Option<AppBody<'a>>,
     /// The sidecar of the claim: its host or pod name.
     #[schema(example = "pod-1")]
     identity: &'a str,
@@ -32,6 +37,7 @@ impl<'a> From<&'a ClaimSummary> for ClaimSummaryBody<'a> {
         Self {
             claim_id: claim.info.claim_id.as_str(),
             owner: claim.info.owner.as_str(),
+            app: AppBody::of(&claim.info),
             identity: &claim.identity,
             trace_id: &claim.info.trace_id,
         }

@@ -2,10 +2,26 @@
 
 use std::sync::LazyLock;
 
+use crate::links::{pages, read};
 use crate::{root, rust_files};
 
-static SOURCES: LazyLock<Vec<(String, String)>> =
-    LazyLock::new(|| [rust_files("src"), rust_files("tests")].concat());
+/// The file and the name of each test function.
+static TESTS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+    let mut tests = Vec::new();
+    for (file, text) in [rust_files("src"), rust_files("tests")].concat() {
+        let mut is_test = false;
+        for line in text.lines().map(str::trim) {
+            is_test |= line == "#[test]" || line.starts_with("#[tokio::test");
+            if let Some(rest) = line.trim_start_matches("async ").strip_prefix("fn ")
+                && std::mem::take(&mut is_test)
+            {
+                let name = rest.split('(').next().unwrap_or(rest);
+                tests.push((file.clone(), name.to_owned()));
+            }
+        }
+    }
+    tests
+});
 
 fn page(name: &str) -> String {
     std::fs::read_to_string(root().join("docs").join(name)).expect("the page exists")
@@ -16,22 +32,53 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// Whether there is a test with this name, or with a part of it, or a module of tests with this name.
-fn test_exists(filter: &str) -> bool {
-    let exists = |name: &str| {
-        SOURCES.iter().any(|(file, text)| {
-            let mut lines = text.lines();
-            file.ends_with(&format!("{name}.rs"))
-                || lines.any(|line| line.contains("fn ") && line.contains(name))
-        })
-    };
-    let mut names = filter.split("::").filter(|name| !name.is_empty());
-    names.all(exists)
+/// Whether a test has exactly this name. In `module::name` it must be in that file or folder; `module::` is any test there.
+fn test_exists(path: &str) -> bool {
+    let (modules, name) = path.rsplit_once("::").unwrap_or(("", path));
+    TESTS.iter().any(|(file, test)| {
+        let is_in = |module: &str| {
+            file.trim_end_matches(".rs")
+                .split('/')
+                .any(|part| part == module)
+        };
+        (test == name || path.ends_with("::")) && modules.split_terminator("::").all(is_in)
+    })
+}
+
+#[test]
+fn only_whole_names_of_tests_count() {
+    assert!(test_exists("only_whole_names_of_tests_count"));
+    assert!(test_exists("docs::only_whole_names_of_tests_count"));
+    assert!(test_exists("tidy::docs::"));
+    for wrong in [
+        "only_whole_names",
+        "links::only_whole_names_of_tests_count",
+        "whole_names::",
+        "test_exists",
+        "",
+    ] {
+        assert!(!test_exists(wrong), "{wrong}");
+    }
+}
+
+#[test]
+fn the_security_page_names_tests_that_exist() {
+    let page = page("operate/security.md");
+    let tests: Vec<&str> = code_spans(&page)
+        .filter(|code| code.starts_with("tls: "))
+        .collect();
+    assert!(!tests.is_empty(), "no tests are named");
+    for test in tests {
+        assert!(
+            test_exists(&test.replace(": ", "::")),
+            "there is no test {test}"
+        );
+    }
 }
 
 #[test]
 fn every_protocol_rule_names_its_tests() {
-    for rule in page("protocol.md").split("\n### ").skip(1) {
+    for rule in page("internals/protocol.md").split("\n### ").skip(1) {
         let (title, text) = rule.split_once('\n').expect("a title and a text");
         let (_, tests) = text.split_once("*Test").unwrap_or_default();
         let tests = tests.split("\n\n").next().unwrap_or_default();
@@ -43,17 +90,7 @@ fn every_protocol_rule_names_its_tests() {
     }
 }
 
-#[test]
-fn every_fixed_bug_names_a_test_that_exists() {
-    let page = page("bugs.md");
-    // Other commands check out an old commit first.
-    for command in code_spans(&page).filter(|code| code.starts_with("cargo test ")) {
-        let filter = command.rsplit(' ').next().unwrap_or_default();
-        assert!(test_exists(filter), "no test matches `{command}`");
-    }
-}
-
-/// `.ci/mutants` runs these tests, but that takes minutes.
+/// `scripts/mutants` runs these tests, but that takes minutes.
 #[test]
 fn every_mutant_names_a_test_that_exists() {
     for (_, text) in rust_files("src/mutants") {
@@ -69,15 +106,23 @@ fn every_mutant_names_a_test_that_exists() {
 
 #[test]
 fn files_that_the_docs_name_exist() {
-    for name in ["bugs.md", "model.md", "protocol.md"] {
-        let page = page(name);
-        for code in code_spans(&page).filter(|code| !code.contains(' ')) {
-            let mut folders = ["src/", "tests/", ".ci/", "docs/"].iter();
+    let mut missing = Vec::new();
+    for path in [
+        pages(&root().join("docs")),
+        vec![root().join("CONTRIBUTING.md")],
+    ]
+    .concat()
+    {
+        let page = read(&path);
+        for code in code_spans(&page).filter(|code| !code.contains([' ', '*'])) {
+            let mut folders = ["src/", "tests/", "scripts/", "docs/"].iter();
             let is_path = folders.any(|folder| code.starts_with(folder));
-            let exists = root().join(code).exists();
-            assert!(exists || !is_path, "docs/{name}: there is no {code}");
+            if is_path && !root().join(code).exists() {
+                missing.push(format!("{}: {code}", path.display()));
+            }
         }
     }
+    assert!(missing.is_empty(), "missing files: {missing:#?}");
 }
 
 #[test]

@@ -1,62 +1,64 @@
 //! Which files and folders may use each other.
 
 use crate::import_graph::ImportGraph;
-use crate::package_files;
+use crate::{package_files, root, rust_files};
 
-/// The folders of `src/`, each with the folders that it may import from. `core` and `sidecar` have only the messages in
-/// `wire` in common. The lock table is a package of its own, so it cannot import from any of them.
-const ALLOWED_IMPORTS: &[(&str, &str)] = &[
-    ("api", "config platform sidecar telemetry ui views"),
-    (
-        "cli",
-        "api config core injector platform redis sidecar telemetry tls views",
-    ),
+/// The packages in `src/`, each with those that it may depend on, besides `table` and `mutants`. `core` and `sidecar` have
+/// only the messages in `wire` in common.
+const LAYERS: &[(&str, &str)] = &[
+    ("api", "config http platform sidecar telemetry ui views"),
     ("config", ""),
-    ("core", "config platform telemetry tls ui views wire"),
-    ("injector", "config platform telemetry tls views"),
+    (
+        "core",
+        "config http platform telemetry timers tls ui views wire",
+    ),
+    ("http", "config platform tls views"),
+    ("injector", "config http platform telemetry tls views"),
+    ("mutants", ""),
     ("platform", ""),
     ("redis", "config platform sidecar telemetry views"),
-    ("sidecar", "config platform telemetry tls wire"),
-    ("telemetry", "platform"),
+    ("sidecar", "config platform telemetry tls views wire"),
+    ("table", ""),
+    ("telemetry", "config platform tls"),
+    ("timers", "config platform"),
     ("tls", "config platform"),
-    ("ui", ""),
+    ("ui", "platform"),
     ("views", "config"),
     ("wire", ""),
 ];
 
-#[test]
-fn folders_import_only_from_folders_that_the_list_allows() {
-    let mut violations = Vec::new();
-    for (file, imports) in ImportGraph::new(&package_files("src")).imports {
-        for import in imports {
-            let folders = (file.split_once('/'), import.split_once('/'));
-            let (Some((folder, _)), Some((imported, _))) = folders else {
-                continue; // a file at the top, such as lib.rs
-            };
-            let allowed = ALLOWED_IMPORTS.iter().find(|(name, _)| *name == folder);
-            let allowed = allowed.map_or("", |(_, allowed)| allowed);
-            if folder != imported && !allowed.split(' ').any(|name| name == imported) {
-                violations.push(format!("src/{file} uses src/{import}"));
-            }
-        }
-    }
-    assert!(violations.is_empty(), "{violations:#?}");
+fn packages() -> Vec<String> {
+    let files = rust_files("src").into_iter();
+    files
+        .filter_map(|(file, _)| Some(file.strip_suffix("/lib.rs")?.to_owned()))
+        .collect()
 }
 
-/// Packages and folders of them that still have import cycles. Add none.
-const KNOWN_CYCLES: &[(&str, &str)] = &[("loadtest/src", "")];
+#[test]
+fn packages_depend_only_on_the_layers_below_them() {
+    for package in packages() {
+        let manifest = root().join("src").join(&package).join("Cargo.toml");
+        let manifest = std::fs::read_to_string(manifest).expect("a package has a manifest");
+        let section = manifest
+            .split("\n[")
+            .find(|section| section.starts_with("dependencies]"));
+        let layer = LAYERS.iter().find(|(name, _)| *name == package);
+        let (_, allowed) = layer.unwrap_or_else(|| panic!("LAYERS lacks {package}"));
+        let lines = section.unwrap_or_default().lines();
+        for used in
+            lines.filter_map(|line| line.strip_prefix("sidelock-")?.split(['.', ' ']).next())
+        {
+            let mut allowed = allowed.split(' ').chain(["table", "mutants"]);
+            assert!(allowed.any(|name| name == used), "{package} uses {used}");
+        }
+    }
+}
 
 #[test]
 fn files_do_not_import_each_other_in_a_cycle() {
-    for package in ["src", "src/table"] {
-        let mut graph = ImportGraph::new(&package_files(package));
-        for (_, folder) in KNOWN_CYCLES.iter().filter(|(of, _)| *of == package) {
-            assert!(
-                graph.shortest_cycle(folder).is_some(),
-                "{package}/{folder} has no import cycles left: remove it from KNOWN_CYCLES"
-            );
-            graph.imports.retain(|file, _| !file.starts_with(folder));
-        }
+    let packages = packages().into_iter().map(|name| format!("src/{name}"));
+    for package in packages.chain(["src".to_owned()]) {
+        let graph = ImportGraph::new(&package_files(&package));
         let cycle = graph.shortest_cycle("").map(|files| files.join(" -> "));
         assert_eq!(cycle, None, "an import cycle in {package}");
     }
@@ -73,8 +75,9 @@ fn one_file_of_each_server_gives_errors_their_http_status() {
     let files = [
         "problem.rs",
         "api/metrics.rs",
-        "api/responses/json.rs",
+        "http/json.rs",
         "cli/",
+        "telemetry/otlp_failure.rs",
         "tls/",
     ];
     assert_used_only_in(&files, "src", &["StatusCode"]);
@@ -92,7 +95,7 @@ fn the_lock_table_has_no_clock_no_io_and_no_random_order() {
 
 /// Searches the code of a folder for words. Files with one of `exceptions` in their path may use them.
 fn assert_used_only_in(exceptions: &[&str], folder: &str, words: &[&str]) {
-    for (file, text) in package_files(folder) {
+    for (file, text) in rust_files(folder) {
         if exceptions.iter().any(|exception| file.contains(exception)) {
             continue;
         }

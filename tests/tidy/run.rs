@@ -4,6 +4,7 @@
 mod docs;
 mod import_graph;
 mod imports;
+mod links;
 
 use std::path::Path;
 

@@ -1,6 +1,7 @@
 package gocronlock
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -48,6 +49,31 @@ func TestSchedulersThatAreNotQuiteInStepRunAJobOnce(t *testing.T) {
 	}
 	if found := run(t, job, time.Minute); found != "lock-held" {
 		t.Fatalf("the second scheduler, after the run of the first: %s", found)
+	}
+}
+
+// Only the cluster keeps a minimum hold of more than a day, so this one does not depend on the sidecar.
+func TestTheClusterKeepsTheMinimumHold(t *testing.T) {
+	job := newName()
+	for _, expected := range []string{"ran", "lock-held"} {
+		if found := run(t, job, 31*24*time.Hour); found != expected {
+			t.Fatalf("%s, not %s", found, expected)
+		}
+	}
+}
+
+func TestTheLockIsRenewedWhileAJobWindsDown(t *testing.T) {
+	ctx, cancel := context.WithCancel(context.Background())
+	job, err := New(sidelock.New(""), time.Millisecond).Lock(ctx, newName())
+	if cancel(); err != nil {
+		t.Fatal(err)
+	}
+	lock := job.(held).lock
+	for first := lock.Deadline(); lock.Deadline().Equal(first) && lock.Check() == nil; {
+		time.Sleep(20 * time.Millisecond)
+	}
+	if err := job.Unlock(ctx); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -11,4 +11,17 @@
   <properties>
     <module.name>dev.sidelock</module.name>
   </properties>
+  <dependencies>
+    <dependency>
+      <groupId>org.junit.jupiter</groupId>
+      <artifactId>junit-jupiter</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.opentelemetry</groupId>
+      <artifactId>opentelemetry-api</artifactId>
+      <version>1.49.0</version>
+      <scope>test</scope>
+    </dependency>
+  </dependencies>
 </project>

@@ -1,7 +1,5 @@
 import dev.sidelock.Client;
 import dev.sidelock.LockException;
-import dev.sidelock.Request;
-import java.time.Duration;
 
 /**
  * Leads, for as long as it has the lock, and stands by otherwise: {@code Leader ADDRESS [STEPS]}. Start it twice: the second one
@@ -11,10 +9,10 @@ class Leader {
     public static void main(String[] arguments) throws InterruptedException {
         var address = arguments.length > 0 ? arguments[0] : "localhost:8080";
         int steps = arguments.length > 1 ? Integer.parseInt(arguments[1]) : Integer.MAX_VALUE;
-        // Everybody can read the value: GET /v1/locks/leader%2Fexample
-        var request = Request.of("leader/example").waitFor(Duration.ofHours(1)).value(address);
+        // Everybody can read the leader's address, with leader() or observe().
+        var election = new Client().election("leader/example");
         while (steps > 0) {
-            try (var lock = new Client().lock(request)) {
+            try (var lock = election.campaign(address)) {
                 System.out.println(address + " leads with token " + lock.token());
                 for (; steps > 0 && !lock.lost().isDone(); steps--)
                     Thread.sleep(100); // one step of the work; send the token with all that it writes

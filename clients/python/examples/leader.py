@@ -16,7 +16,7 @@ while steps > 0:
     lost = threading.Event()
     try:
         # Everybody can read the value: GET /v1/locks/leader%2Fexample
-        with Client().lock("leader/example", wait=3600, value=address, on_loss=lambda _: lost.set()) as held:
+        with Client().election("leader/example").campaign(address, on_loss=lambda _: lost.set()) as held:
             print(f"{address} leads with token {held.token}", flush=True)
             while steps > 0 and not lost.wait(0.1):
                 steps -= 1  # one step of the work; send held.token with all that it writes

@@ -17,10 +17,17 @@ deadline, or earlier if the sidecar reports it. `async with` then cancels the bl
 **Forks** (`os.fork`, multiprocessing, the workers of gunicorn) do not share the locks of their parent. In the child,
 `release` and the end of the block do nothing, and `check()` raises `LockLost`. The child can take locks of its own.
 
-**Units** are seconds; a name that ends in `_ms` means milliseconds. `deadline` is a time of `time.monotonic()`.
+**Units** are seconds or `timedelta`; a name that ends in `_ms` means milliseconds. `deadline` is a time of `time.monotonic()`.
 """
 
-from ._client import AsyncClient, AsyncLock, Client, Lock, LockSpec
-from ._sidecar import LockError, LockLost
+from ._client import AsyncClient, Client, LockSpec
+from ._durations import FOREVER
+from ._election import AsyncElection, Election
+from ._errors import LockError, LockLost
+from ._lock import AsyncLock, Lock
+from ._reads import Holder, LockState
 
-__all__ = ["AsyncClient", "AsyncLock", "Client", "Lock", "LockError", "LockLost", "LockSpec"]
+__all__ = [
+    "FOREVER", "AsyncClient", "AsyncElection", "AsyncLock", "Client", "Election", "Holder", "Lock", "LockError", "LockLost",
+    "LockSpec", "LockState",
+]

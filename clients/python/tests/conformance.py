@@ -1,17 +1,57 @@
 """Drives the client by steps: a line of JSON in, a line out. With the argument `async`, that of asyncio."""
 
 import asyncio
+import concurrent.futures
+import contextlib
 import inspect
 import json
+import queue
+import signal
 import subprocess
 import sys
+import threading
 import time
 
 import sidelock
+from opentelemetry import trace
 
 ASYNC = sys.argv[1:] == ["async"]
 Client = sidelock.AsyncClient if ASYNC else sidelock.Client
-locks, begun, losses = {}, {}, {}
+locks, begun, losses, gates, elections, observers, many = {}, {}, {}, {}, {}, {}, []
+
+
+class MainThread:
+    """Runs a call that `cancel` may interrupt. Python interrupts only its main thread, so the steps run in another one."""
+
+    def __init__(self):
+        self.jobs, self.is_busy = queue.SimpleQueue(), False
+        signal.signal(signal.SIGUSR1, self.on_signal)
+
+    def on_signal(self, _number, frame):
+        """Interrupts only the package, while it talks to the sidecar."""
+        if self.is_busy and frame.f_globals["__name__"] == "sidelock._io":
+            self.is_busy = False
+            raise TimeoutError
+
+    def serve(self):
+        for function, result in iter(self.jobs.get, None):
+            try:
+                result.set_result(function())
+            except TimeoutError:
+                result.cancel()
+            except Exception as error:
+                result.set_exception(error)
+
+    async def call(self, function):
+        self.is_busy, result = True, concurrent.futures.Future()
+        self.jobs.put((function, result))
+        try:
+            return await asyncio.wrap_future(result)
+        finally:
+            self.is_busy = False
+
+
+main_thread = MainThread()
 
 
 async def done(function):
@@ -21,7 +61,14 @@ async def done(function):
 
 
 def client(step):
-    return Client(step["url"], token_file=step["token_file"])
+    return Client(step["url"], token_file=step["token_file"], holder_info=step.get("holder_info"))
+
+
+def span_of(step):
+    if "traceparent" not in step:
+        return contextlib.nullcontext()
+    _, trace_id, span_id, flags = (int(part, 16) for part in step["traceparent"].split("-"))
+    return trace.use_span(trace.NonRecordingSpan(trace.SpanContext(trace_id, span_id, False, trace.TraceFlags(flags))))
 
 
 async def lock(step):
@@ -32,29 +79,120 @@ async def lock(step):
         told = {"code": error.code, "reason": error.reason, "late_ms": late_ms}
         loop.call_soon_threadsafe(loss.set_result, told)
 
-    ttl, wait = step.get("ttl_ms", 10_000) / 1000, step.get("wait_ms", 0) / 1000
+    ttl, wait = (step[key] / 1000 if key in step else None for key in ("ttl_ms", "wait_ms"))
+    options = {"wait": sidelock.FOREVER if step.get("forever") else wait, "ttl": ttl, "on_loss": on_loss, **step.get("fields", {})}
     if step["do"] == "take-over":
         held = await done(lambda: client(step).renew(locks[step["of"]].claim_id, ttl, on_loss))
+    elif step["do"] == "campaign":
+        election = elections[step["as"]] = client(step).election(step["lock"])
+        held = await done(lambda: election.campaign(step["value"]))
+    elif step["do"] == "try":
+        if not (held := await done(lambda: client(step).try_lock(step["lock"], **options))):
+            return {"ok": True, "none": True}
     else:
-        names = step.get("locks") or [step["lock"]]
-        held = client(step).lock(*names, wait=wait, ttl=ttl, on_loss=on_loss, **step.get("fields", {}))
-        await done(held.acquire)
+        held = client(step).lock(*step.get("locks") or [step["lock"]], **options)
+        call = main_thread.call if step["do"] == "begin" and not ASYNC and not main_thread.is_busy else done
+        with span_of(step):
+            await call(held.acquire)
     locks[step["as"]], losses[step["as"]] = held, loss
     return {"ok": True, "token": max(held.tokens.values()), "names": [*held.tokens]}
+
+
+async def cancel(name):
+    task = begun.pop(name)
+    if ASYNC:
+        task.cancel()
+    while not task.done():
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        await asyncio.wait([task], timeout=0.01)
+    if not task.cancelled():
+        task.result()
+        await done(locks[name].release)
+
+
+def block(step, key):
+    return client(step).lock(step[key], wait=step.get("wait_ms", 0) / 1000, reentrant=step.get("reentrant", False))
+
+
+def nest_threads(step, entered, gate):
+    def inner():
+        with block(step, "inner") as held:
+            return {"ok": True, "token": held.token}
+
+    with concurrent.futures.ThreadPoolExecutor() as children, block(step, "lock") as held:
+        entered.set_result({"ok": True, "token": held.token})
+        gate.acquire()
+        if not step.get("parallel"):
+            return inner()
+        child = children.submit(inner)
+        gate.acquire()
+    return child.result()
+
+
+async def nest_tasks(step, entered, gate):
+    async def inner():
+        async with block(step, "inner") as held:
+            return {"ok": True, "token": held.token}
+
+    async with block(step, "lock") as held:
+        entered.set_result({"ok": True, "token": held.token})
+        await gate.acquire()
+        if not step.get("parallel"):
+            return await inner()
+        child = asyncio.create_task(inner())
+        await gate.acquire()
+    return await child
+
+
+async def nest(step):
+    entered, gate = concurrent.futures.Future(), (asyncio if ASYNC else threading).Semaphore(0)
+    task = asyncio.create_task(done(lambda: (nest_tasks if ASYNC else nest_threads)(step, entered, gate)))
+    begun[step["as"]], gates[step["as"]] = task, gate
+    first, _ = await asyncio.wait([task, asyncio.wrap_future(entered)], return_when=asyncio.FIRST_COMPLETED)
+    return first.pop().result()
+
+
+def shown(holder):
+    return {"ok": True, "token": holder and holder.token, "value": holder and holder.value}
 
 
 async def play(step):
     name = step["as"]
     match step["do"]:
-        case "lock" | "take-over":
+        case "lock" | "try" | "take-over":
             return await lock(step)
-        case "begin":
+        case "begin" | "campaign":
             begun[name] = asyncio.create_task(lock(step))
         case "join":
             return await begun.pop(name)
+        case "cancel":
+            await cancel(name)
+        case "nest":
+            return await nest(step)
+        case "go-on":
+            gates[name].release()
+        case "many":
+            many.extend([await done(client(step).lock(f"{step['lock']}/{n}").acquire) for n in range(step["count"])])
+        case "release-many":
+            while many:
+                await done(many.pop().release)
+        case "read":
+            now = await done(lambda: client(step).read(step["lock"]))
+            return shown(next(iter(now.holders), None)) | {"state": now.state, "queue_length": now.queue_length}
+        case "verify":
+            return {"ok": True, "valid": await done(lambda: client(step).verify(step["lock"], step["fencing_token"]))}
+        case "resign":
+            await done(elections[name].resign)
+        case "leader":
+            return shown(await done(client(step).election(step["lock"]).leader))
+        case "observe":
+            observers[name] = client(step).election(step["lock"]).observe()
+        case "observed":
+            return shown(await done(lambda: (anext if ASYNC else next)(observers[name])))
         case "check":
             locks[name].check()
-            return {"ok": True, "safe_for_ms": (locks[name].deadline - time.monotonic()) * 1000}
+            left = locks[name].deadline - time.monotonic()
+            return {"ok": True, "safe_for_ms": left * 1000, "token": max(locks[name].tokens.values())}
         case "release":
             await done(locks[name].release)
         case "renew":
@@ -80,4 +218,12 @@ async def main():
         print(json.dumps(answer), flush=True)
 
 
-asyncio.run(main())
+def play_all():
+    try:
+        asyncio.run(main())
+    finally:
+        main_thread.jobs.put(None)
+
+
+threading.Thread(target=play_all).start()
+main_thread.serve()

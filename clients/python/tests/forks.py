@@ -1,16 +1,12 @@
 """A forked child neither keeps nor gives back what its parent holds, however it was forked and however it ends. Asks the sidecar in
 SIDELOCK_URL, as apps do; prints the token of a lock that a child has taken for itself."""
 
-import asyncio
-import json
 import os
 import signal
 import subprocess
 import sys
-import urllib.parse
 
 from sidelock import Client, LockError, LockLost
-from sidelock._sidecar import request
 
 WAIT = 20  # seconds; the leases below last much longer, so what is free within that was let go
 
@@ -80,13 +76,7 @@ def is_held(lock):
 
 
 def is_waited_for(lock):
-    path = f"/v1/locks/{urllib.parse.quote(lock, safe='')}"
-
-    async def lock():
-        reader, _ = await request(Client()._sidecar, "GET", path)
-        return json.loads(await reader.read())
-
-    return asyncio.run(lock())["queue_length"] > 0
+    return Client().read(lock).queue_length > 0
 
 
 def leaves_the_line_with_its_parent():

@@ -4,15 +4,13 @@ import asyncio
 import threading
 
 from sidelock import AsyncClient, AsyncLock, Client, Lock, LockLost
-from sidelock._sidecar import request
 
 LONG = 20  # seconds; a loss is reported long before
 
 
 async def lose(held: AsyncLock | Lock) -> None:
     """Ends the claim as if somebody else had its id."""
-    _, connection = await request(held._sidecar, "DELETE", f"/v1/claims/{held.claim_id}")
-    connection.close()
+    await AsyncClient().release(held.claim_id)
 
 
 async def cancels_the_block() -> None:

@@ -1,11 +1,13 @@
 //! Drives the client by steps: a line of JSON in, a line out.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
-use sidelock_client::{Client, Lock, LockError, Request};
+use sidelock_client::{Client, Election, Holder, Lock, LockError, Observer, Request, FOREVER};
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::sync::{oneshot, Semaphore};
 use tokio::task::JoinHandle;
 
 #[derive(Default)]
@@ -14,6 +16,46 @@ struct Driver {
     ids: HashMap<String, String>,
     begun: HashMap<String, JoinHandle<Result<Lock, LockError>>>,
     losses: HashMap<String, JoinHandle<(LockError, Instant)>>,
+    nests: HashMap<String, Nest>,
+    many: HashMap<String, Vec<Lock>>,
+    elections: HashMap<String, Arc<Election>>,
+    observers: HashMap<String, Observer>,
+}
+
+struct Nest {
+    go_on: Arc<Semaphore>,
+    inner_token: JoinHandle<Result<u64, LockError>>,
+}
+
+tokio::task_local! {
+    static TRACEPARENT: String;
+}
+
+fn leader(holder: Option<Holder>) -> Value {
+    json!({"ok": true, "value": holder.and_then(|holder| holder.value)})
+}
+
+async fn nest(
+    client: Client,
+    step: Value,
+    entered: oneshot::Sender<u64>,
+    go_on: Arc<Semaphore>,
+) -> Result<u64, LockError> {
+    let inner =
+        client.with_lock(request(&step).field("lock", step["inner"].clone()), |lock| async move { lock.token() });
+    let is_parallel = step["parallel"] == true;
+    #[expect(clippy::async_yields_async, reason = "the block must not wait for its child")]
+    let outer = client.with_lock(request(&step), |lock| async move {
+        entered.send(lock.token()).expect("the driver waits");
+        go_on.acquire().await.expect("open").forget();
+        if !is_parallel {
+            return tokio::spawn(std::future::ready(inner.await));
+        }
+        let child = tokio::spawn(inner);
+        go_on.acquire().await.expect("open").forget();
+        child
+    });
+    outer.await?.await.expect("no panic")
 }
 
 fn request(step: &Value) -> Request {
@@ -26,6 +68,12 @@ fn request(step: &Value) -> Request {
     }
     if let Some(ttl) = step["ttl_ms"].as_u64() {
         request = request.ttl(Duration::from_millis(ttl));
+    }
+    if step["forever"] == true {
+        request = request.wait(FOREVER);
+    }
+    if step["reentrant"] == true {
+        request = request.reentrant();
     }
     let fields = step["fields"].as_object().into_iter().flatten();
     fields.fold(request, |request, (name, value)| request.field(name, value.clone()))
@@ -50,10 +98,14 @@ impl Driver {
             Some(file) => client.token_file(file),
             None => client,
         };
+        let client = client.holder_info(step["holder_info"] != false).trace_context(|headers| {
+            headers.insert("traceparent".into(), TRACEPARENT.try_with(String::clone).unwrap_or_default());
+        });
+        let text = |field: &str| step[field].as_str().unwrap_or_default().to_owned();
         let ttl = step["ttl_ms"].as_u64().map(Duration::from_millis);
         match step["do"].as_str() {
             Some("lock") => {
-                let held = client.lock(request(step)).await?;
+                let held = TRACEPARENT.scope(text("traceparent"), client.lock(request(step))).await?;
                 return Ok(self.hold(name, held));
             }
             Some("begin") => {
@@ -61,7 +113,59 @@ impl Driver {
                 let waiting = tokio::spawn(async move { client.lock(request).await });
                 self.begun.insert(name.to_owned(), waiting);
             }
+            Some("try") => {
+                let held = client.try_lock(request(step)).await?;
+                return Ok(held.map_or(json!({"ok": true, "none": true}), |held| self.hold(name, held)));
+            }
+            Some("cancel") => {
+                let waiting = self.begun.remove(name).expect("begun before");
+                waiting.abort();
+                if let Ok(Ok(held)) = waiting.await {
+                    held.release().await?;
+                }
+            }
+            Some("nest") => {
+                let ((entered, token), go_on) = (oneshot::channel(), Arc::new(Semaphore::new(0)));
+                let inner_token = tokio::spawn(nest(client, step.clone(), entered, go_on.clone()));
+                let Ok(token) = token.await else { return inner_token.await.expect("no panic").map(Value::from) };
+                self.nests.insert(name.to_owned(), Nest { go_on, inner_token });
+                return Ok(json!({"ok": true, "token": token}));
+            }
+            Some("go-on") => self.nests[name].go_on.add_permits(1),
+            Some("many") => {
+                for number in 0..step["count"].as_u64().unwrap_or_default() {
+                    let held = client.lock(format!("{}/{number}", text("lock"))).await?;
+                    self.many.entry(name.to_owned()).or_default().push(held);
+                }
+            }
+            Some("release-many") => {
+                for held in self.many.remove(name).expect("taken before") {
+                    held.release().await?;
+                }
+            }
+            Some("read") => {
+                let lock = client.read(&text("lock")).await?;
+                let (token, value) = lock.holders.first().map(|holder| (holder.token, &holder.value)).unzip();
+                let (state, queue) = (&lock.state, lock.queue_length);
+                return Ok(json!({"ok": true, "state": state, "token": token, "value": value, "queue_length": queue}));
+            }
+            Some("verify") => {
+                let token = step["fencing_token"].as_u64().expect("a token");
+                return Ok(json!({"ok": true, "valid": client.verify(&text("lock"), token).await?}));
+            }
+            Some("campaign") => {
+                let (election, value) = (Arc::new(client.election(text("lock"))), text("value"));
+                self.elections.insert(name.to_owned(), election.clone());
+                self.begun.insert(name.to_owned(), tokio::spawn(async move { election.campaign(&value).await }));
+            }
+            Some("resign") => self.elections[name].resign().await?,
+            Some("leader") => return client.election(text("lock")).leader().await.map(leader),
+            Some("observe") => drop(self.observers.insert(name.to_owned(), client.election(text("lock")).observe())),
+            Some("observed") => return self.observers.get_mut(name).expect("observing").next().await.map(leader),
             Some("join") => {
+                if let Some(nest) = self.nests.remove(name) {
+                    return Ok(json!({"ok": true, "token": nest.inner_token.await.expect("no panic")?}));
+                }
                 let waiting = self.begun.remove(name).expect("begun before");
                 let held = waiting.await.expect("no panic")?;
                 return Ok(self.hold(name, held));
@@ -69,7 +173,8 @@ impl Driver {
             Some("check") => {
                 self.held[name].check()?;
                 let left = self.held[name].deadline().saturating_duration_since(Instant::now());
-                return Ok(json!({"ok": true, "safe_for_ms": left.as_millis() as u64}));
+                let token = self.held[name].tokens().values().max();
+                return Ok(json!({"ok": true, "safe_for_ms": left.as_millis() as u64, "token": token}));
             }
             Some("renew") => self.held[name].renew(ttl).await?,
             Some("take-over") => {
@@ -83,12 +188,7 @@ impl Driver {
                 let child = std::process::Command::new("sleep").arg("600").spawn().expect("a process");
                 return Ok(json!({"pid": child.id()}));
             }
-            // A second release cannot be written: the first has taken the hold.
-            Some("release") => {
-                if let Some(held) = self.held.remove(name) {
-                    held.release().await?;
-                }
-            }
+            Some("release") => self.held[name].try_release().await?,
             _ => {
                 let (lost, at) = self.losses.remove(name).expect("held before").await.expect("no panic");
                 let deadline = self.held[name].deadline();

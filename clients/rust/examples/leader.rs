@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use sidelock_client::{Client, LockError, Request};
+use sidelock_client::{Client, LockError};
 use tokio::time::sleep;
 
 #[tokio::main]
@@ -20,9 +20,8 @@ async fn main() {
 }
 
 async fn lead(address: &str, steps: &mut u64) -> Result<(), LockError> {
-    // Everybody can read the value: GET /v1/locks/leader%2Fexample
-    let request = Request::new("leader/example").wait(Duration::from_secs(3600)).value(address);
-    let held = Client::new().lock(request).await?;
+    // Everybody can read the value: `Election::leader`, or GET /v1/locks/leader%2Fexample
+    let held = Client::new().election("leader/example").campaign(address).await?;
     println!("{address} leads with token {}", held.token());
     while *steps > 0 && held.check().is_ok() {
         sleep(Duration::from_millis(100)).await; // one step of the work; send the token with all that it writes

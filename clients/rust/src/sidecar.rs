@@ -1,186 +1,216 @@
-//! HTTP to the sidecar.
+//! HTTP to the sidecar: requests on kept connections, and event streams.
 
-use std::fmt;
+use std::fmt::Debug;
 use std::future::Future;
-use std::io;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Waker};
+use std::time::Duration;
 
-use serde_json::{json, Value};
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use serde_json::Value;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
-use tokio::time::{sleep, timeout};
+use tokio::runtime::{self, Handle};
+use tokio::time::timeout;
 
-use crate::millis;
+use crate::LockError;
 
 /// Until an answer begins; the sidecar holds none back for longer than 3 s.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Between two requests about one claim, at least.
 pub(crate) const RETRY: Duration = Duration::from_millis(50);
+/// Connections in use have no limit, because each waiter needs one.
+const IDLE_CONNECTIONS_MAX: usize = 32;
 
-/// The sidecar refused a request or did not answer, or you have lost the lock.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct LockError {
-    /// What to decide by: `lock-held`, `wait-timeout`, ..., `claim-lost` for a loss, and `sidecar-unreachable` if nobody
-    /// answers.
-    pub code: String,
-    /// For people.
-    pub detail: String,
-    /// Whether the same request may succeed later.
-    pub retryable: bool,
-    /// When, if that is known.
-    pub retry_after: Option<Duration>,
-    /// Why you have lost the lock: a reason of the sidecar, `deadline-passed`, or `not-found` (the sidecar restarted and does
-    /// not know the claim). `None` for all other errors.
-    pub reason: Option<String>,
-}
-
-impl LockError {
-    pub(crate) fn new(code: &str, detail: impl fmt::Display, retryable: bool) -> Self {
-        Self { code: code.into(), detail: detail.to_string(), retryable, retry_after: None, reason: None }
-    }
-
-    pub(crate) fn unreachable(why: impl fmt::Display) -> Self {
-        Self::new("sidecar-unreachable", why, true)
-    }
-
-    pub(crate) fn lost(reason: &str) -> Self {
-        Self { reason: Some(reason.into()), ..Self::new("claim-lost", reason, false) }
-    }
-
-    fn of(status: &str, body: &[u8]) -> Self {
-        let problem: Value = serde_json::from_slice(body).unwrap_or_default();
-        let text = |name: &str| problem[name].as_str().unwrap_or_default();
-        match text("code") {
-            "" => Self::unreachable(format!("{status} without a problem: is this a sidecar?")),
-            "not-found" => Self::lost("not-found"),
-            "claim-lost" => Self::lost(reason(&problem)),
-            code => Self {
-                retry_after: problem["retry_after_ms"].as_u64().map(Duration::from_millis),
-                ..Self::new(code, text("detail"), problem["retryable"] == true)
-            },
-        }
-    }
-}
-
-impl fmt::Display for LockError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.detail)
-    }
-}
-
-impl std::error::Error for LockError {}
-
-impl From<io::Error> for LockError {
-    fn from(error: io::Error) -> Self {
-        Self::unreachable(error)
-    }
-}
-
-/// Why a claim ended.
-pub(crate) fn reason(claim: &Value) -> &str {
-    claim["reason"].as_str().or(claim["state"].as_str()).unwrap_or("claim-lost")
-}
-
-/// What the answer is read from.
-pub(crate) type Answer = BufReader<Box<dyn Socket>>;
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+pub(crate) type Connection = BufReader<Box<dyn Socket>>;
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Socket for T {}
 
 /// Where the sidecar listens, and the file with the token that it requires, if it does.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sidecar {
     pub(crate) url: String,
     pub(crate) token_file: Option<PathBuf>,
 }
 
 impl Sidecar {
-    /// Sends a request, and returns when a good answer begins.
-    pub(crate) async fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Answer, LockError> {
+    pub(crate) async fn events(&self, path: &str) -> Result<Events, LockError> {
         // 1.0: the answer ends with the connection, and has no chunks.
-        let mut request = format!("{method} {path} HTTP/1.0\r\nHost: localhost\r\n");
-        // The events of a durable claim are another request.
-        let events = if body.is_some_and(|body| body["durable"] == true) { "" } else { "text/event-stream, " };
-        request += &format!("Accept: {events}application/json;q=0.9\r\nContent-Type: application/json\r\n");
-        let body = body.map(Value::to_string).unwrap_or_default();
-        request += &format!("Content-Length: {}\r\n", body.len());
+        let request = format!("GET {path} HTTP/1.0\r\n{}Accept: text/event-stream\r\n\r\n", self.headers()?);
+        let mut connection = self.connect().await?;
+        let head = Head::exchange(&mut connection, &request).await?;
+        match head.is_success() {
+            true => Ok(Events(connection.lines())),
+            false => Err(LockError::of(&head.status, &head.read_body(&mut connection).await?)),
+        }
+    }
+
+    fn headers(&self) -> Result<String, LockError> {
+        let mut headers = "Host: localhost\r\n".to_owned();
         if let Some(file) = &self.token_file {
             let unreadable = |error| LockError::new("unauthorized", format!("{}: {error}", file.display()), false);
             let token = std::fs::read_to_string(file).map_err(unreadable)?;
-            request += &format!("Authorization: Bearer {}\r\n", token.trim());
+            headers += &header_line("Authorization", &format!("Bearer {}", token.trim()));
         }
-        let mut socket = self.connect().await?;
-        socket.write_all(format!("{request}\r\n{body}").as_bytes()).await?;
-        let mut answer = BufReader::new(socket);
-        let mut status = String::new();
-        answer.read_line(&mut status).await?;
-        let mut header = String::new();
-        while answer.read_line(&mut header).await? > 2 {
-            header.clear();
-        }
-        if matches!(status.split(' ').nth(1), Some(code) if code.starts_with('2')) {
-            return Ok(answer);
-        }
-        let mut problem = Vec::new();
-        answer.read_to_end(&mut problem).await?;
-        Err(LockError::of(status.trim(), &problem))
+        Ok(headers)
     }
 
-    async fn connect(&self) -> Result<Box<dyn Socket>, LockError> {
+    async fn connect(&self) -> Result<Connection, LockError> {
         let unreachable = |error| {
             let url = &self.url;
             LockError::unreachable(format!("no sidecar at {url} ({error}): start it, or set SIDELOCK_URL"))
         };
         #[cfg(unix)]
         if let Some(path) = self.url.strip_prefix("unix:") {
-            return Ok(Box::new(UnixStream::connect(path).await.map_err(unreachable)?));
+            return Ok(Connection::new(Box::new(UnixStream::connect(path).await.map_err(unreachable)?)));
         }
         let Some(host) = self.url.strip_prefix("http://").map(|rest| rest.trim_end_matches('/')) else {
             let detail = format!("the sidecar's address must be http://HOST:PORT or unix:PATH, not {:?}", self.url);
             return Err(LockError::new("invalid-request", detail, false));
         };
-        Ok(Box::new(TcpStream::connect(host).await.map_err(unreachable)?))
+        let socket = TcpStream::connect(host).await.map_err(unreachable)?;
+        socket.set_nodelay(true)?;
+        Ok(Connection::new(Box::new(socket)))
+    }
+}
+
+/// The kept connections to a sidecar.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    pub(crate) sidecar: Sidecar,
+    /// A socket works only while its runtime runs, so other runtimes connect anew.
+    runtime: runtime::Id,
+    idle: Mutex<Vec<Connection>>,
+}
+
+impl Pool {
+    pub(crate) fn new(sidecar: Sidecar) -> Self {
+        Self { sidecar, runtime: Handle::current().id(), idle: Mutex::default() }
     }
 
-    /// The same, but for some time it tries again: the sidecar may be restarting.
-    pub(crate) async fn insist(&self, method: &str, path: &str, patience: Duration) -> Result<Answer, LockError> {
-        let began = Instant::now();
+    pub(crate) fn is_of_this_runtime(&self) -> bool {
+        Handle::current().id() == self.runtime
+    }
+
+    pub(crate) async fn connection(&self) -> Result<Connection, LockError> {
+        match self.take_idle() {
+            Some(connection) => Ok(connection),
+            None => in_time(self.sidecar.connect()).await,
+        }
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        while self.is_of_this_runtime() {
+            let mut connection = locked(&self.idle).pop()?;
+            // An idle connection is readable only if it was closed.
+            if Pin::new(&mut connection).poll_fill_buf(&mut Context::from_waker(Waker::noop())).is_pending() {
+                return Some(connection);
+            }
+        }
+        None
+    }
+
+    /// Sends a request that can be repeated and that the sidecar answers at once. `target` is the method and the path.
+    pub(crate) async fn request(&self, target: &str, body: Option<&Value>) -> Result<Value, LockError> {
+        in_time(async {
+            if let Some(kept) = self.take_idle() {
+                match self.send(kept, target, "", body).await {
+                    Err(error) if error.is_unreachable() => {}
+                    answer => return answer,
+                }
+            }
+            self.send(self.sidecar.connect().await?, target, "", body).await
+        })
+        .await
+    }
+
+    /// Sends a request once. Dropping the future closes the connection.
+    pub(crate) async fn send(
+        &self,
+        mut connection: Connection,
+        target: &str,
+        headers: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, LockError> {
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let request = format!(
+            "{target} HTTP/1.1\r\n{}{headers}Accept: application/json\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            self.sidecar.headers()?,
+            body.len(),
+        );
+        let head = Head::exchange(&mut connection, &request).await?;
+        let body = head.read_body(&mut connection).await?;
+        if head.is_kept && self.is_of_this_runtime() {
+            let mut idle = locked(&self.idle);
+            if idle.len() < IDLE_CONNECTIONS_MAX {
+                idle.push(connection);
+            }
+        }
+        match head.is_success() {
+            true if body.is_empty() => Ok(Value::Null),
+            true => serde_json::from_slice(&body).map_err(LockError::unreachable),
+            false => Err(LockError::of(&head.status, &body)),
+        }
+    }
+}
+
+/// The head of an answer. The sidecar states the length of every body but a stream.
+struct Head {
+    status: String,
+    length: u64,
+    is_kept: bool,
+}
+
+impl Head {
+    async fn exchange(connection: &mut Connection, request: &str) -> Result<Self, LockError> {
+        connection.write_all(request.as_bytes()).await?;
+        let mut lines = connection.lines();
+        let status = lines.next_line().await?.ok_or_else(closed_early)?;
+        let mut head = Self { is_kept: status.starts_with("HTTP/1.1"), status, length: 0 };
         loop {
-            match self.request(method, path, None).await {
-                Err(error) if error.retryable && began.elapsed() < patience => sleep(RETRY).await,
-                answer => return answer,
+            let line = lines.next_line().await?.ok_or_else(closed_early)?.to_ascii_lowercase();
+            match line.split_once(':').map(|(name, value)| (name, value.trim())) {
+                Some(("content-length", length)) => head.length = length.parse().map_err(LockError::unreachable)?,
+                Some(("connection", "close")) => head.is_kept = false,
+                Some(("transfer-encoding", _)) => {
+                    return Err(LockError::unreachable("an answer in chunks: is this a sidecar?"))
+                }
+                Some(_) => {}
+                None => return Ok(head),
             }
         }
     }
 
-    /// Until when a claim is certain to hold its lock. An error with a reason if it does not hold the lock any more.
-    pub(crate) async fn deadline(&self, claim_id: &str) -> Result<Instant, LockError> {
-        let asked = Instant::now();
-        let claim = in_time(self.ask("GET", &claim_path(claim_id), None)).await?;
-        Ok(deadline(asked, &claim))
+    fn is_success(&self) -> bool {
+        self.status.split(' ').nth(1).is_some_and(|code| code.starts_with('2'))
     }
 
-    /// Renews a claim. Returns the deadline, too.
-    pub(crate) async fn renew(&self, claim_id: &str, ttl: Option<Duration>) -> Result<(Instant, Value), LockError> {
-        let asked = Instant::now();
-        let body = ttl.map_or(json!({}), |ttl| json!({ "ttl_ms": millis(ttl) }));
-        let path = claim_path(claim_id) + "/renew";
-        let claim = in_time(self.ask("POST", &path, Some(&body))).await?;
-        Ok((deadline(asked, &claim), claim))
+    async fn read_body(&self, connection: &mut Connection) -> Result<Vec<u8>, LockError> {
+        let mut body = Vec::new();
+        let length = connection.take(self.length).read_to_end(&mut body).await?;
+        (length as u64 == self.length).then_some(body).ok_or_else(closed_early)
     }
+}
 
-    /// A claim that holds its lock, after this request.
-    pub(crate) async fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, LockError> {
-        let mut answer = Vec::new();
-        self.request(method, path, body).await?.read_to_end(&mut answer).await?;
-        let claim: Value = serde_json::from_slice(&answer).map_err(LockError::unreachable)?;
-        match claim["state"].as_str() {
-            Some("granted") => Ok(claim),
-            Some("jeopardy") => Err(LockError::new("jeopardy", "the sidecar cannot reach the cluster", true)),
-            _ => Err(LockError::lost(reason(&claim))),
+fn closed_early() -> LockError {
+    LockError::unreachable("the connection closed before the answer")
+}
+
+#[derive(Debug)]
+pub(crate) struct Events(Lines<Connection>);
+
+impl Events {
+    /// The data of the next event; `None` if the connection has ended. Dropping the future loses no event.
+    pub(crate) async fn next(&mut self) -> Option<Value> {
+        loop {
+            let line = self.0.next_line().await.ok()??;
+            if let Some(Ok(data)) = line.strip_prefix("data:").map(serde_json::from_str) {
+                return Some(data);
+            }
         }
     }
 }
@@ -191,73 +221,26 @@ pub(crate) async fn in_time<T>(answer: impl Future<Output = Result<T, LockError>
     timeout(ANSWER_MAX, answer).await.map_err(slow)?
 }
 
-/// The path of a claim, whatever the app takes for its id.
-pub(crate) fn claim_path(claim_id: &str) -> String {
-    let escaped = claim_id.bytes().map(|byte| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    });
-    format!("/v1/claims/{}", escaped.collect::<String>())
-}
-
-/// How long a claim is certain. That counts from before the request: early is safe.
-pub(crate) fn deadline(asked: Instant, claim: &Value) -> Instant {
-    asked + Duration::from_millis(claim["safe_for_ms"].as_u64().unwrap_or_default())
-}
-
-/// The events of one claim, also after a restart of the sidecar. The sidecar takes its end for the holder's death.
-pub(crate) struct Events {
-    sidecar: Sidecar,
-    answer: Answer,
-    claim_id: String,
-    ttl: Duration,
-    restarted: bool,
-}
-
-impl Events {
-    /// Makes a claim.
-    pub(crate) async fn claim(sidecar: &Sidecar, body: &Value) -> Result<Self, LockError> {
-        Ok(Self {
-            answer: in_time(sidecar.request("POST", "/v1/claims", Some(body))).await?,
-            sidecar: sidecar.clone(),
-            claim_id: String::new(),
-            ttl: Duration::from_millis(body["ttl_ms"].as_u64().unwrap_or_default()),
-            restarted: false,
-        })
+/// Empty if the value cannot be in a header.
+pub(crate) fn header_line(name: &str, value: &str) -> String {
+    match value.is_empty() || value.contains(char::is_control) {
+        true => String::new(),
+        false => format!("{name}: {value}\r\n"),
     }
+}
 
-    /// The claim with its next event. Its state says everything.
-    pub(crate) async fn next(&mut self) -> Result<Value, LockError> {
-        loop {
-            let Some(claim) = self.read().await else {
-                if self.claim_id.is_empty() {
-                    return Err(LockError::unreachable("the connection broke before the first answer"));
-                }
-                let path = format!("/v1/claims/{}/events?bind=true", self.claim_id);
-                self.answer = self.sidecar.insist("GET", &path, self.ttl).await?;
-                self.restarted = true;
-                continue;
-            };
-            // The new process has yet to hear from the cluster, and the deadline has not passed.
-            if !(self.restarted && claim["state"] == "jeopardy") {
-                self.restarted = false;
-                return Ok(claim);
-            }
+/// Any text as one segment of a path.
+pub(crate) fn segment(text: &str) -> String {
+    let mut escaped = String::new();
+    for byte in text.bytes() {
+        match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            true => escaped.push(byte.into()),
+            false => escaped += &format!("%{byte:02X}"),
         }
     }
+    escaped
+}
 
-    /// `None` if the connection broke.
-    async fn read(&mut self) -> Option<Value> {
-        let mut line = String::new();
-        while matches!(self.answer.read_line(&mut line).await, Ok(1..)) {
-            let event = line.strip_prefix("data:").and_then(|data| serde_json::from_str::<Value>(data).ok());
-            // `mode` events, and those that are unknown today, have no claim.
-            if let Some(claim) = event.filter(|event| event["claim_id"].is_string()) {
-                self.claim_id = claim["claim_id"].as_str().unwrap_or_default().into();
-                return Some(claim);
-            }
-            line.clear();
-        }
-        None
-    }
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

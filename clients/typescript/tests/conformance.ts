@@ -1,7 +1,10 @@
 // Drives the client by steps: a line of JSON in, a line out.
+import { AsyncLocalStorage } from "node:async_hooks";
 import { spawn } from "node:child_process";
+import { EventEmitter, once } from "node:events";
 import { createInterface } from "node:readline";
-import { Client, Lock, LockError, LockLost } from "sidelock";
+import { type Context, context, ROOT_CONTEXT, trace } from "@opentelemetry/api";
+import { Client, Election, type Holder, Lock, LockError, LockLost } from "sidelock";
 
 interface Step {
   do: string;
@@ -9,22 +12,66 @@ interface Step {
   of?: string;
   url: string;
   token_file: string | null;
-  lock?: string;
+  lock: string;
   locks?: string[];
   wait_ms?: number;
   ttl_ms?: number;
   fields?: Record<string, unknown>;
+  forever?: boolean;
+  holder_info?: boolean;
+  traceparent?: string;
+  inner: string;
+  reentrant?: boolean;
+  parallel?: boolean;
+  count: number;
+  fencing_token: number;
+  value: string;
 }
 
 const locks = new Map<string, Lock>();
 const begun = new Map<string, Promise<unknown>>();
 const losses = new Map<string, Promise<unknown>>();
+const cancels = new Map<string, AbortController>();
+const elections = new Map<string, Election>();
+const observers = new Map<string, AsyncGenerator<Holder | null, void>>();
+const many: Lock[] = [];
+const goOn = new EventEmitter();
 
-const client = (step: Step) => new Client(step.url, { tokenFile: step.token_file ?? undefined });
+// As an SDK of OpenTelemetry does.
+const contexts = new AsyncLocalStorage<Context>();
+context.setGlobalContextManager({
+  active: () => contexts.getStore() ?? ROOT_CONTEXT,
+  with: (active, work, self, ...rest) => contexts.run(active, () => work.apply(self, rest)),
+  bind: (_, target) => target,
+  enable() { return this; },
+  disable() { return this; },
+});
 
-async function take(step: Step): Promise<unknown> {
-  const options = { waitMs: step.wait_ms, ttlMs: step.ttl_ms, ...step.fields };
-  return hold(step, await client(step).lock(step.locks ?? step.lock ?? "", options));
+const client = (step: Step) => new Client(step.url, { tokenFile: step.token_file ?? undefined, holderInfo: step.holder_info });
+
+async function take(step: Step, signal?: AbortSignal): Promise<unknown> {
+  const options = { waitMs: step.forever ? Infinity : step.wait_ms, ttlMs: step.ttl_ms, signal, ...step.fields };
+  const [, traceId, spanId] = step.traceparent?.split("-") ?? [];
+  const active = traceId ? trace.setSpanContext(ROOT_CONTEXT, { traceId, spanId, traceFlags: 1 }) : ROOT_CONTEXT;
+  const lock = await context.with(active, () => client(step)[step.do === "try" ? "tryLock" : "lock"](step.locks ?? step.lock, options));
+  return lock ? hold(step, lock) : { ok: true, none: true };
+}
+
+function begin(step: Step, work: Promise<unknown>): void {
+  begun.set(step.as, work);
+  work.catch(() => {}); // `join` reports it
+}
+
+async function nest(step: Step, entered: (answer: unknown) => void): Promise<unknown> {
+  const options = { waitMs: step.wait_ms, reentrant: step.reentrant };
+  let inner: Promise<unknown> | undefined;
+  await client(step).withLock(step.lock, options, async ({ token }) => {
+    entered({ ok: true, token });
+    await once(goOn, step.as);
+    inner = client(step).withLock(step.inner, options, ({ token }) => ({ ok: true, token }));
+    await (step.parallel ? once(goOn, step.as) : inner);
+  });
+  return inner;
 }
 
 function hold(step: Step, lock: Lock): unknown {
@@ -42,16 +89,56 @@ function hold(step: Step, lock: Lock): unknown {
 async function play(step: Step): Promise<unknown> {
   switch (step.do) {
     case "lock":
+    case "try":
       return take(step);
     case "begin":
-      begun.set(step.as, take(step));
+      cancels.set(step.as, new AbortController());
+      begin(step, take(step, cancels.get(step.as)!.signal));
       break;
+    case "cancel":
+      cancels.get(step.as)!.abort();
+      await begun.get(step.as)!.then(() => locks.get(step.as)!.release(), () => {});
+      break;
+    case "nest":
+      return new Promise((entered, failed) => {
+        begin(step, nest(step, entered));
+        begun.get(step.as)!.catch(failed);
+      });
+    case "go-on":
+      goOn.emit(step.as);
+      break;
+    case "many":
+      while (many.length < step.count) many.push(await client(step).lock(`${step.lock}/${many.length}`));
+      break;
+    case "release-many":
+      for (const lock of many.splice(0)) await lock.release();
+      break;
+    case "read": {
+      const { state, holders, queueLength } = await client(step).read(step.lock);
+      return { ok: true, state, token: holders[0]?.token, value: holders[0]?.value, queue_length: queueLength };
+    }
+    case "verify":
+      return { ok: true, valid: await client(step).verify(step.lock, step.fencing_token) };
+    case "campaign":
+      elections.set(step.as, client(step).election(step.lock));
+      begin(step, elections.get(step.as)!.campaign(step.value).then((lock) => hold(step, lock)));
+      break;
+    case "resign":
+      await elections.get(step.as)!.resign();
+      break;
+    case "leader":
+      return { ok: true, value: (await client(step).election(step.lock).leader())?.value };
+    case "observe":
+      observers.set(step.as, client(step).election(step.lock).observe());
+      break;
+    case "observed":
+      return { ok: true, value: ((await observers.get(step.as)!.next()).value || null)?.value };
     case "join":
       return begun.get(step.as);
     case "check": {
       const lock = locks.get(step.as)!;
       lock.check();
-      return { ok: true, safe_for_ms: lock.deadline - performance.now() };
+      return { ok: true, safe_for_ms: lock.deadline - performance.now(), token: Math.max(...lock.tokens.values()) };
     }
     case "release":
       await locks.get(step.as)?.release();

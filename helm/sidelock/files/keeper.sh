@@ -3,6 +3,7 @@
 #
 #   keeper.sh reconcile      runs for ever: adds new nodes, removes old ones, deletes their volumes
 #   keeper.sh shrink N       runs once: removes all nodes above N, before the StatefulSet shrinks to N
+#   keeper.sh guard          runs once, before the pods' template changes: pauses the rollout if a node is down
 #   keeper.sh tokens         runs once: fetches the issuer and the keys of service account tokens
 #   keeper.sh policies FILE  runs once: makes the policies of the Sidelock cluster equal to those in the file
 #   keeper.sh fleet NAME HOST:PORT  runs once: adds the Sidelock cluster to the fleet of the one at this address
@@ -15,6 +16,7 @@
 #   NAMESPACE, STATEFULSET, SELECTOR     where the nodes are; SELECTOR selects their pods
 #   PERIOD                               seconds between two checks
 #   DELETE_REMOVED                       `true` deletes the volumes of removed nodes
+#   GUARD_ROLLOUTS                       `true` pauses rollouts while a node is down
 #   TOKENS, TOKENS_LABELS, TOKENS_EVERY  config map for the keys, its labels, and seconds between two fetches (0: never)
 set -u
 
@@ -123,7 +125,86 @@ delete_volumes() {
     done
 }
 
+# Sets $replicas, $old_revision, $new_revision, $strategy, $partition and $paused from the StatefulSet, and from its pods:
+#   $down           the number of nodes that are missing, stopping or not ready
+#   $out_of_turn    the number of those above which a pod is outdated or down, so that no rollout can have stopped them
+#   $broken         a pod that is outdated and not ready, if there is one
+read_rollout() {
+    fields='{.spec.replicas},{.status.currentRevision},{.status.updateRevision},{.spec.updateStrategy.type}'
+    fields=$(kube get statefulset "$STATEFULSET" --ignore-not-found --output "jsonpath=$fields,{.spec.updateStrategy.rollingUpdate.partition},{.metadata.annotations.sidelock\.dev/paused}") || return 1
+    IFS=, read -r replicas old_revision new_revision strategy partition paused <<END
+$fields
+END
+    fields='{.metadata.name},{.metadata.labels.controller-revision-hash},{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}'
+    fields=$(kube get pods --selector "$SELECTOR" --output "jsonpath={range .items[*]}$fields{'\n'}{end}") || return 1
+    fields=$(printf '%s\n' "$fields" | awk -F, -v set="$STATEFULSET" -v replicas="$replicas" -v new="$new_revision" '
+        $4 == "" { outdated[$1] = ($2 != new); ready[$1] = ($3 == "True") }
+        END {
+            for (ordinal = replicas - 1; ordinal >= 0; ordinal--) {
+                pod = set "-" ordinal
+                if (!ready[pod]) { down++; out_of_turn += unfinished; if (outdated[pod]) broken = pod }
+                if (!ready[pod] || outdated[pod]) unfinished = 1
+            }
+            print down + 0, out_of_turn + 0, broken
+        }')
+    read -r down out_of_turn broken <<END
+$fields
+END
+}
+
+# set_strategy TYPE MARK OPTIONS: the mark tells the keeper's pause from an operator's own OnDelete.
+set_strategy() {
+    patch=$(printf '{"metadata":{"annotations":{"sidelock.dev/paused":%s}},"spec":{"updateStrategy":{"type":"%s","rollingUpdate":%s}}}' "$2" "$1" "$3")
+    kube patch statefulset "$STATEFULSET" --field-manager sidelock-keeper --type merge --patch "$patch" >/dev/null
+}
+
+# Without a leader no node is ready, so readiness shows which ones are broken only while there is a majority.
+has_majority() { [ $((2 * down)) -lt "$replicas" ]; }
+
+# is_rollout_unsafe [now]: succeeds if the next step of a rollout could stop a second node.
+is_rollout_unsafe() {
+    if [ "$1" = now ] && has_majority; then
+        return 0
+    elif [ "$old_revision" != "$new_revision" ]; then
+        down_since=
+        [ "$out_of_turn" -gt 0 ]
+    elif has_majority; then
+        # Somebody may start one without Helm. A short restart is no reason to pause.
+        [ $(($(date +%s) - down_since)) -ge 30 ]
+    else
+        # A new cluster is starting, or there is no quorum to lose.
+        down_since=
+        return 1
+    fi
+}
+
+# guard [now]: with podManagementPolicy Parallel, Kubernetes restarts the next pod even if one with a lower number is down.
+# The strategy OnDelete prevents that. It is not permanent, because `helm --wait` and `kubectl rollout status` do not follow it.
+guard() {
+    read_rollout || return 1
+    # An operator who has set a partition steers the rollout.
+    [ -n "$new_revision" ] && [ "${partition:-0}" = 0 ] || return 0
+    if [ "$down" = 0 ]; then
+        down_since=
+        [ -n "$paused" ] || return 0
+        set_strategy RollingUpdate null '{"partition":0}' && log "rollouts continue: all nodes are ready"
+    elif [ "$strategy" = RollingUpdate ]; then
+        down_since=${down_since:-$(date +%s)}
+        is_rollout_unsafe "${1:-}" || return 0
+        set_strategy OnDelete '"true"' null && log "rollouts paused: $down of $replicas nodes are not ready"
+    elif [ -n "$paused" ] && [ -n "$broken" ] && has_majority; then
+        # The new template may be what repairs it.
+        kube delete pod "$broken" --ignore-not-found --wait=false >/dev/null && log "updating $broken first: it is not ready"
+    fi
+}
+
 tokens() {
+    fetch_tokens && return
+    log "cannot fetch the token keys. If only their issuer serves them, set tokens.source=discovery and tokens.issuer"
+    return 1
+}
+
+fetch_tokens() {
     issuer=$(kube get --raw /.well-known/openid-configuration | sed -n 's/.*"issuer": *"\([^"]*\)".*/\1/p') && [ -n "$issuer" ] || return 1
     keys=$(kube get --raw /openid/v1/jwks) && [ -n "$keys" ] || return 1
     kube create configmap "$TOKENS" --from-literal="issuer=$issuer" --from-literal="jwks.json=$keys" --dry-run=client --output yaml |
@@ -137,8 +218,9 @@ reconcile() {
     while :; do
         now=$(date +%s)
         if [ "$TOKENS_EVERY" -gt 0 ] && [ "$now" -ge "$next_tokens" ]; then
-            if tokens; then next_tokens=$((now + TOKENS_EVERY)); else log "cannot fetch the token keys"; fi
+            if tokens; then next_tokens=$((now + TOKENS_EVERY)); fi
         fi
+        if [ "${GUARD_ROLLOUTS:-}" = true ]; then guard; fi
         # A StatefulSet that is scaled to 0 only pauses the cluster. All nodes stay members.
         if want=$(wanted) && [ -n "$want" ] && [ "$want" -gt 0 ] && find_leader; then
             tries=$node_id_max
@@ -192,8 +274,9 @@ trap 'exit 0' TERM
 case ${1:-} in
     reconcile) reconcile ;;
     shrink) shrink "$2" ;;
+    guard) guard now ;;
     tokens) tokens ;;
     policies) policies "$2" ;;
     fleet) fleet "$2" "$3" ;;
-    *) log "usage: keeper.sh reconcile | shrink N | tokens | policies FILE | fleet NAME HOST:PORT"; exit 64 ;;
+    *) log "usage: keeper.sh reconcile | shrink N | guard | tokens | policies FILE | fleet NAME HOST:PORT"; exit 64 ;;
 esac

@@ -8,13 +8,14 @@
 # Objective: 99.95 % of all decisions in 30 days are good, which leaves an error budget of 0.0005. Grants and ordinary
 # refusals (lock held, wait timeout, deadlock, quota) are good. A decision is bad if it fails, or if it comes more than
 # 1 s after the end of the wait.
+# The label `cell` is the deprecated name of `cluster`. Results keep it where the series have it.
 groups:
   - name: sidelock-decisions
     rules:
       - record: sidelock:decisions:rate5m
-        expr: sum by (cluster, outcome) (rate(sidelock_decisions_total[5m]))
+        expr: sum by (cluster, cell, outcome) (rate(sidelock_decisions_total[5m]))
       - record: sidelock:decisions:rate1h
-        expr: sum by (cluster, outcome) (rate(sidelock_decisions_total[1h]))
+        expr: sum by (cluster, cell, outcome) (rate(sidelock_decisions_total[1h]))
 
       - record: sidelock:decisions_bad:ratio5m
         expr: |
@@ -70,10 +71,18 @@ groups:
       # A node that is down reports nothing, so this uses the last number of voters that each node reported. A node that
       # waits for its admission reports 0, which does not count. If the numbers differ, the smallest one counts: a node that
       # was removed still reports the larger cluster.
+      # A pod without an address has no series `up`, so a cluster whose series have all ended counts as 0, unless it has only
+      # gained or lost one of the two labels.
       - alert: SidelockNoQuorum
         expr: |
-          sum by (cluster) (up{job="sidelock-core"})
-            <= 0.5 * min by (cluster) (last_over_time(sidelock_raft_voters[1d]) > 0)
+          (
+            sum by (cluster, cell) (up{job="sidelock-core"})
+            or
+            0 * sum by (cluster, cell) (last_over_time(up{job="sidelock-core"}[1d]))
+              unless on (cluster) up{job="sidelock-core", cluster!=""}
+              unless on (cell) up{job="sidelock-core", cell!=""}
+          )
+            <= 0.5 * min by (cluster, cell) (last_over_time(sidelock_raft_voters[1d]) > 0)
         for: 30s
         labels:
           severity: page
@@ -82,7 +91,7 @@ groups:
           description: "Nodes that are up: {{ $value }}. Apps get no new locks, and lose the locks that they hold when their sidecar's session ends."
           runbook: https://sidelock.dev/docs/runbooks/no-quorum.md
       - alert: SidelockNoLeader
-        expr: max by (cluster) (sidelock_raft_serving) == 0
+        expr: max by (cluster, cell) (sidelock_raft_serving) == 0
         for: 1m
         labels:
           severity: page
@@ -91,7 +100,7 @@ groups:
           description: Nodes are up, but none of them leads. Apps get no new locks, and lose the locks that they hold when their sidecar's session ends.
           runbook: https://sidelock.dev/docs/runbooks/no-leader.md
       - alert: SidelockLeaderFlapping
-        expr: max by (cluster) (increase(sidelock_elections_total[15m])) >= 4
+        expr: max by (cluster, cell) (increase(sidelock_elections_total[15m])) >= 4
         labels:
           severity: ticket
         annotations:
@@ -107,9 +116,18 @@ groups:
           summary: A node is down
           description: '{{ $labels.instance }} does not answer. If a cluster of three nodes loses another one, apps get no locks.'
           runbook: https://sidelock.dev/docs/runbooks/node-down.md
+      - alert: SidelockNodeMissing
+        expr: min by (cluster, cell) (sidelock_raft_voters > 0) - count by (cluster, cell) (up{job="sidelock-core"}) > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: A node is missing
+          description: 'Voters that Prometheus does not find: {{ $value }}. Their pods may be Pending or gone.'
+          runbook: https://sidelock.dev/docs/runbooks/node-missing.md
       # A healthy disk needs less than 10 ms.
       - alert: SidelockFsyncSlow
-        expr: histogram_quantile(0.99, sum by (cluster, instance, le) (rate(sidelock_log_sync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (cluster, cell, instance, le) (rate(sidelock_log_sync_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels:
           severity: ticket
@@ -121,8 +139,8 @@ groups:
       # (the node itself knows that). With a lag of more than 1,000 entries, a node is not ready.
       - alert: SidelockReplicaLagging
         expr: |
-          max by (cluster, node) (sidelock_raft_replica_lag_entries) > 1000
-            or max by (cluster, instance) (sidelock_raft_lag_entries) > 1000
+          max by (cluster, cell, node) (sidelock_raft_replica_lag_entries) > 1000
+            or max by (cluster, cell, instance) (sidelock_raft_lag_entries) > 1000
         for: 5m
         labels:
           severity: ticket
@@ -237,7 +255,7 @@ groups:
   - name: sidelock-sidecars
     rules:
       - alert: SidelockSidecarReadOnly
-        expr: sum by (cluster) (sidelock_mode{mode="read-only"}) > 0
+        expr: sum by (cluster, cell) (sidelock_mode{mode="read-only"}) > 0
         for: 2m
         labels:
           severity: ticket
@@ -246,7 +264,7 @@ groups:
           description: 'Sidecars that are read-only: {{ $value }}. The apps next to them get no new locks.'
           runbook: https://sidelock.dev/docs/runbooks/sidecar-read-only.md
       - alert: SidelockLeasesLost
-        expr: sum by (cluster) (increase(sidelock_claims_ended_total{state="lost"}[15m])) > 0
+        expr: sum by (cluster, cell) (increase(sidelock_claims_ended_total{state="lost"}[15m])) > 0
         labels:
           severity: ticket
         annotations:
@@ -256,8 +274,8 @@ groups:
       # A single disconnected sidecar points to its machine. Two, and more than a tenth of all, point to a common cause.
       - alert: SidelockLeasesLostWidely
         expr: |
-          count by (cluster) (sum by (cluster, instance) (increase(sidelock_claims_ended_total{state="lost"}[15m])) > 0)
-            > clamp_min(0.1 * count by (cluster) (up{job="sidelock-sidecar"}), 1)
+          count by (cluster, cell) (sum by (cluster, cell, instance) (increase(sidelock_claims_ended_total{state="lost"}[15m])) > 0)
+            > clamp_min(0.1 * count by (cluster, cell) (up{job="sidelock-sidecar"}), 1)
         labels:
           severity: page
         annotations:
@@ -268,12 +286,12 @@ groups:
   - name: sidelock-contention
     rules:
       - record: sidelock:claims_queued:sum
-        expr: sum by (cluster) (sidelock_claims{state="queued"})
+        expr: sum by (cluster, cell) (sidelock_claims{state="queued"})
 
       # Only refusals that somebody has to fix. "The lock is held" is a normal answer.
       - alert: SidelockGrantsRefused
         expr: |
-          sum by (cluster, code) (increase(sidelock_core_refusals_total{code=~"quota-exceeded|semaphore-limit"}[15m])) > 10
+          sum by (cluster, cell, code) (increase(sidelock_core_refusals_total{code=~"quota-exceeded|semaphore-limit"}[15m])) > 10
         labels:
           severity: ticket
         annotations:
@@ -283,7 +301,7 @@ groups:
       # Measured by the nodes, where a hand-over takes milliseconds. The time for which apps hold locks does not count.
       - alert: SidelockHandOverSlow
         expr: |
-          histogram_quantile(0.99, sum by (cluster, le) (rate(sidelock_hand_over_seconds_bucket{job="sidelock-core"}[5m]))) > 0.5
+          histogram_quantile(0.99, sum by (cluster, cell, le) (rate(sidelock_hand_over_seconds_bucket{job="sidelock-core"}[5m]))) > 0.5
         for: 10m
         labels:
           severity: ticket
@@ -304,7 +322,7 @@ groups:
           runbook: https://sidelock.dev/docs/runbooks/queue-growing.md
       # Operators set the budgets, so a single wait beyond one counts.
       - alert: SidelockWaitBudgetExceeded
-        expr: sum by (cluster, policy) (increase(sidelock_wait_budget_exceeded_total[15m])) > 0
+        expr: sum by (cluster, cell, policy) (increase(sidelock_wait_budget_exceeded_total[15m])) > 0
         labels:
           severity: ticket
         annotations:
@@ -313,7 +331,7 @@ groups:
           runbook: https://sidelock.dev/docs/runbooks/wait-budget-exceeded.md
       # A sidecar that runs answers a recall within milliseconds. If it is dead, its session ends and frees the lock.
       - alert: SidelockRecallUnanswered
-        expr: max by (cluster) (sidelock_recall_oldest_seconds) > 60
+        expr: max by (cluster, cell) (sidelock_recall_oldest_seconds) > 60
         labels:
           severity: ticket
         annotations:
@@ -321,7 +339,7 @@ groups:
           description: 'The cluster recalled the lock {{ $value | humanizeDuration }} ago. Apps in other pods wait for it.'
           runbook: https://sidelock.dev/docs/runbooks/recall-unanswered.md
       - alert: SidelockDeadlock
-        expr: max by (cluster) (increase(sidelock_deadlocks_total[1h])) > 0
+        expr: max by (cluster, cell) (increase(sidelock_deadlocks_total[1h])) > 0
         labels:
           severity: ticket
         annotations:
@@ -329,7 +347,7 @@ groups:
           description: 'Deadlocks in the last hour: {{ $value | humanize }}. Each was resolved by refusing one claim with 409 `deadlock`.'
           runbook: https://sidelock.dev/docs/runbooks/deadlock.md
       - alert: SidelockLockOrderInverted
-        expr: max by (cluster) (increase(sidelock_lock_order_inversions_total[1h])) > 0
+        expr: max by (cluster, cell) (increase(sidelock_lock_order_inversions_total[1h])) > 0
         labels:
           severity: ticket
         annotations:

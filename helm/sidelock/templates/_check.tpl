@@ -26,6 +26,9 @@
 {{- $_ := required "tokens.issuer is required with tokens.source=values. To get it, run `kubectl get --raw /.well-known/openid-configuration`" .Values.tokens.issuer -}}
 {{- $_ := required "tokens.jwks is required with tokens.source=values. To get it, run `kubectl get --raw /openid/v1/jwks`" .Values.tokens.jwks -}}
 {{- end -}}
+{{- if eq .Values.tokens.source "discovery" -}}
+{{- $_ := required "tokens.issuer is required with tokens.source=discovery. To get it, run `kubectl get --raw /.well-known/openid-configuration`" .Values.tokens.issuer -}}
+{{- end -}}
 {{- if eq .Values.tokens.source "configMap" -}}
 {{- $_ := required "tokens.configMap is required with tokens.source=configMap" .Values.tokens.configMap -}}
 {{- end -}}

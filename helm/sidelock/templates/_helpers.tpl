@@ -153,6 +153,24 @@ priorityClassName: {{ . }}
 {{- join "," $nodes -}}
 {{- end -}}
 
+{{/* For a switch that is on by default. It is absent after `helm upgrade --reuse-values` from a chart without it. */}}
+{{- define "sidelock.notFalse" -}}{{ if ne (toJson .) "false" }}yes{{ end }}{{- end -}}
+
+{{- define "sidelock.injectorPort" -}}{{ .Values.injector.port | default 8443 | int }}{{- end -}}
+
+{{/* The ports of the nodes' Services. Without appProtocol, Istio would conclude from the names that they are plaintext. */}}
+{{- define "sidelock.servicePorts" -}}
+ports:
+  {{- range $name, $port := dict "grpc" 5626 "http" 5627 }}
+  - name: {{ $name }}
+    port: {{ $port }}
+    targetPort: {{ $name }}
+    {{- if $.Values.tls.enabled }}
+    appProtocol: {{ eq $name "http" | ternary "https" "tls" }}
+    {{- end }}
+  {{- end }}
+{{- end -}}
+
 {{- define "sidelock.scheme" -}}{{ .Values.tls.enabled | ternary "https" "http" }}{{- end -}}
 
 {{/* The maximum number of nodes. The config map of the nodes has an entry for each. */}}
@@ -163,6 +181,13 @@ priorityClassName: {{ . }}
 
 {{/* The Prometheus label `cluster`, which distinguishes several Sidelock clusters in one Prometheus. */}}
 {{- define "sidelock.clusterLabel" -}}{{ .Release.Namespace }}/{{ include "sidelock.fullname" . }}{{- end -}}
+
+{{/* Where PodMonitor and PrometheusRule are created, as a JSON array. OpenShift confines each to its own namespace. */}}
+{{- define "sidelock.monitorNamespaces" -}}
+{{- $monitor := .Values.monitoring.podMonitor -}}
+{{- $others := and $monitor.enabled $monitor.perNamespace $monitor.namespaces | default list -}}
+{{- prepend $others .Release.Namespace | uniq | toJson -}}
+{{- end -}}
 
 {{- define "sidelock.tokensConfigMap" -}}
 {{- if eq .Values.tokens.source "configMap" -}}

@@ -31,6 +31,8 @@ containers:
         value: {{ int $values.periodSeconds | quote }}
       - name: DELETE_REMOVED
         value: {{ and .root.Values.core.persistence.enabled .root.Values.core.persistence.deleteRemoved | quote }}
+      - name: GUARD_ROLLOUTS
+        value: {{ include "sidelock.notFalse" $values.guardRollouts | empty | not | quote }}
       {{- if include "sidelock.keeperFetchesTokens" .root }}
       - name: TOKENS
         value: {{ include "sidelock.tokensConfigMap" .root }}
@@ -69,7 +71,7 @@ volumes:
 
 {{/*
 The keeper's permissions: run commands in the nodes' pods, read the StatefulSet, delete the volumes of removed nodes (never
-that of the first node), and write the token keys. RBAC cannot limit listing pods and creating config maps to names.
+that of the first node), write the token keys, and pause rollouts. RBAC cannot limit listing pods and creating config maps to names.
 */}}
 {{- define "sidelock.keeperRules" -}}
 {{- $core := include "sidelock.core" . -}}
@@ -106,6 +108,19 @@ that of the first node), and write the token keys. RBAC cannot limit listing pod
   resources: [configmaps]
   resourceNames: [{{ include "sidelock.tokensConfigMap" . }}]
   verbs: [get, patch, update]
+{{- end }}
+{{- if include "sidelock.notFalse" .Values.keeper.guardRollouts }}
+- apiGroups: [apps]
+  resources: [statefulsets]
+  resourceNames: [{{ $core }}]
+  verbs: [patch]
+- apiGroups: [""]
+  resources: [pods]
+  resourceNames:
+    {{- range $ordinal := until $most }}
+    - {{ $core }}-{{ $ordinal }}
+    {{- end }}
+  verbs: [delete]
 {{- end }}
 {{- end -}}
 

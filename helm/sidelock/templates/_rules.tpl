@@ -1,6 +1,6 @@
 {{/*
 The access rules: yours, or by default the same as for a node without rules, which lets every authenticated sidecar read
-and claim. In addition, the nodes' own identity may read and change the cluster (for the preStop hook, the keeper, backups
+and claim. In addition, the nodes' own identity may read and change the cluster (for the keeper, backups
 and drills), and the pod of `helm test` may take its lock.
 */}}
 {{- define "sidelock.rules" -}}

@@ -93,7 +93,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports:
-        - port: 8443
+        - port: {{ include "sidelock.injectorPort" . }}
           protocol: TCP
       {{- with .Values.networkPolicy.webhookCallers }}
       from:

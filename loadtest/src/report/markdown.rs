@@ -110,6 +110,10 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
+        "redis-waking",
+        &[("acquire_p50_ms", "p50 ms"), ("acquire_p99_ms", "p99 ms")],
+    ),
+    (
         "hand-over",
         &[
             ("acquire_p50_ms", "p50 ms"),

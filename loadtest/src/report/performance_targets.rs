@@ -115,6 +115,21 @@ fn contention(table: &Table) -> Vec<PerformanceTarget> {
             ));
         }
     }
+    let waking = |case| {
+        median(
+            table,
+            "redis-waking",
+            case,
+            "sidelock-redis",
+            "acquire_p50_ms",
+        )
+    };
+    let both = waking("released and woken").zip(waking("uncontended"));
+    targets.push(target(
+        "p50 from a release until a Redis waiter holds, times an uncontended acquire",
+        AtMost(3.0),
+        both.map(|(woken, plain)| woken / plain),
+    ));
     let cases = || table.cases("fifo").flat_map(|case| &case.peers);
     let most = |figure| {
         cases()

@@ -17,6 +17,7 @@ mod long;
 mod overload;
 mod pairs;
 mod ping_pong;
+mod redis_waking;
 mod renewals;
 mod shapes;
 mod single;
@@ -104,6 +105,12 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "a delegated and idle lock, taken by another pod",
         from: Form::Quick,
         run: |bench| Box::pin(hand_over::run(bench)),
+    },
+    Scenario {
+        name: "redis-waking",
+        about: "a Redis client that waits at another pod gets a released lock",
+        from: Form::Quick,
+        run: |bench| Box::pin(redis_waking::run(bench)),
     },
     Scenario {
         name: "ping-pong",

@@ -1,4 +1,4 @@
-//! Step 1 in the path of a claim (docs/ARCHITECTURE.md): the operations below `/v1/claims`.
+//! Step 1 in the path of a claim (docs/internals/architecture.md): the operations below `/v1/claims`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,29 +7,30 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
 
-use crate::api::connection::ClientConnection;
-use crate::api::context::AppState;
-use crate::api::openapi_params::ClaimIdPath;
-use crate::api::requests::action_bodies::{RenewRequestBody, parse_renew};
-use crate::api::requests::claim_body::{ClaimRequestBody, parse_claim};
-use crate::api::requests::query::{QueryParams, claim_id, long_poll};
-use crate::api::responses::claim_events::{ClaimBinding, claim_events_response};
-use crate::api::responses::claims::{ClaimBody, ClaimList, has_ended};
-use crate::api::responses::json::{
-    ACCEPTED, CREATED, NO_CONTENT, OK, SIDELOCK_MODE, json_response, mode_value,
-};
-use crate::api::spans::{ClaimSpan, RequestTrace, random_id};
-use crate::config::limits;
-use crate::platform::clock::{BootClock, Clock};
-use crate::sidecar::service::{
+use crate::client_streams::StreamClient;
+use crate::context::AppState;
+use crate::openapi_params::ClaimIdPath;
+use crate::requests::action_bodies::{RenewRequestBody, parse_renew};
+use crate::requests::claim_body::{ClaimRequestBody, parse_claim};
+use crate::requests::query::{QueryParams, claim_id, client_id};
+use crate::responses::claim_events::{ClaimBinding, claim_events_response};
+use crate::responses::claims::{ClaimBody, ClaimList, has_ended};
+use crate::responses::mode::{SIDELOCK_MODE, mode_value};
+use crate::spans::{ClaimSpan, RequestTrace, random_id};
+use sidelock_config::limits;
+use sidelock_http::json::{ACCEPTED, CREATED, NO_CONTENT, OK, json_response};
+use sidelock_http::long_poll::long_poll;
+use sidelock_http::server::ClientConnection;
+use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimView, ReleaseAnswer, Unavailable,
 };
-use crate::table::id::ClaimId;
-use crate::telemetry::sidecar_metrics::DecisionOutcome;
-use crate::views::accept::prefers_event_stream;
-use crate::views::problem::Problem;
-use crate::views::query::last_event_id;
-use crate::views::request_body::{read_body, read_optional_body};
+use sidelock_table::id::ClaimId;
+use sidelock_telemetry::sidecar_metrics::DecisionOutcome;
+use sidelock_views::accept::prefers_event_stream;
+use sidelock_views::problem::Problem;
+use sidelock_views::query::last_event_id;
+use sidelock_views::request_body::{read_body, read_optional_body};
 
 /// A decision is late if it comes this much after the end of the claim's wait.
 const LATE_AFTER: Duration = Duration::from_secs(1);
@@ -43,14 +44,21 @@ const SIDELOCK_CLAIM_ID: HeaderName = HeaderName::from_static("sidelock-claim-id
 /// identifies the holder, so use a new id for each attempt. While the claim waits (`wait_ms`), closing the connection
 /// cancels it, unless the request has `queue`. Read the whole response: if you close the connection before, the
 /// sidecar releases the claim.
+///
+/// With `client`, the claim is bound to that stream (`streamClientEvents`), unless it is durable. If a sidecar with a state
+/// directory restarts during the wait, repeat the request within 10 s: the claim has kept its place.
 #[utoipa::path(
     put, path = "/v1/claims/{claim_id}", operation_id = "putClaim", tag = "claims",
-    params(ClaimIdPath),
+    params(
+        ClaimIdPath,
+        ("client" = inline(Option<String>), Query, description = "The id of an open client stream", min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._~-]+$"),
+    ),
     request_body = ClaimRequestBody,
     responses(
         (status = 200, description = "The claim was granted before", body = ClaimBody),
         (status = 201, description = "The claim is granted", body = ClaimBody),
         (status = 202, description = "The claim waits; only with `queue`", body = ClaimBody),
+        (status = 404, description = "not-found: `client` has no open stream"),
         (status = 409, description = "lock-held, wait-timeout, lock-delay, deadlock, semaphore-limit or claim-conflict"),
         (status = 410, description = "claim-lost: the claim with this id has ended; use a new id"),
     ),
@@ -60,11 +68,19 @@ pub(crate) async fn put_claim(
     request: Request,
 ) -> Result<Response, Problem> {
     let id = claim_id(request.uri())?;
-    QueryParams::parse(request.uri(), &[])?;
+    let params = QueryParams::parse(request.uri(), &["client"])?;
     let trace = RequestTrace::of(&request);
     let connection = ClientConnection::of(&request);
-    let claim = parse_claim(&read_body(request).await?)?;
+    let mut claim = parse_claim(&read_body(request).await?)?;
+    let client = params
+        .get("client")
+        .map(|client| state.clients.get(client_id(client)?))
+        .transpose()?;
+    claim.is_resumable = client.is_some() && !claim.queue;
     let answer = submit_claim(&state, id, claim, &trace).await?;
+    if let Some(client) = client {
+        bind_to_client(client, &connection, &answer)?;
+    }
     release_if_unread(&state, &connection, &answer);
     Ok(decision_response(&answer))
 }
@@ -153,6 +169,26 @@ async fn submit_claim(
     let is_late = BootClock.now().since(started) > wait + LATE_AFTER;
     metrics.record_decision(classify_decision(&decision, is_late));
     Ok(decision?)
+}
+
+fn bind_to_client(
+    client: Arc<StreamClient>,
+    connection: &ClientConnection,
+    answer: &ClaimAnswer,
+) -> Result<(), ClaimError> {
+    let (ClaimAnswer::Granted(view)
+    | ClaimAnswer::AlreadyGranted(view)
+    | ClaimAnswer::Queued(view)) = answer;
+    if view.is_durable {
+        return Ok(());
+    }
+    client.bind(&view.claim_id, view.revision)?;
+    if let ClaimAnswer::Granted(_) = answer {
+        // The stream would keep a grant for ever that nobody knows of.
+        let id = view.claim_id.clone();
+        connection.on_unread(move || drop(client.remove(&id)));
+    }
+    Ok(())
 }
 
 /// A client that stops waiting may close its connection at the moment of the grant. Then nobody knows of the grant, and
@@ -263,7 +299,11 @@ pub(crate) async fn renew_claim(
 /// The id cannot be used for a claim afterwards, so that a DELETE that overtakes its PUT still takes effect.
 #[utoipa::path(
     delete, path = "/v1/claims/{claim_id}", operation_id = "releaseClaim", tag = "claims",
-    params(ClaimIdPath),
+    params(
+        ClaimIdPath,
+        ("client" = inline(Option<String>), Query, description = "The id of a client stream that needs no event about this release", min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._~-]+$"),
+        ("unused" = inline(Option<bool>), Query, description = "The app gave up before it learned of a grant, so `min_hold_ms` does not apply"),
+    ),
     responses(
         (status = 202, description = "The sidecar will release the claim when it reaches the cluster again"),
         (status = 204, description = "The claim is released: it held its locks until now, or it waited, or this request is a repetition"),
@@ -276,8 +316,18 @@ pub(crate) async fn release_claim(
     request: Request,
 ) -> Result<Response, Problem> {
     let id = claim_id(request.uri())?;
-    QueryParams::parse(request.uri(), &[])?;
-    let status = match state.sidecar.release(&id).await? {
+    let params = QueryParams::parse(request.uri(), &["client", "unused"])?;
+    let is_unused = params.flag("unused")?;
+    let client = params.get("client").map(client_id).transpose()?;
+    let binding = client.and_then(|client| state.clients.get(client).ok()?.remove(&id));
+    let answer = match is_unused {
+        true => state.sidecar.release_unused(&id).await?,
+        false => state.sidecar.release(&id).await?,
+    };
+    if let Some(binding) = binding {
+        binding.finish();
+    }
+    let status = match answer {
         ReleaseAnswer::Released => NO_CONTENT,
         ReleaseAnswer::Accepted => ACCEPTED,
     };
@@ -287,7 +337,7 @@ pub(crate) async fn release_claim(
 /// Stream the events of a claim
 ///
 /// The first event reports the current state and has its name, such as `granted` or `queued`. Then come `granted`,
-/// `renewed`, `recall-requested` (somebody else waits for the lock), `jeopardy`, `safe`, `lost`, `released`, `expired`,
+/// `renewed`, `recall-requested` (a delegated lock is wanted, or the lock is closed), `jeopardy`, `safe`, `lost`, `released`, `expired`,
 /// `cancelled` and `revoked`. The data of each event is a `Claim`. The stream has a comment every 5 s.
 ///
 /// With `bind=true`, the claim needs no renewal while the stream is open. If the app ends or closes the stream without

@@ -4,66 +4,16 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use serde::Serialize;
-use utoipa::ToSchema;
 
-use crate::api::context::AppState;
-use crate::api::openapi_params::ClaimIdPath;
-use crate::api::requests::action_bodies::{ConsentRequestBody, parse_consent};
-use crate::api::requests::query::{QueryParams, claim_id};
-use crate::api::responses::json::{NO_CONTENT, OK, json_response};
-use crate::table::durable::pending_consent::PendingConsent;
-use crate::table::reply::VoteReply;
-use crate::views::problem::{Problem, ProblemCode};
-use crate::views::request_body::read_body;
-
-/// Claims that await consent.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = ConsentList)]
-pub(crate) struct ConsentList {
-    /// The claims, oldest first.
-    items: Vec<ConsentItem>,
-}
-
-/// A claim that awaits consent.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = PendingConsent)]
-pub(crate) struct ConsentItem {
-    /// The id for the decision. The claimant has another one.
-    claim_id: String,
-    /// The names of the locks.
-    locks: Vec<String>,
-    /// The identity that has requested the claim.
-    claimant: String,
-    /// The metadata of the claim.
-    metadata: std::collections::BTreeMap<String, String>,
-    /// How many validators must agree.
-    needed: u32,
-    /// The identities that have agreed.
-    given: Vec<String>,
-}
-
-impl ConsentList {
-    pub(crate) fn new(pending: &[PendingConsent]) -> Self {
-        let items = pending.iter().map(ConsentItem::from).collect();
-        Self { items }
-    }
-}
-
-impl From<&PendingConsent> for ConsentItem {
-    fn from(pending: &PendingConsent) -> Self {
-        let acquire = &pending.take.acquire;
-        let locks = acquire.locks.iter().map(|lock| lock.name.to_string());
-        Self {
-            claim_id: acquire.info.claim_id.to_string(),
-            locks: locks.collect(),
-            claimant: pending.claimant.to_string(),
-            metadata: acquire.metadata.clone(),
-            needed: pending.rule.needed,
-            given: pending.given.iter().map(ToString::to_string).collect(),
-        }
-    }
-}
+use crate::context::AppState;
+use crate::openapi_params::ClaimIdPath;
+use crate::requests::action_bodies::{ConsentRequestBody, parse_consent};
+use crate::requests::query::{QueryParams, claim_id};
+use sidelock_http::json::{NO_CONTENT, OK, json_response};
+use sidelock_table::reply::VoteReply;
+use sidelock_views::consents::ConsentList;
+use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_views::request_body::read_body;
 
 /// List the claims that await your consent
 ///
@@ -78,8 +28,11 @@ pub(crate) async fn list_consents(
     request: Request,
 ) -> Result<Response, Problem> {
     QueryParams::parse(request.uri(), &[])?;
-    let pending = state.sidecar.consents().await?;
-    Ok(json_response(OK, &ConsentList::new(&pending)))
+    let (pending, missing) = state.sidecar.known_consents().await?;
+    Ok(json_response(
+        OK,
+        &ConsentList::new(&pending).without(&missing),
+    ))
 }
 
 /// Agree to a claim, or deny it

@@ -5,20 +5,18 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use serde::Serialize;
-use utoipa::ToSchema;
 
-use crate::api::context::AppState;
-use crate::api::metrics;
-use crate::api::requests::action_bodies::parse_empty;
-use crate::api::requests::query::QueryParams;
-use crate::api::responses::json::{ACCEPTED, OK, json_response};
-use crate::api::responses::sidecar::{DrainBody, ModeBody, StatusBody};
-use crate::sidecar::service::Unavailable;
-use crate::telemetry::registry::OPENMETRICS_MEDIA_TYPE;
-use crate::ui;
-use crate::views::problem::Problem;
-use crate::views::request_body::read_optional_body;
+use crate::context::AppState;
+use crate::metrics;
+use crate::requests::action_bodies::parse_empty;
+use crate::requests::query::QueryParams;
+use crate::responses::sidecar::{DrainBody, ModeBody, StatusBody};
+use sidelock_http::json::{ACCEPTED, HealthBody, OK, json_response};
+use sidelock_sidecar::service::Unavailable;
+use sidelock_telemetry::registry::OPENMETRICS_MEDIA_TYPE;
+use sidelock_ui as ui;
+use sidelock_views::problem::Problem;
+use sidelock_views::request_body::read_optional_body;
 
 /// Show the index of the API
 ///
@@ -76,15 +74,6 @@ pub(crate) async fn get_status(
     Ok(json_response(OK, &StatusBody::from(&status)))
 }
 
-/// The result of a probe.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Health)]
-pub(crate) struct HealthBody {
-    /// Open enum: live, ready.
-    #[schema(example = "live")]
-    status: &'static str,
-}
-
 /// Check whether the process is alive
 ///
 /// The status is 200 as long as the process answers.
@@ -134,7 +123,7 @@ pub(crate) async fn drain(
 
 /// Show metrics for Prometheus
 ///
-/// `docs/telemetry.md` lists the metrics.
+/// `docs/reference/telemetry.md` lists the metrics.
 #[utoipa::path(
     get, path = "/metrics", operation_id = "getMetrics", tag = "sidecar",
     responses((status = 200, description = "The metrics as OpenMetrics text",

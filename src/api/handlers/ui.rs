@@ -9,16 +9,16 @@ use futures::future::{join, join_all};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
-use crate::api::connection::ClientConnection;
-use crate::api::context::AppState;
-use crate::api::handlers::consents::ConsentList;
-use crate::api::responses::json::freshness_of;
-use crate::api::responses::sidecar::{ModeBody, StatusBody};
-use crate::config::limits;
-use crate::sidecar::service::Consistency;
-use crate::ui;
-use crate::views::diagnostics::{DiagnosticBody, overview_queries};
-use crate::views::problem::{Problem, ProblemCode};
+use crate::context::AppState;
+use crate::responses::mode::freshness_of;
+use crate::responses::sidecar::{ModeBody, StatusBody};
+use sidelock_config::limits;
+use sidelock_http::server::ClientConnection;
+use sidelock_sidecar::service::{Consistency, Unavailable};
+use sidelock_ui as ui;
+use sidelock_views::consents::ConsentList;
+use sidelock_views::diagnostics::{DiagnosticBody, overview_queries};
+use sidelock_views::problem::{Problem, ProblemCode};
 
 const CONSENTS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -63,7 +63,10 @@ async fn overview(state: &AppState) -> Value {
     overview.insert("status".into(), json!(StatusBody::from(&status)));
     let queries = overview_queries(limits::CONTENDED_DEFAULT, limits::DEADLOCKS_DEFAULT);
     let results = queries.map(|(name, query)| async move {
-        let read = sidecar.diagnose(query, Consistency::Available).await.ok()?;
+        let read = match sidecar.diagnose(query, Consistency::Available).await {
+            Err(Unavailable::Forbidden) => return Some(("forbidden".to_owned(), true.into())),
+            read => read.ok()?,
+        };
         let freshness = freshness_of(&read, sidecar.current_mode());
         let body = json!(DiagnosticBody::new(freshness, &read.value));
         Some((name.to_owned(), body))
@@ -77,7 +80,7 @@ async fn overview(state: &AppState) -> Value {
 /// The claims that await the consent of this sidecar's identity.
 async fn pending_consents(state: &AppState) -> Option<Value> {
     // Without a quorum, the other panels must not wait for this one.
-    let pending = timeout(CONSENTS_TIMEOUT, state.sidecar.consents()).await;
-    let pending = pending.ok()?.ok()?;
-    Some(json!(ConsentList::new(&pending)))
+    let pending = timeout(CONSENTS_TIMEOUT, state.sidecar.known_consents()).await;
+    let (pending, missing) = pending.ok()?.ok()?;
+    Some(json!(ConsentList::new(&pending).without(&missing)))
 }

@@ -1,21 +1,22 @@
-//! The bodies of renewals, token checks, breaks and drains.
+//! The bodies of renewals, votes and drains.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use utoipa::ToSchema;
 
-use super::json_object::{WholeNumber, json_object, parse_object};
-use crate::config::limits;
-use crate::table::id::{TOKEN_MAX, Token};
-use crate::views::problem::Problem;
+use sidelock_config::limits;
+use sidelock_http::json_object;
+use sidelock_http::json_object::{WholeNumber, parse_object};
+use sidelock_table::id::ClaimId;
+use sidelock_views::problem::Problem;
 
 /// Renews the lease of a claim. The body and all its fields may be absent.
 #[derive(Debug, Default, ToSchema)]
 #[schema(as = RenewRequest, example = json!({"ttl_ms": 10000}))]
 pub(crate) struct RenewRequestBody {
-    /// The new lease. If absent, the lease keeps its length.
-    #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 86400000)]
+    /// The new lease. If absent, the lease keeps its length. At most a day, or 31 days for a durable claim.
+    #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 2678400000_i64)]
     ttl_ms: Option<WholeNumber>,
     /// The new `value` that others can read; at most 4096 bytes.
     #[schema(nullable = false, max_length = 4096)]
@@ -30,7 +31,7 @@ pub(crate) fn parse_renew(bytes: &[u8]) -> Result<(Option<Duration>, Option<Arc<
         return Ok((None, None));
     }
     let request: RenewRequestBody = parse_object(bytes)?;
-    let bounds = (limits::TTL_MS_MIN, limits::TTL_MS_MAX);
+    let bounds = (limits::TTL_MS_MIN, limits::DURABLE_TTL_MS_MAX);
     let ttl_ms = number_in("ttl_ms", request.ttl_ms, bounds)?;
     Ok((
         ttl_ms.map(Duration::from_millis),
@@ -38,61 +39,45 @@ pub(crate) fn parse_renew(bytes: &[u8]) -> Result<(Option<Duration>, Option<Arc<
     ))
 }
 
+/// The claims of a client: at most 1000 in both lists together.
+#[derive(Debug, Default, ToSchema)]
+#[schema(as = ClientRenewRequest, example = json!({"claims": ["c-7f3a"]}))]
+pub(crate) struct ClientRenewRequestBody {
+    /// The ids of claims that the client holds. Those that are not bound to its stream yet are bound now.
+    #[schema(nullable = false, max_items = 1000)]
+    claims: Option<Vec<String>>,
+    /// The ids of claims that the client has given up. They are unbound, and end after their lease.
+    #[schema(nullable = false, max_items = 1000)]
+    abandon: Option<Vec<String>>,
+}
+
+json_object!(ClientRenewRequestBody { claims, abandon });
+
+/// Returns the claims to keep, and those to abandon.
+pub(crate) fn parse_client_renew(bytes: &[u8]) -> Result<(Vec<ClaimId>, Vec<ClaimId>), Problem> {
+    let request: ClientRenewRequestBody = parse_object(bytes)?;
+    let parse = |field: &str, ids: Option<Vec<String>>| {
+        let ids: Result<Vec<_>, _> = ids.iter().flatten().map(|id| ClaimId::parse(id)).collect();
+        ids.map_err(|error| Problem::invalid(format!("an id in `{field}` {error}")))
+    };
+    let (kept, abandoned) = (
+        parse("claims", request.claims)?,
+        parse("abandon", request.abandon)?,
+    );
+    if kept.len() + abandoned.len() > limits::CLIENT_RENEWAL_IDS_MAX {
+        return Err(Problem::invalid(format!(
+            "`claims` and `abandon` must have at most {} ids together; send several requests",
+            limits::CLIENT_RENEWAL_IDS_MAX
+        )));
+    }
+    Ok((kept, abandoned))
+}
+
 /// Checks a body that has no fields.
 pub(crate) fn parse_empty(bytes: &[u8]) -> Result<(), Problem> {
     match bytes.is_empty() {
         true => Ok(()),
         false => parse_object(bytes),
-    }
-}
-
-/// Checks whether a fencing token is still valid.
-#[derive(Debug, Default, ToSchema)]
-#[schema(as = VerifyRequest, example = json!({"token": 42}))]
-pub(crate) struct VerifyRequestBody {
-    /// The fencing token.
-    #[schema(value_type = u64, minimum = 1, maximum = 9007199254740991_i64)]
-    token: Option<WholeNumber>,
-}
-
-json_object!(VerifyRequestBody { token });
-
-/// Returns the fencing token to check.
-pub(crate) fn parse_verify(bytes: &[u8]) -> Result<Token, Problem> {
-    let request: VerifyRequestBody = parse_object(bytes)?;
-    let Some(WholeNumber(token)) = request.token else {
-        return Err(Problem::invalid("`token` is missing"));
-    };
-    Token::new(token)
-        .ok_or_else(|| Problem::invalid(format!("`token` must be between 1 and {TOKEN_MAX}")))
-}
-
-/// Takes a lock away from its holders.
-#[derive(Debug, Default, ToSchema)]
-#[schema(as = BreakRequest, example = json!({"reason": "host is gone", "force": false}))]
-pub(crate) struct BreakRequestBody {
-    /// The reason. The lock's history records it.
-    #[schema(value_type = String, min_length = 1, max_length = 512)]
-    reason: Option<String>,
-    /// Free the lock at once, although the old holder may still be working.
-    #[schema(nullable = false)]
-    force: Option<bool>,
-}
-
-json_object!(BreakRequestBody { reason, force });
-
-/// Returns the reason, and whether to use force.
-pub(crate) fn parse_break(bytes: &[u8]) -> Result<(Arc<str>, bool), Problem> {
-    let request: BreakRequestBody = parse_object(bytes)?;
-    match request.reason {
-        Some(reason) if (1..=limits::REASON_BYTES_MAX).contains(&reason.len()) => {
-            Ok((reason.into(), request.force.unwrap_or(false)))
-        }
-        Some(_) => Err(Problem::invalid(format!(
-            "`reason` must have 1 to {} bytes",
-            limits::REASON_BYTES_MAX
-        ))),
-        None => Err(Problem::invalid("`reason` is missing")),
     }
 }
 

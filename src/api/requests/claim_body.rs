@@ -7,12 +7,14 @@ use utoipa::ToSchema;
 use utoipa::openapi::{Object, ObjectBuilder, Type};
 
 use super::action_bodies::{check_value, number_in};
-use super::json_object::{ParsedObject, StringMap, WholeNumber, json_object};
-use crate::config::limits;
-use crate::sidecar::service::ClaimRequest;
-use crate::table::claim::{LockRequest, Mode};
-use crate::table::id::{LockName, OwnerId, PRIORITY_MAX};
-use crate::views::problem::Problem;
+use super::app_body::{AppRequestBody, parse_app};
+use sidelock_config::limits;
+use sidelock_http::json_object;
+use sidelock_http::json_object::{ParsedObject, StringMap, WholeNumber};
+use sidelock_sidecar::service::ClaimRequest;
+use sidelock_table::claim::{LockRequest, Mode};
+use sidelock_table::id::{ClaimId, LockName, OwnerId, PRIORITY_MAX};
+use sidelock_views::problem::Problem;
 
 /// A request for one or more locks. It has either `lock` or `locks`.
 #[derive(Debug, Default, ToSchema)]
@@ -33,24 +35,39 @@ pub(crate) struct ClaimRequestBody {
     /// The number of permits that the semaphore `lock` has. All its claims must use the same number.
     #[schema(nullable = false, value_type = Option<u32>, minimum = 1, maximum = 1000000)]
     limit: Option<WholeNumber>,
-    /// The lease of the claim: the claim ends unless it is renewed within this time. 10000 if absent.
-    #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 86400000)]
+    /// The lease of the claim: the claim ends unless it is renewed within this time. At most a day, or 31 days for a durable
+    /// claim. If absent: the default of the lock's policy, or else `default_ttl_ms`.
+    #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 2678400000_i64)]
     ttl_ms: Option<WholeNumber>,
+    /// The lease if neither `ttl_ms` nor a policy sets one, for tools with a default of their own. 10000 if absent.
+    #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 2678400000_i64)]
+    default_ttl_ms: Option<WholeNumber>,
     /// How long to wait for the locks. If 0 or absent, the claim is tried once; with `queue`, it waits for an hour.
     #[schema(nullable = false, value_type = Option<u64>, maximum = 3600000)]
     wait_ms: Option<WholeNumber>,
+    /// Instead of `wait_ms`: wait without a time limit, or for as long as the lock's policy allows.
+    #[schema(nullable = false)]
+    wait_forever: Option<bool>,
     /// If the claim has to wait: respond at once with status 202. The claim waits on without a connection.
     #[schema(nullable = false)]
     queue: Option<bool>,
     /// The owner of the claim. Claims with the same owner count as one party when deadlocks are detected. By default,
-    /// each claim is its own owner.
+    /// each claim is its own owner. 1 to 128 bytes of UTF-8 without control characters.
+    #[schema(nullable = false, min_length = 1, max_length = 128)]
+    owner: Option<String>,
+    /// An owner that a client library has derived from a thread or task. It serves only to detect deadlocks, and is ignored
+    /// beside `owner`, `durable` or `min_hold_ms`, if it already has a claim for one of the locks, and where an enforced lock
+    /// order could refuse the claim.
     #[schema(
         nullable = false,
         min_length = 1,
-        max_length = 128,
+        max_length = 122,
         pattern = "^[A-Za-z0-9._~-]+$"
     )]
-    owner: Option<String>,
+    implicit_owner: Option<String>,
+    /// The code that makes the claim.
+    #[schema(nullable = false, value_type = Option<AppRequestBody>)]
+    app: Option<ParsedObject<AppRequestBody>>,
     /// Text for people: at most 16 entries, with keys of up to 64 bytes and values of up to 256 bytes.
     #[schema(nullable = false, schema_with = metadata_schema)]
     metadata: Option<ParsedObject<StringMap>>,
@@ -61,7 +78,8 @@ pub(crate) struct ClaimRequestBody {
     #[schema(nullable = false, value_type = Option<u8>, maximum = 9)]
     priority: Option<WholeNumber>,
     /// The minimum time for which the locks stay closed. An earlier release takes effect after this time. 0 if absent.
-    #[schema(nullable = false, value_type = Option<u64>, maximum = 86400000)]
+    /// At most a day, or 31 days for a durable claim.
+    #[schema(nullable = false, value_type = Option<u64>, maximum = 2678400000_i64)]
     min_hold_ms: Option<WholeNumber>,
     /// Whether the claim outlives its sidecar. The cluster keeps it for `ttl_ms` after the last renewal. Every sidecar that
     /// may claim the locks can read, renew and release it by its id, so keep the id secret.
@@ -76,9 +94,13 @@ json_object!(ClaimRequestBody {
     permits,
     limit,
     ttl_ms,
+    default_ttl_ms,
     wait_ms,
+    wait_forever,
     queue,
     owner,
+    implicit_owner,
+    app,
     metadata,
     value,
     priority,
@@ -147,29 +169,58 @@ pub(crate) fn parse_claim(bytes: &[u8]) -> Result<ClaimRequest, Problem> {
     let request = parse_body(bytes)?;
     let locks = parse_locks(&request)?;
     let queue = request.queue.unwrap_or(false);
-    let wait_ms = number_in("wait_ms", request.wait_ms, (0, limits::WAIT_MS_MAX))?;
-    let default_wait_ms = if queue { limits::WAIT_MS_MAX } else { 0 };
-    let wait_ms = wait_ms.filter(|wait_ms| *wait_ms > 0);
-    let ttl_bounds = (limits::TTL_MS_MIN, limits::TTL_MS_MAX);
+    let is_durable = request.durable.unwrap_or(false);
+    let (ttl_ms_max, min_hold_ms_max) = match is_durable {
+        true => (limits::DURABLE_TTL_MS_MAX, limits::DURABLE_TTL_MS_MAX),
+        false => (limits::TTL_MS_MAX, limits::MIN_HOLD_MS_MAX),
+    };
+    let ttl_bounds = (limits::TTL_MS_MIN, ttl_ms_max);
+    let default_ttl_ms = number_in("default_ttl_ms", request.default_ttl_ms, ttl_bounds)?;
     let ttl_ms = number_in("ttl_ms", request.ttl_ms, ttl_bounds)?;
-    let min_hold_bounds = (0, limits::MIN_HOLD_MS_MAX);
+    let min_hold_bounds = (0, min_hold_ms_max);
     let min_hold_ms = number_in("min_hold_ms", request.min_hold_ms, min_hold_bounds)?;
     let priority = number_in("priority", request.priority, (0, PRIORITY_MAX.into()))?;
-    let owner = request.owner.as_deref().map(OwnerId::parse).transpose();
     Ok(ClaimRequest {
         locks,
-        ttl: Duration::from_millis(ttl_ms.unwrap_or(limits::TTL_MS_DEFAULT)),
+        ttl: Duration::from_millis(ttl_ms.or(default_ttl_ms).unwrap_or(limits::TTL_MS_DEFAULT)),
         is_default_ttl: ttl_ms.is_none(),
         hold_max: None,
-        wait: Duration::from_millis(wait_ms.unwrap_or(default_wait_ms)),
+        waiters_max: None,
+        wait: parse_wait(&request, queue)?,
         queue,
-        owner: owner.map_err(|error| Problem::invalid(format!("`owner` {error}")))?,
+        owner: parse_owner(&request)?,
         metadata: check_metadata(request.metadata.unwrap_or_default().value.0)?,
         value: check_value(request.value)?,
         priority: u8::try_from(priority.unwrap_or(0)).expect("checked to be at most 9"),
         min_hold: Duration::from_millis(min_hold_ms.unwrap_or(0)),
-        is_durable: request.durable.unwrap_or(false),
+        is_durable,
+        is_resumable: false,
+        app: parse_app(request.app.unwrap_or_default().value)?,
     })
+}
+
+fn parse_wait(request: &ClaimRequestBody, queue: bool) -> Result<Duration, Problem> {
+    let wait_ms = number_in("wait_ms", request.wait_ms, (0, limits::WAIT_MS_MAX))?;
+    match (wait_ms.unwrap_or(0), request.wait_forever.unwrap_or(false)) {
+        (0, true) => Ok(ClaimRequest::FOREVER),
+        (_, true) => Err(Problem::invalid(
+            "send either `wait_ms` or `wait_forever`, not both",
+        )),
+        (0, false) if queue => Ok(Duration::from_millis(limits::WAIT_MS_MAX)),
+        (wait_ms, false) => Ok(Duration::from_millis(wait_ms)),
+    }
+}
+
+fn parse_owner(request: &ClaimRequestBody) -> Result<Option<OwnerId>, Problem> {
+    let stated = request.owner.as_deref().map(OwnerId::from_text).transpose();
+    let stated = stated.map_err(|error| Problem::invalid(format!("`owner` {error}")))?;
+    let implicit = request.implicit_owner.as_deref();
+    let implicit = implicit
+        .map(|id| OwnerId::implicit(&ClaimId::parse(id)?))
+        .transpose();
+    let implicit =
+        implicit.map_err(|error| Problem::invalid(format!("`implicit_owner` {error}")))?;
+    Ok(stated.or(implicit))
 }
 
 fn parse_body(bytes: &[u8]) -> Result<ClaimRequestBody, Problem> {
@@ -182,7 +233,11 @@ fn parse_body(bytes: &[u8]) -> Result<ClaimRequestBody, Problem> {
     if let Some(metadata) = &mut metadata {
         body.add_errors("metadata", metadata);
     }
-    (body.value.locks, body.value.metadata) = (locks, metadata);
+    let mut app = body.value.app.take();
+    if let Some(app) = &mut app {
+        body.add_errors("app", app);
+    }
+    (body.value.locks, body.value.metadata, body.value.app) = (locks, metadata, app);
     body.into_valid()
 }
 

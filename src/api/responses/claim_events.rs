@@ -12,10 +12,11 @@ use futures::stream::{StreamExt, iter, unfold};
 use tokio_util::sync::CancellationToken;
 
 use super::claims::{ClaimBody, event_name, has_ended};
-use super::event_stream::{event_stream_response, json_event};
-use crate::api::connection::ClientConnection;
-use crate::sidecar::service::{ClaimError, ClaimEvent, Sidecar};
-use crate::table::id::ClaimId;
+use super::event_stream::event_stream_response;
+use sidelock_http::event_stream::json_event;
+use sidelock_http::server::ClientConnection;
+use sidelock_sidecar::service::{ClaimError, ClaimEvent, Sidecar};
+use sidelock_table::id::ClaimId;
 
 /// Reports to the sidecar when and how the stream of a claim has ended.
 pub(crate) struct ClaimBinding {
@@ -24,6 +25,7 @@ pub(crate) struct ClaimBinding {
     connection: Arc<ClientConnection>,
     /// Whether the stream has begun. Before that, no client knows the claim.
     is_bound: bool,
+    has_claim_ended: bool,
 }
 
 impl ClaimBinding {
@@ -50,7 +52,13 @@ impl ClaimBinding {
             claim_id: claim_id.clone(),
             connection,
             is_bound: false,
+            has_claim_ended: false,
         }
+    }
+
+    /// Ends the binding of a claim that has ended. Unbinding it would only load its tombstone.
+    pub(crate) fn finish(mut self) {
+        self.has_claim_ended = true;
     }
 
     /// Binds the claim once it exists.
@@ -63,6 +71,9 @@ impl ClaimBinding {
 
 impl Drop for ClaimBinding {
     fn drop(&mut self) {
+        if self.has_claim_ended {
+            return;
+        }
         let closed_by_app = !self.is_bound || self.connection.closed_by_client();
         self.sidecar.unbind_stream(&self.claim_id, closed_by_app);
     }

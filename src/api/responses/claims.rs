@@ -3,9 +3,9 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::platform::clock::{BootClock, Clock};
-use crate::sidecar::service::{ClaimEventKind, ClaimReason, ClaimState, ClaimView, Page};
-use crate::views::json_values::ms;
+use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_sidecar::service::{ClaimEventKind, ClaimReason, ClaimState, ClaimView, Page};
+use sidelock_views::json_values::ms;
 
 pub(crate) fn has_ended(state: ClaimState) -> bool {
     match state {

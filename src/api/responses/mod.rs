@@ -4,9 +4,7 @@
 
 pub(super) mod claim_events;
 pub(super) mod claims;
+pub(super) mod clients;
 pub(super) mod event_stream;
-pub(super) mod history_events;
-pub(super) mod json;
-pub(super) mod lock_actions;
-pub(super) mod lock_events;
+pub(super) mod mode;
 pub(super) mod sidecar;

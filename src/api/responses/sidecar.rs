@@ -3,10 +3,10 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::sidecar::service::{
+use sidelock_sidecar::service::{
     ClusterMode, DrainView, ModeReason, ModeView, NodeConnectionView, SessionView, StatusView,
 };
-use crate::views::json_values::ms;
+use sidelock_views::json_values::ms;
 
 /// Explains the reason of a mode to people.
 fn describe_reason(reason: ModeReason) -> &'static str {
@@ -83,6 +83,9 @@ pub(crate) struct SessionStatusBody {
     session: Option<u64>,
     /// The time until the safe deadline of the session; 0 if it has passed.
     safe_for_ms: u64,
+    /// Deprecated: always 0.
+    #[schema(deprecated)]
+    shard: u32,
 }
 
 impl From<&ModeView> for ModeBody {
@@ -115,6 +118,7 @@ impl From<&SessionView> for SessionStatusBody {
         Self {
             session: view.session_id,
             safe_for_ms: ms(view.safe_for),
+            shard: 0,
         }
     }
 }

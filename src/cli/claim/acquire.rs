@@ -6,13 +6,14 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::args::ClaimSpec;
+use super::args::{ClaimSpec, millis};
 use super::lease::Lease;
 use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::config::limits;
 use crate::platform::clock::{BootClock, Clock, Instant};
+use crate::sidecar::service::ClaimRequest;
 
 /// Longest wait that the API allows in one request.
 const WAIT_MAX: Duration = Duration::from_millis(limits::WAIT_MS_MAX);
@@ -32,6 +33,8 @@ pub struct HeldLock {
     /// The fencing token.
     pub token: u64,
     pub lease: Lease,
+    /// The length of the lease, which a policy may have set.
+    pub ttl: Duration,
 }
 
 /// The fields of a claim that `run` needs. Serde names the struct in errors, where users should read "Claim".
@@ -50,35 +53,46 @@ struct ClaimResponse {
     revision: u64,
 }
 
-/// Acquires the lock within the time that `spec` allows. Returns `None` if others hold it for all that time.
+/// Acquires the lock within the time that `spec` allows. Returns `None` if others hold it for all that time. `id` is
+/// always that of the latest attempt, so that the caller can release the claim after a signal.
 pub async fn acquire(
     client: &Client,
     spec: &ClaimSpec<'_>,
-    id: &str,
+    id: &mut String,
 ) -> Result<Option<HeldLock>, Failure> {
+    let first_id = id.clone();
     let started_at = BootClock.now();
     let (mut attempt, mut outage_reported) = (0_u32, false);
-    let mut queued_at = None;
+    let (mut queued_at, mut is_older_sidecar) = (None, false);
     loop {
         // The first attempt gets exactly the wait that the user asked for, without the time that has passed since.
         let time_left = match attempt {
             0 => spec.max_wait(),
             _ => remaining_wait(spec, started_at),
         };
-        let wait = time_left.unwrap_or(WAIT_MAX).min(WAIT_MAX);
-        // Each attempt needs a new id. The caller knows the first one, so that it can cancel the claim after a signal.
-        let id = match attempt {
-            0 => id.to_owned(),
-            _ => format!("{id}-{attempt}"),
+        let wait = time_left.map(|left| left.min(WAIT_MAX));
+        let body = match is_older_sidecar {
+            true => spec.older_body(wait),
+            false => spec.body(wait),
         };
+        // Each attempt needs a new id.
+        if attempt > 0 {
+            *id = format!("{first_id}-{attempt}");
+        }
         attempt += 1;
-        let error = match try_acquire(client, spec, &id, wait, &mut queued_at).await {
+        let error = match try_acquire(client, spec, id, &body, &mut queued_at).await {
             Ok(lock) => return Ok(Some(lock)),
+            Err(error)
+                if error.code() == "invalid-request" && !is_older_sidecar && names_app(&error) =>
+            {
+                is_older_sidecar = true;
+                continue;
+            }
             Err(error) => error,
         };
         if error.is_outage() {
             // The sidecar may have received the claim all the same.
-            release(client, &id).await.ok();
+            release_unused(client, id).await.ok();
         }
         let time_left = remaining_wait(spec, started_at);
         let may_retry = match time_left {
@@ -94,6 +108,11 @@ pub async fn acquire(
                     outage_reported = true;
                 }
             }
+            // A policy has ended the wait.
+            "wait-timeout" if wait.is_none() && !is_older_sidecar => {
+                print::note(&Failure::from(error).message);
+                return Ok(None);
+            }
             "wait-timeout" | "lock-delay" | "claim-lost" if may_retry => {}
             // Like flock(1), report this by the exit code only.
             "lock-held" | "wait-timeout" | "lock-delay" => return Ok(None),
@@ -107,6 +126,11 @@ pub async fn acquire(
         let pause = pause.clamp(RETRY_INTERVAL, RETRY_INTERVAL_MAX);
         tokio::time::sleep(pause.min(time_left.unwrap_or(pause))).await;
     }
+}
+
+/// A sidecar of an earlier release lists `app` among the unknown fields.
+fn names_app(error: &ClientError) -> bool {
+    matches!(error, ClientError::Problem { detail, .. } if detail.split([' ', ',', ';']).any(|word| word == "app"))
 }
 
 /// Whether the sidecar that had our claim at this time may be restarting now.
@@ -126,31 +150,62 @@ async fn try_acquire(
     client: &Client,
     spec: &ClaimSpec<'_>,
     id: &str,
-    wait: Duration,
+    body: &Value,
     queued_at: &mut Option<Instant>,
 ) -> Result<HeldLock, ClientError> {
     let sent_at = BootClock.now();
-    let body = spec.body(wait);
+    let wait = body["wait_ms"]
+        .as_u64()
+        .map_or(ClaimRequest::FOREVER, Duration::from_millis);
     let path = format!("/v1/claims/{id}");
     let answer = tokio::select! {
         biased;
-        answer = client.request(Method::PUT, &path, Some(&body), wait + REQUEST_TIMEOUT) => answer?,
+        answer = client.request(Method::PUT, &path, Some(body), wait + REQUEST_TIMEOUT) => answer?,
         error = poll_while_queued(client, &path, queued_at) => return Err(error),
     };
-    let claim = parse_claim(&answer)?;
+    let lock = accept_grant(client, spec, id, sent_at, &answer).await;
+    if lock.is_err() && spec.is_durable {
+        give_back(client, id).await;
+    }
+    lock
+}
+
+/// Releases a durable claim whose id the user does not get. If that fails, the user needs the id after all.
+pub async fn give_back(client: &Client, id: &str) {
+    if let Err(error) = release_unused(client, id).await
+        && !matches!(error.code(), "claim-lost" | "not-found")
+    {
+        print::note(&format!(
+            "the lock may be held until its lease ends; free it with `sidelock release {id}`"
+        ));
+    }
+}
+
+/// Reads the answer with a grant, and gets the whole lease.
+async fn accept_grant(
+    client: &Client,
+    spec: &ClaimSpec<'_>,
+    id: &str,
+    sent_at: Instant,
+    answer: &Value,
+) -> Result<HeldLock, ClientError> {
+    let claim = parse_claim(answer)?;
     let token = claim
         .token
         .ok_or_else(|| unexpected_response("the granted claim has no token"))?;
     // The times in the answer count from the grant. After a wait we do not know when that was, so renew the claim.
     let has_waited = claim.waited_ms > 0 || BootClock.now().since(sent_at) > PROMPT_GRANT_MAX;
-    let lease = match has_waited {
-        true => renew(client, id, spec.ttl).await?,
+    let granted_ttl = Duration::from_millis(claim.expires_in_ms.unwrap_or(0));
+    let ttl = spec.ttl.unwrap_or(granted_ttl);
+    let lease = match has_waited || spec.first_ttl() < spec.ttl {
+        true => renew(client, id, ttl, spec.ttl).await?,
         false => lease_from_response(sent_at, &claim),
     };
     Ok(HeldLock {
         claim_id: id.to_owned(),
         token,
         lease,
+        ttl,
     })
 }
 
@@ -174,10 +229,15 @@ async fn poll_while_queued(
     }
 }
 
-/// Renews the claim.
-pub async fn renew(client: &Client, id: &str, ttl: Duration) -> Result<Lease, ClientError> {
+/// Renews a claim whose lease is about `ttl` long. `stated_ttl` changes the lease.
+pub async fn renew(
+    client: &Client,
+    id: &str,
+    ttl: Duration,
+    stated_ttl: Option<Duration>,
+) -> Result<Lease, ClientError> {
     let sent_at = BootClock.now();
-    let body = json!({ "ttl_ms": u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) });
+    let body = stated_ttl.map_or(json!({}), |ttl| json!({ "ttl_ms": millis(ttl) }));
     let path = format!("/v1/claims/{id}/renew");
     // The sidecar renews without calling the cluster. If it takes a quarter of the lease, it is better to ask again.
     let timeout = (ttl / 4).clamp(RETRY_INTERVAL, REQUEST_TIMEOUT);
@@ -221,6 +281,15 @@ pub async fn release(client: &Client, id: &str) -> Result<Value, ClientError> {
     client
         .request(Method::DELETE, &path, None, RELEASE_TIMEOUT)
         .await
+}
+
+/// Releases a claim under which nothing has run, so that its minimum hold does not keep others out.
+pub async fn release_unused(client: &Client, id: &str) -> Result<Value, ClientError> {
+    match release(client, &format!("{id}?unused=true")).await {
+        // A sidecar of an earlier release.
+        Err(error) if error.code() == "invalid-request" => release(client, id).await,
+        answer => answer,
+    }
 }
 
 fn lease_from_response(sent_at: Instant, claim: &ClaimResponse) -> Lease {

@@ -5,8 +5,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cli::client::SidecarEndpoint;
-use crate::config::duration;
+use crate::config::{duration, limits};
 use crate::platform::host;
+
+/// The longest first lease of a durable claim. If the answer is lost, nobody knows the id, and the lock is free after this time.
+const FIRST_LEASE_MAX: Duration = Duration::from_secs(10);
+/// The lease of a durable claim for which neither the user nor a policy sets one.
+const DURABLE_TTL_DEFAULT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, clap::Args)]
 pub struct ClaimArgs {
@@ -18,7 +23,8 @@ pub struct ClaimArgs {
         conflicts_with = "wait"
     )]
     pub nonblock: bool,
-    /// Fail after waiting this long, up to 24h. Default: wait for ever for the lock, but not for a sidecar that is down
+    /// Fail after waiting this long, up to 24h. Default: wait for the lock for ever, or as long as its policy allows, but not
+    /// for a sidecar that is down
     #[arg(short = 'w', long, visible_alias = "timeout", value_name = "TIME", value_parser = duration::parse)]
     pub wait: Option<Duration>,
     /// Share the lock with other readers
@@ -35,9 +41,9 @@ pub struct ClaimArgs {
         default_value_t = 1
     )]
     pub conflict_exit_code: u8,
-    /// Keep the lock for at least this time, up to 24h, even if it is released earlier. For a job that starts on several
-    /// machines at about the same time and must run only once
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    /// Keep the lock for at least this time, up to 24h (`acquire`: 31d), even if it is released earlier. For a job that
+    /// starts on several machines at about the same time and must run only once
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_min_hold)]
     pub min_hold: Option<Duration>,
     /// Text that others can read while the lock is held, such as the address of a leader; at most 4096 bytes
     #[arg(long, value_name = "TEXT")]
@@ -59,7 +65,8 @@ pub struct SemaphorePermits {
 /// What to claim.
 pub struct ClaimSpec<'a> {
     pub args: &'a ClaimArgs,
-    pub ttl: Duration,
+    /// The lease, if the user has stated one.
+    pub ttl: Option<Duration>,
     /// The program that needs the lock, for operators.
     pub program: &'a str,
     /// Whether the claim outlives this process and the sidecar.
@@ -76,14 +83,46 @@ impl ClaimSpec<'_> {
         }
     }
 
-    /// The body of the request that claims the lock.
-    pub fn body(&self, wait: Duration) -> Value {
+    /// The lease to ask for with the claim. A renewal extends it to `ttl`.
+    pub fn first_ttl(&self) -> Option<Duration> {
+        match self.is_durable {
+            true => self.ttl.map(|ttl| ttl.min(FIRST_LEASE_MAX)),
+            false => self.ttl,
+        }
+    }
+
+    /// The body of the request that claims the lock. It has only what the user has stated, so that policies set the rest.
+    pub fn body(&self, wait: Option<Duration>) -> Value {
+        let mut body = self.shared_fields();
+        body["app"] = json!({ "program": self.program, "pid": std::process::id() });
+        match wait {
+            Some(wait) => body["wait_ms"] = json!(millis(wait)),
+            None => body["wait_forever"] = json!(true),
+        }
+        if self.is_durable && self.ttl.is_none() {
+            body["default_ttl_ms"] = json!(millis(DURABLE_TTL_DEFAULT));
+        }
+        body
+    }
+
+    /// The same for a sidecar of an earlier release, which refuses some of those fields.
+    pub fn older_body(&self, wait: Option<Duration>) -> Value {
+        let mut body = self.shared_fields();
+        body["wait_ms"] = json!(wait.map_or(limits::WAIT_MS_MAX, millis));
+        if self.is_durable && self.ttl.is_none() {
+            body["ttl_ms"] = json!(millis(DURABLE_TTL_DEFAULT));
+        }
+        body
+    }
+
+    fn shared_fields(&self) -> Value {
         let mut body = json!({
             "lock": self.args.name,
-            "ttl_ms": millis(self.ttl),
-            "wait_ms": millis(wait),
             "metadata": self.metadata(),
         });
+        if let Some(ttl) = self.first_ttl() {
+            body["ttl_ms"] = json!(millis(ttl));
+        }
         if self.is_durable {
             body["durable"] = json!(true);
         }

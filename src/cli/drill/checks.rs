@@ -5,12 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
+use super::fleet_member::stand_alone;
 use super::test_cluster::TestCluster;
+use crate::cli::answers::{self, ListedSession, Lock, Page, PrefixRule};
 use crate::cli::client::{Client, ClientError, ServerKind, encode_path_segment};
 use crate::cli::exit::Failure;
+use crate::cli::operator::routing::coverage::note_other_backups;
 use crate::core::backup::reader::BackupReader;
 use crate::platform::clock::{BootClock, Clock};
 use crate::sidecar::runtime::driver::{Config, Driver};
@@ -20,6 +24,7 @@ use crate::sidecar::service::{
 use crate::table::Table;
 use crate::table::claim::{LockRequest, Mode};
 use crate::table::id::{ClaimId, LockName};
+use crate::views::cluster::ClusterStatusBody;
 
 /// A check that takes longer has failed.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,8 +32,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The lease of the claim that is left to expire.
 const SHORT_TTL: Duration = Duration::from_millis(500);
-/// No app uses these names.
-const LOCKS: &str = "sidelock-drill/";
+/// No app uses these names. The tag puts them into one slot.
+const LOCKS: &str = "{sidelock-drill}/";
 
 /// A detail for people, or the reason why the check failed.
 type CheckResult = Result<String, String>;
@@ -112,6 +117,9 @@ impl Drill {
         let (before, _) = read.map_err(|error| error.to_string())?;
         let cluster = TestCluster::restore(backup, dir).await;
         let cluster = cluster.map_err(|error| error.to_string())?;
+        note_other_backups(&before);
+        let left = timeout(CHECK_TIMEOUT, leave_fleet(&cluster, &before)).await;
+        left.map_err(|_elapsed| "no leader in time".to_owned())??;
         let config = Config::new(cluster.addresses().to_vec(), "drill".to_owned());
         Ok(Self {
             before,
@@ -142,29 +150,28 @@ impl Drill {
     }
 
     async fn check_sessions(&mut self) -> CheckResult {
-        let sessions = self.read("/v1/sessions").await?;
-        let sessions = sessions["items"].as_array().cloned().unwrap_or_default();
-        let is_old = |session: &&Value| {
-            let id = session["session"].as_u64().unwrap_or(0);
-            self.before.sessions().any(|(old, _)| old.0 == id)
-        };
-        match sessions.iter().find(is_old) {
+        let sessions: Page<ListedSession> = self.read("/v1/sessions").await?;
+        let is_old = |id: &u64| self.before.sessions().any(|(old, _)| old.0 == *id);
+        match sessions.items.iter().map(|it| it.session).find(is_old) {
             None => Ok(format!("{} have ended", self.before.sessions().count())),
-            Some(session) => Err(format!("the session {} lives", session["session"])),
+            Some(session) => Err(format!("the session {session} lives")),
         }
     }
 
     async fn check_durable(&mut self) -> CheckResult {
-        let claims = self.before.lease_timers().map(|(claim, _)| claim);
-        let claims: Vec<_> = claims.collect();
-        let Some(claim) = claims.first().and_then(|claim| self.before.claim(*claim)) else {
+        let Some(name) = first_durable_lock(&self.before) else {
             return Ok("the backup has none".to_owned());
         };
-        let name = &claim.locks[0].name;
-        let path = format!("/v1/locks/{}", encode_path_segment(name.as_str()));
-        let lock = self.read(&path).await?;
-        match lock["holders"].as_array().is_some_and(|it| !it.is_empty()) {
-            true => Ok(format!("{}, such as that of {name}", claims.len())),
+        let path = format!(
+            "/v1/locks/{}?consistency=linearizable",
+            encode_path_segment(name.as_str())
+        );
+        let lock: Lock = self.read(&path).await?;
+        match !lock.holders.is_empty() {
+            true => Ok(format!(
+                "{}, such as that of {name}",
+                self.before.lease_timers().count()
+            )),
             false => Err(format!("nobody holds {name}")),
         }
     }
@@ -203,9 +210,9 @@ impl Drill {
     }
 
     async fn check_failover(&mut self) -> CheckResult {
-        let status = self.read("/v1/cluster").await?;
-        let leader = status["leader"].as_u64().unwrap_or(0);
-        self.cluster.kill(usize::try_from(leader).unwrap_or(0));
+        let status: ClusterStatusBody = self.read("/v1/cluster").await?;
+        let leader = status.leader.unwrap_or(0);
+        self.cluster.kill(usize::from(leader));
         let began = BootClock.now();
         self.claim(ClaimRequest::default()).await?;
         Ok(format!(
@@ -216,9 +223,9 @@ impl Drill {
 
     /// Closures and policies of the backup must not stop the drill.
     async fn open_all_locks(&self) -> Result<(), String> {
-        let closures = self.read("/v1/closures").await?;
-        for closure in closures["items"].as_array().into_iter().flatten() {
-            let prefix = encode_path_segment(closure["prefix"].as_str().unwrap_or_default());
+        let closures: Page<PrefixRule> = self.read("/v1/closures").await?;
+        for closure in closures.items {
+            let prefix = encode_path_segment(&closure.prefix);
             let path = format!("/v1/closures/{prefix}");
             self.change(reqwest::Method::DELETE, &path).await?;
         }
@@ -260,31 +267,56 @@ impl Drill {
     }
 
     /// Reads from the leader.
-    async fn read(&self, path: &str) -> Result<Value, String> {
-        self.call(reqwest::Method::GET, path).await
+    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        let answer = call(&self.cluster, reqwest::Method::GET, path, None).await?;
+        answers::parse(&answer).map_err(|error| format!("{path}: {}", Failure::from(error).message))
     }
 
     async fn change(&self, method: reqwest::Method, path: &str) -> Result<(), String> {
-        self.call(method, path).await.map(drop)
-    }
-
-    /// Any node leads to the leader. Repeats the request while there is none.
-    async fn call(&self, method: reqwest::Method, path: &str) -> Result<Value, String> {
-        let url = self.cluster.urls().next().unwrap_or_default();
-        let client = Client::new(&url, ServerKind::Core, None);
-        let client = client.map_err(|failure| failure.message)?;
         let body = (method == reqwest::Method::PUT).then(|| Value::Object(Default::default()));
-        loop {
-            let answer = client.request(method.clone(), path, body.as_ref(), CHECK_TIMEOUT);
-            match answer.await {
-                Ok(answer) => return Ok(answer),
-                Err(ClientError::Problem { code, .. }) if code == "no-quorum" => {
-                    sleep(POLL_INTERVAL).await;
-                }
-                Err(error) => return Err(format!("{path}: {}", Failure::from(error).message)),
+        call(&self.cluster, method, path, body).await.map(drop)
+    }
+}
+
+/// Any node leads to the leader. Repeats the request while there is none.
+async fn call(
+    cluster: &TestCluster,
+    method: reqwest::Method,
+    path: &str,
+    body: Option<Value>,
+) -> Result<Value, String> {
+    let url = cluster.urls().next().unwrap_or_default();
+    let client = Client::new(&url, ServerKind::Core, None);
+    let client = client.map_err(|failure| failure.message)?;
+    loop {
+        let answer = client.request(method.clone(), path, body.as_ref(), CHECK_TIMEOUT);
+        match answer.await {
+            Ok(answer) => return Ok(answer),
+            Err(ClientError::Problem { code, .. }) if code == "no-quorum" => {
+                sleep(POLL_INTERVAL).await;
             }
+            Err(error) => return Err(format!("{path}: {}", Failure::from(error).message)),
         }
     }
+}
+
+/// Comes before any other change, and before the sidecar starts, so that nothing reaches a real cluster.
+async fn leave_fleet(cluster: &TestCluster, before: &Table) -> Result<(), String> {
+    let fleet = call(cluster, reqwest::Method::GET, "/v1/fleet", None).await?;
+    let fleet = serde_json::from_value(fleet).map_err(|error| error.to_string())?;
+    let locks = [
+        LOCKS,
+        first_durable_lock(before).map_or(LOCKS, LockName::as_str),
+    ];
+    for (method, path, body) in stand_alone(&fleet, cluster.addresses(), &locks) {
+        call(cluster, method, &path, Some(body)).await?;
+    }
+    Ok(())
+}
+
+fn first_durable_lock(table: &Table) -> Option<&LockName> {
+    let (claim, _) = table.lease_timers().next()?;
+    Some(&table.claim(claim)?.locks[0].name)
 }
 
 fn first_token(view: &ClaimView) -> u64 {

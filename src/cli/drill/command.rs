@@ -8,11 +8,13 @@ use serde_json::{Value, json};
 use super::checks::{Outcome, run_checks};
 use crate::cli::client::{Client, REQUEST_TIMEOUT};
 use crate::cli::exit::{self, CommandResult, Failure};
-use crate::cli::operator::backup::download_backup;
+use crate::cli::operator::backup_download::download_to_file;
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
 use crate::config::duration::HumanDuration;
+use crate::core::backup::last_success::RecoveryTask;
 use crate::platform::clock::{BootClock, Clock, Instant};
+use crate::platform::private_files;
 
 /// Check that a backup can be restored
 ///
@@ -34,6 +36,7 @@ pub struct Args {
 
 pub async fn run(args: Args) -> CommandResult {
     let began = BootClock.now();
+    private_files::restrict_umask();
     let dir = tempfile::Builder::new()
         .prefix("sidelock-drill-")
         .tempdir()?;
@@ -41,20 +44,17 @@ pub async fn run(args: Args) -> CommandResult {
         Some(_) => None,
         None => Some(args.core.client()?),
     };
-    let file = match (&source, args.file) {
-        (Some(client), _) => {
-            let file = dir.path().join("backup");
-            download_backup(client, &file).await?;
-            file
-        }
-        (None, file) => file.unwrap_or_default(),
+    let file = args.file.unwrap_or_else(|| dir.path().join("backup"));
+    let is_confirmed = match &source {
+        Some(client) => download_to_file(client, &file, RecoveryTask::Drill, || Ok(())).await?,
+        None => false,
     };
     let outcomes = run_checks(&file, dir.path()).await;
     report(&outcomes, began, args.json)?;
     if outcomes.iter().any(|outcome| outcome.result.is_err()) {
         return Err(Failure::new(exit::FAILED, "the drill has failed"));
     }
-    if let Some(client) = source {
+    if let Some(client) = source.filter(|_| is_confirmed) {
         record_success(&client).await?;
     }
     Ok(exit::OK)

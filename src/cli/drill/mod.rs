@@ -2,6 +2,7 @@
 
 mod checks;
 mod command;
+mod fleet_member;
 mod test_cluster;
 
 pub use self::command::{Args, run};

@@ -34,6 +34,7 @@ impl TestCluster {
                 restore: Some(RestoreOptions {
                     path: backup.to_owned(),
                     quarantine: Some(Duration::ZERO),
+                    token_floor: None,
                 }),
                 ..Config::single_node(dir.join(format!("node-{node_id}")))
             };

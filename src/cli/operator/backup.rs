@@ -2,41 +2,46 @@
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{IsTerminal, Write};
+use std::io;
 use std::num::NonZeroUsize;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use reqwest::header::HeaderMap;
 use time::OffsetDateTime;
 
-use super::backup_directory::BackupDirectory;
+use super::backup_directory::{BackupDirectory, move_durably, unconfirmed_path};
+use super::backup_download::{download, download_to_file};
 use super::core_endpoint::CoreEndpoint;
-use crate::cli::client::Client;
+use super::routing::coverage::note_other_backups;
+use super::routing::targets::{Target, Targets, note_other_clusters};
+use crate::cli::client::{Client, encode_path_segment};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
+use crate::core::backup::last_success::RecoveryTask;
 use crate::core::backup::reader::{BackupReader, BackupSummary};
-use crate::platform::clock::{BootClock, Clock, Instant};
-
-/// How often the progress is shown.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+use crate::platform::private_files;
 
 /// Copy the state of the cluster to a file
 ///
 /// The cluster works on meanwhile. The file contains the locks, claims, policies and history, and the log of their changes.
 /// Any node can write the backup. Without TLS, a node accepts this only from its own machine. To restore it, see `sidelock
 /// core --restore`.
+///
+/// Only its owner can read the file. A node that reaches no quorum writes an unconfirmed backup, which replaces no other.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
-    #[command(flatten)]
-    core: CoreEndpoint,
-    /// File to write, or - for standard output. An existing file is replaced when the backup is complete
+    /// File to write, or - for standard output. An existing file is replaced when the backup is complete and confirmed
     #[arg(long, value_name = "FILE", required = true)]
     out: Option<PathBuf>,
     /// Add a backup to the directory --out, check it, and then delete all but the newest N
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
+    /// Back up each cluster of the fleet into the directory --out: as NAME.backup, or with --keep in a directory NAME
+    #[arg(long)]
+    all_clusters: bool,
+    #[command(flatten)]
+    core: CoreEndpoint,
     #[command(subcommand)]
     command: Option<Command>,
 }
@@ -51,16 +56,68 @@ enum Command {
 }
 
 pub async fn run(args: Args) -> CommandResult {
-    match (args.command, args.out, args.keep) {
-        (Some(Command::Verify { file }), _, _) => verify(&file),
-        (None, Some(out), None) => write_backup(&args.core, &out).await,
-        (None, Some(directory), Some(keep)) => add_backup(&args.core, &directory, keep).await,
-        (None, None, _) => Err(Failure::usage("pass --out FILE")),
+    if let Some(Command::Verify { file }) = &args.command {
+        return verify(file);
+    }
+    let out = args.out.ok_or_else(|| Failure::usage("pass --out FILE"))?;
+    let node = args.core.client()?;
+    if args.all_clusters {
+        return back_up_fleet(&node, &out, args.keep).await;
+    }
+    match args.keep {
+        None => write_backup(&node, &out).await?,
+        Some(keep) => add_backup(&node, &out, keep).await?,
+    };
+    note_other_clusters(&node, "pass --all-clusters to back up all").await;
+    Ok(exit::OK)
+}
+
+/// A cluster that fails does not stop the backups of the others.
+async fn back_up_fleet(node: &Client, out: &Path, keep: Option<NonZeroUsize>) -> CommandResult {
+    if out == Path::new("-") || out.exists() && !out.is_dir() {
+        return Err(Failure::usage(
+            "with --all-clusters, --out must be a directory",
+        ));
+    }
+    let targets = Targets::for_reads(node, None).await?;
+    let (mut missing, mut exit_code) = (targets.left_out.clone(), exit::FAILED);
+    for target in targets.all() {
+        if let Err(failure) = back_up_member(target, out, keep).await {
+            print::note(&format!("cluster {}: {}", target.name, failure.message));
+            missing.push(target.name.clone());
+            exit_code = failure.exit_code;
+        }
+    }
+    match missing.is_empty() {
+        true => Ok(exit::OK),
+        false => Err(Failure::new(
+            exit_code,
+            format!("no new backup of {}", missing.join(", ")),
+        )),
     }
 }
 
+async fn back_up_member(target: &Target, out: &Path, keep: Option<NonZeroUsize>) -> CommandResult {
+    // The name comes from the network. Encoding changes no valid one.
+    let name = encode_path_segment(&target.name).replace('.', "%2E");
+    let client = target.client().await?;
+    let directory = keep.map_or_else(|| out.to_owned(), |_| out.join(&name));
+    if !directory.is_dir() {
+        private_files::create_dir(&directory).map_err(|error| {
+            Failure::new(exit::FAILED, format!("{}: {error}", directory.display()))
+        })?;
+    }
+    if let Some(keep) = keep {
+        return add_backup(&client, &directory, keep).await;
+    }
+    let file = directory.join(format!("{name}.backup"));
+    write_backup(&client, &file).await?;
+    print::line(&format!("cluster {name}: {}", file.display()))
+}
+
 fn verify(file: &Path) -> CommandResult {
-    let (_, summary) = BackupReader::open(file)?.finish()?;
+    let (table, summary) = BackupReader::open(file)?.finish()?;
+    note_other_backups(&table);
     describe(file, summary)
 }
 
@@ -73,58 +130,75 @@ fn describe(file: &Path, summary: BackupSummary) -> CommandResult {
         entries,
         locks,
         sessions,
+        is_unconfirmed,
+        unix_ms: _,
     } = summary;
+    let warning = match is_unconfirmed {
+        true => "; unconfirmed: its node reached no quorum, so changes may be missing",
+        false => "",
+    };
     print::line(&format!(
-        "{}: complete, of cluster {cluster_id} (version {version}) at index {index}, revision {revision}: {locks} locks, {sessions} sessions, {entries} log entries to replay",
+        "{}: complete, of cluster {cluster_id} (version {version}) at index {index}, revision {revision}: {locks} locks, {sessions} sessions, {entries} log entries to replay{warning}",
         file.display()
     ))
 }
 
-async fn write_backup(core: &CoreEndpoint, out: &Path) -> CommandResult {
-    let client = core.client()?;
+async fn write_backup(client: &Client, out: &Path) -> CommandResult {
     if out == Path::new("-") {
-        let mut progress = Progress::new();
-        let stdout = std::io::stdout();
-        let headers = client
-            .download("/v1/backup", |chunk| {
-                progress.add(chunk.len());
-                stdout.lock().write_all(chunk)
-            })
-            .await?;
-        progress.finish(&headers);
+        return write_to_stdout(client).await;
+    }
+    let partial = PartialFile::new(out)?;
+    let is_confirmed =
+        download_to_file(client, &partial.path, RecoveryTask::Backup, || Ok(())).await?;
+    let would_replace = partial.target.metadata().is_ok_and(|it| it.len() > 0);
+    if is_confirmed || !would_replace {
+        move_durably(&partial.path, &partial.target)?;
         return Ok(exit::OK);
     }
-    download_backup(&client, out).await?;
+    let beside = unconfirmed_path(&partial.target);
+    move_durably(&partial.path, &beside)?;
+    Err(Failure::unavailable(format_args!(
+        "{} was not replaced: the unconfirmed backup is in {}",
+        out.display(),
+        beside.display()
+    )))
+}
+
+async fn write_to_stdout(client: &Client) -> CommandResult {
+    let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    // A shell creates the file of a redirection with its own umask.
+    if stdout.metadata()?.is_file()
+        && let Err(error) = private_files::restrict(&stdout)
+    {
+        print::note(&format!("warning: others can read the backup: {error}"));
+    }
+    download(client, &stdout, RecoveryTask::Backup, || Ok(())).await?;
     Ok(exit::OK)
 }
 
-/// Adds a backup to a directory. Only a checked backup replaces an old one.
-async fn add_backup(core: &CoreEndpoint, path: &Path, keep: NonZeroUsize) -> CommandResult {
+/// Adds a backup to a directory. Only a checked and confirmed backup replaces an old one.
+async fn add_backup(client: &Client, path: &Path, keep: NonZeroUsize) -> CommandResult {
     let failed = |error| Failure::new(exit::FAILED, format_args!("{}: {error}", path.display()));
-    let client = core.client()?;
     let directory = BackupDirectory::new(path);
-    let unchecked = directory.unchecked(keep).map_err(failed)?;
+    let unchecked = directory.unchecked().map_err(failed)?;
     let file = unchecked.path().join("backup");
-    download_backup(&client, &file).await?;
+    let is_confirmed = download_to_file(client, &file, RecoveryTask::Backup, || {
+        directory.make_room(keep)
+    })
+    .await?;
     let (_, summary) = BackupReader::open(&file)?.finish()?;
     let now = OffsetDateTime::now_utc();
-    let file = directory.add(&file, now, keep).map_err(failed)?;
-    describe(&file, summary)
-}
-
-/// Writes a new backup to a file, and reports the progress.
-pub async fn download_backup(client: &Client, out: &Path) -> Result<(), Failure> {
-    let partial = PartialFile::create(out)?;
-    let mut progress = Progress::new();
-    let headers = client
-        .download("/v1/backup", |chunk| {
-            progress.add(chunk.len());
-            (&partial.file).write_all(chunk)
-        })
-        .await?;
-    partial.publish()?;
-    progress.finish(&headers);
-    Ok(())
+    let added = match is_confirmed {
+        true => directory.add(&file, now, keep),
+        false => directory.add_unconfirmed(&file, now),
+    };
+    if let Err(error) = directory.restrict_backups() {
+        print::note(&format!(
+            "warning: others may be able to read backups in {}: {error}",
+            path.display()
+        ));
+    }
+    describe(&added.map_err(failed)?, summary)
 }
 
 /// A file that gets its final name when it is complete.
@@ -132,11 +206,10 @@ struct PartialFile {
     /// The final name.
     target: PathBuf,
     path: PathBuf,
-    file: File,
 }
 
 impl PartialFile {
-    fn create(out: &Path) -> Result<Self, Failure> {
+    fn new(out: &Path) -> Result<Self, Failure> {
         let failed = |reason: &dyn Display| {
             let text = format_args!("cannot write {}: {reason}", out.display());
             Failure::new(exit::FAILED, text)
@@ -156,13 +229,11 @@ impl PartialFile {
         let mut path = target.clone().into_os_string();
         path.push(".part");
         let path = PathBuf::from(path);
-        let file = File::create(&path).map_err(|error| failed(&error))?;
-        Ok(Self { target, path, file })
-    }
-
-    fn publish(self) -> std::io::Result<()> {
-        self.file.sync_all()?;
-        std::fs::rename(&self.path, &self.target)
+        // Others may have the file of an interrupted backup open, so it is not used again.
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(&error)),
+            Ok(()) | Err(_) => Ok(Self { target, path }),
+        }
     }
 }
 
@@ -170,55 +241,5 @@ impl Drop for PartialFile {
     /// After a failure, the partial file would be useless.
     fn drop(&mut self) {
         std::fs::remove_file(&self.path).ok();
-    }
-}
-
-struct Progress {
-    bytes: usize,
-    shown_at: Instant,
-    is_shown: bool,
-}
-
-impl Progress {
-    fn new() -> Self {
-        Self {
-            bytes: 0,
-            shown_at: BootClock.now(),
-            is_shown: std::io::stderr().is_terminal(),
-        }
-    }
-
-    fn add(&mut self, bytes: usize) {
-        self.bytes += bytes;
-        if self.is_shown && BootClock.now().since(self.shown_at) >= PROGRESS_INTERVAL {
-            self.shown_at = BootClock.now();
-            write!(std::io::stderr(), "\r{} copied", self.size()).ok();
-        }
-    }
-
-    fn finish(&self, headers: &HeaderMap) {
-        let number = |name: &str| {
-            let value = headers.get(name).and_then(|value| value.to_str().ok());
-            value.unwrap_or("?").to_owned()
-        };
-        if self.is_shown {
-            write!(std::io::stderr(), "\r").ok();
-        }
-        print::note(&format!(
-            "backup at index {}, revision {}: {} locks, {} sessions, {}",
-            number("sidelock-index"),
-            number("sidelock-revision"),
-            number("sidelock-locks"),
-            number("sidelock-sessions"),
-            self.size()
-        ));
-    }
-
-    fn size(&self) -> String {
-        match self.bytes {
-            0..10_000 => format!("{} bytes", self.bytes),
-            10_000..10_000_000 => format!("{} kB", self.bytes / 1_000),
-            _ => format!("{} MB", self.bytes / 1_000_000),
-        }
     }
 }

@@ -9,6 +9,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 use time::OffsetDateTime;
 
+use crate::platform::private_files;
+
+/// The extension of a backup that no quorum has confirmed.
+const UNCONFIRMED: &str = "unconfirmed";
 /// A backup is in a directory with this prefix until it was checked.
 const UNCHECKED_PREFIX: &str = ".sidelock-";
 /// No backup takes that long, so the process that wrote it was killed.
@@ -24,10 +28,13 @@ impl<'a> BackupDirectory<'a> {
         Self { path }
     }
 
-    /// Creates a place on the same file system for a backup that is not checked yet. First deletes all but the newest `keep`
-    /// backups, because there may be no room for another one.
-    pub fn unchecked(&self, keep: NonZeroUsize) -> io::Result<TempDir> {
-        delete_oldest(&self.backups()?, keep.get())?;
+    /// Deletes all but the newest `keep` backups, because there may be no room for another one.
+    pub fn make_room(&self, keep: NonZeroUsize) -> io::Result<()> {
+        delete_oldest(&self.backups()?, keep.get())
+    }
+
+    /// Creates a place on the same file system for a backup that is not checked yet.
+    pub fn unchecked(&self) -> io::Result<TempDir> {
         for entry in self.path.read_dir()? {
             let entry = entry?;
             let name = entry.file_name();
@@ -39,35 +46,89 @@ impl<'a> BackupDirectory<'a> {
             }
         }
         let mut builder = tempfile::Builder::new();
+        builder.permissions(private_files::dir_permissions());
         builder.prefix(UNCHECKED_PREFIX).tempdir_in(self.path)
     }
 
     /// Adds a checked backup, and then deletes all but the newest `keep`. The new one stays even if the clock went back.
     pub fn add(&self, file: &Path, at: OffsetDateTime, keep: NonZeroUsize) -> io::Result<PathBuf> {
         let new = self.path.join(file_name(at));
-        fs::rename(file, &new)?;
         // After a power failure, the new backup must be there if old ones are not.
-        File::open(self.path)?.sync_all()?;
+        move_durably(file, &new)?;
         let mut old = self.backups()?;
         old.retain(|path| *path != new);
         delete_oldest(&old, keep.get() - 1)?;
+        // Unconfirmed backups go once all that are kept are newer.
+        for path in self.files()?.iter().take_while(|path| is_unconfirmed(path)) {
+            fs::remove_file(path)?;
+        }
         Ok(new)
     }
 
-    /// The oldest is the first.
+    /// Adds a backup that may be older than all others. It deletes none, and never counts as one of the newest.
+    pub fn add_unconfirmed(&self, file: &Path, at: OffsetDateTime) -> io::Result<PathBuf> {
+        let new = unconfirmed_path(&self.path.join(file_name(at)));
+        move_durably(file, &new)?;
+        Ok(new)
+    }
+
+    /// Earlier releases wrote backups that everybody could read.
+    pub fn restrict_backups(&self) -> io::Result<()> {
+        let files = self.files()?.into_iter();
+        let mut readable = files.filter(|path| private_files::is_world_readable(path));
+        readable.try_for_each(|path| private_files::restrict(&File::open(path)?))
+    }
+
+    /// The confirmed backups, oldest first.
     fn backups(&self) -> io::Result<Vec<PathBuf>> {
+        let mut backups = self.files()?;
+        backups.retain(|path| !is_unconfirmed(path));
+        Ok(backups)
+    }
+
+    /// All backups, oldest first.
+    fn files(&self) -> io::Result<Vec<PathBuf>> {
         let mut found = Vec::new();
         for entry in self.path.read_dir()? {
             let entry = entry?;
             let name = entry.file_name();
             let name = name.to_string_lossy();
-            if name.starts_with("sidelock-") && name.ends_with("Z.backup") {
+            let is_backup = name.ends_with("Z.backup")
+                || name.contains("Z.backup.") && is_unconfirmed(&entry.path());
+            if name.starts_with("sidelock-") && is_backup {
                 found.push(entry.path());
             }
         }
         found.sort_unstable();
         Ok(found)
     }
+}
+
+/// A name that no file has yet: `PATH.unconfirmed`, else `PATH.2.unconfirmed`, and so on.
+pub fn unconfirmed_path(path: &Path) -> PathBuf {
+    let with_suffix = |suffix: String| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(suffix);
+        PathBuf::from(name)
+    };
+    let mut free = with_suffix(format!(".{UNCONFIRMED}"));
+    let mut number = 1;
+    while free.exists() {
+        number += 1;
+        free = with_suffix(format!(".{number}.{UNCONFIRMED}"));
+    }
+    free
+}
+
+fn is_unconfirmed(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == UNCONFIRMED)
+}
+
+/// Renames a file, so that it has the new name after a power failure, too.
+pub fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    let dir = to.parent().filter(|dir| !dir.as_os_str().is_empty());
+    File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 fn delete_oldest(backups: &[PathBuf], keep: usize) -> io::Result<()> {
@@ -92,7 +153,7 @@ mod tests {
         fs::write(dir.path().join("notes.txt"), "not a backup").expect("it is writable");
         for time in times {
             let keep = NonZeroUsize::new(keep).expect("not zero");
-            let place = directory.unchecked(keep).expect("it is writable");
+            let place = directory.unchecked().expect("it is writable");
             let file = place.path().join("backup");
             fs::write(&file, "a backup").expect("it is writable");
             let at = OffsetDateTime::from_unix_timestamp(*time).expect("a valid time");

@@ -2,9 +2,9 @@
 
 use std::num::NonZeroUsize;
 
-use serde_json::{Value, json};
-
-use super::lock_requests::fetch_pages;
+use super::lock_requests::fetch_list;
+use super::routing::lock_client::LockClient;
+use crate::cli::answers::{self, ListedClaim};
 use crate::cli::client::SidecarEndpoint;
 use crate::cli::exit::CommandResult;
 use crate::cli::print;
@@ -34,12 +34,15 @@ pub async fn run(command: Command) -> CommandResult {
 }
 
 async fn list(args: ListClaimsArgs) -> CommandResult {
-    let client = args.sidecar.client()?;
-    let items = fetch_pages(&client, "/v1/claims", "", args.limit.get()).await?;
+    let client = LockClient::Sidecar(args.sidecar.client()?);
+    let list = fetch_list(&client, "/v1/claims", "", args.limit.get()).await?;
     if args.json {
-        return print::json(&json!({ "items": items }));
+        return print::json(&list.to_json());
     }
-    let rows = items.iter().map(claim_row).collect();
+    let rows = answers::parse_all(&list.items)?
+        .iter()
+        .map(claim_row)
+        .collect();
     print::table(
         &["CLAIM", "STATE", "LOCKS", "TOKEN", "EXPIRES IN", "SAFE FOR"],
         rows,
@@ -47,26 +50,23 @@ async fn list(args: ListClaimsArgs) -> CommandResult {
     )
 }
 
-fn claim_row(claim: &Value) -> Vec<String> {
-    let locks = claim["locks"].as_array().map_or(&[][..], Vec::as_slice);
-    let names: Vec<String> = locks
-        .iter()
-        .map(|lock| print::field_text(&lock["name"]))
-        .collect();
+fn claim_row(claim: &ListedClaim) -> Vec<String> {
+    let locks = &claim.locks;
+    let names: Vec<String> = locks.iter().map(|lock| lock.name.clone()).collect();
     let tokens: Vec<String> = locks
         .iter()
-        .map(|lock| print::field_text(&lock["token"]))
+        .map(|lock| print::optional(lock.token))
         .collect();
-    let state = match claim["reason"].as_str() {
-        Some(reason) => format!("{} ({reason})", print::field_text(&claim["state"])),
-        None => print::field_text(&claim["state"]),
+    let state = match &claim.reason {
+        Some(reason) => format!("{} ({reason})", claim.state),
+        None => claim.state.clone(),
     };
     vec![
-        print::field_text(&claim["claim_id"]),
+        claim.claim_id.clone(),
         state,
         names.join(", "),
         tokens.join(", "),
-        print::format_millis(&claim["expires_in_ms"]),
-        print::format_millis(&claim["safe_for_ms"]),
+        print::format_millis(claim.expires_in_ms),
+        print::format_millis(claim.safe_for_ms),
     ]
 }

@@ -7,9 +7,12 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::core_endpoint::CoreEndpoint;
+use super::routing::targets::note_other_clusters;
+use crate::cli::answers;
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::print;
+use crate::views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody};
 
 /// A membership change waits until the new node has caught up.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -72,7 +75,9 @@ pub async fn run(args: Args) -> CommandResult {
     let (verb, node) = match args.command {
         Command::Status => {
             let answer = client.get("/v1/cluster").await?;
-            return print_status(&answer, args.json);
+            print_status(&answer, args.json)?;
+            note_other_clusters(&client, "see `sidelock fleet status`").await;
+            return Ok(exit::OK);
         }
         Command::Add { node } => ("add", Some(node)),
         Command::Promote { node } => ("promote", Some(node)),
@@ -86,21 +91,29 @@ pub async fn run(args: Args) -> CommandResult {
     let answer = client
         .request(Method::POST, &path, Some(&body), CHANGE_TIMEOUT)
         .await?;
-    print_status(&answer, args.json)
+    print_status(&answer, args.json)?;
+    let advice = match verb {
+        "add" | "remove" | "replace" => {
+            "to tell them of new addresses, repeat `sidelock fleet add` for this cluster"
+        }
+        "finalize" => "finalize each cluster",
+        _ => "each cluster has its own nodes",
+    };
+    note_other_clusters(&client, advice).await;
+    Ok(exit::OK)
 }
 
 /// Prints the cluster. Fails if the node knows no members, because then it belongs to no cluster.
 fn print_status(answer: &Value, as_json: bool) -> CommandResult {
-    let list = |key: &str| answer[key].as_array().cloned().unwrap_or_default();
-    let members = list("members");
+    let status: ClusterStatusBody = answers::parse(answer)?;
     if as_json {
         print::json(answer)?;
     } else {
-        print_table(answer, &members, &list("applicants"))?;
+        print_table(&status)?;
     }
-    if members.is_empty() {
-        let why = print::field_text(&answer["notice"]);
-        let node = &answer["node"];
+    if status.members.is_empty() {
+        let why = status.notice.unwrap_or_default();
+        let node = status.node;
         return Err(Failure::unavailable(match why.is_empty() {
             true => format!("node {node} belongs to no cluster yet"),
             false => print::sanitize(&format!("node {node} belongs to no cluster: {why}")),
@@ -110,21 +123,25 @@ fn print_status(answer: &Value, as_json: bool) -> CommandResult {
 }
 
 /// Scripts read this: the keeper of the Helm chart parses the first line, and the first two columns.
-fn print_table(answer: &Value, members: &[Value], applicants: &[Value]) -> CommandResult {
-    let head = match answer["leader"].as_u64() {
+fn print_table(status: &ClusterStatusBody) -> CommandResult {
+    let (members, applicants) = (&status.members, &status.applicants);
+    let head = match status.leader {
+        // Releases without the field `table_version` have version 0.
         Some(leader) => format!(
             "node {leader} leads in term {}; {} committed; table version {}",
-            answer["term"], answer["committed"], answer["table_version"]
+            print::optional(status.term),
+            print::optional(status.committed),
+            status.table_version.unwrap_or(0)
         ),
         None => "no known leader".to_owned(),
     };
     print::line(&head)?;
     if !members.is_empty()
-        && let Some(notice) = answer["notice"].as_str()
+        && let Some(notice) = &status.notice
     {
         print::note(notice);
     }
-    if answer["finalize_due"] == json!(true) {
+    if status.finalize_due == Some(true) {
         print::note(
             "all nodes run the new version. When you no longer need to go back, run `sidelock cluster finalize`",
         );
@@ -140,35 +157,34 @@ fn print_table(answer: &Value, members: &[Value], applicants: &[Value]) -> Comma
     print::table(&headings, rows, "no known nodes")
 }
 
-fn member_row(member: &Value) -> Vec<String> {
-    let is_true = |key: &str| member[key] == json!(true);
-    let state = match (is_true("leader"), is_true("reachable")) {
+fn member_row(member: &MemberBody) -> Vec<String> {
+    let state = match (member.leader, member.reachable) {
         (true, _) => "leader",
         (false, true) => "up",
         (false, false) => "not reachable",
     };
     vec![
-        print::field_text(&member["node"]),
-        print::field_text(&member["role"]),
+        member.node.to_string(),
+        member.role.clone(),
         state.to_owned(),
-        print::field_text(&member["applied"]),
-        print::field_text(&member["lag"]),
-        print::field_text(&member["grpc"]),
-        print::field_text(&member["http"]),
-        print::field_text(&member["version"]),
+        print::optional(member.applied),
+        print::optional(member.lag),
+        member.grpc.clone(),
+        member.http.clone(),
+        print::optional(member.version.as_ref()),
     ]
 }
 
 /// A node with an empty data directory that waits for `add` or `replace`.
-fn join_request_row(applicant: &Value) -> Vec<String> {
+fn join_request_row(applicant: &ApplicantBody) -> Vec<String> {
     vec![
-        print::field_text(&applicant["node"]),
+        applicant.node.to_string(),
         "applicant".to_owned(),
         "waiting".to_owned(),
         String::new(),
         String::new(),
-        print::field_text(&applicant["grpc"]),
-        print::field_text(&applicant["http"]),
+        applicant.grpc.clone(),
+        applicant.http.clone(),
         String::new(),
     ]
 }

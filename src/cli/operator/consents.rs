@@ -1,11 +1,14 @@
 //! `sidelock consents`: decides about claims that need the consent of others.
 
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::routing::coverage::{SILENT_AT_SIDECAR, missing_clusters, note_missing};
+use crate::cli::answers;
 use crate::cli::client::{REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
 use crate::cli::exit::{self, CommandResult};
 use crate::cli::print;
+use crate::views::consents::{ConsentItem, ConsentList};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -47,11 +50,14 @@ pub async fn run(command: Command) -> CommandResult {
 
 async fn list(args: ListArgs) -> CommandResult {
     let answer = args.sidecar.client()?.get("/v1/consents").await?;
+    for cluster in missing_clusters(&answer) {
+        note_missing(&cluster, SILENT_AT_SIDECAR);
+    }
     if args.json {
         return print::json(&answer);
     }
-    let items = answer["items"].as_array().cloned().unwrap_or_default();
-    let rows = items.iter().map(consent_row).collect();
+    let list: ConsentList = answers::parse(&answer)?;
+    let rows = list.items.into_iter().map(consent_row).collect();
     print::table(
         &["ID", "LOCKS", "CLAIMANT", "AGREED", "NEEDED"],
         rows,
@@ -59,18 +65,13 @@ async fn list(args: ListArgs) -> CommandResult {
     )
 }
 
-fn consent_row(item: &Value) -> Vec<String> {
-    let list = |field: &str| {
-        let texts = item[field].as_array().into_iter().flatten();
-        let texts: Vec<String> = texts.map(print::field_text).collect();
-        texts.join(", ")
-    };
+fn consent_row(item: ConsentItem) -> Vec<String> {
     vec![
-        print::field_text(&item["claim_id"]),
-        list("locks"),
-        print::field_text(&item["claimant"]),
-        list("given"),
-        print::field_text(&item["needed"]),
+        item.claim_id,
+        item.locks.join(", "),
+        item.claimant,
+        item.given.join(", "),
+        item.needed.to_string(),
     ]
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use reqwest::Method;
 
+use crate::cli::answers::{self, DrainProgress};
 use crate::cli::client::{ClientError, REQUEST_TIMEOUT, SidecarEndpoint};
 use crate::cli::exit::{CommandResult, OK};
 use crate::cli::print;
@@ -31,17 +32,17 @@ pub async fn run(args: Args) -> CommandResult {
         let answer = client
             .request(Method::POST, "/v1/drain", None, REQUEST_TIMEOUT)
             .await;
-        let progress = match answer {
-            Ok(progress) => progress,
+        let progress: DrainProgress = match answer {
+            Ok(progress) => answers::parse(&progress)?,
             // The sidecar accepted the drain earlier and no longer listens, so it has finished.
             Err(ClientError::Unreachable(_)) if reported_holders.is_some() => {
                 return print::line("drained");
             }
             Err(error) => return Err(error.into()),
         };
-        let holders = progress["claims_granted"].as_u64().unwrap_or_default();
+        let holders = progress.claims_granted;
         if reported_holders != Some(holders) {
-            let time_left = print::format_millis(&progress["stops_in_ms"]);
+            let time_left = print::format_millis(progress.stops_in_ms);
             print::line(&format!(
                 "draining: {holders} holders left; stops within {time_left}"
             ))?;

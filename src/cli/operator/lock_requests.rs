@@ -2,7 +2,12 @@
 
 use serde_json::Value;
 
-use crate::cli::client::{Client, SidecarEndpoint, encode_path_segment};
+use super::routing::coverage::{MergedList, SILENT_AT_SIDECAR, missing_clusters};
+use super::routing::lock_client::LockClient;
+use super::routing::lock_endpoint::LockEndpoint;
+use super::routing::targets::Targets;
+use crate::cli::answers::{self, Page};
+use crate::cli::client::{Client, encode_path_segment};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::cli::staleness::Staleness;
@@ -11,7 +16,7 @@ use crate::table::views::locks::PAGE_MAX;
 #[derive(Debug, clap::Args)]
 pub struct RequestArgs {
     #[command(flatten)]
-    sidecar: SidecarEndpoint,
+    server: LockEndpoint,
     /// Print JSON, like -o json
     #[arg(long)]
     json: bool,
@@ -30,8 +35,8 @@ enum OutputFormat {
 }
 
 impl RequestArgs {
-    pub fn client(&self) -> Result<Client, Failure> {
-        self.sidecar.client()
+    pub fn client(&self) -> Result<LockClient, Failure> {
+        self.server.client()
     }
 
     pub fn prints_json(&self) -> bool {
@@ -48,33 +53,88 @@ pub struct GetLockArgs {
     pub name: String,
 }
 
-/// Fetches pages until there are `limit` items or no more. Notes on stderr if items may be missing or out of date.
-pub async fn fetch_pages(
-    client: &Client,
+/// Fetches the first `limit` items of the whole fleet. Notes on stderr if items may be missing or out of date.
+pub async fn fetch_list(
+    client: &LockClient,
     path: &str,
     query: &str,
     limit: usize,
-) -> Result<Vec<Value>, Failure> {
-    let mut items = Vec::new();
-    let mut cursor = Some(String::new());
-    let mut oldest = None;
-    while let Some(from) = cursor.take_if(|_| items.len() < limit) {
-        let page = (limit - items.len()).min(PAGE_MAX);
-        let (answer, staleness) = client
-            .get_with_staleness(&format!("{path}?{query}&limit={page}{from}"))
-            .await?;
-        oldest = Staleness::older(oldest, staleness);
-        items.extend(answer["items"].as_array().cloned().unwrap_or_default());
-        let next = answer["next_cursor"].as_str();
-        cursor = next.map(|next| format!("&cursor={}", encode_path_segment(next)));
-    }
-    if let Some(staleness) = oldest {
+) -> Result<MergedList, Failure> {
+    let path = format!("{path}?{query}");
+    let mut pages = match client {
+        LockClient::Sidecar(_) => fetch_pages(client, &path, limit).await?,
+        LockClient::Node(node) => fetch_from_clusters(node, &path, limit).await?,
+    };
+    if let Some(staleness) = pages.oldest {
         print::note(&staleness.describe());
     }
-    if cursor.is_some() {
+    if pages.has_more || pages.list.items.len() > limit {
         print::note(&format!(
             "these are the first {limit}; there may be more: raise --limit"
         ));
     }
-    Ok(items)
+    pages.list.items.truncate(limit);
+    Ok(pages.list)
+}
+
+#[derive(Default)]
+struct FetchedPages {
+    list: MergedList,
+    oldest: Option<Staleness>,
+    has_more: bool,
+}
+
+/// Merges the lists by `name`. Fails only if no cluster answers.
+async fn fetch_from_clusters(
+    node: &Client,
+    path: &str,
+    limit: usize,
+) -> Result<FetchedPages, Failure> {
+    let targets = Targets::for_reads(node, None).await?;
+    let fetch =
+        async |node: &Client| fetch_pages(&LockClient::Node(node.clone()), path, limit).await;
+    let results = targets.ask(fetch).await;
+    let has_answer = results.iter().any(|(_, result)| result.is_ok());
+    let mut all = FetchedPages::default();
+    all.list.missing = targets.left_out;
+    for (cluster, result) in results {
+        match result {
+            Ok(pages) => {
+                all.list.items.extend(pages.list.items);
+                all.oldest = Staleness::older(all.oldest, pages.oldest);
+                all.has_more |= pages.has_more;
+            }
+            Err(failure) if has_answer => all.list.add_missing(cluster, &failure.message),
+            Err(failure) => return Err(failure),
+        }
+    }
+    let items = &mut all.list.items;
+    items.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    Ok(all)
+}
+
+async fn fetch_pages(
+    client: &LockClient,
+    path: &str,
+    limit: usize,
+) -> Result<FetchedPages, Failure> {
+    let mut pages = FetchedPages::default();
+    let mut cursor = Some(String::new());
+    while let Some(from) = cursor.take_if(|_| pages.list.items.len() < limit) {
+        let size = (limit - pages.list.items.len()).min(PAGE_MAX);
+        let path = format!("{path}&limit={size}{from}");
+        let (answer, staleness) = client.get_page(&path).await?;
+        pages.oldest = Staleness::older(pages.oldest, staleness);
+        if matches!(client, LockClient::Sidecar(_)) {
+            for cluster in missing_clusters(&answer) {
+                pages.list.add_missing(cluster, SILENT_AT_SIDECAR);
+            }
+        }
+        let answer: Page<Value> = answers::parse(&answer)?;
+        pages.list.items.extend(answer.items);
+        let next = answer.next_cursor.as_deref();
+        cursor = next.map(|next| format!("&cursor={}", encode_path_segment(next)));
+    }
+    pages.has_more = cursor.is_some();
+    Ok(pages)
 }

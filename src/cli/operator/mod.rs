@@ -2,16 +2,21 @@
 
 pub mod backup;
 mod backup_directory;
+pub mod backup_download;
 pub mod claims;
+mod closures;
 pub mod cluster;
 pub mod consents;
 pub mod drain;
 pub mod fleet;
 pub mod history;
+mod history_reader;
 pub mod locks;
 pub mod policies;
+mod policy_file;
 pub mod replay;
 
 pub mod core_endpoint;
 mod lock_requests;
+pub mod routing;
 mod why;

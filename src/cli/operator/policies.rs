@@ -1,23 +1,32 @@
 //! `sidelock policies`: shows and sets the rules for locks by name prefix.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::core_endpoint::CoreEndpoint;
-use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT, encode_path_segment};
+use super::policy_file;
+use super::routing::coverage::note_missing;
+use super::routing::targets::{ClusterChoice, Targets};
+use crate::cli::answers;
+use crate::cli::client::{Client, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
-use crate::views::policies::PolicyBody;
+use crate::table::apply::policy_set::{differences, single_changes};
+use crate::table::command::PolicySet;
+use crate::table::fleet::hash_slot::HashSlot;
+use crate::table::version::Feature;
+use crate::views::policies::{OrderRule, PolicyBody, PolicyList, PolicyReplacement};
 
 /// Show and set rules for locks by name prefix
 ///
 /// The longest matching prefix applies to a lock, as a whole. Changes need the right `admin`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    #[command(flatten)]
+    clusters: ClusterChoice,
     #[command(flatten)]
     core: CoreEndpoint,
     /// Print JSON
@@ -36,14 +45,14 @@ enum Command {
         /// Start of the lock names
         prefix: String,
     },
-    /// Make the policies of the cluster equal to those in a YAML file, and print the differences
+    /// Make the policies of all clusters equal to those in a YAML file, and print the differences
     ///
     /// The file has the key `policies` with a list. Each item has a `prefix`, and the rules. Policies that the file does not
-    /// have are deleted.
+    /// have are deleted. In each cluster, all policies change at once, or none does.
     Apply {
         /// YAML file, or `-` for the standard input
         file: PathBuf,
-        /// Only print the differences
+        /// Only check the file and print the differences
         #[arg(long)]
         dry_run: bool,
     },
@@ -54,145 +63,219 @@ enum Command {
     },
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a mapping with the key `policies`")]
-struct PolicyFile {
-    policies: Vec<PolicyBody>,
-}
-
-type PolicyMap = BTreeMap<String, PolicyBody>;
-
 pub async fn run(args: Args) -> CommandResult {
-    let client = args.core.client()?;
+    let (node, only) = (args.core.client()?, args.clusters.only_cluster.as_deref());
     match args.command {
-        Command::List => list(&client, args.json).await,
-        Command::Get { prefix } => print::json(&client.get(&policy_path(&prefix)).await?),
-        Command::Apply { file, dry_run } => apply(&client, &file, dry_run).await,
+        Command::List => list(read(&node, only, "/v1/policies").await?, args.json),
+        Command::Get { prefix } => print::json(&read(&node, only, &policy_path(&prefix)).await?),
+        Command::Apply { file, dry_run } => apply(&node, only, &file, dry_run).await,
         Command::Delete { prefix } => {
-            delete_policy(&client, &prefix).await?;
+            let targets = Targets::for_changes(&node, only).await?;
+            targets.delete(&policy_path(&prefix)).await?;
             Ok(exit::OK)
         }
     }
 }
 
-async fn list(client: &Client, as_json: bool) -> CommandResult {
-    let answer = client.get("/v1/policies").await?;
+/// Returns the answer of the first cluster, and notes each cluster for which it does not hold.
+async fn read(node: &Client, only: Option<&str>, path: &str) -> Result<Value, Failure> {
+    let get = async |node: &Client| match node.get(path).await {
+        Err(error) if error.code() != "not-found" => Err(Failure::from(error)),
+        answer => Ok(answer),
+    };
+    let mut results = Targets::for_reads(node, only).await?.ask(get).await;
+    let first = results.remove(0).1?;
+    for (cluster, result) in results {
+        match result {
+            Ok(other) if other.as_ref().ok() == first.as_ref().ok() => {}
+            Ok(_) => note_missing(&cluster, "its policies differ, see `sidelock fleet status`"),
+            Err(failure) => note_missing(&cluster, &failure.message),
+        }
+    }
+    Ok(first?)
+}
+
+fn list(answer: Value, as_json: bool) -> CommandResult {
     if as_json {
         return print::json(&answer);
     }
-    let items = answer["items"].as_array().cloned().unwrap_or_default();
-    let rows = items.iter().map(policy_row).collect();
+    let list: PolicyList = answers::parse(&answer)?;
+    let rows = list.items.into_iter().map(policy_row).collect();
     print::table(&["PREFIX", "OWNER", "RULES"], rows, "no policies")
 }
 
-fn policy_row(policy: &Value) -> Vec<String> {
-    let texts = ["prefix", "owner", "description"];
-    let rules = policy.as_object().into_iter().flatten();
-    let rules = rules.filter(|(name, _)| !texts.contains(&name.as_str()));
+fn policy_row(mut policy: PolicyBody) -> Vec<String> {
+    let prefix = policy.prefix.take().unwrap_or_default();
+    let owner = policy.owner.take().unwrap_or_default();
+    policy.description = None;
+    let rules = json!(policy);
+    let rules = rules.as_object().into_iter().flatten();
     let rules: Vec<String> = rules
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
-    vec![
-        format!("{:?}", print::field_text(&policy["prefix"])),
-        print::field_text(&policy["owner"]),
-        rules.join(" "),
-    ]
+    vec![format!("{prefix:?}"), owner, rules.join(" ")]
 }
 
-async fn apply(client: &Client, file: &PathBuf, dry_run: bool) -> CommandResult {
-    let wanted = read_policies(file)?;
-    let answer = client.get("/v1/policies").await?;
-    let current: Vec<PolicyBody> =
-        serde_json::from_value(answer["items"].clone()).map_err(|error| {
-            Failure::new(exit::FAILED, format_args!("unexpected response: {error}"))
-        })?;
-    let current: PolicyMap = by_prefix(current);
-    for prefix in current
-        .keys()
-        .filter(|prefix| !wanted.contains_key(*prefix))
-    {
-        print::line(&format!("- {prefix:?}"))?;
-        if !dry_run {
-            delete_policy(client, prefix).await?;
-        }
+async fn apply(node: &Client, only: Option<&str>, file: &Path, dry_run: bool) -> CommandResult {
+    let items = policy_file::read(file)?;
+    let wanted = PolicyList { items }.to_set();
+    let wanted =
+        wanted.map_err(|error| Failure::usage(format_args!("{}: {error}", file.display())))?;
+    let targets = match dry_run {
+        true => Targets::for_reads(node, only).await?,
+        false => Targets::for_changes(node, only).await?,
+    };
+    if targets.is_fleet() {
+        warn_of_cluster_limits(&wanted);
     }
-    let mut changed: Vec<_> = wanted.into_iter().collect();
-    changed.retain(|(prefix, policy)| current.get(prefix) != Some(policy));
-    for (prefix, policy) in &changed {
-        let sign = if current.contains_key(prefix) {
-            '~'
-        } else {
-            '+'
-        };
-        print::line(&format!("{sign} {prefix:?} {}", json!(policy)))?;
+    let apply = async |node: &Client| apply_to_cluster(node, &wanted, dry_run).await;
+    if !dry_run {
+        return print_changes(&targets.change(apply).await?);
     }
-    match dry_run {
-        true => Ok(exit::OK),
-        false => put_policies(client, changed).await,
-    }
-}
-
-/// If the order of locks is turned around, a policy can be set only after others. So those that fail are tried again as long as
-/// others succeed.
-async fn put_policies(client: &Client, mut changed: Vec<(String, PolicyBody)>) -> CommandResult {
-    while !changed.is_empty() {
-        let mut failed = Vec::new();
-        let mut first_error = None;
-        let count = changed.len();
-        for (prefix, policy) in changed {
-            let (path, body) = (policy_path(&prefix), json!(policy));
-            let put = client.request(Method::PUT, &path, Some(&body), REQUEST_TIMEOUT);
-            if let Err(error) = put.await {
-                first_error.get_or_insert(error);
-                failed.push((prefix, policy));
+    let mut changes = Vec::new();
+    for (cluster, result) in targets.ask(apply).await {
+        match result {
+            Err(Failure { exit_code, message }) if targets.is_fleet() => {
+                return Err(Failure::new(
+                    exit_code,
+                    format!("cluster {cluster}: {message}"),
+                ));
             }
+            lines => changes.push((cluster, lines?)),
         }
-        if let Some(error) = first_error.filter(|_| failed.len() == count) {
-            return Err(error.into());
+    }
+    print_changes(&changes)
+}
+
+/// A cluster sees only the claims of its own locks. A prefix with a whole tag keeps all its locks in one cluster.
+fn warn_of_cluster_limits(policies: &PolicySet) {
+    for policy in PolicyList::new(policies).items {
+        let prefix = policy.prefix.unwrap_or_default();
+        let slot = common_slot(&prefix);
+        let is_apart = |other: &String| slot.is_none() || common_slot(other) != slot;
+        let mut limits = Vec::new();
+        if policy.max_claims.is_some() && slot.is_none() {
+            limits.push("`max_claims` counts in each cluster separately");
         }
-        changed = failed;
+        if policy.after.iter().any(is_apart) {
+            limits.push(match policy.order {
+                Some(OrderRule::Enforce) => "`after` is enforced only among locks of one cluster",
+                Some(OrderRule::Warn) | None => {
+                    "`after` is checked only among locks of one cluster"
+                }
+            });
+        }
+        for limit in limits {
+            print::note(&format!(
+                "warning: {prefix:?}: {limit}; a common {{tag}} keeps locks together"
+            ));
+        }
+    }
+}
+
+/// The slot of all names with this prefix, if the prefix decides it.
+fn common_slot(prefix: &str) -> Option<HashSlot> {
+    let (tag, _) = prefix.split_once('{')?.1.split_once('}')?;
+    (!tag.is_empty()).then(|| HashSlot::of(prefix))
+}
+
+/// Prints the lines once if they are the same for all clusters.
+fn print_changes(changes: &[(String, Vec<String>)]) -> CommandResult {
+    let is_uniform = changes.windows(2).all(|pair| pair[0].1 == pair[1].1);
+    let shown = if is_uniform { 1 } else { changes.len() };
+    for (cluster, lines) in changes.iter().take(shown) {
+        if !is_uniform && !lines.is_empty() {
+            print::line(&format!("cluster {cluster}:"))?;
+        }
+        for line in lines {
+            print::line(line)?;
+        }
     }
     Ok(exit::OK)
 }
 
-/// Reads and checks the file, so that a mistake in it changes nothing.
-fn read_policies(path: &PathBuf) -> Result<PolicyMap, Failure> {
-    let wrong =
-        |error: &dyn std::fmt::Display| Failure::usage(format_args!("{}: {error}", path.display()));
-    let text = match path.as_os_str() == "-" {
-        true => std::io::read_to_string(std::io::stdin()),
-        false => std::fs::read_to_string(path),
+/// Returns a line for each difference.
+async fn apply_to_cluster(
+    client: &Client,
+    wanted: &PolicySet,
+    dry_run: bool,
+) -> Result<Vec<String>, Failure> {
+    let path = match dry_run {
+        true => "/v1/policies",
+        false => "/v1/policies?consistency=linearizable",
     };
-    let text = text.map_err(|error| wrong(&error))?;
-    let file: PolicyFile = serde_yaml_ng::from_str(&text).map_err(|error| wrong(&error))?;
-    let count = file.policies.len();
-    for (index, policy) in file.policies.iter().enumerate() {
-        let prefix = policy.prefix.as_ref();
-        let prefix = prefix.ok_or_else(|| wrong(&format!("policies[{index}] has no `prefix`")))?;
-        policy.to_policy(prefix).map_err(|error| wrong(&error))?;
+    let current = answers::parse::<PolicyList>(&client.get(path).await?)?.to_unchecked_set();
+    let changes = differences(&current, wanted);
+    if dry_run {
+        check_table_version(client, &current, wanted).await?;
+    } else if !changes.is_empty() {
+        replace_policies(client, &current, wanted).await?;
     }
-    let policies = by_prefix(file.policies);
-    match policies.len() == count {
-        true => Ok(policies),
-        false => Err(wrong(&"two policies have the same `prefix`")),
-    }
-}
-
-/// In the form in which the cluster returns them, without rules that have no effect.
-fn by_prefix(policies: Vec<PolicyBody>) -> PolicyMap {
-    let normal = policies.into_iter().filter_map(|policy| {
-        let prefix = policy.prefix.clone()?;
-        let policy = PolicyBody::new(&prefix, &policy.to_policy(&prefix).ok()?);
-        Some((prefix, policy))
+    let lines = changes.into_iter().map(|(prefix, policy)| {
+        match policy.map(|policy| json!(PolicyBody::new(&prefix, &policy))) {
+            None => format!("- {prefix:?}"),
+            Some(policy) if current.contains_key(&prefix) => format!("~ {prefix:?} {policy}"),
+            Some(policy) => format!("+ {prefix:?} {policy}"),
+        }
     });
-    normal.collect()
+    Ok(lines.collect())
 }
 
-async fn delete_policy(client: &Client, prefix: &str) -> Result<Value, ClientError> {
-    let path = policy_path(prefix);
-    client
-        .request(Method::DELETE, &path, None, REQUEST_TIMEOUT)
-        .await
+/// The one check of the leader that depends on the cluster.
+async fn check_table_version(
+    client: &Client,
+    current: &PolicySet,
+    wanted: &PolicySet,
+) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Status {
+        table_version: Option<u32>,
+    }
+    let Err(error) = single_changes(current, wanted) else {
+        return Ok(());
+    };
+    let status: Status = answers::parse(&client.get("/v1/cluster").await?)?;
+    match status.table_version >= Some(Feature::PolicySets.since()) {
+        true => Ok(()),
+        false => Err(Failure::usage(error)),
+    }
+}
+
+async fn replace_policies(
+    client: &Client,
+    current: &PolicySet,
+    wanted: &PolicySet,
+) -> Result<(), Failure> {
+    let items = PolicyList::new(wanted).items;
+    let body = json!(PolicyReplacement { items });
+    let put = client.request(Method::PUT, "/v1/policies", Some(&body), REQUEST_TIMEOUT);
+    match put.await {
+        Ok(_) => Ok(()),
+        // An earlier release refuses a large body before it looks for the route.
+        Err(error) if ["method-not-allowed", "too-large"].contains(&error.code()) => {
+            change_one_by_one(client, current, wanted).await
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// For nodes of earlier releases. If this is interrupted, each lock is under its old or its new policy.
+async fn change_one_by_one(
+    client: &Client,
+    current: &PolicySet,
+    wanted: &PolicySet,
+) -> Result<(), Failure> {
+    let changes = single_changes(current, wanted).map_err(Failure::usage)?;
+    print::note("the node does not take all policies at once, so they change one by one");
+    for (prefix, policy) in changes {
+        let body = policy.map(|policy| json!(PolicyBody::new(&prefix, &policy)));
+        let method = body.as_ref().map_or(Method::DELETE, |_| Method::PUT);
+        let path = policy_path(&prefix);
+        client
+            .request(method, &path, body.as_ref(), REQUEST_TIMEOUT)
+            .await?;
+    }
+    Ok(())
 }
 
 fn policy_path(prefix: &str) -> String {

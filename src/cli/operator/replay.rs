@@ -9,9 +9,12 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::history::record_line;
+use super::routing::coverage::note_other_backups;
 use super::why::print_explanation;
+use crate::cli::answers;
 use crate::cli::client::encode_path_segment;
 use crate::cli::exit::{self, CommandResult, Failure};
+use crate::cli::page_args::PageArgs;
 use crate::cli::print;
 use crate::cli::server::listeners;
 use crate::cli::server::shutdown::ShutdownSignals;
@@ -19,6 +22,7 @@ use crate::config::address::ListenAddress;
 use crate::core::backup::replay::{MoveError, Replay, Target};
 use crate::core::backup::replayed_table::ReplayedTable;
 use crate::core::replay_server;
+use crate::table::fleet::hash_slot::HashSlot;
 use crate::table::id::{LockName, Revision};
 use crate::table::views::diagnostics::DiagnosticQuery;
 use crate::table::views::locks::{HistoryQuery, HistoryView, ListQuery, PAGE_MAX};
@@ -48,9 +52,12 @@ pub struct Args {
     /// Allow an address that other machines can reach. Every client that reaches it can read the whole backup
     #[arg(long, env = "SIDELOCK_INSECURE_PLAINTEXT", value_parser = BoolishValueParser::new())]
     insecure_plaintext: bool,
+    #[command(flatten)]
+    page: PageArgs,
 }
 
 pub async fn run(args: Args) -> CommandResult {
+    args.page.install();
     match args.http {
         Some(http) => serve(&args, http).await,
         None => print_log(&args),
@@ -92,13 +99,18 @@ fn print_events(
             prefix: args.lock.as_ref().map_or("", LockName::as_str).to_owned(),
             after: *shown,
             limit: PAGE_MAX,
+            source: Default::default(),
         });
         *shown = page.up_to;
         for view in page.records.iter().filter(is_requested) {
             let event = to_json(&HistoryItemBody::from(view));
             print::line(&match args.json {
                 true => event.to_string(),
-                false => format!("{:>8}  {}", view.revision.0, record_line(&event)),
+                false => format!(
+                    "{:>8}  {}",
+                    view.revision.0,
+                    record_line(&answers::parse(&event)?)
+                ),
             })?;
         }
     }
@@ -113,6 +125,18 @@ fn print_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
         let part = part.map(|until| format!(" (one change with revision {until})"));
         let part = part.unwrap_or_default();
         print::line(&format!("\nLocks at revision {revision}{part}:"))?;
+    }
+    note_other_backups(table.table());
+    let placement = table.table().placement();
+    if let Some(name) = &args.lock
+        && let Some(cluster) = placement
+            .moved(HashSlot::of(name.as_str()))
+            .and_then(|it| it.to)
+    {
+        print::note(&format!(
+            "at this revision, {name} belongs to cluster {cluster}"
+        ));
+        return Ok(exit::OK);
     }
     match &args.lock {
         Some(name) => print_lock(args, table, name.clone()),
@@ -154,7 +178,7 @@ fn print_lock(args: &Args, table: &ReplayedTable, name: LockName) -> CommandResu
         true => print::line(&lock.to_string()),
         false => {
             print::line("")?;
-            print_explanation(&lock)
+            print_explanation(&answers::parse(&lock)?)
         }
     }
 }
@@ -189,10 +213,10 @@ async fn serve(args: &Args, http: ListenAddress) -> CommandResult {
     let serving = replay_server::serve(listeners.collect(), replay, shutdown.clone());
     let mut serving = pin!(serving);
     tokio::select! {
-        served = &mut serving => served?,
+        () = &mut serving => {}
         _ = signals.next() => {
             shutdown.cancel();
-            serving.await?;
+            serving.await;
         }
     }
     Ok(exit::OK)

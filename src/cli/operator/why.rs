@@ -1,12 +1,15 @@
 //! `sidelock locks why`: explains one lock.
 
-use serde_json::Value;
-
+use super::history::time_text;
 use super::lock_requests::GetLockArgs;
+use crate::cli::answers::{
+    self, ExplainedHolder, ExplainedWaiter, Explanation, HistoryRecord, LockClaim,
+};
 use crate::cli::client::encode_path_segment;
 use crate::cli::exit::{CommandResult, OK};
 use crate::cli::print;
 use crate::cli::staleness::Staleness;
+use crate::views::claim_name::named_owner;
 
 pub async fn run(args: GetLockArgs) -> CommandResult {
     let client = args.request.client()?;
@@ -15,90 +18,103 @@ pub async fn run(args: GetLockArgs) -> CommandResult {
     if args.request.prints_json() {
         return print::json(&lock);
     }
+    let lock: Explanation = answers::parse(&lock)?;
     print_explanation(&lock)?;
-    match Staleness::from_body(&lock) {
+    match Staleness::unless_current(&lock.consistency, lock.age_ms) {
         Some(staleness) => print::line(&format!("\n{}", print::sanitize(&staleness.describe()))),
         None => Ok(OK),
     }
 }
 
 /// Prints the body of a response: why the lock is in its state, its holders and waiters, and its last events.
-pub(super) fn print_explanation(lock: &Value) -> CommandResult {
-    let why = format!(
-        "{}: {}",
-        print::field_text(&lock["name"]),
-        print::field_text(&lock["why"])
-    );
+pub(super) fn print_explanation(lock: &Explanation) -> CommandResult {
+    let why = format!("{}: {}", lock.name, lock.why);
     print::line(&print::sanitize(&why))?;
-    print_section(
-        &lock["holders"],
-        &[
-            "HOLDER", "MODE", "TOKEN", "HELD", "OWNER", "SIDECAR", "NOTE",
-        ],
-        holder_row,
-    )?;
-    print_section(
-        &lock["queue"],
-        &["WAITER", "MODE", "POSITION", "OWNER", "SIDECAR", "WHY"],
-        waiter_row,
-    )?;
-    print_section(
-        &lock["history"],
-        &[
-            "REVISION", "EVENT", "CAUSE", "CLAIM", "SIDECAR", "HELD", "NOTE",
-        ],
-        history_row,
-    )
+    print_section(&lock.holders, holder_row)?;
+    print_section(&lock.queue, waiter_row)?;
+    print_section(&lock.history, history_row)
 }
 
-/// Prints a table after an empty line, or nothing if there are no rows.
-fn print_section(rows: &Value, headings: &[&str], row: fn(&Value) -> Vec<String>) -> CommandResult {
-    let rows: Vec<Vec<String>> = rows.as_array().into_iter().flatten().map(row).collect();
-    if rows.is_empty() {
+/// Each cell with the heading of its column.
+type Row = Vec<(&'static str, String)>;
+
+/// Prints a table after an empty line, or nothing if there are no rows. Empty columns are left out.
+fn print_section<T>(items: &[T], row: fn(&T) -> Row) -> CommandResult {
+    let rows: Vec<Row> = items.iter().map(row).collect();
+    let Some(first) = rows.first() else {
         return Ok(OK);
-    }
+    };
+    let is_used = |column: &usize| rows.iter().any(|row| !row[*column].1.is_empty());
+    let columns: Vec<usize> = (0..first.len()).filter(is_used).collect();
+    let headings: Vec<&str> = columns.iter().map(|column| first[*column].0).collect();
+    let cells = |row: &Row| {
+        columns
+            .iter()
+            .map(|column| row[*column].1.clone())
+            .collect()
+    };
     print::line("")?;
-    print::table(headings, rows, "")
+    print::table(&headings, rows.iter().map(cells).collect(), "")
 }
 
-fn holder_row(holder: &Value) -> Vec<String> {
-    let user = &holder["user"]["claim_id"];
-    let note = match (holder["delegated"].as_bool(), user.as_str()) {
-        (Some(true), Some(user)) => format!("delegated, used by {user}"),
-        (Some(true), None) => "delegated, unused".to_owned(),
-        _ if holder["breaking"] == Value::Bool(true) => "asked to release it".to_owned(),
+/// Who is behind a claim. `role` is the heading of the claim id.
+fn claim_cells(claim: &LockClaim, role: &'static str) -> Row {
+    vec![
+        (
+            "OWNER",
+            named_owner(&claim.owner, &claim.claim_id).to_owned(),
+        ),
+        ("SERVICE", claim.app.service.clone()),
+        (role, claim.claim_id.clone()),
+        ("SIDECAR", claim.identity.clone()),
+        ("PROCESS", claim.app.process()),
+        ("THREAD", claim.app.thread.clone()),
+        ("CALL SITE", claim.app.call_site.clone()),
+        ("MODE", claim.mode.clone()),
+    ]
+}
+
+fn holder_row(holder: &ExplainedHolder) -> Row {
+    let user = holder.user.as_ref().map(|user| &user.claim_id);
+    let note = match (holder.delegated, user) {
+        (true, Some(user)) => format!("delegated, used by {user}"),
+        (true, None) => "delegated, unused".to_owned(),
+        _ if holder.breaking => "asked to release it".to_owned(),
         _ => String::new(),
     };
-    vec![
-        print::field_text(&holder["claim_id"]),
-        print::field_text(&holder["mode"]),
-        print::field_text(&holder["token"]),
-        print::format_millis(&holder["held_ms"]),
-        print::field_text(&holder["owner"]),
-        print::field_text(&holder["identity"]),
-        note,
-    ]
+    let mut row = claim_cells(&holder.claim, "HOLDER");
+    row.extend([
+        ("TOKEN", print::optional(holder.claim.token)),
+        ("HELD", print::format_millis(Some(holder.held_ms))),
+        ("NOTE", note),
+    ]);
+    row
 }
 
-fn waiter_row(waiter: &Value) -> Vec<String> {
-    vec![
-        print::field_text(&waiter["claim_id"]),
-        print::field_text(&waiter["mode"]),
-        print::field_text(&waiter["position"]),
-        print::field_text(&waiter["owner"]),
-        print::field_text(&waiter["identity"]),
-        print::field_text(&waiter["why"]),
-    ]
+fn waiter_row(waiter: &ExplainedWaiter) -> Row {
+    let mut row = claim_cells(&waiter.claim, "WAITER");
+    row.extend([
+        ("POSITION", waiter.position.to_string()),
+        ("WHY", waiter.why.clone()),
+    ]);
+    row
 }
 
-fn history_row(record: &Value) -> Vec<String> {
+fn history_row(record: &HistoryRecord) -> Row {
     vec![
-        print::field_text(&record["revision"]),
-        print::field_text(&record["event"]),
-        print::field_text(&record["cause"]),
-        print::field_text(&record["claim_id"]),
-        print::field_text(&record["identity"]),
-        print::format_millis(&record["held_ms"]),
-        print::field_text(&record["note"]),
+        ("TIME", time_text(record)),
+        ("REVISION", record.revision.to_string()),
+        ("EVENT", record.event.clone()),
+        ("CAUSE", record.cause.clone()),
+        (
+            "OWNER",
+            named_owner(&record.owner, &record.claim_id).to_owned(),
+        ),
+        ("SERVICE", record.app.service.clone()),
+        ("CLAIM", record.claim_id.clone()),
+        ("SIDECAR", record.identity.clone()),
+        ("WAITED", print::format_millis(record.waited_ms)),
+        ("HELD", print::format_millis(record.held_ms)),
+        ("NOTE", record.note.clone()),
     ]
 }

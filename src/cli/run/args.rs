@@ -36,10 +36,10 @@ Exit codes:
 pub struct Args {
     #[command(flatten)]
     pub claim: ClaimArgs,
-    /// Lease of the lock, 500ms to 24h, renewed while the command runs. If `run` dies, the lock becomes free after this time
-    #[arg(long, value_name = "TIME", env = "SIDELOCK_TTL", default_value = "10s",
-          value_parser = duration::parse_lease)]
-    pub ttl: Duration,
+    /// Lease of the lock, 500ms to 24h, renewed while the command runs. If `run` dies, the lock becomes free after this time.
+    /// Default: that of the lock's policy, or 10s
+    #[arg(long, value_name = "TIME", env = "SIDELOCK_TTL", value_parser = duration::parse_lease)]
+    pub ttl: Option<Duration>,
     /// Command to run, with its arguments
     #[arg(
         value_name = "CMD",

@@ -9,5 +9,6 @@ mod process_tree;
 mod signals;
 mod supervisor;
 
-pub use self::supervisor::run;
+pub use self::signals::Signals;
+pub use self::supervisor::{run, wait_for_termination};
 pub use args::Args;

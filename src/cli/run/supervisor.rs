@@ -48,7 +48,7 @@ pub async fn run(args: Args) -> CommandResult {
 async fn run_locked(args: &Args, on_terminal: bool) -> CommandResult {
     let mut signals = Signals::new(on_terminal)?;
     let client = args.claim.sidecar.client()?;
-    let id = format!("run-{:032x}", rand::random::<u128>());
+    let mut id = format!("run-{:032x}", rand::random::<u128>());
     let spec = ClaimSpec {
         args: &args.claim,
         ttl: args.ttl,
@@ -56,10 +56,10 @@ async fn run_locked(args: &Args, on_terminal: bool) -> CommandResult {
         is_durable: false,
     };
     let acquired = tokio::select! {
-        acquired = acquire::acquire(&client, &spec, &id) => acquired?,
+        acquired = acquire::acquire(&client, &spec, &mut id) => acquired?,
         code = wait_for_termination(&mut signals) => {
             // The sidecar cancels the claim when the connection closes. This also uses up the id.
-            acquire::release(&client, &id).await.ok();
+            acquire::release_unused(&client, &id).await.ok();
             return Ok(code);
         }
     };
@@ -94,7 +94,7 @@ fn lock_lost_failure(name: &str, reason: &str) -> Failure {
 }
 
 /// Waits for a signal that ends `run`. Returns the exit code for it.
-async fn wait_for_termination(signals: &mut Signals) -> u8 {
+pub async fn wait_for_termination(signals: &mut Signals) -> u8 {
     loop {
         let signal = signals.next().await.signal;
         if is_termination(signal) {
@@ -127,7 +127,7 @@ async fn run_command(
         on_terminal,
     )?;
     let (sender, lease) = watch::channel(lock.lease);
-    let mut renewing = pin!(renew_until_lost(client, &lock.claim_id, args.ttl, &sender));
+    let mut renewing = pin!(renew_until_lost(client, &lock.claim_id, lock.ttl, &sender));
     let mut watching = pin!(acquire::wait_for_end(client, &lock.claim_id));
     loop {
         let reason = tokio::select! {
@@ -176,7 +176,7 @@ async fn renew_until_lost(
     loop {
         let next = lease.borrow().renew_at();
         sleep_until(next).await;
-        match acquire::renew(client, id, ttl).await {
+        match acquire::renew(client, id, ttl, None).await {
             Ok(renewed) => {
                 lease.send_modify(|lease| *lease = lease.latest(renewed));
                 // If the response leaves little time, the next renewal would start at once.

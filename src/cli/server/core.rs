@@ -10,10 +10,13 @@ use clap::builder::BoolishValueParser;
 use super::shutdown::ShutdownSignals;
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
+use crate::cli::page_args::PageArgs;
 use crate::cli::tls_args::TlsArgs;
+use crate::config::list::List;
 use crate::config::watched_file::WatchedFile;
 use crate::config::{address, duration};
-use crate::core::auth::access::AccessControl;
+use crate::core::auth::access::{AccessControl, TokenKeys};
+use crate::core::auth::issuer_keys::IssuerKeys;
 use crate::core::auth::jwt::{JwtIssuer, JwtVerifier};
 use crate::core::auth::rules::AccessRules;
 use crate::core::backup::restore::RestoreOptions;
@@ -22,7 +25,9 @@ use crate::core::raft::group::{LogRetention, RaftTimings};
 use crate::core::sessions::history_retention::HistoryRetention;
 use crate::platform::clock::BootClock;
 use crate::platform::host;
+use crate::platform::private_files;
 use crate::table::state::history::{HISTORY_DEFAULT, HISTORY_MAX};
+use crate::table::token_floor::OPERATOR_FLOOR_MAX;
 
 /// How long the metrics stay available after a failed write: longer than a minute, the time between two scrapes in
 /// Prometheus's default configuration.
@@ -50,9 +55,9 @@ pub struct Args {
           value_parser = address::parse_socket_address)]
     http: SocketAddr,
     /// All nodes of a new cluster, including this one
-    #[arg(long, value_name = "N=HOST:PORT,...", env = "SIDELOCK_PEERS", value_delimiter = ',',
-          value_parser = address::parse_peer)]
-    peers: Vec<(u16, String)>,
+    #[arg(long, value_name = "N=HOST:PORT,...", env = "SIDELOCK_PEERS",
+          value_parser = address::parse_peers)]
+    peers: Vec<List<(u16, String)>>,
     /// Backup from which the --peers form their cluster. Pass the same file to all of them
     #[arg(
         long,
@@ -62,10 +67,15 @@ pub struct Args {
     )]
     restore: Option<PathBuf>,
     /// How long the restored cluster grants no locks, because sidecars may still rely on the old one. Default: the longest
-    /// session TTL in the backup. Durable claims that were taken after the backup can last for up to 24h
+    /// session TTL in the backup. Durable claims that were taken after the backup can last for up to 31d
     #[arg(long, value_name = "TIME", env = "SIDELOCK_QUARANTINE", requires = "restore",
-          value_parser = duration::parse)]
+          value_parser = duration::parse_min_hold)]
     quarantine: Option<Duration>,
+    /// All tokens of the restored cluster are greater than this number. Without it, they depend on the clock. Pass the same
+    /// number to all nodes
+    #[arg(long, value_name = "TOKEN", env = "SIDELOCK_TOKEN_FLOOR", requires = "restore",
+          value_parser = clap::value_parser!(u64).range(..=OPERATOR_FLOOR_MAX))]
+    token_floor: Option<u64>,
     /// Any node of the cluster that this node joins
     #[arg(long, value_name = "HOST:PORT", env = "SIDELOCK_JOIN", conflicts_with = "peers",
           value_parser = address::parse_host_port)]
@@ -96,14 +106,12 @@ pub struct Args {
         requires = "token_issuer"
     )]
     token_jwks: Option<PathBuf>,
-    /// Issuer (`iss`) that the tokens must have
-    #[arg(
-        long,
-        value_name = "URL",
-        env = "SIDELOCK_TOKEN_ISSUER",
-        requires = "token_jwks"
-    )]
+    /// Issuer (`iss`) that the tokens must have. Without --token-jwks, the node gets the keys from this URL by OIDC discovery
+    #[arg(long, value_name = "URL", env = "SIDELOCK_TOKEN_ISSUER")]
     token_issuer: Option<String>,
+    /// Certificate authorities (PEM) of the issuer's server, if no public one has signed its certificate
+    #[arg(long, value_name = "FILE", env = "SIDELOCK_TOKEN_ISSUER_CA")]
+    token_issuer_ca: Option<PathBuf>,
     /// Audience (`aud`) that the tokens must have
     #[arg(
         long,
@@ -124,6 +132,8 @@ pub struct Args {
     /// Accept connections from other machines without TLS. Every client that reaches the node can then take and release every lock
     #[arg(long, env = "SIDELOCK_INSECURE_PLAINTEXT", value_parser = BoolishValueParser::new())]
     insecure_plaintext: bool,
+    #[command(flatten)]
+    page: PageArgs,
 }
 
 /// The value of `--node-id`.
@@ -135,13 +145,15 @@ enum NodeIdArg {
 
 /// Runs until a signal stops it, or until its disk fails.
 pub async fn run(args: Args) -> CommandResult {
+    args.page.install();
+    private_files::restrict_umask();
     let access = load_access(&args)?;
     let config = Config {
         node_id: args.node_id.resolve()?,
         data_dir: args.data_dir,
         grpc_listen: args.grpc,
         http_listen: args.http,
-        peers: args.peers,
+        peers: args.peers.concat(),
         join_address: args.join,
         advertise_address: args.advertise,
         region: args.region,
@@ -154,6 +166,7 @@ pub async fn run(args: Args) -> CommandResult {
         restore: args.restore.map(|path| RestoreOptions {
             path,
             quarantine: args.quarantine,
+            token_floor: args.token_floor,
         }),
         timings: RaftTimings::default(),
         log_retention: LogRetention::default(),
@@ -162,7 +175,7 @@ pub async fn run(args: Args) -> CommandResult {
             age: args.history_age,
         },
     };
-    let mut signals = ShutdownSignals::new()?;
+    let mut signals = ShutdownSignals::ignoring_hangup()?;
     let node = CoreNode::start(config, Arc::new(BootClock)).await?;
     tokio::select! {
         reason = node.stopped() => {
@@ -200,22 +213,33 @@ fn load_access(args: &Args) -> Result<AccessControl, Failure> {
         )?)),
         None => None,
     };
-    let jwt_verifier = match &args.token_jwks {
-        Some(path) => {
-            let issuer = JwtIssuer {
-                issuer: args.token_issuer.clone().unwrap_or_default(),
-                audience: args.token_audience.clone(),
-            };
-            let parse = move |json: &[u8]| JwtVerifier::parse(json, issuer.clone());
-            Some(Arc::new(WatchedFile::load_one(path.clone(), parse)?))
-        }
-        None => None,
-    };
+    if credentials.is_none() && args.token_issuer.is_some() {
+        let text = "--token-issuer needs TLS to protect the tokens: add --tls-cert, --tls-key and --tls-ca";
+        return Err(Failure::usage(text));
+    }
     Ok(AccessControl {
         credentials,
         rules,
-        jwt_verifier,
+        jwt_verifier: load_token_keys(args)?,
     })
+}
+
+fn load_token_keys(args: &Args) -> Result<Option<TokenKeys>, Failure> {
+    let Some(issuer) = args.token_issuer.clone() else {
+        return Ok(None);
+    };
+    let audience = args.token_audience.clone();
+    let issuer = JwtIssuer { issuer, audience };
+    Ok(Some(match &args.token_jwks {
+        Some(path) => {
+            let parse = move |json: &[u8]| JwtVerifier::parse(json, issuer.clone());
+            TokenKeys::File(Arc::new(WatchedFile::load_one(path.clone(), parse)?))
+        }
+        None => {
+            let keys = IssuerKeys::new(issuer, args.token_issuer_ca.as_deref());
+            TokenKeys::Issuer(Arc::new(keys.map_err(Failure::usage)?))
+        }
+    }))
 }
 
 impl From<StartError> for Failure {

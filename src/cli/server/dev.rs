@@ -15,12 +15,14 @@ use super::shutdown::{SIGINT_EXIT_CODE, ShutdownSignals};
 use super::sidecar::drain_and_stop;
 use super::{dev_cluster, listeners, unix_socket};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
+use crate::cli::page_args::PageArgs;
 use crate::cli::print;
 use crate::config::address::ListenAddress;
 use crate::config::duration;
 use crate::core::node::{Config, CoreNode};
 use crate::platform::clock::BootClock;
 use crate::platform::file_descriptors;
+use crate::platform::private_files;
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
 use crate::sidecar::service::Sidecar;
@@ -67,6 +69,8 @@ pub struct Args {
     /// Log JSON on a terminal, too. If stderr is not a terminal, logs are always JSON
     #[arg(long)]
     log_json: bool,
+    #[command(flatten)]
+    page: PageArgs,
 }
 
 impl Args {
@@ -80,6 +84,7 @@ impl Args {
 
 /// Runs until a signal or a drain request stops it.
 pub async fn run(args: Args) -> CommandResult {
+    args.page.install();
     let mut signals = ShutdownSignals::new()?;
     args.exposure.check_address(args.http)?;
     if !args.size.is_minimal() {
@@ -171,7 +176,10 @@ impl DataDir {
         if let Some(path) = given {
             return Ok(Self::Given(path));
         }
-        let created = tempfile::Builder::new().prefix("sidelock-dev-").tempdir();
+        let created = tempfile::Builder::new()
+            .prefix("sidelock-dev-")
+            .permissions(private_files::dir_permissions())
+            .tempdir();
         created.map(Self::Temporary).map_err(|error| {
             let text = format_args!("cannot create a temporary directory: {error}");
             Failure::new(FAILED, text)

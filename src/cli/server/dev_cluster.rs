@@ -9,18 +9,20 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use rustix::process::{Pid, Signal, getpid, kill_process};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::shutdown::{SIGINT_EXIT_CODE, ShutdownSignals};
 use super::{dev_process, listeners};
+use crate::cli::answers::{self, ModeReport};
 use crate::cli::client::{Client, ServerKind};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::print;
 use crate::config::address::ListenAddress;
 use crate::telemetry::logs::LogOptions;
+use crate::views::cluster::ClusterStatusBody;
 
 /// The ports of the next node and of the next sidecar are higher by this.
 const PORT_STEP: u16 = 10;
@@ -320,8 +322,9 @@ impl Member {
     }
 
     /// Returns when the JSON at this path fits.
-    async fn wait_for(&self, path: &str, fits: impl Fn(&Value) -> bool) {
-        while !self.client.get(path).await.is_ok_and(|body| fits(&body)) {
+    async fn wait_for<T: DeserializeOwned>(&self, path: &str, fits: impl Fn(T) -> bool) {
+        let fits = |body| answers::parse(&body).is_ok_and(&fits);
+        while !self.client.get(path).await.is_ok_and(fits) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -352,8 +355,8 @@ async fn next_leader(
     });
     let mut elections: FuturesUnordered<_> = others
         .map(|(index, node)| async move {
-            node.wait_for("/v1/cluster", |it| {
-                it["leader"].is_u64() && it["leader"] == it["node"]
+            node.wait_for("/v1/cluster", |it: ClusterStatusBody| {
+                it.leader == Some(it.node)
             })
             .await;
             index
@@ -362,7 +365,10 @@ async fn next_leader(
     let leader = elections.next().await?;
     if with_sessions {
         let sidecars = members.iter().filter(|member| member.role == Role::Sidecar);
-        join_all(sidecars.map(|it| it.wait_for("/v1/mode", |body| body["mode"] == "normal"))).await;
+        join_all(
+            sidecars.map(|it| it.wait_for("/v1/mode", |body: ModeReport| body.mode == "normal")),
+        )
+        .await;
     }
     Some(leader)
 }

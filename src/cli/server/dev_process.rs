@@ -9,8 +9,10 @@ use serde_json::{Map, Value};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
+use crate::cli::page_args::TRACE_URL_VARIABLE;
 use crate::cli::print;
 use crate::telemetry::logs::{self, LogOptions};
+use crate::ui::TraceUrl;
 
 /// The process id of the parent, in the environment of a child.
 const PARENT_VARIABLE: &str = "SIDELOCK_DEV_PARENT";
@@ -24,6 +26,7 @@ pub fn command(log_options: LogOptions) -> io::Result<Command> {
             command.env_remove(name);
         }
     }
+    command.envs(TraceUrl::installed().map(|url| (TRACE_URL_VARIABLE, url)));
     if log_options.quiet
         && log_options.readable()
         && std::env::var_os(logs::FILTER_VARIABLE).is_none()

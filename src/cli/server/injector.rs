@@ -3,16 +3,21 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::BoolishValueParser;
+
 use super::listeners;
 use super::shutdown::ShutdownSignals;
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::config::address::{self, ListenAddress};
+use crate::config::list::{self, List};
 use crate::injector::kubernetes_version::KubernetesVersion;
-use crate::injector::settings::{CaSource, DefaultPortExclusions, Settings};
+use crate::injector::settings::{CaSource, DefaultPortExclusions, Settings, TelemetrySettings};
+use crate::injector::telemetry;
 use crate::injector::webhook::kubernetes_client::ApiServer;
 use crate::injector::webhook::server;
 use crate::injector::webhook::server::{Config, ShutdownTokens};
 use crate::injector::webhook::tls_files;
+use crate::ui::TraceUrl;
 
 /// After a signal, the webhook keeps answering for this time, until all proxies of the Kubernetes cluster know that it is no
 /// longer ready.
@@ -44,9 +49,9 @@ pub struct Args {
           value_parser = clap::builder::NonEmptyStringValueParser::new())]
     image: String,
     /// Nodes of the Sidelock cluster, at addresses that pods of all namespaces can reach
-    #[arg(long, value_name = "HOST:PORT,...", env = "SIDELOCK_CORE", value_delimiter = ',',
-          required = true, value_parser = address::parse_host_port)]
-    core: Vec<String>,
+    #[arg(long, value_name = "HOST:PORT,...", env = "SIDELOCK_CORE",
+          required = true, value_parser = address::parse_host_ports)]
+    core: Vec<List<String>>,
     /// Namespace of the injector. Pods in it and in kube-system get no sidecar
     #[arg(long, value_name = "NAMESPACE", env = "SIDELOCK_NAMESPACE",
           value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -91,19 +96,62 @@ pub struct Args {
         default_value = ""
     )]
     mesh_inbound: String,
+    /// Create no lists of ports for Linkerd in pods, so that those of the namespace apply
+    #[arg(long, env = "SIDELOCK_NO_LINKERD_PORTS", value_parser = BoolishValueParser::new())]
+    no_linkerd_ports: bool,
+    /// Leave the seccomp profile of sidecars to the pod or the platform
+    #[arg(long, env = "SIDELOCK_NO_SECCOMP_PROFILE", value_parser = BoolishValueParser::new())]
+    no_seccomp_profile: bool,
+    /// Secrets for pulling the image, in the namespace of each pod
+    #[arg(long, value_name = "NAME,...", env = "SIDELOCK_PULL_SECRETS", value_parser = list::parse_names)]
+    pull_secrets: Vec<List<String>>,
+    /// An OpenTelemetry variable for sidecars, such as OTEL_EXPORTER_OTLP_ENDPOINT=URL. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", env = "SIDELOCK_OTEL", value_parser = parse_otel_variable)]
+    otel: Vec<(String, String)>,
+    /// Secret in the namespace of each pod, whose key `headers` has the headers for the collector
+    #[arg(long, value_name = "NAME", env = "SIDELOCK_OTLP_SECRET", value_parser = parse_secret_name)]
+    otlp_secret: Option<String>,
+    /// Authorities that sign the certificate of the collector, PEM, read at the start. Each pod gets a copy
+    #[arg(long, value_name = "FILE", env = "SIDELOCK_OTLP_CA_FILE")]
+    otlp_ca_file: Option<PathBuf>,
+    /// The --trace-url of sidecars
+    #[arg(long, value_name = "URL", env = "SIDELOCK_TRACE_URL", value_parser = parse_trace_url)]
+    trace_url: Option<String>,
+}
+
+fn parse_otel_variable(text: &str) -> Result<(String, String), &'static str> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    match text.split_once('=') {
+        Some((name, value)) if name.starts_with("OTEL_") && name.chars().all(is_allowed) => {
+            Ok((name.to_owned(), value.to_owned()))
+        }
+        _ => Err("expected NAME=VALUE, with a name that begins with OTEL_"),
+    }
+}
+
+/// No sidecar would start with an invalid one.
+fn parse_trace_url(text: &str) -> Result<String, String> {
+    text.parse::<TraceUrl>().map(|_| text.to_owned())
+}
+
+fn parse_secret_name(text: &str) -> Result<String, &'static str> {
+    let name = telemetry::is_secret_name(text).then(|| text.to_owned());
+    name.ok_or("expected the name of a secret: lowercase letters, digits, - and .")
 }
 
 /// Runs until a signal stops it.
 pub async fn run(args: Args) -> CommandResult {
-    let mut signals = ShutdownSignals::new()?;
+    let mut signals = ShutdownSignals::ignoring_hangup()?;
     let failed = |error| Failure::new(FAILED, error);
     let tls_config = tls_files::watch_server_config(args.tls_cert, args.tls_key).map_err(failed)?;
     let ca_bundle = args.ca_file.map(tls_files::watch_ca_bundle);
     let ca_bundle = ca_bundle.transpose().map_err(failed)?;
+    let otlp_ca = args.otlp_ca_file.map(tls_files::watch_ca_bundle);
+    let otlp_ca = otlp_ca.transpose().map_err(failed)?;
     let config = Config {
         settings: Settings {
             image: args.image,
-            core_addresses: args.core,
+            core_addresses: args.core.concat(),
             injector_namespace: args.namespace,
             ca_source: args.ca_config_map.map(CaSource::ConfigMap),
             token_audience: Some(args.token_audience).filter(|text| !text.is_empty()),
@@ -111,6 +159,15 @@ pub async fn run(args: Args) -> CommandResult {
             default_exclusions: DefaultPortExclusions {
                 outbound: args.mesh_outbound,
                 inbound: args.mesh_inbound,
+            },
+            annotates_for_linkerd: !args.no_linkerd_ports,
+            sets_seccomp_profile: !args.no_seccomp_profile,
+            pull_secrets: args.pull_secrets.concat(),
+            trace_url: args.trace_url,
+            telemetry: TelemetrySettings {
+                variables: args.otel.into_iter().collect(),
+                headers_secret: args.otlp_secret,
+                ca: otlp_ca.map(|file| file.current().to_string()),
             },
         },
         tls_config,

@@ -23,6 +23,13 @@ impl ShutdownSignals {
         })
     }
 
+    /// Also ignores SIGHUP. Tools send it to make a server reload its files, which ours do by themselves.
+    pub fn ignoring_hangup() -> Result<Self, Failure> {
+        // The handler stays installed when the stream is dropped.
+        drop(signal(SignalKind::hangup()).map_err(|error| Failure::new(FAILED, error))?);
+        Self::new()
+    }
+
     /// Waits for the next signal. Returns the exit code of a process that this signal has ended.
     pub async fn next(&mut self) -> u8 {
         tokio::select! {

@@ -14,10 +14,12 @@ use super::shutdown::ShutdownSignals;
 use super::unix_socket::SocketPermissions;
 use super::{listeners, unix_socket};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
+use crate::cli::page_args::PageArgs;
 use crate::cli::tls_args;
 use crate::config::address::{self, ListenAddress, OptionalListenAddress};
 use crate::config::duration;
 use crate::config::limits::SIDECAR_NAME_BYTES_MAX;
+use crate::config::list::{self, List};
 use crate::platform::clock::BootClock;
 use crate::platform::{file_descriptors, host};
 use crate::sidecar::fleet::router::FleetSidecar;
@@ -31,9 +33,9 @@ use crate::sidecar::runtime::driver;
 #[command(after_help = duration::HELP)]
 pub struct Args {
     /// Nodes of the cluster. One that answers is enough: it reports the others
-    #[arg(long, value_name = "HOST:PORT,...", env = "SIDELOCK_CORE", value_delimiter = ',',
-          required = true, value_parser = address::parse_host_port)]
-    core: Vec<String>,
+    #[arg(long, value_name = "HOST:PORT,...", env = "SIDELOCK_CORE",
+          required = true, value_parser = address::parse_host_ports)]
+    core: Vec<List<String>>,
     /// Address of the API. localhost means 127.0.0.1 and [::1]; `none` leaves only the Unix socket
     #[arg(
         long,
@@ -91,9 +93,9 @@ pub struct Args {
         long,
         value_name = "NAME[:PORT],...",
         env = "SIDELOCK_ALLOW_HOST",
-        value_delimiter = ','
+        value_parser = list::parse_names
     )]
-    allow_host: Vec<String>,
+    allow_host: Vec<List<String>>,
     /// Name under which operators see this sidecar, up to 256 bytes. Default: the host name
     #[arg(long, value_name = "TEXT", env = "SIDELOCK_IDENTITY", value_parser = parse_identity)]
     identity: Option<String>,
@@ -109,11 +111,14 @@ pub struct Args {
         conflicts_with = "tls_cert"
     )]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    page: PageArgs,
 }
 
 /// Runs until a signal or a drain request stops it.
 pub async fn run(args: Args) -> CommandResult {
-    let mut signals = ShutdownSignals::new()?;
+    args.page.install();
+    let mut signals = ShutdownSignals::ignoring_hangup()?;
     let tcp = match args.http.0 {
         Some(http) => {
             args.exposure.check_address(http)?;
@@ -143,7 +148,7 @@ pub async fn run(args: Args) -> CommandResult {
         tls: args.tls.load_credentials()?,
         token_file: args.token_file,
         region: args.region.into(),
-        ..driver::Config::new(args.core, identity)
+        ..driver::Config::new(args.core.concat(), identity)
     };
     config.lock_manager.session_ttl = args.session_ttl;
     config.lock_manager.name_prefix = args.name_prefix.into();
@@ -168,7 +173,7 @@ pub async fn run(args: Args) -> CommandResult {
             file_descriptors::RESERVED_WITHOUT_STORAGE,
         ),
         operator_routes: args.operator_routes,
-        allowed_hosts: args.allow_host,
+        allowed_hosts: args.allow_host.concat(),
         api_token,
     };
     let closing = CancellationToken::new();

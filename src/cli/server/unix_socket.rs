@@ -86,7 +86,7 @@ async fn is_stale(path: &Path) -> bool {
 }
 
 fn parse_mode(text: &str) -> Result<u32, String> {
-    match u32::from_str_radix(text, 8) {
+    match u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8) {
         Ok(mode) if mode <= 0o777 => Ok(mode),
         _ => Err("expected octal permissions, such as 0660".to_owned()),
     }

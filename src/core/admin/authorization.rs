@@ -9,19 +9,22 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use serde::Deserialize;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::context::{AdminContext, ReplayContext, Server};
-use crate::config::limits;
-use crate::core::auth::access::Rights;
-use crate::core::auth::rules::Right;
-use crate::tls::connection::ConnectionInfo;
-use crate::ui;
-use crate::views::problem::{Problem, ProblemCode};
-use crate::views::request_body::{check_content_type, collect_body};
+use super::context::{AdminContext, Server};
+use crate::auth::access::Rights;
+use crate::auth::rules::Right;
+use sidelock_config::limits;
+use sidelock_http::json_object::parse_document;
+use sidelock_http::server::{ClientConnection, check_admitted};
+use sidelock_tls::connection::ConnectionInfo;
+use sidelock_ui as ui;
+use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_views::request_body::{check_content_type, collect_body};
 
 /// Probes and scrapers need no certificate for these.
-pub(in crate::core) const PUBLIC_PATHS: &[&str] = &["/livez", "/readyz", "/metrics"];
+pub(crate) const PUBLIC_PATHS: &[&str] = &["/livez", "/readyz", "/metrics"];
 
 /// Checks requests that read the state of the whole cluster. The handlers check reads of single locks, and changes. Turns
 /// the problems of all of them into responses.
@@ -31,11 +34,8 @@ pub(super) async fn authorize(
     next: Next,
 ) -> Response {
     let uri = request.uri().clone();
-    let mut response = match receive_body(request).await {
-        Ok(request) => match check_request(&admin, &request) {
-            Ok(()) => next.run(request).await,
-            Err(problem) => problem.into_response(),
-        },
+    let mut response = match admit(&admin, request).await {
+        Ok(request) => next.run(request).await,
         Err(problem) => problem.into_response(),
     };
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
@@ -45,10 +45,32 @@ pub(super) async fn authorize(
     response
 }
 
+/// Returns the request with its whole body, and with the caller's `ConnectionInfo` as an extension.
+async fn admit(admin: &AdminContext, mut request: Request) -> Result<Request, Problem> {
+    check_admitted(&request)?;
+    if let Some(caller) = ClientConnection::of(&request).peer() {
+        request.extensions_mut().insert(caller.clone());
+    }
+    let bytes_max = body_bytes_max(admin, &request);
+    let request = receive_body(request, bytes_max).await?;
+    check_request(admin, &request)?;
+    Ok(request)
+}
+
+/// Only callers who may replace the policies can make the node keep a large body.
+fn body_bytes_max(admin: &AdminContext, request: &Request) -> usize {
+    let caller = request.extensions().get::<ConnectionInfo>();
+    let is_admin = || authorize_change(admin, caller, (Right::Admin, "")).is_ok();
+    match request.uri().path() == "/v1/policies" && is_admin() {
+        true => limits::POLICY_SET_BODY_BYTES_MAX,
+        false => limits::BODY_BYTES_MAX,
+    }
+}
+
 /// Receives the whole body. If a response is sent before that, the connection cannot be used for another request.
-async fn receive_body(request: Request) -> Result<Request, Problem> {
+async fn receive_body(request: Request, bytes_max: usize) -> Result<Request, Problem> {
     let (parts, body) = request.into_parts();
-    match collect_body(body, limits::BODY_BYTES_MAX, limits::BODY_READ_TIMEOUT).await {
+    match collect_body(body, bytes_max, limits::BODY_READ_TIMEOUT).await {
         Ok(body) => Ok(Request::from_parts(parts, body.into())),
         Err(problem) => {
             let close = HeaderValue::from_static("close");
@@ -74,7 +96,8 @@ fn complete_location(headers: &mut HeaderMap, admin: &AdminContext, uri: &Uri) {
 
 /// Refuses requests that a web page of another site makes a browser send.
 pub(super) fn check_origin(request: &Request) -> Result<(), Problem> {
-    let caller = request.extensions().get::<ConnectionInfo>();
+    let connection = ClientConnection::of(request);
+    let caller = connection.peer();
     if caller.is_none_or(|caller| !caller.encrypted && is_local(caller)) {
         check_host_header(request.headers())?;
     }
@@ -91,57 +114,50 @@ fn check_request(admin: &AdminContext, request: &Request) -> Result<(), Problem>
     let caller = request.extensions().get::<ConnectionInfo>();
     // Handlers check changes and reads of locks, because they know the lock. Everything else shows the whole cluster, also
     // to HEAD requests, whose response has the length of the body.
-    let is_about_locks =
-        ["/v1/locks", "/v1/history"].contains(&path) || path.starts_with("/v1/locks/");
+    let is_about_locks = ["/v1/locks", "/v1/history", "/v1/fleet/clusters"].contains(&path)
+        || path.starts_with("/v1/locks/");
     if PUBLIC_PATHS.contains(&path) || is_about_locks || !request.method().is_safe() {
         return Ok(());
     }
     authorize_read(&admin.access_control.rights(caller), caller, "")
 }
 
-/// A request to read something, with the rights of its caller.
+/// A request with the rights of its caller.
+#[derive(Clone)]
 pub(super) struct AdminRequest {
     pub(super) server: Server,
     pub(super) uri: Uri,
     pub(super) rights: Rights,
-    connection: Option<ConnectionInfo>,
+    pub(super) connection: Option<ConnectionInfo>,
 }
 
-impl FromRequestParts<Arc<AdminContext>> for AdminRequest {
+impl<S: Send + Sync> FromRequestParts<Arc<S>> for AdminRequest
+where
+    Server: From<Arc<S>>,
+{
     type Rejection = Infallible;
 
-    async fn from_request_parts(
-        parts: &mut Parts,
-        admin: &Arc<AdminContext>,
-    ) -> Result<Self, Infallible> {
-        let caller = parts.extensions.get::<ConnectionInfo>().cloned();
-        Ok(Self {
-            server: Server::Node(Arc::clone(admin)),
-            uri: parts.uri.clone(),
-            rights: admin.access_control.rights(caller.as_ref()),
-            connection: caller,
-        })
-    }
-}
-
-/// Everybody who reaches a replay may read all of it.
-impl FromRequestParts<Arc<ReplayContext>> for AdminRequest {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(
-        parts: &mut Parts,
-        replay: &Arc<ReplayContext>,
-    ) -> Result<Self, Infallible> {
-        Ok(Self {
-            server: Server::Replay(Arc::clone(replay)),
-            uri: parts.uri.clone(),
-            rights: Rights::default(),
-            connection: None,
-        })
+    async fn from_request_parts(parts: &mut Parts, context: &Arc<S>) -> Result<Self, Infallible> {
+        Ok(Self::new(Arc::clone(context).into(), parts))
     }
 }
 
 impl AdminRequest {
+    pub(super) fn new(server: Server, parts: &Parts) -> Self {
+        let connection = parts.extensions.get::<ConnectionInfo>().cloned();
+        let rights = match &server {
+            Server::Node(admin) => admin.access_control.rights(connection.as_ref()),
+            // Everybody who reaches a replay may read all of it.
+            Server::Replay(_) => Rights::default(),
+        };
+        Self {
+            server,
+            uri: parts.uri.clone(),
+            rights,
+            connection,
+        }
+    }
+
     /// Checks the right to read a lock, or all locks whose names start with `name`. Pass the same text that is then looked
     /// up.
     pub(super) fn authorize_read(&self, name: &str) -> Result<(), Problem> {
@@ -169,7 +185,7 @@ fn authorize_read(
 }
 
 /// Checks the right to make a change, and parses the JSON body.
-pub(super) fn authorize_and_parse<T: for<'de> Deserialize<'de>>(
+pub(super) fn authorize_and_parse<T: Serialize + DeserializeOwned>(
     admin: &AdminContext,
     caller: Option<&ConnectionInfo>,
     (right, name): (Right, &str),
@@ -178,7 +194,7 @@ pub(super) fn authorize_and_parse<T: for<'de> Deserialize<'de>>(
 ) -> Result<T, Problem> {
     authorize_change(admin, caller, (right, name))?;
     check_content_type(headers)?;
-    serde_json::from_slice(body).map_err(|error| Problem::invalid(error.to_string()))
+    parse_document(body)
 }
 
 /// Checks the right to make a change. Without certificates, only this machine may make changes.

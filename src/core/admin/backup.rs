@@ -2,31 +2,51 @@
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Extension, Router};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use utoipa::OpenApi;
 
 use super::authorization::authorize_change;
 use super::context::{AdminContext, AdminState};
-use super::problem::{NO_CONTENT, unavailable};
-use crate::core::auth::rules::Right;
-use crate::core::backup::export::{BackupStream, start_backup};
-use crate::core::backup::last_success::RecoveryTask;
-use crate::tls::connection::ConnectionInfo;
-use crate::views::problem::{Problem, ProblemCode};
+use super::problem::unavailable;
+use crate::auth::rules::Right;
+use crate::backup::export::{BackupStream, start_backup};
+use crate::backup::last_success::RecoveryTask;
+use sidelock_http::json::NO_CONTENT;
+use sidelock_http::route::{ResponseFormat, Route};
+use sidelock_tls::connection::ConnectionInfo;
+use sidelock_views::backup::BackupHeaders;
+use sidelock_views::problem::{Problem, ProblemCode};
 
-pub fn routes() -> Router<Arc<AdminContext>> {
-    Router::new()
-        .route("/v1/backup", get(get_backup))
-        .route("/v1/backup/drilled", post(record_drill))
+pub(super) fn routes() -> Vec<Route<AdminContext>> {
+    vec![
+        ("/v1/backup", ResponseFormat::Any, get(get_backup)),
+        (
+            "/v1/backup/drilled",
+            ResponseFormat::Json,
+            post(record_drill),
+        ),
+    ]
 }
 
-/// `sidelock drill` has restored a backup of this node successfully.
+#[derive(OpenApi)]
+#[openapi(paths(get_backup, record_drill))]
+pub(super) struct Operations;
+
+/// Record a successful drill
+///
+/// `sidelock drill` reports that it has restored a backup of this node. The metric
+/// `sidelock_drill_last_success_seconds` shows the time. Needs the right `admin`.
+#[utoipa::path(
+    post, path = "/v1/backup/drilled", operation_id = "recordDrill", tag = "backup",
+    responses((status = 204, description = "The time is recorded")),
+)]
 async fn record_drill(
     State(admin): AdminState,
     caller: Option<Extension<ConnectionInfo>>,
@@ -38,9 +58,24 @@ async fn record_drill(
     Ok(NO_CONTENT.into_response())
 }
 
-/// A backup contains the ids and values of all claims, so reading it needs the right to change everything.
+/// Download a backup
+///
+/// A node writes one backup at a time. A backup contains the ids and values of all claims, so reading it needs the
+/// right `admin`.
+#[utoipa::path(
+    get, path = "/v1/backup", operation_id = "getBackup", tag = "backup",
+    params(("drill" = inline(Option<bool>), Query, description = "True if the file will not be kept. It then does not count as the last backup")),
+    responses((status = 200, description = "The backup file", content_type = "application/octet-stream", headers(
+        ("Sidelock-Index" = u64, description = "The last log index in the backup"),
+        ("Sidelock-Revision" = u64, description = "The revision of the lock table"),
+        ("Sidelock-Locks" = u64, description = "The number of locks"),
+        ("Sidelock-Sessions" = u64, description = "The number of sessions"),
+        ("Sidelock-Confirmed" = bool, description = "Whether a quorum has confirmed that the node was up to date"),
+    ))),
+)]
 async fn get_backup(
     State(admin): AdminState,
+    uri: Uri,
     caller: Option<Extension<ConnectionInfo>>,
 ) -> Result<Response, Problem> {
     authorize_change(&admin, caller.as_deref(), (Right::Admin, ""))?;
@@ -50,11 +85,17 @@ async fn get_backup(
         let text = "this node is writing another backup: try again when it is complete";
         unavailable(ProblemCode::NotReady, text)
     })?;
-    // The leader first applies everything that it has acknowledged. Another node copies what it has.
-    if let Err(error) = table.reader().ensure_linearizable().await {
-        tracing::debug!(%error, "backup of a node that does not lead");
-    }
-    let backup = start_backup(admin.local_node.storage(), &table).await;
+    // Released nodes ignore all parameters, so unknown ones are no error.
+    let is_drill = uri
+        .query()
+        .unwrap_or_default()
+        .split('&')
+        .any(|it| it == "drill=true");
+    let purpose = match is_drill {
+        true => RecoveryTask::Drill,
+        false => RecoveryTask::Backup,
+    };
+    let backup = start_backup(admin.local_node.storage(), &table, purpose).await;
     let backup = backup.map_err(|error| unavailable(ProblemCode::NotReady, error))?;
     let headers = headers(&backup);
     let chunks = ReceiverStream::new(backup.chunks).map(move |chunk| {
@@ -67,19 +108,17 @@ async fn get_backup(
 /// What the backup contains, for those who write it to a pipe.
 fn headers(backup: &BackupStream) -> HeaderMap {
     let end = &backup.end;
-    let numbers = [
-        ("sidelock-index", end.index),
-        ("sidelock-revision", end.revision),
-        ("sidelock-locks", end.locks),
-        ("sidelock-sessions", end.sessions),
-    ];
-    let mut headers = HeaderMap::new();
+    let described = BackupHeaders {
+        index: end.index,
+        revision: end.revision,
+        locks: end.locks,
+        sessions: end.sessions,
+        is_confirmed: Some(backup.is_confirmed),
+    };
+    let mut headers = described.to_map();
     headers.insert(
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/octet-stream"),
     );
-    for (name, number) in numbers {
-        headers.insert(name, number.into());
-    }
     headers
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
+use sidelock_platform::clock::Instant;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The samples of one minute.

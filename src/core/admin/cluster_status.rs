@@ -1,12 +1,12 @@
 //! The state of the cluster for `GET /v1/cluster`: its members, the leader, and the progress of each node.
 
 use futures::future::join_all;
-use serde_json::{Map, Value, json};
 
-use crate::core::membership::local_node::LocalNode;
-use crate::core::raft::group::RaftGroup;
-use crate::core::raft::status::{LogProgress, MemberStatus};
-use crate::wire::v1::IdentifyReply;
+use crate::membership::local_node::LocalNode;
+use crate::raft::group::RaftGroup;
+use crate::raft::status::{LogProgress, MemberStatus};
+use sidelock_views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody};
+use sidelock_wire::v1::IdentifyReply;
 
 /// A node that has not applied more committed entries than this is not ready.
 pub const READY_LAG_MAX: u64 = 1_000;
@@ -15,35 +15,28 @@ pub const READY_LAG_MAX: u64 = 1_000;
 const FIRST_RELEASE: &str = "0.1.0";
 
 /// The body of `GET /v1/cluster`. Nodes that do not answer are listed without their progress.
-pub async fn cluster_status(local_node: &LocalNode) -> Value {
-    let mut body = Map::new();
-    body.insert("node".into(), json!(local_node.config().node_id));
-    if let Some(reason) = local_node.inactive_reason() {
-        body.insert("notice".into(), json!(reason));
+pub async fn cluster_status(local_node: &LocalNode) -> ClusterStatusBody {
+    let applicants = local_node.recent_join_requests().into_values();
+    let applicants = applicants.map(|member| ApplicantBody {
+        node: member.node_id,
+        disk: member.disk_id.to_string(),
+        grpc: member.grpc_address,
+        http: member.http_address,
+    });
+    let mut body = ClusterStatusBody {
+        node: local_node.config().node_id,
+        notice: local_node.inactive_reason(),
+        applicants: applicants.collect(),
+        state: "forming".to_owned(),
+        ..ClusterStatusBody::default()
+    };
+    if let Some(group) = local_node.group() {
+        add_group(&mut body, local_node, &group).await;
     }
-    let join_requests = local_node.recent_join_requests().into_values();
-    let join_requests: Vec<Value> = join_requests
-        .map(|member| {
-            json!({
-                "node": member.node_id,
-                "disk": member.disk_id.to_string(),
-                "grpc": member.grpc_address,
-                "http": member.http_address,
-            })
-        })
-        .collect();
-    body.insert("applicants".into(), json!(join_requests));
-    match local_node.group() {
-        Some(group) => add_group(&mut body, local_node, &group).await,
-        None => {
-            body.insert("state".into(), json!("forming"));
-            body.insert("members".into(), json!([]));
-        }
-    }
-    Value::Object(body)
+    body
 }
 
-async fn add_group(body: &mut Map<String, Value>, local_node: &LocalNode, group: &RaftGroup) {
+async fn add_group(body: &mut ClusterStatusBody, local_node: &LocalNode, group: &RaftGroup) {
     let own = LogProgress::of(group);
     let leader = group.leadership().borrow().leader.clone();
     let members = MemberStatus::list(group);
@@ -62,62 +55,51 @@ async fn add_group(body: &mut Map<String, Value>, local_node: &LocalNode, group:
     };
     let finalize_due = !reports.is_empty() && reports.iter().all(can_finalize);
     let members = members.iter().zip(&reports);
-    let members: Vec<Value> = members
-        .map(|(node, report)| member_json(node, report.as_ref(), committed, leader_id))
+    body.members = members
+        .map(|(node, report)| member_body(node, report.as_ref(), committed, leader_id))
         .collect();
-    let state = if members.is_empty() {
-        "forming"
-    } else {
-        "formed"
-    };
-    body.insert("state".into(), json!(state));
-    body.insert("cluster_id".into(), json!(group.cluster_id()));
-    body.insert("term".into(), json!(own.term));
-    if let Some((id, member)) = &leader {
-        body.insert("leader".into(), json!(member.node_id));
-        body.insert("leader_raft_id".into(), json!(id));
+    if !body.members.is_empty() {
+        body.state = "formed".to_owned();
     }
-    body.insert("committed".into(), json!(committed));
-    body.insert("applied".into(), json!(own.applied));
-    body.insert("table_version".into(), json!(table_version));
-    body.insert("finalize_due".into(), json!(finalize_due));
-    body.insert("members".into(), json!(members));
+    body.cluster_id = Some(group.cluster_id().to_owned());
+    body.shard = Some(0);
+    body.term = Some(own.term);
+    body.leader = leader.map(|(_, member)| member.node_id);
+    body.leader_raft_id = leader_id;
+    body.committed = Some(committed);
+    body.applied = Some(own.applied);
+    body.table_version = Some(table_version);
+    body.finalize_due = Some(finalize_due);
 }
 
 /// `report` is `None` if the node does not answer.
-fn member_json(
+fn member_body(
     node: &MemberStatus,
     report: Option<&IdentifyReply>,
     committed: u64,
     leader_id: Option<u64>,
-) -> Value {
+) -> MemberBody {
     let role = if node.is_voter { "voter" } else { "learner" };
-    let mut member = Map::new();
-    member.insert("node".into(), json!(node.member.node_id));
-    member.insert("incarnation".into(), json!(node.member.incarnation));
-    member.insert("raft_id".into(), json!(node.raft_id));
-    member.insert("disk".into(), json!(node.member.disk_id.to_string()));
-    member.insert("role".into(), json!(role));
-    member.insert("leader".into(), json!(leader_id == Some(node.raft_id)));
-    member.insert("grpc".into(), json!(node.member.grpc_address));
-    member.insert("http".into(), json!(node.member.http_address));
-    member.insert("reachable".into(), json!(report.is_some()));
-    if let Some(match_index) = node.match_index {
-        member.insert("matched".into(), json!(match_index));
+    MemberBody {
+        node: node.member.node_id,
+        incarnation: node.member.incarnation,
+        raft_id: node.raft_id,
+        disk: node.member.disk_id.to_string(),
+        role: role.to_owned(),
+        leader: leader_id == Some(node.raft_id),
+        grpc: node.member.grpc_address.clone(),
+        http: node.member.http_address.clone(),
+        reachable: report.is_some(),
+        matched: node.match_index,
+        applied: report.map(|it| it.applied),
+        lag: report.map(|it| committed.saturating_sub(it.applied)),
+        version: report.map(|it| match it.version.as_str() {
+            "" => FIRST_RELEASE.to_owned(),
+            version => version.to_owned(),
+        }),
+        region: report
+            .map(|it| it.region.clone())
+            .filter(|region| !region.is_empty()),
+        table_version_max: report.map(|it| it.table_version),
     }
-    if let Some(report) = report {
-        let lag = committed.saturating_sub(report.applied);
-        member.insert("applied".into(), json!(report.applied));
-        member.insert("lag".into(), json!(lag));
-        let version = match report.version.as_str() {
-            "" => FIRST_RELEASE,
-            version => version,
-        };
-        member.insert("version".into(), json!(version));
-        if !report.region.is_empty() {
-            member.insert("region".into(), json!(report.region));
-        }
-        member.insert("table_version_max".into(), json!(report.table_version));
-    }
-    Value::Object(member)
 }

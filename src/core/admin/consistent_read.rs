@@ -1,22 +1,27 @@
 //! A read of the lock table with the consistency that the caller has asked for. Responses state what they got.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use serde::Serialize;
 
 use super::authorization::AdminRequest;
 use super::context::{ReplayContext, Server, leader_http_address};
 use super::problem::{from_read_error, unavailable};
 use super::table_source::TableSource;
-use crate::core::auth::access::Rights;
-use crate::core::raft::group::ReadError;
-use crate::table::id::{LockName, Revision};
-use crate::table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use crate::table::views::locks::{Consistency, HistoryView};
-use crate::views::diagnostics::DiagnosticBody;
-use crate::views::freshness::Freshness;
-use crate::views::problem::{Problem, ProblemCode};
+use crate::auth::access::Rights;
+use crate::auth::rules::Right;
+use crate::raft::group::ReadError;
+use sidelock_http::json::read_response;
+use sidelock_table::Table;
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
+use sidelock_table::views::locks::{Consistency, HistoryView};
+use sidelock_views::diagnostics::DiagnosticBody;
+use sidelock_views::fleet::directory::other_clusters;
+use sidelock_views::freshness::Freshness;
+use sidelock_views::problem::{Problem, ProblemCode};
 
 /// The common prefix of all lock names.
 pub(super) const ALL_LOCKS: &str = "";
@@ -26,6 +31,10 @@ pub(super) struct ConsistentRead {
     pub(super) freshness: Freshness,
     rights: Rights,
     consistency: Consistency,
+}
+
+fn missing_clusters(table: &Table) -> Vec<Arc<str>> {
+    other_clusters(table).into_iter().map(Arc::from).collect()
 }
 
 impl ConsistentRead {
@@ -50,6 +59,18 @@ impl ConsistentRead {
         Self::begin_authorized(request, consistency).await
     }
 
+    /// Begins the check of a fencing token. As through a sidecar, the right to claim the lock is enough: a resource that
+    /// checks tokens needs no more rights than the apps that send them.
+    pub(super) async fn begin_verify(
+        request: &AdminRequest,
+        name: &LockName,
+    ) -> Result<Self, Problem> {
+        if !request.rights.allows(Right::Claim, name.as_str()) {
+            request.authorize_read(name.as_str())?;
+        }
+        Self::begin_authorized(request, Consistency::Linearizable).await
+    }
+
     async fn begin_authorized(
         request: &AdminRequest,
         consistency: Consistency,
@@ -72,13 +93,14 @@ impl ConsistentRead {
             let leader = leader_http_address(table.group());
             return Err(from_read_error(error, leader));
         }
-        let has_leader = table.group().leadership().borrow().leader.is_some();
+        let missing_clusters = reader.read(missing_clusters);
         let mut read = Self {
             reader: TableSource::Node(reader),
             freshness: Freshness {
                 linearizable: true,
                 age: Duration::ZERO,
-                mode: if has_leader { "normal" } else { "read-only" },
+                mode: context.mode(),
+                missing_clusters,
             },
             rights: request.rights.clone(),
             consistency,
@@ -100,7 +122,10 @@ impl ConsistentRead {
         }
         let replayed = context.replay.table().await;
         Ok(Self {
-            freshness: replayed.freshness(),
+            freshness: Freshness {
+                missing_clusters: missing_clusters(replayed.table()),
+                ..replayed.freshness()
+            },
             reader: TableSource::Replay(replayed),
             rights: request.rights.clone(),
             consistency,
@@ -125,6 +150,12 @@ impl ConsistentRead {
         Ok(self)
     }
 
+    /// For the state of a lock that this cluster serves, to which the other clusters can add nothing.
+    pub(super) fn complete(mut self) -> Self {
+        self.freshness.missing_clusters.clear();
+        self
+    }
+
     fn mark_stale(&mut self, locks: &[LockName]) {
         if let TableSource::Node(reader) = &self.reader {
             self.freshness.linearizable = false;
@@ -141,24 +172,18 @@ impl ConsistentRead {
         self.reader.history(&self.rights, name, before, limit)
     }
 
-    pub(super) fn diagnostic_response(&self, query: &DiagnosticQuery) -> Response {
-        self.response(&DiagnosticBody::new(self.freshness, &self.diagnose(query)))
-    }
-
-    /// The body of [`ConsistentRead::diagnostic_response`], as a part of a larger one.
+    /// The result of a query as a part of a larger body.
     pub(super) fn diagnostic_json(&self, query: &DiagnosticQuery) -> serde_json::Value {
         let result = self.diagnose(query);
-        let body = serde_json::to_value(DiagnosticBody::new(self.freshness, &result));
+        let body = serde_json::to_value(DiagnosticBody::new(self.freshness.clone(), &result));
         body.expect("text and numbers can always become JSON")
     }
 
-    fn diagnose(&self, query: &DiagnosticQuery) -> DiagnosticResult {
+    pub(super) fn diagnose(&self, query: &DiagnosticQuery) -> DiagnosticResult {
         self.reader.run_diagnostic(&self.rights, query)
     }
 
     pub(super) fn response(&self, body: &impl Serialize) -> Response {
-        let mut response = axum::Json(body).into_response();
-        response.headers_mut().extend(self.freshness.headers());
-        response
+        read_response(self.freshness.clone(), body)
     }
 }

@@ -4,19 +4,20 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use serde_json::Value;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::metrics::MetricsCollector;
-use super::problem::{from_propose_error, unavailable};
-use crate::core::auth::access::AccessControl;
-use crate::core::backup::replay::Replay;
-use crate::core::membership::local_node::LocalNode;
-use crate::core::raft::group::RaftGroup;
-use crate::core::sessions::replicated_table::{CurrentTable, ReplicatedTable};
-use crate::table::command::Command;
-use crate::table::reply::Reply;
-use crate::views::problem::{Problem, ProblemCode};
+use super::problem::{from_propose_error, from_read_error, unavailable};
+use crate::auth::access::AccessControl;
+use crate::backup::replay::Replay;
+use crate::membership::local_node::LocalNode;
+use crate::raft::group::RaftGroup;
+use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
+use sidelock_table::command::Command;
+use sidelock_table::reply::Reply;
+use sidelock_views::fleet::directory::FleetDirectory;
+use sidelock_views::problem::{Problem, ProblemCode};
 
 #[derive(Clone)]
 pub struct AdminContext {
@@ -30,15 +31,17 @@ pub struct AdminContext {
     pub page_permits: Arc<Semaphore>,
     /// A node writes one backup at a time.
     pub backup_permit: Arc<Semaphore>,
+    /// Held while policies change, because the commands of a change can depend on the present policies.
+    pub policy_changes: Arc<Mutex<()>>,
 }
 
 /// The state of a server that replays a backup.
-pub(in crate::core) struct ReplayContext {
-    pub(in crate::core) replay: Replay,
+pub(crate) struct ReplayContext {
+    pub(crate) replay: Replay,
     /// Cancelled when the server stops, so that streams end.
-    pub(in crate::core) shutdown_token: CancellationToken,
+    pub(crate) shutdown_token: CancellationToken,
     /// One permit for each web page that gets live updates.
-    pub(in crate::core) page_permits: Arc<Semaphore>,
+    pub(crate) page_permits: Arc<Semaphore>,
 }
 
 impl ReplayContext {
@@ -50,9 +53,22 @@ impl ReplayContext {
 }
 
 /// The server that answers a read.
+#[derive(Clone)]
 pub(super) enum Server {
     Node(Arc<AdminContext>),
     Replay(Arc<ReplayContext>),
+}
+
+impl From<Arc<AdminContext>> for Server {
+    fn from(context: Arc<AdminContext>) -> Self {
+        Self::Node(context)
+    }
+}
+
+impl From<Arc<ReplayContext>> for Server {
+    fn from(context: Arc<ReplayContext>) -> Self {
+        Self::Replay(context)
+    }
 }
 
 pub(super) type AdminState = State<Arc<AdminContext>>;
@@ -63,14 +79,43 @@ impl AdminContext {
         self.table.borrow().clone().ok_or_else(not_in_cluster)
     }
 
+    /// The lock table with all acknowledged changes; a problem unless this node leads.
+    pub(super) async fn confirmed_table(&self) -> Result<ReplicatedTable, Problem> {
+        let table = self.table()?;
+        let confirmed = table.reader().ensure_linearizable().await;
+        confirmed.map_err(|error| from_read_error(&error, leader_http_address(table.group())))?;
+        Ok(table)
+    }
+
+    pub(super) fn fleet_directory(&self) -> Result<FleetDirectory, Problem> {
+        let table = self.table()?;
+        let id = table.group().cluster_id();
+        Ok(table.reader().read(|it| FleetDirectory::new(it, id)))
+    }
+
+    /// The value of `sidelock_mode`.
+    pub(super) fn mode(&self) -> &'static str {
+        let group = self.local_node.group();
+        match group.is_some_and(|group| group.leadership().borrow().leader.is_some()) {
+            true => "normal",
+            false => "read-only",
+        }
+    }
+
     /// Changes the lock table. A problem if this node does not lead.
     pub(super) async fn propose(&self, command: Command) -> Result<Reply, Problem> {
-        let group = self.local_node.group().ok_or_else(not_in_cluster)?;
-        let replies = group.propose(vec![command]).await;
-        let replies =
-            replies.map_err(|error| from_propose_error(&error, leader_http_address(&group)))?;
-        let reply = replies.into_iter().next();
+        let reply = self.propose_entry(vec![command]).await?.pop();
         Ok(reply.expect("each command has a reply"))
+    }
+
+    /// Proposes commands as one log entry, so that no claim and no read comes between them.
+    pub(super) async fn propose_entry(
+        &self,
+        commands: Vec<Command>,
+    ) -> Result<Vec<Reply>, Problem> {
+        let group = self.local_node.group().ok_or_else(not_in_cluster)?;
+        let replies = group.propose(commands).await;
+        replies.map_err(|error| from_propose_error(&error, leader_http_address(&group)))
     }
 }
 

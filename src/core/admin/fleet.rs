@@ -4,82 +4,114 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Bytes;
+use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Extension, Router};
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use utoipa::{OpenApi, ToSchema};
 
 use super::authorization::{AdminRequest, authorize_and_parse};
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
 use super::context::{AdminContext, AdminState, Server};
 use super::problem::unavailable;
-use crate::core::auth::rules::Right;
-use crate::core::sessions::table_reader::SlotHolder;
-use crate::table::command::{Command, FleetCommand};
-use crate::table::fleet::command::{
+use crate::auth::rules::Right;
+use crate::sessions::table_reader::SlotHolder;
+use sidelock_http::route::{ResponseFormat, Route};
+use sidelock_table::command::{Command, FleetCommand};
+use sidelock_table::fleet::command::{
     FleetError, FleetReply, FleetUpdate, Handover, OpenSlot, SlotOwner,
 };
-use crate::table::fleet::hash_slot::{HASH_SLOTS, HashSlot};
-use crate::table::id::Revision;
-use crate::table::reply::Reply;
-use crate::table::views::locks::Consistency;
-use crate::tls::connection::ConnectionInfo;
-use crate::views::fleet::body::{ClusterBody, FleetBody, SlotRange};
-use crate::views::problem::{Problem, ProblemCode};
+use sidelock_table::fleet::hash_slot::{HASH_SLOTS, HashSlot};
+use sidelock_table::id::Revision;
+use sidelock_table::reply::Reply;
+use sidelock_table::views::locks::Consistency;
+use sidelock_tls::connection::ConnectionInfo;
+use sidelock_views::fleet::body::{ClusterBody, FleetBody, SlotRange};
+use sidelock_views::fleet::moves::{GiveAwayResult, HandoverBody, SlotHolderBody};
+use sidelock_views::problem::{Problem, ProblemCode};
 
 /// A slot that is closed for longer should not move at this time.
 const CLOSED_MS_MAX: u32 = 60_000;
 /// A slot that does not change is asked for again after this time.
 const SLOT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Greater numbers would leave none for the cluster itself.
-const NUMBER_MAX: u64 = 1 << 52;
+const NUMBER_MAX: u64 = sidelock_table::token_floor::FLOOR_MAX;
 /// Names of clusters are also names of directories.
 const CLUSTER_NAME_MAX: usize = 63;
 
+type SlotPath = Result<Path<u16>, PathRejection>;
 type Caller = Option<Extension<ConnectionInfo>>;
 
-pub fn routes() -> Router<Arc<AdminContext>> {
-    Router::new()
-        .route("/v1/fleet", get(get_fleet).put(update_fleet))
-        .route("/v1/fleet/retire", post(retire))
-        .route("/v1/fleet/slots/{slot}/give-away", post(give_slot_away))
-        .route("/v1/fleet/slots/{slot}/open", post(open_slot))
+pub(super) fn routes() -> Vec<Route<AdminContext>> {
+    vec![
+        (
+            "/v1/fleet",
+            ResponseFormat::Json,
+            get(get_fleet).put(update_fleet),
+        ),
+        ("/v1/fleet/retire", ResponseFormat::Json, post(retire)),
+        (
+            "/v1/fleet/slots/{slot}/give-away",
+            ResponseFormat::Json,
+            post(give_slot_away),
+        ),
+        (
+            "/v1/fleet/slots/{slot}/open",
+            ResponseFormat::Json,
+            post(open_slot),
+        ),
+    ]
 }
 
-#[derive(Deserialize)]
+#[derive(OpenApi)]
+#[openapi(paths(get_fleet, update_fleet, retire, give_slot_away, open_slot))]
+pub(super) struct Operations;
+
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(
     deny_unknown_fields,
     expecting = "an object such as {\"name\": \"eu-1\", \"version\": 2, \"clusters\": {}, \"slots\": []}"
 )]
+#[schema(as = FleetRequest)]
 struct UpdateBody {
+    /// The name of this cluster.
     name: String,
+    /// Whether this cluster is new in the fleet.
     #[serde(default)]
     joins: bool,
+    /// Version of `clusters`.
     version: u64,
     clusters: BTreeMap<String, ClusterBody>,
     #[serde(default)]
     slots: Vec<SlotRange>,
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(
     deny_unknown_fields,
     expecting = "an object such as {\"to\": \"eu-1\", \"max_closed_ms\": 2000}"
 )]
+#[schema(as = GiveAwayRequest)]
 struct GiveAwayBody {
+    /// The name of the next cluster.
     to: String,
+    /// How long the slot may stay closed.
+    #[schema(maximum = 60000)]
     max_closed_ms: u32,
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(
     deny_unknown_fields,
     expecting = "the answer of give-away at the old cluster, and the `cluster_id` of this one"
 )]
+#[schema(as = OpenSlotRequest)]
 struct OpenBody {
     cluster: String,
     cluster_id: String,
@@ -90,6 +122,13 @@ struct OpenBody {
     pinned: bool,
 }
 
+/// Show the fleet
+///
+/// The response has the clusters and the owners of the hash slots, as this cluster knows them. It is linearizable.
+#[utoipa::path(
+    get, path = "/v1/fleet", operation_id = "getFleet", tag = "fleet",
+    responses((status = 200, description = "The fleet", body = FleetBody)),
+)]
 async fn get_fleet(request: AdminRequest) -> Result<Response, Problem> {
     let Server::Node(admin) = &request.server else {
         return Err(Problem::new(ProblemCode::NotFound, "a replay has no fleet"));
@@ -105,6 +144,17 @@ async fn get_fleet(request: AdminRequest) -> Result<Response, Problem> {
     Ok(read.response(&body))
 }
 
+/// Tell this cluster about its fleet
+///
+/// The body has the clusters and the owners of hash slots. Needs the right `admin`.
+#[utoipa::path(
+    put, path = "/v1/fleet", operation_id = "updateFleet", tag = "fleet",
+    request_body = UpdateBody,
+    responses(
+        (status = 200, description = "An empty object", body = Object),
+        (status = 409, description = "membership-conflict"),
+    ),
+)]
 async fn update_fleet(
     State(admin): AdminState,
     caller: Caller,
@@ -138,10 +188,23 @@ async fn update_fleet(
             .collect(),
         slots,
     };
-    propose(&admin, FleetCommand::Update(update)).await??;
+    propose(&admin, FleetCommand::Update(update))
+        .await?
+        .map_err(fleet_problem)?;
     Ok(axum::Json(json!({})).into_response())
 }
 
+/// Remove this cluster from its fleet
+///
+/// The cluster must have given all its slots away. The body is an empty object. Needs the right `admin`.
+#[utoipa::path(
+    post, path = "/v1/fleet/retire", operation_id = "retireCluster", tag = "fleet",
+    request_body = Object,
+    responses(
+        (status = 200, description = "An empty object", body = Object),
+        (status = 409, description = "membership-conflict"),
+    ),
+)]
 async fn retire(
     State(admin): AdminState,
     caller: Caller,
@@ -149,21 +212,34 @@ async fn retire(
     body: Bytes,
 ) -> Result<Response, Problem> {
     let _body: BTreeMap<String, Value> = parse(&admin, &caller, &headers, &body)?;
-    propose(&admin, FleetCommand::Retire).await??;
+    propose(&admin, FleetCommand::Retire)
+        .await?
+        .map_err(fleet_problem)?;
     Ok(axum::Json(json!({})).into_response())
 }
 
-/// Closes a slot, waits until nothing in it is in use, and gives it away. If that takes too long, the slot opens again, and the
-/// answer names the claims that were in the way.
+/// Give a hash slot away
+///
+/// Closes the slot, waits until nothing in it is in use, and gives it away. If that takes too long, the slot opens
+/// again, and the response names the claims that were in the way. Needs the right `admin`.
+#[utoipa::path(
+    post, path = "/v1/fleet/slots/{slot}/give-away", operation_id = "giveSlotAway", tag = "fleet",
+    params(("slot" = u16, Path, description = "The number of the hash slot", maximum = 1023)),
+    request_body = GiveAwayBody,
+    responses(
+        (status = 200, description = "Whether the slot was given away", body = GiveAwayResult),
+        (status = 409, description = "membership-conflict"),
+    ),
+)]
 async fn give_slot_away(
     State(admin): AdminState,
     caller: Caller,
-    Path(slot): Path<u16>,
+    slot: SlotPath,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Problem> {
     let body: GiveAwayBody = parse(&admin, &caller, &headers, &body)?;
-    let slot = parse_slot(slot)?;
+    let slot = slot_in_path(slot)?;
     if body.max_closed_ms > CLOSED_MS_MAX {
         let text = format!("`max_closed_ms` must be at most {CLOSED_MS_MAX}");
         return Err(Problem::invalid(text));
@@ -173,7 +249,7 @@ async fn give_slot_away(
         to: body.to.into(),
         max_closed_ms: body.max_closed_ms,
     };
-    propose(&admin, close).await??;
+    propose(&admin, close).await?.map_err(fleet_problem)?;
     let mut holders = Vec::new();
     loop {
         let table = admin.table()?;
@@ -181,17 +257,18 @@ async fn give_slot_away(
         let change = table.reader().watch_slot(slot);
         match propose(&admin, FleetCommand::GiveAway { slot }).await? {
             Ok(FleetReply::GivenAway(handover)) => {
-                return Ok(axum::Json(handover_json(&handover)).into_response());
+                let body = GiveAwayResult::GivenAway(handover_body(&handover));
+                return Ok(axum::Json(body).into_response());
             }
             Err(FleetError::InUse(_)) => {}
             // The leader has opened the slot again.
             Err(FleetError::NotClosed(_)) => {
-                let holders: Vec<Value> = holders.iter().map(holder_json).collect();
-                let body = json!({ "outcome": "in-use", "holders": holders });
+                let holders = holders.iter().map(holder_body).collect();
+                let body = GiveAwayResult::InUse { holders };
                 return Ok(axum::Json(body).into_response());
             }
             Ok(FleetReply::Done) => unreachable!("a slot that is given away has a handover"),
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(fleet_problem(error)),
         }
         holders = table.reader().slot_holders(slot);
         if let Some(mut change) = change
@@ -204,37 +281,57 @@ async fn give_slot_away(
     }
 }
 
-fn handover_json(handover: &Handover) -> Value {
-    json!({
-        "outcome": "given-away",
-        "cluster": &*handover.owner.cluster,
-        "epoch": handover.owner.epoch,
-        "last_token": handover.last_token,
-        "revision": handover.revision.0,
-        "refused_claims": handover.refused_claims,
-    })
+fn handover_body(handover: &Handover) -> HandoverBody {
+    HandoverBody {
+        cluster: handover.owner.cluster.to_string(),
+        epoch: handover.owner.epoch,
+        last_token: handover.last_token,
+        revision: handover.revision.0,
+        refused_claims: handover.refused_claims,
+    }
 }
 
-fn holder_json(holder: &SlotHolder) -> Value {
-    json!({
-        "lock": holder.lock.as_str(),
-        "claim_id": holder.claim.info.claim_id.as_str(),
-        "identity": &*holder.claim.identity,
-    })
+fn holder_body(holder: &SlotHolder) -> SlotHolderBody {
+    SlotHolderBody {
+        lock: holder.lock.to_string(),
+        claim_id: holder.claim.info.claim_id.to_string(),
+        identity: holder.claim.identity.to_string(),
+    }
 }
 
+/// Open a hash slot in this cluster
+///
+/// The body has the numbers with which the old cluster gave the slot away, and the `cluster_id` of this one. Needs the
+/// right `admin`.
+#[utoipa::path(
+    post, path = "/v1/fleet/slots/{slot}/open", operation_id = "openSlot", tag = "fleet",
+    params(("slot" = u16, Path, description = "The number of the hash slot", maximum = 1023)),
+    request_body = OpenBody,
+    responses(
+        (status = 200, description = "An empty object", body = Object),
+        (status = 409, description = "membership-conflict"),
+    ),
+)]
 async fn open_slot(
     State(admin): AdminState,
     caller: Caller,
-    Path(slot): Path<u16>,
+    slot: SlotPath,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Problem> {
     let body: OpenBody = parse(&admin, &caller, &headers, &body)?;
     check_numbers([body.epoch, body.last_token, body.revision])?;
+    // The table knows only its ancestors, and not the clusters that were restored beside them.
+    let table = admin.table()?;
+    let is_restored = table
+        .reader()
+        .read(|it| !it.origin().predecessors.is_empty());
+    if is_restored && body.cluster_id != table.group().cluster_id() {
+        return Err(fleet_problem(FleetError::Restored));
+    }
     let open = OpenSlot {
         owner: SlotOwner {
-            slot: parse_slot(slot)?,
+            slot: slot_in_path(slot)?,
             cluster: body.cluster.into(),
             epoch: body.epoch,
         },
@@ -243,11 +340,13 @@ async fn open_slot(
         revision: Revision(body.revision),
         is_pinned: body.pinned,
     };
-    propose(&admin, FleetCommand::Open(open)).await??;
+    propose(&admin, FleetCommand::Open(open))
+        .await?
+        .map_err(fleet_problem)?;
     Ok(axum::Json(json!({})).into_response())
 }
 
-fn parse<T: for<'de> Deserialize<'de>>(
+fn parse<T: Serialize + DeserializeOwned>(
     admin: &AdminContext,
     caller: &Caller,
     headers: &HeaderMap,
@@ -264,6 +363,12 @@ async fn propose(
         Reply::Fleet(reply) => Ok(reply),
         other => unreachable!("a fleet command has the reply {other:?}"),
     }
+}
+
+fn slot_in_path(path: SlotPath) -> Result<HashSlot, Problem> {
+    let Path(number) = path
+        .map_err(|_| Problem::invalid(format!("the slot must be a number below {HASH_SLOTS}")))?;
+    parse_slot(number)
 }
 
 fn parse_slot(number: u16) -> Result<HashSlot, Problem> {
@@ -296,11 +401,9 @@ fn check_cluster_name(name: &str) -> Result<(), Problem> {
     }
 }
 
-impl From<FleetError> for Problem {
-    fn from(error: FleetError) -> Self {
-        match error {
-            FleetError::NotReady => unavailable(ProblemCode::NotReady, error),
-            _ => Self::new(ProblemCode::MembershipConflict, error.to_string()),
-        }
+fn fleet_problem(error: FleetError) -> Problem {
+    match error {
+        FleetError::NotReady => unavailable(ProblemCode::NotReady, error),
+        _ => Problem::new(ProblemCode::MembershipConflict, error.to_string()),
     }
 }

@@ -3,15 +3,15 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::clock_rate::ClockRate;
-use crate::core::backup::last_success::RecoveryTask;
-use crate::core::raft::group::RaftGroup;
-use crate::core::raft::status::{LogProgress, MemberStatus};
-use crate::core::sessions::replicated_table::{CurrentTable, ReplicatedTable};
-use crate::core::storage::data_dir::Storage;
-use crate::platform::clock::{BootClock, Clock, RawClock};
-use crate::telemetry::core_metrics::{CoreMetrics, CoreStats};
-use crate::telemetry::registry::Registry;
-use crate::tls::credentials::Credentials;
+use crate::backup::last_success::RecoveryTask;
+use crate::raft::group::RaftGroup;
+use crate::raft::status::{LogProgress, MemberStatus};
+use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
+use crate::storage::data_dir::Storage;
+use sidelock_platform::clock::{BootClock, Clock, RawClock};
+use sidelock_telemetry::core_metrics::{CoreMetrics, CoreStats};
+use sidelock_telemetry::registry::Registry;
+use sidelock_tls::credentials::Credentials;
 
 /// Clones update the same metrics.
 #[derive(Clone)]

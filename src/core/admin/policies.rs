@@ -1,54 +1,62 @@
-//! Policies of lock name prefixes: reads, and changes by operators with the right `admin`.
+//! Policies of lock name prefixes: changes by operators with the right `admin`.
 
-use std::sync::Arc;
-
+use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::State;
+use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Extension, Router};
+use axum::routing::put;
+use tokio::task::spawn_blocking;
+use utoipa::OpenApi;
 
-use super::authorization::{AdminRequest, authorize_and_parse, authorize_change};
-use super::consistent_read::{ALL_LOCKS, ConsistentRead};
+use super::authorization::{authorize_and_parse, authorize_change};
 use super::context::{AdminContext, AdminState};
-use super::problem::NO_CONTENT;
-use crate::core::auth::rules::Right;
-use crate::table::command::{Command, Policy};
-use crate::table::reply::Reply;
-use crate::tls::connection::ConnectionInfo;
-use crate::views::policies::{PolicyBody, PolicyList};
-use crate::views::problem::{Problem, ProblemCode};
-use crate::views::query::{QueryParams, path_name};
+use crate::auth::rules::Right;
+use crate::sessions::table_reader::TableReader;
+use sidelock_http::json::NO_CONTENT;
+use sidelock_http::locks::no_policy;
+use sidelock_http::route::{ResponseFormat, Route};
+use sidelock_table::apply::policy_set::single_changes;
+use sidelock_table::command::{Command, Policy};
+use sidelock_table::reply::Reply;
+use sidelock_table::version::Feature;
+use sidelock_tls::connection::ConnectionInfo;
+use sidelock_views::policies::{PolicyBody, PolicyList, PolicyReplacement};
+use sidelock_views::problem::Problem;
+use sidelock_views::query::{QueryParams, path_name};
 
-pub fn routes() -> Router<Arc<AdminContext>> {
-    let one = || get(get_policy).put(put_policy).delete(delete_policy);
-    Router::new()
-        .route("/v1/policies", get(list_policies))
+pub(super) fn routes() -> Vec<Route<AdminContext>> {
+    // The middleware has limited the body.
+    let replace = put(replace_policies).layer(DefaultBodyLimit::disable());
+    vec![
+        ("/v1/policies", ResponseFormat::Json, replace),
         // The policy of all locks has the empty prefix.
-        .route("/v1/policies/", one())
-        .route("/v1/policies/{prefix}", one())
+        (
+            "/v1/policies/",
+            ResponseFormat::Json,
+            put(put_policy).delete(delete_policy),
+        ),
+        (
+            "/v1/policies/{prefix}",
+            ResponseFormat::Json,
+            put(put_policy).delete(delete_policy),
+        ),
+    ]
 }
 
-pub(super) async fn list_policies(request: AdminRequest) -> Result<Response, Problem> {
-    let read = read_policies(&request).await?;
-    Ok(read.response(&PolicyList::new(&read.reader.policies())))
-}
+#[derive(OpenApi)]
+#[openapi(paths(replace_policies, put_policy, delete_policy))]
+pub(super) struct Operations;
 
-pub(super) async fn get_policy(request: AdminRequest) -> Result<Response, Problem> {
-    let prefix = path_name(&request.uri)?;
-    let read = read_policies(&request).await?;
-    let policies = read.reader.policies();
-    let policy = policies.get(prefix.as_str());
-    let policy = policy.ok_or_else(|| no_policy(&prefix))?;
-    Ok(read.response(&PolicyBody::new(&prefix, policy)))
-}
-
-async fn read_policies(request: &AdminRequest) -> Result<ConsistentRead, Problem> {
-    let query = QueryParams::parse(&request.uri, &["consistency"])?;
-    ConsistentRead::begin(request, ALL_LOCKS, query.consistency()?).await
-}
-
+/// Set the policy of a prefix
+///
+/// The body replaces the whole policy. Needs the right `admin`.
+#[utoipa::path(
+    put, path = "/v1/policies/{prefix}", operation_id = "putPolicy", tag = "locks",
+    params(("prefix" = String, Path, description = "The prefix, percent-encoded. It may be empty")),
+    request_body = PolicyBody,
+    responses((status = 204, description = "The policy is in force")),
+)]
 async fn put_policy(
     State(admin): AdminState,
     caller: Option<Extension<ConnectionInfo>>,
@@ -63,6 +71,14 @@ async fn put_policy(
     set_policy(&admin, &prefix, Some(policy)).await
 }
 
+/// Delete the policy of a prefix
+///
+/// The policy of the next shorter prefix then applies. Needs the right `admin`.
+#[utoipa::path(
+    delete, path = "/v1/policies/{prefix}", operation_id = "deletePolicy", tag = "locks",
+    params(("prefix" = String, Path, description = "The prefix, percent-encoded. It may be empty")),
+    responses((status = 204, description = "The policy is deleted")),
+)]
 async fn delete_policy(
     State(admin): AdminState,
     caller: Option<Extension<ConnectionInfo>>,
@@ -70,7 +86,7 @@ async fn delete_policy(
 ) -> Result<Response, Problem> {
     let prefix = path_name(&uri)?;
     authorize_change(&admin, caller.as_deref(), (Right::Admin, ""))?;
-    let known = admin.table()?.reader().policies();
+    let known = admin.confirmed_table().await?.reader().policies();
     if !known.contains_key(prefix.as_str()) {
         return Err(no_policy(&prefix));
     }
@@ -83,14 +99,57 @@ async fn set_policy(
     policy: Option<Policy>,
 ) -> Result<Response, Problem> {
     let prefix = prefix.into();
-    match admin.propose(Command::SetPolicy { prefix, policy }).await? {
-        Reply::PolicySet(Ok(())) => Ok(NO_CONTENT.into_response()),
-        Reply::PolicySet(Err(error)) => Err(Problem::invalid(error.to_string())),
-        other => unreachable!("a policy has the reply {other:?}"),
-    }
+    let _guard = admin.policy_changes.lock().await;
+    propose_changes(admin, vec![Command::SetPolicy { prefix, policy }]).await
 }
 
-fn no_policy(prefix: &str) -> Problem {
-    let text = format!("there is no policy for the prefix {prefix:?}");
-    Problem::new(ProblemCode::NotFound, text)
+/// Replace all policies
+///
+/// The node checks the whole set, and replaces the present one in one log entry. Needs the right `admin`.
+#[utoipa::path(
+    put, path = "/v1/policies", operation_id = "replacePolicies", tag = "locks",
+    request_body = PolicyReplacement,
+    responses((status = 204, description = "The policies are in force")),
+)]
+async fn replace_policies(
+    State(admin): AdminState,
+    caller: Option<Extension<ConnectionInfo>>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Problem> {
+    let right = (Right::Admin, "");
+    let PolicyReplacement { items } =
+        authorize_and_parse(&admin, caller.as_deref(), right, &headers, &body)?;
+    QueryParams::parse(&uri, &[])?;
+    let _guard = admin.policy_changes.lock().await;
+    let reader = admin.confirmed_table().await?.reader().clone();
+    // The checks of a large set would hold up the other tasks of this thread.
+    let planned = spawn_blocking(move || replacement_commands(&reader, &PolicyList { items }));
+    let commands = planned.await.expect("checking policies does not panic");
+    propose_changes(&admin, commands.map_err(Problem::invalid)?).await
+}
+
+fn replacement_commands(reader: &TableReader, wanted: &PolicyList) -> Result<Vec<Command>, String> {
+    let wanted = wanted.to_set()?;
+    if reader.read(|table| table.has(Feature::PolicySets)) {
+        return Ok(vec![Command::ReplacePolicies(wanted)]);
+    }
+    let changes = single_changes(&reader.policies(), &wanted).map_err(|it| it.to_string())?;
+    let command = |(prefix, policy)| Command::SetPolicy { prefix, policy };
+    Ok(changes.into_iter().map(command).collect())
+}
+
+async fn propose_changes(
+    admin: &AdminContext,
+    commands: Vec<Command>,
+) -> Result<Response, Problem> {
+    for reply in admin.propose_entry(commands).await? {
+        match reply {
+            Reply::PolicySet(Ok(())) => {}
+            Reply::PolicySet(Err(error)) => return Err(Problem::invalid(error.to_string())),
+            other => unreachable!("a policy has the reply {other:?}"),
+        }
+    }
+    Ok(NO_CONTENT.into_response())
 }

@@ -3,16 +3,12 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, header};
 
-use crate::core::membership::change::MembershipError;
-use crate::core::raft::group::{ProposeError, ReadError};
-use crate::views::problem::{Problem, ProblemCode};
+use crate::membership::change::MembershipError;
+use crate::raft::group::{ProposeError, ReadError};
+use sidelock_views::problem::{Problem, ProblemCode};
 
-/// The status of a request that was accepted, but is not finished yet.
-pub(super) const ACCEPTED: StatusCode = StatusCode::ACCEPTED;
-pub(super) const CREATED: StatusCode = StatusCode::CREATED;
-pub(super) const NO_CONTENT: StatusCode = StatusCode::NO_CONTENT;
 /// When to try again if nobody knows how long the cause lasts.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -21,12 +17,11 @@ pub(super) fn unavailable(code: ProblemCode, detail: impl Display) -> Problem {
     Problem::new(code, detail.to_string()).with_retry_after(RETRY_AFTER)
 }
 
-/// Only the reserved connections are left, which are for probes. This one is closed after the response.
-pub(in crate::core) fn connections_exhausted() -> Problem {
+/// Only the reserved connections are left, which are for probes.
+pub(crate) fn connections_exhausted() -> Problem {
     let text =
         "all connections of this node are in use: only /livez, /readyz and /metrics are available";
-    let close = HeaderValue::from_static("close");
-    unavailable(ProblemCode::NotReady, text).with_header(header::CONNECTION, close)
+    unavailable(ProblemCode::NotReady, text)
 }
 
 /// `leader` is the leader's `HOST:PORT` for operators, if another node leads. The middleware completes `Location`.

@@ -5,55 +5,51 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router, middleware};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::authorization::check_origin;
 use super::context::ReplayContext;
-use super::{closures, history, lock_views, policies, ui};
-use crate::core::backup::replay::{MoveError, Target};
-use crate::table::id::{LockName, Revision};
-use crate::ui::index;
-use crate::views::problem::{Problem, ProblemCode};
-use crate::views::request_body::read_body;
+use super::{closures, ui};
+use crate::backup::replay::{MoveError, Target};
+use sidelock_http::json_object::parse_document;
+use sidelock_http::locks;
+use sidelock_http::server::{method_not_allowed, render_problems};
+use sidelock_table::id::{LockName, Revision};
+use sidelock_ui::index;
+use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_views::request_body::read_body;
 
 const PATH: &str = "/v1/replay";
 
-pub(in crate::core) fn router(context: Arc<ReplayContext>) -> Router {
-    Router::new()
+pub(crate) fn router(context: Arc<ReplayContext>) -> Router {
+    let mut router = ui::routes();
+    for (path, _, methods) in locks::routes::<ReplayContext>() {
+        router = router.route(path, methods);
+    }
+    router
         .route("/", get(list_paths))
         .route(PATH, get(get_status).post(change_revision))
-        .route("/v1/policies", get(policies::list_policies))
-        .route("/v1/policies/", get(policies::get_policy))
-        .route("/v1/policies/{prefix}", get(policies::get_policy))
         .route("/v1/closures", get(closures::list_closures))
-        .merge(lock_views::routes())
-        .merge(history::routes())
-        .merge(ui::routes())
         .fallback(async || Problem::new(ProblemCode::NotFound, "a replay does not have this path"))
+        .method_not_allowed_fallback(method_not_allowed)
         .layer(middleware::from_fn(check_request))
+        .layer(middleware::from_fn(render_problems))
         .with_state(context)
 }
 
-/// Refuses changes, and turns the problems of all handlers into responses.
-async fn check_request(request: Request, next: Next) -> Response {
-    let path = request.uri().path().to_owned();
-    let is_move = path == PATH && request.method() == Method::POST;
-    let mut response = match check_origin(&request) {
-        Err(problem) => problem.into_response(),
-        Ok(()) if is_move || request.method().is_safe() => next.run(request).await,
-        Ok(()) => {
-            let text = "this is a replay of a backup: it only shows the past. Change the running cluster instead";
-            Problem::new(ProblemCode::MethodNotAllowed, text).into_response()
-        }
-    };
-    match response.extensions_mut().remove::<Problem>() {
-        Some(problem) => problem.render(&path, ""),
-        None => response,
+/// Refuses changes.
+async fn check_request(request: Request, next: Next) -> Result<Response, Problem> {
+    check_origin(&request)?;
+    let is_move = request.uri().path() == PATH && request.method() == Method::POST;
+    if !is_move && !request.method().is_safe() {
+        let text = "this is a replay of a backup: it only shows the past. Change the running cluster instead";
+        return Err(Problem::new(ProblemCode::MethodNotAllowed, text));
     }
+    Ok(next.run(request).await)
 }
 
 async fn list_paths(headers: HeaderMap) -> Response {
@@ -66,7 +62,7 @@ async fn get_status(State(context): State<Arc<ReplayContext>>) -> Json<Value> {
 }
 
 /// The body has one of these members.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(
     rename_all = "lowercase",
     expecting = "one of {\"revision\": 42}, {\"next\": \"orders/42\"} and {\"previous\": \"orders/42\"}"
@@ -84,9 +80,7 @@ async fn change_revision(
     request: Request,
 ) -> Result<Json<Value>, Problem> {
     let body = read_body(request).await?;
-    let body =
-        serde_json::from_slice(&body).map_err(|error| Problem::invalid(error.to_string()))?;
-    let target = parse_target(body)?;
+    let target = parse_target(parse_document(&body)?)?;
     let replay = Arc::clone(&context);
     let moved = tokio::task::spawn_blocking(move || replay.replay.move_to(&target)).await;
     moved.expect("a move does not panic")?;

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
 
-use crate::core::auth::access::Rights;
-use crate::core::backup::replayed_table::ReplayedTable;
-use crate::core::sessions::table_reader::{TableReader, copy_closures, copy_policies};
-use crate::table::Table;
-use crate::table::command::{Closure, PolicySet};
-use crate::table::id::{LockName, Revision};
-use crate::table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use crate::table::views::locks::{HistoryPage, HistoryQuery, HistoryView, ListQuery, LockView};
+use crate::auth::access::Rights;
+use crate::backup::replayed_table::ReplayedTable;
+use crate::sessions::table_reader::{TableReader, copy_closures, copy_policies};
+use sidelock_table::Table;
+use sidelock_table::command::{Closure, PolicySet};
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
+use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView, ListQuery, LockView};
 
 /// Every client of a replay may read all of it, so only a node needs the rights of the caller.
 pub(super) enum TableSource {
@@ -22,7 +22,7 @@ pub(super) enum TableSource {
 }
 
 impl TableSource {
-    fn read<R>(&self, read: impl FnOnce(&Table) -> R) -> R {
+    pub(super) fn read<R>(&self, read: impl FnOnce(&Table) -> R) -> R {
         match self {
             Self::Node(reader) => reader.read(read),
             Self::Replay(replayed) => read(replayed.table()),
@@ -58,9 +58,14 @@ impl TableSource {
         }
     }
 
-    pub(super) async fn history_after(&self, rights: &Rights, query: HistoryQuery) -> HistoryPage {
+    pub(super) async fn history_after(
+        &self,
+        rights: &Rights,
+        query: HistoryQuery,
+        wait: Duration,
+    ) -> HistoryPage {
         match self {
-            Self::Node(reader) => reader.history_after(rights, query, Duration::ZERO).await,
+            Self::Node(reader) => reader.history_after(rights, query, wait).await,
             Self::Replay(replayed) => replayed.history_after(&query),
         }
     }

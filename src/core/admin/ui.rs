@@ -7,18 +7,19 @@ use axum::extract::FromRequestParts;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use axum::routing::get;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::authorization::AdminRequest;
 use super::cluster_status::cluster_status;
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
 use super::context::Server;
 use super::problem::unavailable;
-use crate::config::limits;
-use crate::table::views::locks::Consistency;
-use crate::ui;
-use crate::views::diagnostics;
-use crate::views::problem::{Problem, ProblemCode};
+use sidelock_config::limits;
+use sidelock_table::views::locks::Consistency;
+use sidelock_ui as ui;
+use sidelock_views::diagnostics;
+use sidelock_views::fleet::directory::MISSING_FIELD;
+use sidelock_views::problem::{Problem, ProblemCode};
 
 pub fn routes<S>() -> Router<S>
 where
@@ -32,12 +33,23 @@ where
         .route("/ui/{*file}", get(static_file))
 }
 
+/// Show the index of the API
+///
+/// The response has the version and the most important paths. Browsers are redirected to `/ui`.
+#[utoipa::path(
+    get, path = "/", operation_id = "getIndex", tag = "node",
+    responses(
+        (status = 200, description = "The version and the most important paths", body = serde_json::Value),
+        (status = 307, description = "Redirect to `/ui`, if `Accept` contains text/html"),
+    ),
+)]
 pub(super) async fn index(headers: HeaderMap) -> Response {
     let paths = [
         ("cluster", "/v1/cluster"),
         ("locks", "/v1/locks"),
         ("ready", "/readyz"),
         ("metrics", "/metrics"),
+        ("openapi", "/openapi.json"),
         ("ui", "/ui"),
     ];
     ui::index(&headers, "sidelock core", &paths)
@@ -71,12 +83,22 @@ async fn page_data(request: &AdminRequest) -> Value {
     let mut data = Map::new();
     data.insert("version".to_owned(), env!("CARGO_PKG_VERSION").into());
     let (name, server) = match &request.server {
-        Server::Node(node) => ("cluster", cluster_status(&node.local_node).await),
+        Server::Node(node) => ("cluster", json!(cluster_status(&node.local_node).await)),
         Server::Replay(context) => ("replay", context.status().await),
     };
     data.insert(name.to_owned(), server);
     let read = ConsistentRead::begin(request, ALL_LOCKS, Consistency::Available).await;
+    if read
+        .as_ref()
+        .is_err_and(|problem| problem.code() == ProblemCode::Forbidden)
+    {
+        data.insert("forbidden".to_owned(), true.into());
+    }
     if let Ok(read) = read {
+        let missing = read.freshness.missing_names();
+        if !missing.is_empty() {
+            data.insert(MISSING_FIELD.to_owned(), missing.into());
+        }
         let queries =
             diagnostics::overview_queries(limits::CONTENDED_DEFAULT, limits::DEADLOCKS_DEFAULT);
         for (name, query) in queries {

@@ -2,16 +2,18 @@
 
 use std::sync::Arc;
 
+use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
+use super::issuer_keys::IssuerKeys;
 use super::jwt::JwtVerifier;
 use super::rules::{AccessRules, Right};
-use crate::config::watched_file::WatchedFile;
-use crate::mutants::{self, Mutant};
-use crate::tls::connection::ConnectionInfo;
-use crate::tls::credentials::Credentials;
-use crate::tls::listener::ClientAuth;
+use sidelock_config::watched_file::WatchedFile;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_tls::connection::ConnectionInfo;
+use sidelock_tls::credentials::Credentials;
+use sidelock_tls::listener::ClientAuth;
 
 /// Without credentials, everybody may do everything; the node then listens only on its own machine.
 #[derive(Debug, Clone, Default)]
@@ -20,12 +22,19 @@ pub struct AccessControl {
     pub credentials: Option<Credentials>,
     pub rules: Option<Arc<WatchedFile<AccessRules>>>,
     /// Lets sidecars use a token instead of a certificate.
-    pub jwt_verifier: Option<Arc<WatchedFile<JwtVerifier>>>,
+    pub jwt_verifier: Option<TokenKeys>,
+}
+
+/// The source of the keys that verify tokens.
+#[derive(Debug, Clone)]
+pub enum TokenKeys {
+    File(Arc<WatchedFile<JwtVerifier>>),
+    Issuer(Arc<IssuerKeys>),
 }
 
 impl AccessControl {
     /// Sidecars need no certificate if they can use tokens.
-    pub(in crate::core) fn client_auth(&self) -> ClientAuth {
+    pub(crate) fn client_auth(&self) -> ClientAuth {
         match self.jwt_verifier {
             Some(_) => ClientAuth::Optional,
             None => ClientAuth::Required,
@@ -33,13 +42,17 @@ impl AccessControl {
     }
 
     /// The rights of a connection, by its certificate.
-    pub(in crate::core) fn rights(&self, caller: Option<&ConnectionInfo>) -> Rights {
+    pub(crate) fn rights(&self, caller: Option<&ConnectionInfo>) -> Rights {
         self.identity_rights(caller.and_then(|caller| caller.identity.clone()))
     }
 
     /// The rights of a sidecar, by its certificate or else by its token.
-    pub(in crate::core) fn authenticate<T>(&self, request: &Request<T>) -> Result<Rights, Status> {
-        let rights = self.rights(request.extensions().get::<ConnectionInfo>());
+    pub(crate) async fn authenticate(
+        &self,
+        caller: Option<&ConnectionInfo>,
+        headers: &MetadataMap,
+    ) -> Result<Rights, Status> {
+        let rights = self.rights(caller);
         if rights.identity().is_some() || self.credentials.is_none() {
             return Ok(rights);
         }
@@ -50,11 +63,17 @@ impl AccessControl {
         let verifier = self.jwt_verifier.as_ref();
         let verifier =
             verifier.ok_or_else(|| reject("use a client certificate with an identity"))?;
-        let header = request.metadata().get("authorization");
+        let header = headers.get("authorization");
         let token = header
             .and_then(|header| header.to_str().ok()?.strip_prefix("Bearer "))
             .ok_or_else(|| reject("use a client certificate with an identity, or a token"))?;
-        let subject = verifier.current().verify(token);
+        let verifier = match verifier {
+            TokenKeys::File(file) => file.current(),
+            TokenKeys::Issuer(keys) => keys.verifier_for(token).await.ok_or_else(|| {
+                Status::unavailable("this node has no keys of the token issuer yet: see its log")
+            })?,
+        };
+        let subject = verifier.verify(token);
         let subject = subject.map_err(|error| reject(&format!("invalid token: {error}")))?;
         Ok(self.identity_rights(Some(subject)))
     }
@@ -68,12 +87,12 @@ impl AccessControl {
     }
 
     /// Accepts only calls of other nodes, which have the same identity as this one.
-    pub(in crate::core) fn nodes_only(&self) -> NodesOnly {
+    pub(crate) fn nodes_only(&self) -> NodesOnly {
         NodesOnly(self.credentials.clone())
     }
 
     /// Reloads certificates, rules and keys when their files change. Never ends.
-    pub(in crate::core) async fn watch_files(&self) {
+    pub(crate) async fn watch_files(&self) {
         let certificates = async {
             if let Some(credentials) = &self.credentials {
                 credentials.watch().await;
@@ -85,8 +104,10 @@ impl AccessControl {
             }
         };
         let token_keys = async {
-            if let Some(verifier) = &self.jwt_verifier {
-                verifier.watch().await;
+            match &self.jwt_verifier {
+                Some(TokenKeys::File(file)) => file.watch().await,
+                Some(TokenKeys::Issuer(keys)) => keys.watch().await,
+                None => {}
             }
         };
         tokio::join!(certificates, rules, token_keys);
@@ -141,7 +162,7 @@ fn is_granted(rules: &AccessRules, identity: &str, right: Right, name: &str) -> 
 
 /// See [`AccessControl::nodes_only`].
 #[derive(Debug, Clone)]
-pub(in crate::core) struct NodesOnly(Option<Credentials>);
+pub(crate) struct NodesOnly(Option<Credentials>);
 
 impl Interceptor for NodesOnly {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {

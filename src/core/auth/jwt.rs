@@ -1,4 +1,4 @@
-//! Verifies JSON Web Tokens (RFC 7519), such as Kubernetes projects into pods, with a local key set (RFC 7517).
+//! Verifies JSON Web Tokens (RFC 7519), such as Kubernetes projects into pods, with a key set (RFC 7517).
 //!
 //! Unlike leases, tokens expire by the wall clock. A stream that was opened with a token does not end when the token does.
 
@@ -9,7 +9,7 @@ use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde::Deserialize;
 
-use crate::tls::identity::IDENTITY_BYTES_MAX;
+use sidelock_tls::identity::IDENTITY_BYTES_MAX;
 
 /// Kubernetes uses RS256 or ES256. Algorithms with a shared secret are never accepted.
 const ALGORITHMS: [Algorithm; 4] = [
@@ -49,6 +49,12 @@ impl JwtVerifier {
             return Err("it contains no key".to_owned());
         }
         Ok(Self { keys, issuer })
+    }
+
+    /// Whether the token names a key that is not in this set.
+    pub(super) fn lacks_key_of(&self, token: &str) -> bool {
+        let id = decode_header(token).ok().and_then(|header| header.kid);
+        id.is_some_and(|id| self.keys.find(&id).is_none())
     }
 
     /// Returns the subject of a valid token.

@@ -1,6 +1,7 @@
 //! Authentication and authorization of sidecars, nodes and operators.
 
 pub mod access;
+pub mod issuer_keys;
 pub mod jwt;
 pub mod redact;
 pub mod rules;

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use super::access::Rights;
 use super::rules::Right;
-use crate::table::state::lock_table::HistoryEvent;
-use crate::table::views::diagnostics::DiagnosticResult;
-use crate::table::views::locks::HistoryView;
-use crate::wire::v1;
-use crate::wire::v1::event::Event;
-use crate::wire::v1::operation_reply::Outcome;
-use crate::wire::v1::refusal::Refusal;
+use sidelock_table::state::lock_table::HistoryEvent;
+use sidelock_table::views::diagnostics::DiagnosticResult;
+use sidelock_table::views::locks::HistoryView;
+use sidelock_wire::v1;
+use sidelock_wire::v1::event::Event;
+use sidelock_wire::v1::operation_reply::Outcome;
+use sidelock_wire::v1::refusal::Refusal;
 
-pub(in crate::core) fn history(rights: &Rights, records: &mut [HistoryView]) {
+pub(crate) fn history(rights: &Rights, records: &mut [HistoryView]) {
     for view in records {
         let record = &mut view.record;
         let names = record.locks.iter().map(|lock| lock.name.as_str());
@@ -39,11 +39,7 @@ pub(in crate::core) fn history(rights: &Rights, records: &mut [HistoryView]) {
 }
 
 /// Removes the records without a readable lock under the prefix, and the names that the reader may not see in the others.
-pub(in crate::core) fn history_under(
-    rights: &Rights,
-    prefix: &str,
-    records: &mut Vec<HistoryView>,
-) {
+pub(crate) fn history_under(rights: &Rights, prefix: &str, records: &mut Vec<HistoryView>) {
     history(rights, records);
     records.retain(|view| {
         let mut locks = view.record.locks.iter();
@@ -52,7 +48,7 @@ pub(in crate::core) fn history_under(
 }
 
 /// Only explanations of a single lock need this. All other diagnostics require the right to read all locks.
-pub(in crate::core) fn diagnostics(rights: &Rights, result: &mut DiagnosticResult) {
+pub(crate) fn diagnostics(rights: &Rights, result: &mut DiagnosticResult) {
     let DiagnosticResult::LockExplanation(explanation) = result else {
         return;
     };
@@ -68,7 +64,7 @@ pub(in crate::core) fn diagnostics(rights: &Rights, result: &mut DiagnosticResul
 }
 
 /// Frames contain other locks in the cycles of deadlocks.
-pub(in crate::core) fn frame(rights: &Rights, frame: &mut v1::CoreFrame) {
+pub(crate) fn frame(rights: &Rights, frame: &mut v1::CoreFrame) {
     for reply in &mut frame.replies {
         if let Some(Outcome::Refused(refusal)) = &mut reply.outcome {
             redact_refusal(rights, refusal);
@@ -88,7 +84,7 @@ pub(in crate::core) fn frame(rights: &Rights, frame: &mut v1::CoreFrame) {
 }
 
 /// Removes the names of other locks from a refusal.
-pub(in crate::core) fn durable_reply(rights: &Rights, reply: &mut v1::DurableReply) {
+pub(crate) fn durable_reply(rights: &Rights, reply: &mut v1::DurableReply) {
     use v1::durable_reply::Reply;
     let claim = match &mut reply.reply {
         Some(Reply::Refused(refusal)) => return redact_refusal(rights, refusal),

@@ -2,6 +2,8 @@
 
 use serde::Deserialize;
 
+use sidelock_config::yaml::Document;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Right {
@@ -33,19 +35,52 @@ struct Rule {
     may: Vec<Right>,
 }
 
+impl Rule {
+    fn check(&self) -> Result<(), &'static str> {
+        if self.identities.iter().any(String::is_empty) {
+            return Err("an identity is empty");
+        }
+        let is_about_locks = self.may.iter().any(|right| *right != Right::Admin);
+        if is_about_locks && self.prefixes.is_empty() {
+            return Err("a rule about locks needs `prefixes`; use [\"\"] for all locks");
+        }
+        Ok(())
+    }
+
+    /// Why a valid rule can hardly mean what its author intended.
+    fn warning(&self) -> Option<&'static str> {
+        let is_limited = !self.prefixes.is_empty() && !self.prefixes.contains(&String::new());
+        let mut texts = self.identities.iter().chain(&self.prefixes);
+        if self.may.contains(&Right::Admin) && is_limited {
+            Some("`prefixes` does not limit the right `admin`")
+        } else if self.prefixes.iter().any(|it| it.contains('*')) {
+            Some("`*` is no wildcard in a prefix")
+        } else if self
+            .identities
+            .iter()
+            .any(|it| it.trim_end_matches('*').contains('*'))
+        {
+            Some("`*` is a wildcard only at the end of an identity")
+        } else if texts.any(|it| it.contains(", ") || it.contains(" - ")) {
+            Some("one list item looks like several; check its quotes and indentation")
+        } else {
+            None
+        }
+    }
+}
+
 impl AccessRules {
     /// # Errors
-    /// A message for operators. Errors of the YAML parser contain line and column.
+    /// A message for operators. It names the line.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
-        let rules: Self = serde_yaml_ng::from_slice(text).map_err(|error| error.to_string())?;
-        for rule in &rules.rules {
-            if rule.identities.iter().any(String::is_empty) {
-                return Err("an identity is empty".to_owned());
-            }
-            let is_about_locks = rule.may.iter().any(|right| *right != Right::Admin);
-            if is_about_locks && rule.prefixes.is_empty() {
-                let text = "a rule about locks needs `prefixes`; use [\"\"] for all locks";
-                return Err(text.to_owned());
+        let document = Document::parse(text, "the key `rules`")?;
+        // A blank list allows nothing. To refuse it would keep the rights that somebody has just commented out.
+        let rules: Self = document.deserialize()?;
+        for (index, (rule, node)) in rules.rules.iter().zip(document.items("rules")).enumerate() {
+            rule.check()
+                .map_err(|problem| document.error_at(node, problem))?;
+            if let Some(warning) = rule.warning() {
+                tracing::warn!(rule = index + 1, warning, "suspicious access rule");
             }
         }
         Ok(rules)
@@ -102,6 +137,29 @@ rules:
   - identities: [ops]
     may: [admin]
 "#;
+
+    #[test]
+    fn rules_that_cannot_mean_what_they_say_get_a_warning() {
+        let warning = |identity: &str, prefix: &str, right| {
+            let (identities, prefixes) = (vec![identity.to_owned()], vec![prefix.to_owned()]);
+            Rule {
+                identities,
+                prefixes,
+                may: vec![right],
+            }
+            .warning()
+        };
+        assert_eq!(warning("shop-*", "shop/", Right::Claim), None);
+        assert_eq!(warning("ops", "", Right::Admin), None);
+        for (identity, prefix, right, words) in [
+            ("ops", "shop/", Right::Admin, "does not limit"),
+            ("shop", "shop/*", Right::Claim, "no wildcard"),
+            ("*-shop", "shop/", Right::Claim, "only at the end"),
+            ("shop, bank", "shop/", Right::Claim, "like several"),
+        ] {
+            assert!(warning(identity, prefix, right).unwrap().contains(words));
+        }
+    }
 
     #[test]
     fn what_no_rule_allows_is_denied() {

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use crate::core::storage::error::StorageError;
+use crate::storage::error::StorageError;
+use sidelock_table::token_floor::FloorError;
 
 /// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -17,11 +18,8 @@ pub enum BackupError {
     Damaged { path: String, detail: String },
     #[error("{path} was replaced while it was being replayed: start the replay again")]
     Replaced { path: String },
-    #[error(
-        "the clock of this machine shows the year {year}, and the tokens of a restored cluster depend on it: set the clock, \
-         then start the node again"
-    )]
-    Clock { year: u64 },
+    #[error(transparent)]
+    Floor(#[from] FloorError),
 }
 
 impl BackupError {

@@ -10,34 +10,48 @@ use tokio::sync::mpsc;
 
 use super::last_success::RecoveryTask;
 use super::reader::{MAGIC, end_of};
-use crate::core::sessions::replicated_table::ReplicatedTable;
-use crate::core::storage::data_dir::Storage;
-use crate::core::storage::frames::FrameWriter;
-use crate::core::storage::keys;
-use crate::core::storage::snapshot_file::SnapshotFile;
-use crate::core::storage::stored_messages::decode_message;
-use crate::platform::storage_engine::{KeyReader, Keyspace};
-use crate::wire::disk;
+use crate::sessions::replicated_table::ReplicatedTable;
+use crate::storage::data_dir::Storage;
+use crate::storage::frames::FrameWriter;
+use crate::storage::keys;
+use crate::storage::snapshot_file::SnapshotFile;
+use crate::storage::stored_messages::decode_message;
+use sidelock_platform::storage_engine::{KeyReader, Keyspace};
+use sidelock_wire::disk;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// Chunks that wait for the reader.
 const CHUNKS_MAX: usize = 4;
 /// A backup reads no faster, so that claims are hardly slower meanwhile: 16 MiB a second.
 const CHUNK_INTERVAL: Duration = Duration::from_micros(15_600);
+/// How long a backup waits for a quorum: longer than an election, shorter than the patience of clients.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A backup that is being written.
 pub struct BackupStream {
     /// What the backup will contain.
     pub end: disk::BackupEnd,
+    /// Whether a quorum has confirmed that the backup contains everything that was acknowledged before it began.
+    pub is_confirmed: bool,
     /// The bytes of the file. The backup is complete when this ends without an error.
     pub chunks: mpsc::Receiver<io::Result<Bytes>>,
 }
 
-/// Copies the table as this node has applied it.
+/// Copies the table as this node has applied it. Without a quorum, the backup is marked and does not count as a success. It is
+/// still written, because this node may be the last one. The backup of a drill does not count either: nobody keeps it.
 ///
 /// # Errors
 /// If the Raft group has stopped, or if the disk fails.
-pub async fn start_backup(storage: &Storage, table: &ReplicatedTable) -> io::Result<BackupStream> {
+pub async fn start_backup(
+    storage: &Storage,
+    table: &ReplicatedTable,
+    purpose: RecoveryTask,
+) -> io::Result<BackupStream> {
+    let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, table.reader().wait_until_confirmed());
+    let is_confirmed = confirmed.await.is_ok();
+    if !is_confirmed {
+        tracing::warn!("writing a backup that no quorum has confirmed");
+    }
     let group = table.group();
     let snapshot = group.raft().get_snapshot().await;
     let snapshot = snapshot.map_err(io::Error::other)?;
@@ -47,9 +61,11 @@ pub async fn start_backup(storage: &Storage, table: &ReplicatedTable) -> io::Res
     let job = BackupJob {
         header: disk::BackupHeader {
             cluster_id: group.cluster_id().to_owned(),
-            version: env!("SIDELOCK_VERSION").to_owned(),
+            version: sidelock_platform::VERSION.to_owned(),
             has_snapshot: snapshot.is_some(),
             times: revision_times(table),
+            unix_ms: sidelock_platform::clock::unix_nanos() / 1_000_000,
+            is_unconfirmed: !is_confirmed,
         },
         snapshot: snapshot.map(|it| it.snapshot),
         first_index: first.map_or(0, |id| id.index + 1),
@@ -64,13 +80,21 @@ pub async fn start_backup(storage: &Storage, table: &ReplicatedTable) -> io::Res
             chunk: Vec::with_capacity(CHUNK_BYTES),
         };
         let written = job.write(view, writer);
-        let written = written.and_then(|()| RecoveryTask::Backup.record_success(&data_dir));
+        let written =
+            written.and_then(|()| match is_confirmed && purpose == RecoveryTask::Backup {
+                true => RecoveryTask::Backup.record_success(&data_dir),
+                false => Ok(()),
+            });
         if let Err(error) = written {
             // The caller may have stopped reading.
             sender.blocking_send(Err(error)).ok();
         }
     }))?;
-    Ok(BackupStream { end, chunks })
+    Ok(BackupStream {
+        end,
+        is_confirmed,
+        chunks,
+    })
 }
 
 struct BackupJob {

@@ -10,15 +10,15 @@ use openraft::EntryPayload;
 use sha2::{Digest, Sha256};
 
 use super::error::BackupError;
-use crate::core::raft_codec;
-use crate::core::raft_types::LogEntry;
-use crate::core::storage::frames::{FrameReader, Magic};
-use crate::core::storage::stored_table::load_table;
-use crate::core::storage::{keys, snapshot_file};
-use crate::mutants::{self, Mutant};
-use crate::table::invariants::checker;
-use crate::table::{Command, Table};
-use crate::wire::disk;
+use crate::raft_codec;
+use crate::raft_types::LogEntry;
+use crate::storage::frames::{FrameReader, Magic};
+use crate::storage::stored_table::load_table;
+use crate::storage::{keys, snapshot_file};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_table::invariants::checker;
+use sidelock_table::{Command, Table};
+use sidelock_wire::disk;
 
 /// The first bytes of a backup of format 1.
 pub(super) const MAGIC: &Magic = b"SLBACK01";
@@ -42,6 +42,10 @@ pub struct BackupSummary {
     /// How many locks are in use.
     pub locks: u64,
     pub sessions: u64,
+    /// When the backup was taken, by the clock of its node.
+    pub unix_ms: Option<u64>,
+    /// Whether the node could not confirm with a quorum that it was up to date.
+    pub is_unconfirmed: bool,
 }
 
 /// A backup from which the table is rebuilt step by step.
@@ -55,6 +59,7 @@ pub struct BackupReader {
     entries: u64,
     /// The commands of the last applied entry that are still to be applied.
     commands: VecDeque<Command>,
+    entry_unix_ms: u64,
     end: Option<disk::BackupEnd>,
 }
 
@@ -95,6 +100,7 @@ impl BackupReader {
             index,
             entries: 0,
             commands: VecDeque::new(),
+            entry_unix_ms: 0,
             end: None,
         })
     }
@@ -115,6 +121,11 @@ impl BackupReader {
         times.map(|time| (time.revision, time.unix_ms))
     }
 
+    /// When the leader proposed the last applied command, if the log has that time.
+    pub fn entry_unix_ms(&self) -> Option<u64> {
+        (self.entry_unix_ms > 0).then_some(self.entry_unix_ms)
+    }
+
     /// Applies the next command of the log. `false` after the last one.
     ///
     /// # Errors
@@ -122,7 +133,8 @@ impl BackupReader {
     pub fn apply_next(&mut self) -> Result<bool, BackupError> {
         loop {
             if let Some(command) = self.commands.pop_front() {
-                self.table.apply(self.index.unwrap_or(0), &command);
+                self.table
+                    .apply_at(self.index.unwrap_or(0), self.entry_unix_ms, &command);
                 return Ok(true);
             }
             if !self.begin_entry()? {
@@ -141,6 +153,7 @@ impl BackupReader {
             return Err(self.damaged(format!("entry {index} does not follow the entry before it")));
         }
         if let EntryPayload::Normal(batch) = &entry.payload {
+            self.entry_unix_ms = batch.unix_ms();
             self.commands.extend(batch.commands().iter().cloned());
         }
         self.index = Some(index);
@@ -159,7 +172,12 @@ impl BackupReader {
             return Err(self.damaged("its log does not lead to the state that its end describes"));
         }
         checker::check(&self.table).map_err(|violation| self.damaged(violation))?;
+        // Earlier releases wrote only the times of revisions.
+        let unix_ms = Some(self.header.unix_ms).filter(|ms| *ms > 0);
+        let unix_ms = unix_ms.or(self.header.times.last().map(|time| time.unix_ms));
         let summary = BackupSummary {
+            unix_ms,
+            is_unconfirmed: self.header.is_unconfirmed,
             cluster_id: self.header.cluster_id.into(),
             version: self.header.version,
             index: end.index,
@@ -183,10 +201,7 @@ impl BackupReader {
         match record {
             Some(disk::backup_record::Record::Entry(entry)) => {
                 let entry = raft_codec::entry_from_proto(entry);
-                entry.map(Some).map_err(|error| match error.is_newer() {
-                    true => BackupError::newer(&self.path),
-                    false => self.damaged(error),
-                })
+                entry.map(Some).map_err(|_| BackupError::newer(&self.path))
             }
             Some(disk::backup_record::Record::End(end)) => {
                 let ended = self.frames.expect_end();
@@ -194,7 +209,7 @@ impl BackupReader {
                 self.end = Some(end);
                 Ok(None)
             }
-            None => Err(self.damaged("it has a record of an unknown kind")),
+            None => Err(BackupError::newer(&self.path)),
         }
     }
 

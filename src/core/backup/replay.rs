@@ -10,9 +10,9 @@ use tokio::sync::{Mutex as FairMutex, OwnedMutexGuard};
 use super::error::BackupError;
 use super::replayed_table::ReplayedTable;
 use super::revision_times::RevisionTimes;
-use crate::table::id::{LockName, Revision};
-use crate::table::views::locks::{HistoryQuery, PAGE_MAX};
-use crate::views::history::format_time;
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::views::locks::{HistoryQuery, PAGE_MAX};
+use sidelock_views::history::format_time;
 
 /// How many commands are applied before readers get their turn: some milliseconds.
 const STEP_COMMANDS: usize = 64;
@@ -22,6 +22,8 @@ pub struct Replay {
     path: PathBuf,
     cluster_id: String,
     times: RevisionTimes,
+    /// The times in the log. They are exact, but earlier releases wrote none.
+    logged_times: BTreeMap<Revision, u64>,
     /// The table before the log, and after it.
     first: Revision,
     last: Revision,
@@ -69,13 +71,18 @@ impl Replay {
         let first = table.revision();
         let mut events = BTreeMap::new();
         let mut seen = first;
+        let mut logged_times = BTreeMap::new();
         while table.apply_next()? {
+            if let Some(unix_ms) = table.entry_unix_ms().filter(|_| table.revision() > seen) {
+                logged_times.insert(table.revision(), unix_ms);
+            }
             index_events(&table, &mut seen, &mut events);
         }
         Ok(Self {
             path: path.to_owned(),
             cluster_id: table.cluster_id().to_owned(),
             times: table.times().clone(),
+            logged_times,
             first,
             last: table.revision(),
             events,
@@ -164,7 +171,9 @@ impl Replay {
         let state = |revision: Revision| {
             let mut state = Map::new();
             state.insert("revision".into(), json!(revision.0));
-            if let Some(time) = self.times.latest(revision).and_then(format_time) {
+            let logged = self.logged_times.get(&revision).copied();
+            let time = logged.or_else(|| self.times.latest(revision));
+            if let Some(time) = time.and_then(format_time) {
                 state.insert("time".into(), json!(time));
             }
             state
@@ -187,9 +196,9 @@ fn index_events(
     let now = table.revision();
     while *seen < now {
         let page = table.table().history_after(&HistoryQuery {
-            prefix: String::new(),
             after: *seen,
             limit: PAGE_MAX,
+            ..HistoryQuery::default()
         });
         *seen = page.up_to;
         let records = page.records.iter();

@@ -6,12 +6,13 @@ use std::time::Duration;
 use super::error::BackupError;
 use super::reader::BackupReader;
 use super::revision_times::RevisionTimes;
-use crate::platform::clock::unix_nanos;
-use crate::table::Table;
-use crate::table::id::{LockName, Revision};
-use crate::table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use crate::table::views::locks::{HistoryPage, HistoryQuery, HistoryView};
-use crate::views::freshness::Freshness;
+use sidelock_platform::clock::unix_nanos;
+use sidelock_table::Table;
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::state::record_details::RecordTime;
+use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
+use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView};
+use sidelock_views::freshness::Freshness;
 
 /// Begins with the table before the first entry of the log.
 pub struct ReplayedTable {
@@ -46,6 +47,10 @@ impl ReplayedTable {
 
     pub fn revision(&self) -> Revision {
         self.table().counters().revision
+    }
+
+    pub(super) fn entry_unix_ms(&self) -> Option<u64> {
+        self.reader.entry_unix_ms()
     }
 
     pub(super) fn times(&self) -> &RevisionTimes {
@@ -98,12 +103,15 @@ impl ReplayedTable {
             linearizable: false,
             age: Duration::from_millis(age_ms.unwrap_or(u32::MAX.into())),
             mode: "replay",
+            missing_clusters: Vec::new(),
         }
     }
 
     fn fill_times(&self, records: &mut [HistoryView]) {
         for view in records {
-            view.unix_ms = self.times.latest_event(view.revision);
+            if view.record.details.time == RecordTime::Unlogged {
+                view.unix_ms = self.times.latest_event(view.revision);
+            }
         }
     }
 }

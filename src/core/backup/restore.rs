@@ -1,25 +1,19 @@
 //! Starts a new cluster from a backup. One node loads it, and the others get the state as a snapshot.
 //!
-//! The table decides what becomes of sessions and claims, see [`crate::table::apply::restore`].
+//! The table decides what becomes of sessions and claims, see [`sidelock_table::apply::restore`].
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::error::BackupError;
 use super::reader::{self, BackupReader};
-use crate::config::duration::HumanDuration;
-use crate::config::limits::SESSION_TTL_DEFAULT;
-use crate::core::storage::state_machine::InitialState;
-use crate::platform::clock;
-use crate::table::Table;
-use crate::table::apply::restore::{NUMBERS_SKIPPED, RestorePoint};
-
-/// A cluster grants fewer tokens than this in a second. So two clusters that are restored from the same backup, one second
-/// after the other, never grant the same token.
-const NUMBERS_PER_SECOND: u64 = 1 << 20;
-const SECONDS_PER_YEAR: u64 = 31_556_952;
-/// The years in which the clock of a machine is believed. After the last one, the numbers would become too large.
-const CLOCK_YEARS: std::ops::Range<u64> = 2025..2100;
+use crate::storage::state_machine::InitialState;
+use sidelock_config::duration::HumanDuration;
+use sidelock_config::limits::SESSION_TTL_DEFAULT;
+use sidelock_platform::{clock, private_files};
+use sidelock_table::Table;
+use sidelock_table::apply::restore::RestorePoint;
+use sidelock_table::token_floor::{TokenFloor, UsedNumbers, restore_floor};
 
 /// The backup from which a new cluster starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,13 +21,15 @@ pub struct RestoreOptions {
     pub path: PathBuf,
     /// How long nobody is granted a lock. `None`: until all sessions of the backup are certainly over.
     pub quarantine: Option<Duration>,
+    /// All tokens of the new cluster are greater, whatever the clock shows.
+    pub token_floor: Option<u64>,
 }
 
 /// A backup that was checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSource {
     pub options: RestoreOptions,
-    /// SHA-256 of the file, in hex. All nodes of the new cluster need the same file.
+    /// SHA-256 of the file, in hex, and the token floor if there is one. All nodes of the new cluster need the same.
     pub checksum: String,
 }
 
@@ -51,7 +47,18 @@ impl RestoreSource {
             locks = summary.locks,
             "backup is complete"
         );
+        if private_files::is_world_readable(&options.path) {
+            tracing::warn!(
+                file = %options.path.display(),
+                "other users can read the backup, which contains the ids of durable claims: run chmod 600 on it"
+            );
+        }
         let checksum = reader::checksum(&options.path)?;
+        // Only one node loads the backup. It must not miss a floor that was passed to another.
+        let checksum = match options.token_floor {
+            Some(floor) => format!("{checksum}+{floor}"),
+            None => checksum,
+        };
         Ok(Self { options, checksum })
     }
 
@@ -60,40 +67,47 @@ impl RestoreSource {
     /// # Errors
     /// If the backup cannot be used, or if the clock of this machine is wrong.
     pub fn initial_state(&self) -> Result<InitialState, BackupError> {
-        initial_state(
-            &self.options.path,
-            self.options.quarantine,
-            clock::unix_nanos() / 1_000_000_000,
-        )
+        initial_state(&self.options)
     }
 }
 
-/// `now` is the Unix time in seconds. It can only raise the numbers of the new cluster.
-fn initial_state(
-    path: &Path,
-    quarantine: Option<Duration>,
-    now: u64,
-) -> Result<InitialState, BackupError> {
-    let year = 1970 + now / SECONDS_PER_YEAR;
-    if !CLOCK_YEARS.contains(&year) {
-        return Err(BackupError::Clock { year });
-    }
-    let (mut table, summary) = BackupReader::open(path)?.finish()?;
+fn initial_state(options: &RestoreOptions) -> Result<InitialState, BackupError> {
+    let (mut table, summary) = BackupReader::open(&options.path)?.finish()?;
+    let now_ms = clock::unix_nanos() / 1_000_000;
     let counters = table.counters();
-    let used = summary
-        .index
-        .max(counters.last_token)
-        .max(counters.revision.0);
-    let floor = (used + NUMBERS_SKIPPED).max(now * NUMBERS_PER_SECOND);
-    let quarantine = quarantine.unwrap_or_else(|| longest_session_ttl(&table));
+    let used = UsedNumbers {
+        greatest: summary
+            .index
+            .max(counters.last_token)
+            .max(counters.revision.0),
+        clock_lead: table.origin().clock_lead,
+        unix_ms: summary.unix_ms.unwrap_or(now_ms),
+    };
+    let TokenFloor { floor, clock_lead } = restore_floor(used, now_ms, options.token_floor)?;
+    if clock_lead > used.clock_lead {
+        tracing::warn!(
+            floor,
+            "tokens are ahead of the clock: take a new backup now, because restoring an earlier one needs --token-floor"
+        );
+    }
+    if summary.is_unconfirmed {
+        tracing::warn!(
+            "no quorum confirmed this backup: it may lack changes that were made before it was taken"
+        );
+    }
+    let quarantine = options
+        .quarantine
+        .unwrap_or_else(|| longest_session_ttl(&table));
     tracing::warn!(
+        floor,
         quarantine = %HumanDuration(quarantine),
         "restoring a cluster: nobody is granted a lock during the quarantine. Durable claims that were taken or renewed after \
-         the backup can last for up to 24 h; --quarantine 24h excludes a second holder beside them, too"
+         the backup can last for up to 31 days; a --quarantine of their longest lease excludes a second holder beside them, too"
     );
     table.restore(&RestorePoint {
         predecessor: summary.cluster_id,
         floor,
+        clock_lead,
         quarantine_ms: u32::try_from(quarantine.as_millis()).unwrap_or(u32::MAX),
     });
     Ok(InitialState {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::table::id::Revision;
+use sidelock_table::id::Revision;
 
 /// Pairs of a revision and a Unix time in milliseconds, oldest first. For revisions between two of them, only bounds are
 /// known.

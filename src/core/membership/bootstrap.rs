@@ -10,12 +10,12 @@ use tokio::time::sleep;
 use super::bootstrap_plan::{BootstrapPlan, address_conflict, plan_bootstrap};
 use super::local_node::LocalNode;
 use super::peer_client::PeerCallError;
-use crate::core::backup::error::BackupError;
-use crate::core::backup::restore::RestoreSource;
-use crate::core::raft::group::RaftGroup;
-use crate::core::raft_types::{Member, Membership, raft_id};
-use crate::core::storage::disk_identity::ClusterBinding;
-use crate::core::storage::state_machine::InitialState;
+use crate::backup::error::BackupError;
+use crate::backup::restore::RestoreSource;
+use crate::raft::group::RaftGroup;
+use crate::raft_types::{Member, Membership, raft_id};
+use crate::storage::disk_identity::ClusterBinding;
+use crate::storage::state_machine::InitialState;
 
 /// How often the peers are asked while the cluster forms.
 const PEER_POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::raft_types::{DiskId, Member};
+use crate::raft_types::{DiskId, Member};
 
 /// One entry of `--peers`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,7 +157,7 @@ fn find_misconfiguration(
             && first.backup_checksum != answer.backup_checksum
         {
             return Some(format!(
-                "nodes {other} and {node_id} were not started with the same backup: pass --restore with the same file to all nodes, or to none"
+                "nodes {other} and {node_id} were not started with the same backup: pass --restore with the same file to all nodes, or to none, and the same --token-floor"
             ));
         }
         if let Some(other) = disks.insert(answer.disk_id, node_id) {

@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 use super::incarnation::{next_incarnation, with_retired};
 use super::local_node::LocalNode;
 use super::peer_client::PeerCallError;
-use crate::core::raft::group::RaftGroup;
-use crate::core::raft::status::MemberStatus;
-use crate::core::raft_types::{Member, TypeConfig};
+use crate::raft::group::RaftGroup;
+use crate::raft::status::MemberStatus;
+use crate::raft_types::{Member, TypeConfig};
 
 /// Time to commit one change of the membership.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,10 +7,10 @@ use tokio::time::sleep;
 
 use super::change::{MembershipError, MembershipManager};
 use super::local_node::LocalNode;
-use crate::core::raft::group::{ProposeError, RaftGroup};
-use crate::core::raft::status::MemberStatus;
-use crate::table::command::Command;
-use crate::table::version;
+use crate::raft::group::{ProposeError, RaftGroup};
+use crate::raft::status::MemberStatus;
+use sidelock_table::command::Command;
+use sidelock_table::version;
 
 /// How often the leader of a new cluster repeats a failed attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::raft_types::Member;
+use crate::raft_types::Member;
 
 /// The incarnation of a node's next disk, greater than all before; `None` if there are no numbers left.
 pub fn next_incarnation(members: &[Member], node_id: u16) -> Option<u16> {

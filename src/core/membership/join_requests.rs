@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::core::raft_types::Member;
-use crate::platform::clock::Instant;
+use crate::raft_types::Member;
+use sidelock_platform::clock::Instant;
 
 /// A further request replaces the oldest one.
 const JOIN_REQUESTS_MAX: usize = 64;

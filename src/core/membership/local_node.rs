@@ -8,17 +8,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::bootstrap_plan::{ConfiguredPeer, NodeInfo};
 use super::join_requests::JoinRequests;
 use super::peer_client::PeerClient;
-use crate::core::backup::restore::RestoreSource;
-use crate::core::raft::group::{CurrentGroup, RaftGroup};
-use crate::core::raft::peer_addresses::PeerAddresses;
-use crate::core::raft::status::{LogProgress, MemberStatus};
-use crate::core::raft_types::{Member, Membership, split_raft_id};
-use crate::core::storage::data_dir::Storage;
-use crate::core::storage::disk_identity::{ClusterBinding, Departure, DiskIdentity};
-use crate::core::storage::state_machine::InitialState;
-use crate::platform::clock::SharedClock;
-use crate::table::version;
-use crate::wire::v1;
+use crate::backup::restore::RestoreSource;
+use crate::raft::group::{CurrentGroup, RaftGroup};
+use crate::raft::peer_addresses::PeerAddresses;
+use crate::raft::status::{LogProgress, MemberStatus};
+use crate::raft_types::{Member, Membership, split_raft_id};
+use crate::storage::data_dir::Storage;
+use crate::storage::disk_identity::{ClusterBinding, Departure, DiskIdentity};
+use crate::storage::state_machine::InitialState;
+use sidelock_platform::clock::SharedClock;
+use sidelock_table::version;
+use sidelock_wire::v1;
 
 pub struct LocalNodeConfig {
     pub node_id: u16,

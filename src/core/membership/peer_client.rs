@@ -7,13 +7,13 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::bootstrap_plan::{ConfiguredPeer, NodeInfo};
-use crate::config::address;
-use crate::core::raft::messages::{parse_disk_id, parse_node_id};
-use crate::core::raft::network::PeerChannels;
-use crate::core::raft_codec::member_to_proto;
-use crate::core::raft_types::Member;
-use crate::wire::v1;
-use crate::wire::v1::membership_client::MembershipClient;
+use crate::raft::messages::{parse_disk_id, parse_node_id};
+use crate::raft::network::PeerChannels;
+use crate::raft_codec::member_to_proto;
+use crate::raft_types::Member;
+use sidelock_config::address;
+use sidelock_wire::v1;
+use sidelock_wire::v1::membership_client::MembershipClient;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer, because this call may change the membership.

@@ -7,8 +7,8 @@ use tokio::time::sleep;
 
 use super::change::{CATCH_UP_LAG_MAX, MembershipManager};
 use super::local_node::LocalNode;
-use crate::core::raft::group::RaftGroup;
-use crate::core::raft::status::{LogProgress, MemberStatus};
+use crate::raft::group::RaftGroup;
+use crate::raft::status::{LogProgress, MemberStatus};
 
 /// How often the leader looks for a node that should lead instead.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -13,12 +13,12 @@ use tokio::time::sleep;
 
 use super::bootstrap_plan::address_conflict;
 use super::local_node::LocalNode;
-use crate::core::raft::group::RaftGroup;
-use crate::core::raft::leadership::Leadership;
-use crate::core::raft_codec::member_to_proto;
-use crate::core::raft_types::Member;
-use crate::core::storage::disk_identity::Departure;
-use crate::wire::v1;
+use crate::raft::group::RaftGroup;
+use crate::raft::leadership::Leadership;
+use crate::raft_codec::member_to_proto;
+use crate::raft_types::Member;
+use crate::storage::disk_identity::Departure;
+use sidelock_wire::v1;
 
 /// An election usually takes less time, so only a longer loss of the leader needs a check.
 const CHECK_DELAY: Duration = Duration::from_secs(1);

@@ -8,12 +8,12 @@ use super::change::MembershipManager;
 use super::incarnation::has_left;
 use super::local_node::LocalNode;
 use super::peer_client::process_nonce_from_bytes;
-use crate::core::raft::group::RaftGroup;
-use crate::core::raft_codec::member_from_proto;
-use crate::core::raft_types::Member;
-use crate::core::storage::disk_identity::ClusterBinding;
-use crate::wire::v1;
-use crate::wire::v1::membership_server::{Membership, MembershipServer};
+use crate::raft::group::RaftGroup;
+use crate::raft_codec::member_from_proto;
+use crate::raft_types::Member;
+use crate::storage::disk_identity::ClusterBinding;
+use sidelock_wire::v1;
+use sidelock_wire::v1::membership_server::{Membership, MembershipServer};
 
 pub struct MembershipService {
     node: LocalNode,

@@ -11,7 +11,7 @@ use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::timeout;
 
-use crate::core::raft_types::{LogId, TypeConfig};
+use crate::raft_types::{LogId, TypeConfig};
 
 /// How long a commit waits for the next entries. The followers of an idle cluster lag by this time.
 pub const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
@@ -84,7 +84,7 @@ mod tests {
     use tokio_stream::wrappers::ReceiverStream;
 
     use super::*;
-    use crate::core::raft_types::{LogEntry, Vote};
+    use crate::raft_types::{LogEntry, Vote};
 
     fn log_id(index: u64) -> LogId {
         LogId {

@@ -14,14 +14,14 @@ use tokio::time::timeout;
 
 use super::leadership::{Leadership, publish_leadership};
 use super::network::ReplicaId;
-use crate::core::raft_types::{CommandBatch, Member, StoredMembership, TypeConfig};
-use crate::core::storage::data_dir::Storage;
-use crate::core::storage::error::StorageError;
-use crate::core::storage::snapshot_file::SnapshotFile;
-use crate::core::storage::state_machine::{AppliedTable, StateMachine};
-use crate::table::command::Command;
-use crate::table::reply::Reply;
-use crate::telemetry::traces::SpanHandle;
+use crate::raft_types::{CommandBatch, Member, StoredMembership, TypeConfig};
+use crate::storage::data_dir::Storage;
+use crate::storage::error::StorageError;
+use crate::storage::snapshot_file::SnapshotFile;
+use crate::storage::state_machine::{AppliedTable, StateMachine};
+use sidelock_table::command::Command;
+use sidelock_table::reply::Reply;
+use sidelock_telemetry::traces::SpanHandle;
 
 /// If an entry is not applied within this time, the outcome of the proposal counts as unknown.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -134,6 +134,7 @@ struct RaftGroupInner {
     replica_id: ReplicaId,
     raft: openraft::Raft<TypeConfig, StateMachine>,
     applied_table: AppliedTable,
+    is_migrated: bool,
     leadership: watch::Receiver<Leadership>,
 }
 
@@ -172,6 +173,7 @@ impl RaftGroup {
             replica_id,
             raft,
             applied_table,
+            is_migrated: storage.is_migrated(),
             leadership,
         }));
         Ok((group, Box::pin(publisher)))
@@ -188,16 +190,17 @@ impl RaftGroup {
     /// # Errors
     /// See [`ProposeError`]. Only `NotLeader` means that nothing has happened.
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Vec<Reply>, ProposeError> {
-        self.propose_traced(commands, &Arc::default()).await
+        self.propose_traced(commands, 0, &Arc::default()).await
     }
 
-    /// Like [`RaftGroup::propose`], traced below a span.
+    /// Like [`RaftGroup::propose`], traced below a span, and with the time of day for history.
     ///
     /// # Errors
     /// See [`RaftGroup::propose`].
     pub async fn propose_traced(
         &self,
         commands: Vec<Command>,
+        unix_ms: u64,
         span: &Arc<SpanHandle>,
     ) -> Result<Vec<Reply>, ProposeError> {
         if let Err(fatal) = &self.0.raft.metrics().borrow_watched().running_state {
@@ -205,7 +208,7 @@ impl RaftGroup {
         }
         let count = commands.len();
         let _commit_span = span.child("raft.commit", None);
-        let batch = CommandBatch::new(commands).with_span(span);
+        let batch = CommandBatch::proposed_at(unix_ms, commands).with_span(span);
         let write = self.0.raft.client_write(batch);
         let response = match timeout(PROPOSE_TIMEOUT, write).await {
             Err(_elapsed) => return Err(ProposeError::UnknownOutcome),
@@ -282,6 +285,11 @@ impl RaftGroup {
 
     pub fn cluster_id(&self) -> &str {
         &self.0.replica_id.cluster_id
+    }
+
+    /// See [`Storage::is_migrated`].
+    pub fn is_migrated(&self) -> bool {
+        self.0.is_migrated
     }
 
     pub fn raft_id(&self) -> u64 {

@@ -7,8 +7,8 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use crate::core::raft_types::{Member, TypeConfig};
-use crate::core::storage::state_machine::StateMachine;
+use crate::raft_types::{Member, TypeConfig};
+use crate::storage::state_machine::StateMachine;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leadership {
@@ -32,6 +32,15 @@ pub struct MemberList {
     pub nodes: Vec<(u64, String)>,
 }
 
+/// A node whose disk fails aborts its tasks, but still answers operators. It must not go on naming a leader.
+struct ResetOnDrop<'a>(&'a watch::Sender<Leadership>);
+
+impl Drop for ResetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(Leadership::default());
+    }
+}
+
 /// Publishes the leadership whenever it changes, until the Raft group stops.
 ///
 /// openraft's metrics keep naming a leader that has died until there is a new one. After a restart, they name the leader
@@ -41,6 +50,7 @@ pub(super) async fn publish_leadership(
     sender: watch::Sender<Leadership>,
     lease: Duration,
 ) {
+    let _reset = ResetOnDrop(&sender);
     let mut metrics = raft.metrics();
     let mut server = raft.server_metrics();
     let mut probe = tokio::time::interval(lease / 2);
@@ -81,7 +91,6 @@ pub(super) async fn publish_leadership(
             Err(_) => break,
         }
     }
-    sender.send_replace(Leadership::default());
 }
 
 fn publish_change(sender: &watch::Sender<Leadership>, now: Leadership) {

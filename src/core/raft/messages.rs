@@ -6,12 +6,12 @@ use openraft::raft::{
 };
 use prost::Message;
 
-use crate::core::raft_codec::{
+use crate::raft_codec::{
     entry_from_bytes, entry_to_bytes, log_id_from_proto, log_id_to_proto, snapshot_meta_from_proto,
     snapshot_meta_to_proto, vote_from_proto, vote_to_proto,
 };
-use crate::core::raft_types::{DiskId, SnapshotMeta, TypeConfig, Vote};
-use crate::wire::{disk, v1};
+use crate::raft_types::{DiskId, SnapshotMeta, TypeConfig, Vote};
+use sidelock_wire::{disk, v1};
 
 /// A message lacks a field, or has an impossible value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

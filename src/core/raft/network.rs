@@ -21,18 +21,17 @@ use tonic::{Code, Status, Streaming};
 use super::commit_merger;
 use super::messages::{self, MalformedMessage};
 use super::peer_addresses::PeerAddresses;
-use crate::core::raft_codec::vote_to_proto;
-use crate::core::raft_types::{Member, TypeConfig, Vote, split_raft_id};
-use crate::core::storage::snapshot_file::{Snapshot, SnapshotFile};
-use crate::tls::connector::Connector;
-use crate::wire::v1;
-use crate::wire::v1::raft_client::RaftClient;
+use crate::raft_codec::vote_to_proto;
+use crate::raft_types::{Member, TypeConfig, Vote, split_raft_id};
+use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
+use sidelock_tls::connector::Connector;
+use sidelock_wire::v1;
+use sidelock_wire::v1::raft_client::RaftClient;
 
 /// Bytes of a message between nodes. The log reader returns far less.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A stream on which a reply is due ends after this time without any reply. openraft then opens another one.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection without any incoming data is probed after this time, and closed if the probe gets no answer within the
 /// same time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -53,6 +52,7 @@ impl ReplicaId {
     pub fn route_to(&self, to: u64) -> v1::Route {
         v1::Route {
             cluster_id: self.cluster_id.to_string(),
+            reads_migrated: true,
             from: self.raft_id,
             to,
         }
@@ -85,7 +85,6 @@ impl PeerChannels {
             return Ok(channel.clone());
         }
         let channel = Endpoint::from_shared(format!("http://{address}"))?
-            .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_INTERVAL)
             .keep_alive_while_idle(true)

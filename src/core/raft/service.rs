@@ -9,12 +9,12 @@ use tonic::{Request, Response, Status, Streaming};
 use super::group::{CurrentGroup, RaftGroup};
 use super::messages::{self, MalformedMessage};
 use super::network::MESSAGE_BYTES_MAX;
-use crate::core::raft_codec::vote_to_proto;
-use crate::core::raft_types::TypeConfig;
-use crate::core::storage::data_dir::Storage;
-use crate::core::storage::snapshot_file::{IncomingSnapshot, Snapshot, SnapshotFile};
-use crate::wire::v1;
-use crate::wire::v1::raft_server::{Raft, RaftServer};
+use crate::raft_codec::vote_to_proto;
+use crate::raft_types::TypeConfig;
+use crate::storage::data_dir::Storage;
+use crate::storage::snapshot_file::{IncomingSnapshot, Snapshot, SnapshotFile};
+use sidelock_wire::v1;
+use sidelock_wire::v1::raft_server::{Raft, RaftServer};
 
 /// Returns the group of this node if the message is meant for it.
 ///
@@ -32,6 +32,12 @@ pub fn check_route(current: &CurrentGroup, route: Option<&v1::Route>) -> Result<
     if route.to != group.raft_id() {
         return Err(Status::failed_precondition(
             "the message is for another node",
+        ));
+    }
+    // Entries from a leader of the first release would be applied by other rules here than there.
+    if group.is_migrated() && !route.reads_migrated {
+        return Err(Status::failed_precondition(
+            "this node has migrated its data directory: upgrade all other nodes",
         ));
     }
     if route.from == 0 || route.from == group.raft_id() {

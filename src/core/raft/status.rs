@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use openraft::async_runtime::WatchReceiver as _;
 
 use super::group::RaftGroup;
-use crate::core::raft_types::{LogId, Member};
+use crate::raft_types::{LogId, Member};
 
 /// Indexes of the log on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

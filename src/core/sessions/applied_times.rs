@@ -10,8 +10,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::table::id::Revision;
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::Revision;
 
 const FILE_NAME: &str = "applied-times";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";

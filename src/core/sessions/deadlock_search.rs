@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use crate::core::storage::state_machine::AppliedTable;
-use crate::table::command::Command;
-use crate::table::deadlock::background_search::BackgroundSearch;
+use crate::storage::state_machine::AppliedTable;
+use sidelock_table::command::Command;
+use sidelock_table::deadlock::background_search::BackgroundSearch;
 
 /// Pause between two steps. A step takes less time, so that a search leaves most of a processor core to others.
 pub const SEARCH_PAUSE: Duration = Duration::from_millis(10);

@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use super::queries::{DurableCaller, QueryHandler, QueryResult, proposal_error, read_error};
 use super::table_reader::ClaimPlace;
-use crate::core::auth::access::Rights;
-use crate::core::auth::redact;
-use crate::core::auth::rules::Right;
-use crate::table::claim::LockRequest;
-use crate::table::command::{
-    Change, Command, ConsentVote, DurableRelease, LeaseRenewal, Take, Transaction,
+use crate::auth::access::Rights;
+use crate::auth::redact;
+use crate::auth::rules::Right;
+use sidelock_table::claim::LockRequest;
+use sidelock_table::command::{
+    Change, Command, Compare, ConsentVote, DurableRelease, LeaseRenewal, Take, Transaction,
 };
-use crate::table::durable::key_view::LONGEST_TTL_MS;
-use crate::table::id::{ClaimId, Revision, SessionId};
-use crate::table::reply::{DurableReply, Refusal, Reply as TableReply};
-use crate::table::version::Feature;
-use crate::wire::convert::durable::DurableRequest;
-use crate::wire::v1;
-use crate::wire::v1::query_reply::Reply;
+use sidelock_table::durable::key_view::LONGEST_TTL_MS;
+use sidelock_table::durable::view::DurableStage;
+use sidelock_table::id::{ClaimId, Revision, SessionId};
+use sidelock_table::reply::{DurableReply, Refusal, Reply as TableReply, VoteReply};
+use sidelock_table::version::Feature;
+use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::v1;
+use sidelock_wire::v1::query_reply::Reply;
 
 /// How often and for how long to look whether a new cluster has the newest table version.
 const FINALIZE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -55,11 +56,13 @@ impl QueryHandler {
             }
             DurableRequest::Vote(vote) => {
                 let identity = caller.identity().clone();
-                let vote = ConsentVote { identity, ..vote };
-                self.propose_durable(Command::Vote(vote)).await
+                self.vote(ConsentVote { identity, ..vote }).await
             }
             DurableRequest::Transact(transaction) => {
-                self.transact(*transaction, rights, caller.session).await
+                let compares = transaction.compares.clone();
+                let is_read = transaction.changes.is_empty();
+                let reply = self.transact(*transaction, rights, caller.session).await?;
+                Ok(self.without_delegations(reply, &compares, is_read).await)
             }
             DurableRequest::ListConsents => {
                 self.ensure_linearizable().await?;
@@ -68,6 +71,9 @@ impl QueryHandler {
             }
         };
         let mut reply = reply?;
+        if let DurableReply::Refused(refusal) = &reply {
+            self.proposer.telemetry().record_refusal(refusal);
+        }
         if let DurableReply::Keys(reply) = &mut reply {
             self.reader.fill_key_times(&mut reply.keys);
         }
@@ -93,6 +99,18 @@ impl QueryHandler {
         self.propose_durable(Command::Take(Box::new(take))).await
     }
 
+    async fn vote(&self, vote: ConsentVote) -> DurableResult {
+        self.ensure_linearizable().await?;
+        let resolved = self
+            .reader
+            .read(|table| table.resolve_vote_id(&vote.claim_id));
+        let Some(claim_id) = resolved else {
+            return Ok(DurableReply::Voted(VoteReply::UnknownClaim));
+        };
+        let vote = ConsentVote { claim_id, ..vote };
+        self.propose_durable(Command::Vote(vote)).await
+    }
+
     /// Without changes, the keys are only read, which needs no log entry.
     async fn transact(
         &self,
@@ -104,11 +122,12 @@ impl QueryHandler {
         if !names.all(|name| rights.allows(Right::Claim, name)) {
             return Err(v1::QueryError::Forbidden);
         }
+        self.expire_overdue(&transaction.compares).await?;
         if transaction.changes.is_empty() {
             self.ensure_linearizable().await?;
             return Ok(self.reader.keys(&transaction.compares));
         }
-        if !self.has_transactions().await {
+        if !self.has_feature(transaction.needed_feature()).await {
             let text = "some nodes may run an earlier release: finish the upgrade with `sidelock cluster finalize`";
             return Ok(DurableReply::Refused(Refusal::Invalid(text.into())));
         }
@@ -128,10 +147,51 @@ impl QueryHandler {
         self.propose_durable(command).await
     }
 
+    /// As in Redis, a key ends when it is used after its TTL, without waiting for the next tick of the timers.
+    async fn expire_overdue(&self, compares: &[Compare]) -> Result<(), v1::QueryError> {
+        let overdue = self.reader.overdue_keys(compares);
+        if !overdue.is_empty() {
+            let expired = self.proposer.propose(Command::ExpireLeases(overdue)).await;
+            expired.map_err(|error| proposal_error(&error))?;
+        }
+        Ok(())
+    }
+
+    /// A sidecar may have the delegation of a lock without using it. As for other reads, it must report its claims.
+    async fn without_delegations(
+        &self,
+        reply: DurableReply,
+        compares: &[Compare],
+        is_read: bool,
+    ) -> DurableReply {
+        let DurableReply::Keys(mut reply) = reply else {
+            return reply;
+        };
+        let keys = reply.keys.iter();
+        let delegated = keys.filter(|key| key.holder.as_ref().is_some_and(|it| it.is_delegated));
+        let delegated: Vec<_> = delegated.map(|key| key.lock.clone()).collect();
+        if !delegated.is_empty() && (is_read || !reply.is_applied) {
+            if self.reader.resolve_delegations(&delegated).await.is_err() {
+                tracing::debug!(
+                    "a key counts as held, because the sidecar that has it does not answer"
+                );
+            }
+            match self.reader.keys(compares) {
+                DurableReply::Keys(resolved) => reply.keys = resolved.keys,
+                moved => return moved,
+            }
+        }
+        // A lock that is delegated even now counts as held. Otherwise the sidecar would claim it to find out.
+        for holder in reply.keys.iter_mut().filter_map(|key| key.holder.as_mut()) {
+            holder.is_delegated = false;
+        }
+        DurableReply::Keys(reply)
+    }
+
     /// A new cluster has the newest table version soon after its first election.
-    async fn has_transactions(&self) -> bool {
+    async fn has_feature(&self, feature: Feature) -> bool {
         for _ in 0..FINALIZE_CHECKS {
-            if self.reader.read(|table| table.has(Feature::Transactions)) {
+            if self.reader.read(|table| table.has(feature)) {
                 return true;
             }
             tokio::time::sleep(FINALIZE_CHECK_INTERVAL).await;
@@ -147,7 +207,7 @@ impl QueryHandler {
                 let hold_left_ms = self.reader.hold_max_ms(&take.acquire.locks);
                 (&mut take.ttl_ms, locks, hold_left_ms)
             }
-            Change::Renew { id, ttl_ms } => {
+            Change::Renew { id, ttl_ms } | Change::Replace { id, ttl_ms, .. } => {
                 let current = self.reader.lease(id);
                 let locks = self.reader.claimed_locks(id).unwrap_or_default();
                 (ttl_ms, locks, current.and_then(|it| it.hold_left_ms))
@@ -238,8 +298,22 @@ impl QueryHandler {
         let locks = self.reader.claimed_locks(id);
         match locks.and_then(|locks| self.reader.place_of(&locks)) {
             None => Ok(false),
-            Some(ClaimPlace::Other) => Ok(true),
+            Some(ClaimPlace::Other) => Ok(!self.has_ended_here(id)),
             Some(ClaimPlace::Unknown) => Err(v1::QueryError::NoQuorum),
+        }
+    }
+
+    /// Ended ids stay when their slot moves, and sidecars find them here. A claim that was refused for the move goes on elsewhere.
+    fn has_ended_here(&self, id: &ClaimId) -> bool {
+        match self
+            .reader
+            .read(|table| table.durable_view(id))
+            .map(|view| view.stage)
+        {
+            Some(DurableStage::Ended { refusal, .. }) => {
+                !matches!(refusal, Some(Refusal::Moved { .. }))
+            }
+            _ => false,
         }
     }
 

@@ -10,23 +10,25 @@ use tokio::sync::oneshot;
 use super::applied_times::AppliedTime;
 use super::expiry_timers::ExpiryTimers;
 use super::history_retention::{HistoryRetention, HistoryTrimmer};
+use super::late_revisions::LateRevisions;
 use super::leader_telemetry::LeaderTelemetry;
 use super::lease_timers::LeaseTimers;
 use super::revision_ages::RevisionAges;
 use super::stream_outbox::SessionStreams;
 use super::wait_times::WaitTimes;
-use crate::core::storage::state_machine::ApplyListener;
-use crate::platform::clock::{Instant, SharedClock, WallTime};
-use crate::table::command::{Closure, Command, FleetCommand};
-use crate::table::durable::lease::CLOCK_STEP_MS;
-use crate::table::effect::Effect;
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::fleet::placement::SlotState;
-use crate::table::id::{ClaimRef, LockName, Revision};
-use crate::table::state::lock_table::{HistoryEvent, Table};
-use crate::table::views::locks::HistoryView;
-use crate::wire::convert::fleet::encode_placement;
-use crate::wire::convert::policy::encode_policies;
+use crate::storage::state_machine::ApplyListener;
+use sidelock_platform::clock::{Instant, SharedClock, WallTime};
+use sidelock_table::command::{Closure, Command, FleetCommand};
+use sidelock_table::durable::lease::CLOCK_STEP_MS;
+use sidelock_table::effect::Effect;
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::SlotState;
+use sidelock_table::id::{ClaimRef, LockName, RenewalNumber, Revision};
+use sidelock_table::state::lock_table::{HistoryEvent, Table};
+use sidelock_table::state::record_details::RecordTime;
+use sidelock_table::views::locks::HistoryView;
+use sidelock_wire::convert::fleet::encode_placement;
+use sidelock_wire::convert::policy::{encode_closed_locks, encode_policies};
 
 /// Readers that can wait for changes of locks and durable claims on this node. Further ones get their answer at once.
 const WATCHERS_MAX: usize = 262_144;
@@ -61,8 +63,11 @@ struct ReplicaTimers {
     /// When this node applied which revision, also in earlier processes. Unlike `revision_ages`, it survives snapshots: it
     /// gives only least ages.
     applied_times: RevisionAges,
+    late_revisions: LateRevisions,
+    /// The last revision in the `applied_times` of an earlier process.
+    restored_revision: Revision,
     last_revision: Revision,
-    /// See [`crate::table::state::lock_table::Counters::clock_revision`].
+    /// See [`sidelock_table::state::lock_table::Counters::clock_revision`].
     clock_revision: Revision,
     /// Measured on this node: how long claims held their locks at least. Only for claims whose sidecar did not report it,
     /// by the revision of their history record.
@@ -95,6 +100,16 @@ struct Watchers {
 }
 
 impl Watchers {
+    /// Further changes of these locks happen at another cluster.
+    fn notify_moved_locks(&mut self, table: &Table) {
+        let is_moved =
+            |it: &&Watched| matches!(it, Watched::Lock(name) if table.placement().is_away(name));
+        let moved: Vec<Watched> = self.by_subject.keys().filter(is_moved).cloned().collect();
+        for subject in &moved {
+            self.notify(subject);
+        }
+    }
+
     fn notify(&mut self, subject: &Watched) {
         if let Some(list) = self.by_subject.remove(subject) {
             self.count -= list.len();
@@ -159,6 +174,7 @@ impl EffectDispatcher {
         let mut timers = self.timers();
         for (at, revision) in times {
             timers.applied_times.record(*at, *revision);
+            timers.restored_revision = *revision;
         }
     }
 
@@ -179,8 +195,10 @@ impl EffectDispatcher {
     /// The same as [`Self::applied_times`], with the Unix time of each change in milliseconds.
     pub fn applied_unix_times(&self) -> Vec<(Revision, u64)> {
         let now = self.clock.now();
+        let joined_at = self.timers().late_revisions.joined_at();
         let times = self.applied_times().into_iter();
         times
+            .filter(|(_, revision)| *revision >= joined_at)
             .map(|(at, revision)| (revision, self.wall_time.unix_ms(now, at)))
             .collect()
     }
@@ -189,6 +207,25 @@ impl EffectDispatcher {
     pub fn applied_age(&self, revision: Revision) -> Duration {
         let now = self.clock.now();
         self.timers().applied_times.min_age(now, revision)
+    }
+
+    /// See [`LeaseTimers::time_left`].
+    pub fn lease_left(&self, claim: ClaimRef) -> Option<Duration> {
+        let now = self.clock.now();
+        self.timers().leases.time_left(now, claim)
+    }
+
+    /// See [`LeaseTimers::overdue`].
+    pub fn overdue_lease(&self, claim: ClaimRef) -> Option<RenewalNumber> {
+        let (now, timers) = (self.clock.now(), self.timers());
+        timers
+            .leases
+            .overdue(now, claim, timers.expiry.grace_period())
+    }
+
+    /// The table contains everything that was acknowledged before this moment.
+    pub fn record_complete(&self, until: Instant) {
+        self.timers().late_revisions.record_confirmed(until);
     }
 
     /// See [`WaitTimes::waited`].
@@ -213,7 +250,7 @@ impl EffectDispatcher {
         self.timers().applied_times.newest_older_than(now, age)
     }
 
-    /// Fills in what only this node knows: when it applied the records, and how long claims held their locks where their
+    /// Fills in what only this node knows: the times that the log lacks, and how long claims held their locks where their
     /// sidecars have not reported it.
     pub fn fill_times(&self, records: &mut [HistoryView]) {
         let timers = self.timers();
@@ -223,13 +260,13 @@ impl EffectDispatcher {
             self.wall_time.unix_ms(now, at)
         };
         for view in records {
-            view.unix_ms = timers.record_age(now, view.revision).map(unix_ms);
-            if let HistoryEvent::Ended { held_ms, .. } = &mut view.record.event
-                && held_ms.is_none()
-            {
-                let held = timers.hold_durations.get(&view.revision);
-                *held_ms = held.and_then(|held| u64::try_from(held.as_millis()).ok());
+            if timers.late_revisions.contains(view.revision) {
+                continue;
             }
+            if view.record.details.time == RecordTime::Unlogged {
+                view.unix_ms = timers.record_age(now, view.revision).map(unix_ms);
+            }
+            timers.fill_durations(now, view);
         }
     }
 
@@ -264,6 +301,9 @@ impl EffectDispatcher {
             watchers.newest_record = newest;
             watchers.notify(&Watched::History);
         }
+        if effects.contains(&Effect::SlotsChanged) {
+            watchers.notify_moved_locks(table);
+        }
         for effect in effects {
             let subject = match effect {
                 Effect::LockChanged { lock, .. } => Watched::Lock(lock.clone()),
@@ -287,17 +327,27 @@ impl EffectDispatcher {
 }
 
 impl ApplyListener for EffectDispatcher {
-    fn on_applied(&self, table: &Table, _index: u64, effects: &[Effect]) {
+    fn on_applied(&self, table: &Table, unix_ms: u64, effects: &[Effect]) {
         let now = self.clock.now();
         {
             let mut timers = self.timers();
             timers.expiry.apply_effects(now, table, effects);
+            if !timers.serving && timers.late_revisions.is_late_entry(&*self.clock, unix_ms) {
+                timers.record_late(table);
+            }
             timers.record_revision(now, table);
             timers.apply_lease_effects(now, table, effects);
             timers.record_hold_durations(now, table, effects);
             if timers.serving {
                 effects.iter().for_each(warn_order_inversion);
             }
+        }
+        // Before the events, so that no list from before a closure follows the notices of that closure.
+        if effects
+            .iter()
+            .any(|it| matches!(it, Effect::ClosuresChanged | Effect::SlotsChanged))
+        {
+            self.streams.send_closed_locks(&encode_closed_locks(table));
         }
         self.streams.send_events(effects);
         if effects.contains(&Effect::PoliciesChanged) {
@@ -310,7 +360,9 @@ impl ApplyListener for EffectDispatcher {
             self.streams.send_fleet(&fleet);
         }
         self.notify_watchers(table, effects);
-        self.telemetry.record_applied(table, effects);
+        self.telemetry.record_applied(table, effects, |view| {
+            self.timers().fill_durations(now, view)
+        });
     }
 
     fn on_reloaded(&self, table: &Table) {
@@ -319,6 +371,7 @@ impl ApplyListener for EffectDispatcher {
         timers.expiry.reload(now, table);
         timers.revision_ages = RevisionAges::default();
         timers.hold_durations.clear();
+        timers.record_late(table);
         timers.record_revision(now, table);
         timers.reload_leases(now, table);
         drop(timers);
@@ -328,6 +381,29 @@ impl ApplyListener for EffectDispatcher {
 }
 
 impl ReplicaTimers {
+    /// Adds the durations that no sidecar has reported to the record of a claim's end.
+    fn fill_durations(&self, now: Instant, view: &mut HistoryView) {
+        let claim = view.record.claim;
+        let ms = |time: Duration| u64::try_from(time.as_millis()).ok();
+        if let HistoryEvent::Ended {
+            waited_ms, held_ms, ..
+        } = &mut view.record.event
+            && held_ms.is_none()
+            && let Some(held) = self.hold_durations.get(&view.revision)
+        {
+            *held_ms = ms(*held);
+            if claim.is_durable() {
+                *waited_ms = ms(self.waits.waited(now, claim));
+            }
+        }
+    }
+
+    /// The table has got changes that may be old. An earlier process may have applied some of them in time.
+    fn record_late(&mut self, table: &Table) {
+        let known = self.last_revision.max(self.restored_revision);
+        self.late_revisions.insert(known, table.counters().revision);
+    }
+
     fn record_revision(&mut self, now: Instant, table: &Table) {
         let counters = table.counters();
         self.revision_ages.record(now, counters.revision);

@@ -9,22 +9,21 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use opentelemetry::trace::TraceId;
-use opentelemetry_proto::tonic::collector::logs::v1::{
-    ExportLogsServiceRequest, ExportLogsServiceResponse,
-};
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs, SeverityNumber};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
-use crate::platform::clock::unix_nanos;
-use crate::table::views::locks::HistoryView;
-use crate::telemetry::core_metrics::{CoreMetrics, CountedEvent};
-use crate::telemetry::names;
-use crate::telemetry::otlp_config::Signal;
-use crate::telemetry::otlp_sender::{OtlpSender, attribute, resource, scope};
-use crate::views::history::HistoryItemBody;
+use sidelock_platform::clock::unix_nanos;
+use sidelock_table::views::locks::HistoryView;
+use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
+use sidelock_telemetry::otlp_config::Signal;
+use sidelock_telemetry::otlp_sender::{Delivery, OtlpSender, attribute, resource, scope};
+use sidelock_telemetry::{exit_flush, names};
+use sidelock_views::history::HistoryItemBody;
 
 /// Records that wait for the collector, some 10 MB.
 const QUEUE_MAX: usize = 16_384;
@@ -32,8 +31,6 @@ const QUEUE_MAX: usize = 16_384;
 const BATCH_MAX: usize = 1_024;
 /// Pause between two requests, so that they contain more than one record.
 const BATCH_INTERVAL: Duration = Duration::from_millis(200);
-/// Pause after a request that the collector has not accepted.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where the leader puts new records.
 #[derive(Clone)]
@@ -59,7 +56,10 @@ impl HistoryExport {
             queue,
             metrics: Arc::clone(metrics),
         };
-        let task = send_records(sender, records, Arc::clone(metrics));
+        let metrics = Arc::clone(metrics);
+        let task = exit_flush::run_exporter(move |stopping| {
+            send_records(sender, records, metrics, stopping)
+        });
         (Some(export), Box::pin(task))
     }
 
@@ -80,27 +80,36 @@ async fn send_records(
     mut sender: OtlpSender,
     mut records: mpsc::Receiver<ExportedRecord>,
     metrics: Arc<CoreMetrics>,
+    stopping: CancellationToken,
 ) {
     let resource = resource("core");
     let mut batch = Vec::new();
-    while records.recv_many(&mut batch, BATCH_MAX).await > 0 {
-        let request = export_request(&resource, &batch);
-        while !sender
-            .send::<_, ExportLogsServiceResponse>(request.clone())
-            .await
-        {
-            // Newer records would be lost otherwise, and the collector may never accept these.
-            if records.capacity() == 0 {
-                let lost = batch.iter();
-                lost.for_each(|_| metrics.count_event(CountedEvent::LostLogRecord));
-                break;
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+    loop {
+        let received = stopping.run_until_cancelled(records.recv_many(&mut batch, BATCH_MAX));
+        if received.await.is_none() {
+            records.close();
+            records.recv_many(&mut batch, BATCH_MAX).await;
         }
+        if batch.is_empty() {
+            return;
+        }
+        let request = export_request(&resource, &batch);
+        let lost = loop {
+            match sender.send(request.clone(), &stopping).await {
+                Delivery::Accepted { rejected } => break rejected.min(batch.len()),
+                Delivery::Retry if records.capacity() > 0 => {}
+                // With a full queue, newer records would be lost otherwise, and the collector may never accept these.
+                Delivery::Retry | Delivery::Lost => break batch.len(),
+            }
+        };
+        (0..lost).for_each(|_| metrics.count_event(CountedEvent::LostLogRecord));
         batch.clear();
-        tokio::time::sleep(BATCH_INTERVAL).await;
+        if records.len() < BATCH_MAX {
+            stopping
+                .run_until_cancelled(tokio::time::sleep(BATCH_INTERVAL))
+                .await;
+        }
     }
-    pending().await
 }
 
 fn export_request(resource: &Resource, records: &[ExportedRecord]) -> ExportLogsServiceRequest {
@@ -122,7 +131,11 @@ fn log_record(record: &ExportedRecord) -> LogRecord {
     let trace_id = TraceId::from_hex(item.trace_id).ok();
     let trace_id = trace_id.filter(|id| *id != TraceId::INVALID);
     LogRecord {
-        time_unix_nano: record.unix_nanos,
+        // Sidecars report the claims of a delegation later.
+        time_unix_nano: record
+            .view
+            .unix_ms
+            .map_or(record.unix_nanos, |ms| ms.saturating_mul(1_000_000)),
         observed_time_unix_nano: record.unix_nanos,
         severity_number: SeverityNumber::Info.into(),
         severity_text: "INFO".to_owned(),

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::table::Table;
-use crate::table::command::Command;
-use crate::table::id::Revision;
-use crate::table::state::history::HISTORY_DEFAULT;
-use crate::table::version::Feature;
+use sidelock_platform::clock::Instant;
+use sidelock_table::Table;
+use sidelock_table::command::Command;
+use sidelock_table::id::Revision;
+use sidelock_table::state::history::HISTORY_DEFAULT;
+use sidelock_table::version::Feature;
 
 /// How often records are dropped because of their age.
 const TRIM_INTERVAL: Duration = Duration::from_mins(1);
@@ -18,9 +18,9 @@ const ENDED_IDS_RETENTION: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryRetention {
-    /// 1 to [`crate::table::state::history::HISTORY_MAX`].
+    /// 1 to [`sidelock_table::state::history::HISTORY_MAX`].
     pub records: u32,
-    /// Up to [`crate::config::limits::HISTORY_AGE_MAX`].
+    /// Up to [`sidelock_config::limits::HISTORY_AGE_MAX`].
     pub age: Duration,
 }
 
@@ -110,7 +110,7 @@ mod tests {
 
     /// A table of this version.
     fn table(table_version: u32) -> Table {
-        use crate::table::state::lock_table::{Counters, StoredKey, StoredObject};
+        use sidelock_table::state::lock_table::{Counters, StoredKey, StoredObject};
         let counters = Counters {
             table_version,
             ..Counters::default()

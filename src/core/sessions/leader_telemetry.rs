@@ -6,25 +6,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::attempt_log::AttemptLog;
 use super::history_export::HistoryExport;
-use crate::platform::clock::{Instant, SharedClock};
-use crate::table::Table;
-use crate::table::claim::{ClaimSummary, EndCause};
-use crate::table::command::Operation;
-use crate::table::effect::Effect;
-use crate::table::id::{ClaimRef, LockName, Revision};
-use crate::table::reply::{OperationReply, Refusal, SequencedReply};
-use crate::table::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord};
-use crate::table::views::locks::HistoryView;
-use crate::telemetry::contention::{ContentionTracker, FinishedWait};
-use crate::telemetry::core_metrics::{CoreMetrics, CountedEvent};
-use crate::telemetry::names;
-use crate::telemetry::traces::{self, SpanHandle};
+use sidelock_platform::clock::{Instant, SharedClock};
+use sidelock_table::Table;
+use sidelock_table::claim::{ClaimSummary, EndCause};
+use sidelock_table::command::Operation;
+use sidelock_table::effect::Effect;
+use sidelock_table::id::{ClaimId, ClaimRef, LockName, Revision, SessionId};
+use sidelock_table::reply::{OperationReply, Refusal, SequencedReply};
+use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord};
+use sidelock_table::state::record_details::saturate;
+use sidelock_table::views::contention::FailedAttempts;
+use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView};
+use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
+use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
+use sidelock_telemetry::names;
+use sidelock_telemetry::traces::{self, SpanHandle};
 
 /// Traced operations whose spans are kept until they are applied. The waits of further operations have no spans.
 const TRACED_OPERATIONS_MAX: usize = 65_536;
 /// Claims of an earlier leader's queues that one entry adds.
 const EARLIER_WAITS_PER_ENTRY: usize = 1_024;
+/// Holders whose waits are corrected when they end. Further ones keep what the leader has measured.
+const MEASURED_WAITS_MAX: usize = 65_536;
 
 /// Clones share the state.
 #[derive(Clone)]
@@ -37,6 +42,7 @@ struct LeaderTelemetryInner {
     clock: SharedClock,
     serving: AtomicBool,
     state: Mutex<LeaderTelemetryState>,
+    attempts: Mutex<AttemptLog>,
 }
 
 #[derive(Default)]
@@ -44,6 +50,9 @@ struct LeaderTelemetryState {
     contention: ContentionTracker,
     /// Claims in wait queues.
     waits: BTreeMap<ClaimRef, ObservedWait>,
+    /// The waits of claims that hold, as measured here. The end of a claim brings the duration that its app was given. By
+    /// id, because a claim gets a new seq when its delegation is returned.
+    measured_waits: BTreeMap<(SessionId, ClaimId), FinishedWait>,
     /// Spans of operations that are not applied yet. The span of a wait is below that of its operation.
     operation_spans: BTreeMap<ClaimRef, SpanHandle>,
     /// When each recalled delegation was recalled.
@@ -83,6 +92,7 @@ impl LeaderTelemetry {
             clock,
             serving: AtomicBool::new(false),
             state: Mutex::default(),
+            attempts: Mutex::default(),
         }))
     }
 
@@ -93,6 +103,36 @@ impl LeaderTelemetry {
     /// The current time, for measuring durations.
     pub fn now(&self) -> Instant {
         self.0.clock.now()
+    }
+
+    /// The time of day, for history.
+    pub fn unix_ms(&self) -> u64 {
+        self.0.clock.unix_ms()
+    }
+
+    /// A sidecar reports contention that the table does not record.
+    pub fn record_attempts(
+        &self,
+        session: SessionId,
+        identity: &Arc<str>,
+        attempts: FailedAttempts,
+    ) {
+        let (lock, count) = (&attempts.lock.name, attempts.refused_tries);
+        self.with_contention(|tracker| tracker.record_refused_tries(self.now(), lock, count));
+        self.attempts()
+            .add(self.unix_ms(), session, identity, attempts);
+    }
+
+    /// What [`Self::record_attempts`] has kept.
+    pub fn attempts_after(&self, query: &HistoryQuery) -> HistoryPage {
+        self.attempts().page(query)
+    }
+
+    fn attempts(&self) -> MutexGuard<'_, AttemptLog> {
+        self.0
+            .attempts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Passes the contention statistics of the cluster to `f`.
@@ -146,12 +186,22 @@ impl LeaderTelemetry {
         };
         self.0.metrics.record_operation(kind);
         if let OperationReply::Refused(refusal) = reply {
-            self.0.metrics.record_refusal(refusal_code(refusal));
+            self.record_refusal(refusal);
         }
     }
 
-    /// An entry was applied. Called under the table's lock.
-    pub fn record_applied(&self, table: &Table, effects: &[Effect]) {
+    /// A request for a claim of any kind was refused at once.
+    pub fn record_refusal(&self, refusal: &Refusal) {
+        self.0.metrics.record_refusal(refusal_code(refusal));
+    }
+
+    /// An entry was applied. Called under the table's lock. `fill_durations` adds what this node has measured to a record.
+    pub fn record_applied(
+        &self,
+        table: &Table,
+        effects: &[Effect],
+        fill_durations: impl Fn(&mut HistoryView),
+    ) {
         let mut state = self.state();
         let newest = table.counters().revision;
         let recorded = std::mem::replace(&mut state.recorded_revision, newest);
@@ -168,6 +218,13 @@ impl LeaderTelemetry {
             .take_while(|(revision, _)| *revision > recorded);
         let new_records: Vec<_> = new_records.collect();
         for (revision, record) in new_records.into_iter().rev() {
+            let is_unmeasured = matches!(record.event, HistoryEvent::Ended { held_ms: None, .. });
+            let measured = is_unmeasured.then(|| {
+                let mut view = HistoryView::new(revision, record.clone());
+                fill_durations(&mut view);
+                view.record
+            });
+            let record = measured.as_ref().unwrap_or(record);
             if let Some(export) = &self.0.export {
                 let view = HistoryView::new(revision, record.clone());
                 export.add(view, state.span_id(record.claim));
@@ -249,6 +306,11 @@ impl LeaderTelemetry {
             HistoryEvent::Granted { .. } => {
                 self.0.metrics.count_event(CountedEvent::Grant);
                 self.finish_wait(state, now, record);
+                // Only the grant of a claim that has waited at its sidecar has this duration.
+                if record.details.waited_ms > 0 {
+                    let sample = finished_wait(record, reported_wait(record), None, now);
+                    state.contention.record_wait(now, lock, sample);
+                }
             }
             HistoryEvent::LeftQueue { cause, .. } => {
                 if *cause == EndCause::Deadlock {
@@ -262,14 +324,12 @@ impl LeaderTelemetry {
                 state.recalled_since.remove(&record.claim);
                 let held = Duration::from_millis(held_ms.unwrap_or_default());
                 state.contention.record_hold(now, lock, held);
-                let waited = Duration::from_millis(waited_ms.unwrap_or_default());
-                // A claim that was never queued in this table has waited at its sidecar.
-                let is_local = table
-                    .claim(record.claim)
-                    .is_some_and(|claim| matches!(claim.stage, ClaimStage::Holding { .. }));
-                if is_local && !waited.is_zero() {
-                    let sample = finished_wait(record, waited, None, now);
-                    state.contention.record_wait(now, lock, sample);
+                let id = (record.claim.session, record.info.claim_id.clone());
+                if let Some(measured) = state.measured_waits.remove(&id)
+                    && let Some(waited_ms) = waited_ms.filter(|ms| *ms > 0)
+                {
+                    let waited = Duration::from_millis(saturate(waited_ms).into());
+                    state.contention.correct_wait(lock, &measured, waited);
                 }
             }
             HistoryEvent::Deadlocked { .. } => {
@@ -294,6 +354,10 @@ impl LeaderTelemetry {
             .record_handover(handover, &record.info.trace_id);
         wait.span.set_attribute(names::LOCK_OUTCOME, "granted");
         let sample = finished_wait(record, waited, wait.blocked_by, now);
+        if state.measured_waits.len() < MEASURED_WAITS_MAX {
+            let id = (record.claim.session, record.info.claim_id.clone());
+            state.measured_waits.insert(id, sample.clone());
+        }
         let contention = &mut state.contention;
         contention.record_dequeued(now, &wait.lock, wait.since, Some(sample));
     }
@@ -312,10 +376,11 @@ impl LeaderTelemetryState {
     }
 
     fn start_wait(&mut self, now: Instant, table: &Table, record: &HistoryRecord, lock: &LockName) {
-        self.contention.record_queued(now, lock);
+        let since = Instant::from_boot(now.since_boot().saturating_sub(reported_wait(record)));
+        self.contention.record_waiting_since(now, lock, since);
         let blocker = blocking_holder(table, record);
         let wait = ObservedWait {
-            since: now,
+            since,
             lock: lock.clone(),
             span: self.wait_span(table, record, blocker.as_ref()),
             blocked_by: blocker.map(|claim| claim.info.claim_id.as_str().into()),
@@ -411,6 +476,10 @@ fn blocking_holder(table: &Table, record: &HistoryRecord) -> Option<ClaimSummary
     Some(table.claim_summary(*holder))
 }
 
+fn reported_wait(record: &HistoryRecord) -> Duration {
+    Duration::from_millis(record.details.waited_ms.into())
+}
+
 fn finished_wait(
     record: &HistoryRecord,
     waited: Duration,
@@ -431,7 +500,7 @@ fn finished_wait(
 /// The name of an operation in metrics and traces.
 pub fn operation_kind(operation: &Operation) -> &'static str {
     match operation {
-        Operation::Acquire(_) => "acquire",
+        Operation::Acquire(_) | Operation::AcquireReserved { .. } => "acquire",
         Operation::Delegate { .. } => "delegate",
         Operation::ReturnDelegation(_) => "return",
         Operation::ReportInUse { .. } => "in-use",

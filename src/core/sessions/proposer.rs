@@ -11,16 +11,17 @@ use tokio::sync::{Notify, oneshot};
 
 use super::leader_telemetry::{self, LeaderTelemetry};
 use super::stream_outbox::StreamOutbox;
-use crate::core::raft::group::{ProposeError, RaftGroup};
-use crate::platform::clock::Instant;
-use crate::table::command::{
+use crate::raft::group::{ProposeError, RaftGroup};
+use sidelock_platform::clock::Instant;
+use sidelock_table::command::{
     Acquire, Change, Command, LeaseRenewal, Operation, Renewal, SequencedOperation,
 };
-use crate::table::id::{ClaimRef, Seq};
-use crate::table::reply::{RenewalReply, RenewedLease, Reply};
-use crate::telemetry::names;
-use crate::telemetry::traces::SpanHandle;
-use crate::wire::convert;
+use sidelock_table::id::{ClaimRef, Seq};
+use sidelock_table::reply::{RenewalReply, RenewedLease, Reply};
+use sidelock_table::version::Feature;
+use sidelock_telemetry::names;
+use sidelock_telemetry::traces::SpanHandle;
+use sidelock_wire::convert;
 
 /// Commands of one entry. All renewals together count as one command.
 const ENTRY_COMMANDS_MAX: usize = 4_096;
@@ -94,6 +95,7 @@ struct ProposedEntry {
     /// Recorded only if one of the operations is traced.
     span: Arc<SpanHandle>,
     started: Instant,
+    unix_ms: u64,
     command_count: usize,
 }
 
@@ -104,6 +106,10 @@ impl Proposer {
             wake: Notify::default(),
             telemetry,
         }))
+    }
+
+    pub(super) fn telemetry(&self) -> &LeaderTelemetry {
+        &self.0.telemetry
     }
 
     /// Queues a renewal. Renewals go before all other commands.
@@ -127,7 +133,9 @@ impl Proposer {
         outbox: &Arc<StreamOutbox>,
     ) {
         let queue_max = match &operate.operation {
-            Operation::Acquire(_) | Operation::Delegate { .. } => QUEUED_ACQUIRES_MAX,
+            Operation::Acquire(_)
+            | Operation::AcquireReserved { .. }
+            | Operation::Delegate { .. } => QUEUED_ACQUIRES_MAX,
             Operation::Release(_)
             | Operation::ReturnDelegation(_)
             | Operation::ReportInUse { .. }
@@ -239,9 +247,10 @@ impl Proposer {
                 self.reject_all();
             }
             while serving && in_flight.len() < IN_FLIGHT_MAX {
-                let Some(entry) = self.next_entry() else {
+                let Some(mut entry) = self.next_entry() else {
                     break;
                 };
+                remove_newer_fields(&group, &mut entry.commands);
                 in_flight.push_back(propose_entry(&group, entry));
                 // Polled before the next entry is created, so that entries reach the log in this order.
                 if let Poll::Ready(Some(finished)) = futures::poll!(in_flight.next()) {
@@ -276,6 +285,7 @@ impl Proposer {
             reply_to: VecDeque::new(),
             span: Arc::default(),
             started: self.0.telemetry.now(),
+            unix_ms: self.0.telemetry.unix_ms(),
             command_count: 0,
         };
         let mut renewals = Vec::new();
@@ -401,7 +411,9 @@ async fn propose_entry(
     mut entry: ProposedEntry,
 ) -> (ProposedEntry, Result<Vec<Reply>, ProposeError>) {
     let commands = std::mem::take(&mut entry.commands);
-    let result = group.propose_traced(commands, &entry.span).await;
+    let result = group
+        .propose_traced(commands, entry.unix_ms, &entry.span)
+        .await;
     (entry, result)
 }
 
@@ -522,7 +534,20 @@ fn estimate_acquire_bytes(acquire: &Acquire) -> usize {
     let metadata = acquire.metadata.iter();
     let metadata: usize = metadata.map(|(key, text)| key.len() + text.len() + 8).sum();
     let value = acquire.value.as_ref().map_or(0, |value| value.len());
-    locks + metadata + value + acquire.info.claim_id.as_str().len() + 64
+    let app = acquire.info.app.as_ref().map_or(0, |app| app.text_bytes());
+    locks + metadata + value + app + acquire.info.claim_id.as_str().len() + 64
+}
+
+/// Nodes of an earlier release drop the fields that they do not know, and would get another table.
+fn remove_newer_fields(group: &RaftGroup, commands: &mut [Command]) {
+    if !group
+        .applied_table()
+        .read(|table, _| table.has(Feature::AppInfo))
+    {
+        for info in commands.iter_mut().flat_map(Command::claim_infos_mut) {
+            info.app = None;
+        }
+    }
 }
 
 /// Estimated bytes of a command in the log.
@@ -532,15 +557,16 @@ fn estimate_bytes(command: &Command) -> usize {
     const FLEET_BYTES_MAX: usize = 64 * 1_024;
     let text = match command {
         Command::Operate(operate) => match &operate.operation {
-            Operation::Acquire(acquire) | Operation::Delegate { acquire, .. } => {
-                estimate_acquire_bytes(acquire)
-            }
+            Operation::Acquire(acquire)
+            | Operation::AcquireReserved { acquire, .. }
+            | Operation::Delegate { acquire, .. } => estimate_acquire_bytes(acquire),
             Operation::SetValue { value, .. } => value.len(),
             Operation::ReturnDelegation(returned) => {
                 let claims = returned.retained.iter().map(|claim| {
                     let metadata = &claim.metadata;
                     let pairs = metadata.iter().map(|(k, v)| k.len() + v.len() + 8);
-                    pairs.sum::<usize>() + 128
+                    let app = claim.info.app.as_ref().map_or(0, |app| app.text_bytes());
+                    pairs.sum::<usize>() + app + 128
                 });
                 claims.sum()
             }
@@ -566,6 +592,7 @@ fn estimate_bytes(command: &Command) -> usize {
                     .as_ref()
                     .map_or(0, |it| it.reason.len() + it.operator.len())
         }
+        Command::ReplacePolicies(_) => ENTRY_BYTES_MAX,
         Command::Fleet(_) => FLEET_BYTES_MAX,
         Command::Renew(renewals) => renewals.len() * 20,
         Command::ResolveDeadlock { claims } => claims.len() * 12,
@@ -577,6 +604,7 @@ fn estimate_bytes(command: &Command) -> usize {
         Command::Transact(transaction) => {
             let changes = transaction.changes.iter().map(|change| match change {
                 Change::Take(take) => estimate_acquire_bytes(&take.acquire),
+                Change::Replace { id, value, .. } => id.as_str().len() + value.len(),
                 Change::Renew { id, .. } | Change::Release { id } => id.as_str().len(),
             });
             let compares = transaction.compares.iter();
@@ -587,6 +615,7 @@ fn estimate_bytes(command: &Command) -> usize {
         Command::ReleaseDurable(release) => release.id.as_str().len(),
         Command::ExpireLeases(expiries) => expiries.len() * 20,
         Command::Expire { .. }
+        | Command::FirstFormat(_)
         | Command::EndConsent { .. }
         | Command::TrimHistory { .. }
         | Command::LimitHistory { .. }

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use super::proposer::Proposer;
 use super::table_reader::TableReader;
-use crate::core::auth::access::Rights;
-use crate::core::auth::rules::Right;
-use crate::core::raft::group::{ProposeError, ReadError};
-use crate::table::command::{BreakLock, Command};
-use crate::table::id::{LockName, Revision, SessionId, Token};
-use crate::table::reply::{BreakReply, Reply as TableReply};
-use crate::table::views::diagnostics::DiagnosticQuery;
-use crate::table::views::locks::{HistoryQuery, PAGE_MAX};
-use crate::wire::v1::query::Query;
-use crate::wire::v1::query_reply::Reply;
-use crate::wire::{self, ITEM_BYTES_MAX, convert, v1};
+use crate::auth::access::Rights;
+use crate::auth::rules::Right;
+use crate::raft::group::{ProposeError, ReadError};
+use sidelock_table::command::{BreakLock, Command};
+use sidelock_table::id::{LockName, Revision, SessionId, Token};
+use sidelock_table::reply::{BreakReply, Reply as TableReply};
+use sidelock_table::views::diagnostics::DiagnosticQuery;
+use sidelock_table::views::locks::{HistoryQuery, HistorySource, PAGE_MAX};
+use sidelock_wire::v1::query::Query;
+use sidelock_wire::v1::query_reply::Reply;
+use sidelock_wire::{self as wire, ITEM_BYTES_MAX, convert, v1};
 
 /// Bytes of a list in a reply, unless its first item alone is larger.
 const LIST_BYTES_MAX: usize = ITEM_BYTES_MAX / 2;
@@ -146,6 +146,10 @@ impl QueryHandler {
                 self.reader.wait_for_change(&name, after, wait).await
             }
         };
+        if let Some(moved) = self.reader.moved_lock(&name) {
+            // The lock has left during the wait.
+            return Ok(Reply::Moved(moved));
+        }
         Ok(Reply::Lock((&view).into()))
     }
 
@@ -190,11 +194,15 @@ impl QueryHandler {
         rights: &Rights,
     ) -> QueryResult {
         let query = HistoryQuery {
+            source: match request.attempts {
+                true => HistorySource::Attempts,
+                false => HistorySource::Table,
+            },
             prefix: request.prefix,
             after: Revision(request.after),
             limit: (request.limit as usize).clamp(1, PAGE_MAX),
         };
-        if linearizable && request.after == 0 {
+        if linearizable && request.after == 0 && !request.attempts {
             let locks = self.reader.readable_locks(rights, &query.prefix);
             self.resolve_delegations(&locks).await?;
         }

@@ -17,10 +17,10 @@ use super::leader_telemetry::LeaderTelemetry;
 use super::proposer::Proposer;
 use super::queries::QueryHandler;
 use super::table_reader::TableReader;
-use crate::core::raft::group::RaftGroup;
-use crate::platform::clock::SharedClock;
-use crate::table::id::Revision;
-use crate::telemetry::core_metrics::{CoreMetrics, CountedEvent};
+use crate::raft::group::RaftGroup;
+use sidelock_platform::clock::SharedClock;
+use sidelock_table::id::Revision;
+use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
 
 /// The table that this node serves; `None` while the node belongs to no cluster.
 pub type CurrentTable = watch::Receiver<Option<ReplicatedTable>>;
@@ -55,19 +55,20 @@ impl ReplicatedTable {
         let applied_times = data_dir.and_then(|dir| open_applied_times(dir, &dispatcher));
         group.applied_table().set_listener(dispatcher.clone());
         let proposer = Proposer::new(telemetry.clone());
-        let reader = TableReader::new(group.clone(), dispatcher.clone(), clock.clone());
+        let (reader, confirm_reads) =
+            TableReader::new(group.clone(), dispatcher.clone(), clock.clone());
         let table = Self(Arc::new(ReplicatedTableInner {
             breaks_allowed,
             group: group.clone(),
             dispatcher,
             proposer: proposer.clone(),
-            reader: reader.clone(),
+            reader,
             telemetry,
         }));
         let (timers, deadlocks) = (table.clone(), table.clone());
         let tasks: [BoxFuture<'static, ()>; 5] = [
             Box::pin(proposer.run(group)),
-            Box::pin(reader.run()),
+            Box::pin(confirm_reads),
             Box::pin(async move { timers.run_timers(clock, applied_times).await }),
             Box::pin(async move { deadlocks.search_deadlocks().await }),
             send_history,
@@ -92,7 +93,7 @@ impl ReplicatedTable {
         &self.0.reader
     }
 
-    pub(in crate::core) fn telemetry(&self) -> &LeaderTelemetry {
+    pub(crate) fn telemetry(&self) -> &LeaderTelemetry {
         &self.0.telemetry
     }
 

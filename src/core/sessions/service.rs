@@ -9,9 +9,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::replicated_table::CurrentTable;
 use super::sidecar_stream::{ConnectedSidecar, SidecarStream};
-use crate::core::auth::access::AccessControl;
-use crate::wire::v1::cluster_server::{Cluster, ClusterServer};
-use crate::wire::{FRAME_BYTES_MAX, v1};
+use crate::auth::access::AccessControl;
+use sidelock_wire::v1::cluster_server::{Cluster, ClusterServer};
+use sidelock_wire::{FRAME_BYTES_MAX, v1};
 
 /// The gRPC service for a tonic server. It accepts at most `sessions_max` streams at a time.
 pub fn session_server(
@@ -50,7 +50,8 @@ impl Cluster for SessionService {
         let table = self.table.borrow().clone();
         let table =
             table.ok_or_else(|| Status::unavailable("this node belongs to no cluster yet"))?;
-        let rights = self.access_control.authenticate(&request)?;
+        let (caller, headers) = (request.extensions().get(), request.metadata());
+        let rights = self.access_control.authenticate(caller, headers).await?;
         let credentials = self.access_control.credentials.clone();
         let permit = Arc::clone(&self.session_permits).try_acquire_owned();
         let permit = permit.map_err(|_none| {

@@ -11,23 +11,28 @@ use super::leader_telemetry;
 use super::queries;
 use super::replicated_table::ReplicatedTable;
 use super::stream_outbox::{StreamEnd, StreamOutbox};
-use crate::config::limits::{SESSION_TTL_MAX, SIDECAR_NAME_BYTES_MAX};
-use crate::core::auth::access::Rights;
-use crate::core::auth::redact;
-use crate::core::auth::rules::Right;
-use crate::core::raft::group::ProposeError;
-use crate::core::raft::leadership::{Leadership, MemberList};
-use crate::table::command::{Command, OpenSession, Operation, Renewal, SequencedOperation};
-use crate::table::id::{SessionId, SessionKey};
-use crate::table::reply::{Reply, SequencedReply};
-use crate::telemetry::names;
-use crate::telemetry::traces::SpanHandle;
-use crate::tls::credentials::{CredentialChanges, Credentials};
-use crate::wire::convert::fleet::encode_placement;
-use crate::wire::convert::policy::encode_policies;
-use crate::wire::convert::{self, ConvertError};
-use crate::wire::v1;
+use crate::auth::access::Rights;
+use crate::auth::redact;
+use crate::auth::rules::Right;
+use crate::raft::group::ProposeError;
+use crate::raft::leadership::{Leadership, MemberList};
+use sidelock_config::limits::{ATTEMPTS_REPORTED_MAX, SESSION_TTL_MAX, SIDECAR_NAME_BYTES_MAX};
+use sidelock_table::Table;
+use sidelock_table::command::{Command, OpenSession, Operation, Renewal, SequencedOperation};
+use sidelock_table::effect::Effect;
+use sidelock_table::id::{Revision, SessionId, SessionKey};
+use sidelock_table::reply::{Reply, SequencedReply};
+use sidelock_table::views::contention::FailedAttempts;
+use sidelock_telemetry::names;
+use sidelock_telemetry::traces::SpanHandle;
+use sidelock_tls::credentials::{CredentialChanges, Credentials};
+use sidelock_wire::convert::fleet::encode_placement;
+use sidelock_wire::convert::policy::{encode_closed_locks, encode_policies};
+use sidelock_wire::convert::{self, ConvertError};
+use sidelock_wire::v1;
 
+/// Far below the number of unread messages that ends a stream.
+const REPEATED_EVENTS_MAX: usize = 65_536;
 /// Concurrent queries of one sidecar, including long-polls.
 const QUERIES_MAX: usize = 16_384;
 
@@ -154,8 +159,8 @@ impl SidecarStream {
             self.open_session(serving, open)?;
         }
         for operation in frame.operations {
-            let parent = Some(operation.traceparent.as_str()).filter(|text| !text.is_empty());
-            let span = SpanHandle::remote_child("lock.operation", parent, None);
+            let (parent, state) = (&operation.traceparent, &operation.tracestate);
+            let span = SpanHandle::from_w3c("lock.operation", parent, state, None);
             let mut operation = SequencedOperation::try_from(operation).map_err(malformed_frame)?;
             self.check_rights(&mut operation);
             if span.is_recording() {
@@ -169,6 +174,9 @@ impl SidecarStream {
                 Some(_) => self.parked_operations.push((operation, span)),
                 None => self.submit_operation(serving, operation, span),
             }
+        }
+        for attempts in frame.attempts.into_iter().take(ATTEMPTS_REPORTED_MAX) {
+            self.record_attempts(attempts.try_into().map_err(malformed_frame)?);
         }
         for query in frame.queries {
             if self.queries.len() >= QUERIES_MAX {
@@ -184,6 +192,17 @@ impl SidecarStream {
             self.queries.push(Box::pin(reply));
         }
         Ok(())
+    }
+
+    fn record_attempts(&self, attempts: FailedAttempts) {
+        let lock = attempts.lock.name.as_str();
+        if let Some(session) = self.session
+            && self.sidecar.rights.allows(Right::Claim, lock)
+        {
+            self.table
+                .telemetry()
+                .record_attempts(session, &self.identity, attempts);
+        }
     }
 
     fn check_route(&self, frame: &v1::SidecarFrame) -> Result<(), Status> {
@@ -203,7 +222,9 @@ impl SidecarStream {
     /// the sequence numbers of the session have no gap.
     fn check_rights(&self, operation: &mut SequencedOperation) {
         let acquire = match &operation.operation {
-            Operation::Acquire(acquire) | Operation::Delegate { acquire, .. } => acquire,
+            Operation::Acquire(acquire)
+            | Operation::AcquireReserved { acquire, .. }
+            | Operation::Delegate { acquire, .. } => acquire,
             Operation::ReturnDelegation(_)
             | Operation::ReportInUse { .. }
             | Operation::RefillTokens { .. }
@@ -306,6 +327,8 @@ impl SidecarStream {
             let is_attached = streams.attach(key, session, &self.outbox, (&snapshot).into());
             // Changes before this moment were not sent to this stream.
             self.outbox.push_policies(encode_policies(table.policies()));
+            self.repeat_leave_requests(table, session);
+            self.outbox.push_closed_locks(encode_closed_locks(table));
             if let Some(fleet) = encode_placement(table.placement()) {
                 self.outbox.push_fleet(fleet);
             }
@@ -322,6 +345,25 @@ impl SidecarStream {
         }
         tracing::info!(%session, identity = %self.identity, "sidecar attached");
         Ok(())
+    }
+
+    /// Events of the time without a stream are lost. Revision 0 marks these as repetitions.
+    fn repeat_leave_requests(&self, table: &Table, session: SessionId) {
+        let requests = table.leave_requests_of(session).into_iter();
+        let events =
+            requests
+                .take(REPEATED_EVENTS_MAX)
+                .map(|(claim, request)| Effect::LeaveRequested {
+                    claim,
+                    revision: Revision(0),
+                    grace_ms: self
+                        .table
+                        .reader()
+                        .time_left(request.left_ms, request.since),
+                    reason: request.reason,
+                });
+        let events: Vec<Effect> = events.collect();
+        self.table.dispatcher().streams().send_events(&events);
     }
 
     fn submit_operation(&self, serving: bool, operation: SequencedOperation, span: SpanHandle) {
@@ -381,23 +423,21 @@ impl SidecarStream {
                 .map(Credentials::trust_bundle),
             false => None,
         };
+        let origin = self.table.reader().read(|table| table.origin().clone());
         v1::CoreFrame {
             leader: Some(leader),
             trust_bundle: trust_bundle.unwrap_or_default(),
             members: self.changed_members(leadership.members),
-            predecessors: self.predecessors(),
+            predecessors: origin
+                .predecessors
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            restored_at: origin.restored_at.0,
             fleet: self.fleet(),
             region: self.sidecar.node_region.to_string(),
             ..self.empty_frame()
         }
-    }
-
-    fn predecessors(&self) -> Vec<String> {
-        let table = self.table.group().applied_table();
-        table.read(|table, _| {
-            let predecessors = table.origin().predecessors.iter();
-            predecessors.map(ToString::to_string).collect()
-        })
     }
 
     fn fleet(&self) -> Option<v1::Fleet> {

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use prost::Message;
 use tokio::sync::Notify;
 
-use crate::table::effect::Effect;
-use crate::table::id::{SessionId, SessionKey};
-use crate::wire::{FRAME_FULL_BYTES, FrameBudget, convert, v1};
+use sidelock_table::effect::Effect;
+use sidelock_table::id::{SessionId, SessionKey};
+use sidelock_wire::{FRAME_FULL_BYTES, FrameBudget, convert, v1};
 
 /// Unread messages after which a stream is closed: some seconds of full load. A sidecar that reads at all never gets there.
 const UNREAD_MAX: usize = 262_144;
@@ -41,6 +41,7 @@ struct PendingItems {
     attached: Option<PendingAttach>,
     policies: Option<v1::Policies>,
     fleet: Option<v1::Fleet>,
+    closed_locks: Option<v1::ClosedLocks>,
     renewals: VecDeque<v1::RenewalReply>,
     replies: VecDeque<v1::OperationReply>,
     events: VecDeque<v1::Event>,
@@ -96,6 +97,11 @@ impl StreamOutbox {
         self.push(|pending| pending.policies = Some(policies));
     }
 
+    /// Replaces the closed locks that are not sent yet.
+    pub fn push_closed_locks(&self, closed: v1::ClosedLocks) {
+        self.push(|pending| pending.closed_locks = Some(closed));
+    }
+
     /// Replaces the fleet that is not sent yet.
     pub fn push_fleet(&self, fleet: v1::Fleet) {
         self.push(|pending| pending.fleet = Some(fleet));
@@ -146,6 +152,7 @@ impl StreamOutbox {
                 let pending = self.lock();
                 let is_filled = pending.attached.is_some()
                     || pending.policies.is_some()
+                    || pending.closed_locks.is_some()
                     || pending.fleet.is_some();
                 if pending.end.is_some() || is_filled || pending.count() > 0 {
                     return;
@@ -174,6 +181,11 @@ impl StreamOutbox {
             if !part.more {
                 pending.attached = None;
                 frame.policies = pending.policies.take();
+                if pending.events.is_empty() {
+                    frame.closed_locks = pending
+                        .closed_locks
+                        .take_if(|closed| closed.prefixes.is_empty());
+                }
             }
             frame.attached = Some(part);
             return Ok(());
@@ -185,6 +197,11 @@ impl StreamOutbox {
         }
         if let Some(fleet) = pending.fleet.take() {
             frame.fleet = Some(fleet);
+            return Ok(());
+        }
+        // The end of a closure must not overtake the event that asks a holder to leave.
+        if pending.events.is_empty() && pending.closed_locks.is_some() {
+            frame.closed_locks = pending.closed_locks.take();
             return Ok(());
         }
         frame.renewals = take_fitting(&mut pending.renewals, &mut budget);
@@ -286,6 +303,13 @@ impl SessionStreams {
     pub fn send_policies(&self, policies: &v1::Policies) {
         for outbox in self.lock().by_session.values() {
             outbox.push_policies(policies.clone());
+        }
+    }
+
+    /// Sends the closed locks to all sidecars.
+    pub fn send_closed_locks(&self, closed: &v1::ClosedLocks) {
+        for outbox in self.lock().by_session.values() {
+            outbox.push_closed_locks(closed.clone());
         }
     }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::table_reader::TableReader;
-use crate::core::raft::group::{READ_TIMEOUT, RaftGroup};
-use crate::core::raft::network::Network;
-use crate::platform::clock::SharedClock;
+use crate::raft::group::{READ_TIMEOUT, RaftGroup};
+use crate::raft::network::Network;
+use sidelock_platform::clock::SharedClock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

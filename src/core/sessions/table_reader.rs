@@ -3,37 +3,41 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
+use super::attempt_log::first_number_at;
 use super::effect_dispatcher::{ChangeWatch, EffectDispatcher, Watched};
-use crate::config::limits::{NODE_LONG_POLL_MAX, TTL_MS_MAX};
-use crate::core::auth::access::Rights;
-use crate::core::auth::redact;
-use crate::core::auth::rules::Right;
-use crate::core::raft::group::{RaftGroup, ReadError};
-use crate::platform::clock::{Instant, SharedClock};
-use crate::table::Table;
-use crate::table::claim::{ClaimSummary, LockRequest, Mode};
-use crate::table::command::{Closure, Compare, PolicySet};
-use crate::table::durable::key_view::{KeyView, KeysReply, LONGEST_TTL_MS};
-use crate::table::durable::lease::{Lease, LeaseTimer};
-use crate::table::durable::pending_consent::PendingConsent;
-use crate::table::durable::view::{DurableStage, DurableView};
-use crate::table::effect::Effect;
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::id::{ClaimId, ClaimRef, LockName, Revision, Token};
-use crate::table::reply::{DurableReply, RenewedLease};
-use crate::table::state::lock_table::{ClaimStage, HistoryEvent};
-use crate::table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use crate::table::views::locks::{
-    HistoryPage, HistoryQuery, HistoryView, ListQuery, LockView, PAGE_MAX, TokenStatus,
+use crate::auth::access::Rights;
+use crate::auth::redact;
+use crate::auth::rules::Right;
+use crate::raft::group::{RaftGroup, ReadError};
+use sidelock_config::limits::{NODE_LONG_POLL_MAX, TTL_MS_MAX};
+use sidelock_platform::clock::{Instant, SharedClock};
+use sidelock_table::Table;
+use sidelock_table::claim::{ClaimSummary, LockRequest, Mode};
+use sidelock_table::command::{Closure, Compare, PolicySet};
+use sidelock_table::durable::key_view::{KeyView, KeysReply, LONGEST_TTL_MS};
+use sidelock_table::durable::lease::{Lease, LeaseTimer};
+use sidelock_table::durable::pending_consent::PendingConsent;
+use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::effect::Effect;
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::id::{ClaimId, ClaimRef, LockName, RenewalNumber, Revision, Token};
+use sidelock_table::reply::{DurableReply, RenewedLease};
+use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent};
+use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
+use sidelock_table::views::locks::{
+    HistoryPage, HistoryQuery, HistorySource, HistoryView, ListQuery, LockView, PAGE_MAX,
+    TokenStatus,
 };
-use crate::telemetry::contention::ContentionTracker;
-use crate::views::freshness::UNKNOWN_AGE_MS;
-use crate::wire::v1;
+use sidelock_telemetry::contention::ContentionTracker;
+use sidelock_views::freshness::UNKNOWN_AGE_MS;
+use sidelock_wire::v1;
 
 /// Time for sidecars to report the local claims of their delegations.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Reads that share one confirmation. Further ones wait for a later round.
+const ROUND_READS_MAX: usize = 65_536;
 /// How many claims explain why a slot cannot move.
 const SLOT_HOLDERS_MAX: usize = 10;
 /// A sidecar that has not answered gets the request again after this time.
@@ -86,6 +90,8 @@ pub enum ClaimPlace {
     Unknown,
 }
 
+type WaitingRead = oneshot::Sender<Result<(), ReadError>>;
+
 /// Clones share the confirmation rounds.
 #[derive(Clone)]
 pub struct TableReader(Arc<TableReaderInner>);
@@ -96,49 +102,39 @@ struct TableReaderInner {
     clock: SharedClock,
     /// Reads that wait for the next round. The round that is under way does not count for them: since it started, something
     /// may have been acknowledged.
-    waiters: Mutex<Vec<oneshot::Sender<Result<(), ReadError>>>>,
-    wake: Notify,
+    waiters: mpsc::Sender<WaitingRead>,
     /// The table contains everything that was acknowledged before this moment.
     complete_until: Mutex<Option<Instant>>,
 }
 
 impl TableReader {
+    /// The caller spawns the future, which confirms reads. Once it is dropped, they fail.
     pub(super) fn new(
         group: RaftGroup,
         dispatcher: Arc<EffectDispatcher>,
         clock: SharedClock,
-    ) -> Self {
-        Self(Arc::new(TableReaderInner {
+    ) -> (Self, impl Future<Output = ()>) {
+        let (waiters, queue) = mpsc::channel(ROUND_READS_MAX);
+        let reader = Self(Arc::new(TableReaderInner {
             group,
             dispatcher,
             clock,
-            waiters: Mutex::new(Vec::new()),
-            wake: Notify::new(),
+            waiters,
             complete_until: Mutex::default(),
-        }))
+        }));
+        (reader.clone(), reader.run(queue))
     }
 
     /// Confirms round after round that this node leads. All reads that arrived before a round share it.
-    pub(super) async fn run(self) {
-        loop {
-            self.0.wake.notified().await;
-            let waiters = {
-                let mut waiters = self
-                    .0
-                    .waiters
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner);
-                std::mem::take(&mut *waiters)
-            };
-            if waiters.is_empty() {
-                continue;
-            }
+    async fn run(self, mut queue: mpsc::Receiver<WaitingRead>) {
+        let mut waiters = Vec::new();
+        while queue.recv_many(&mut waiters, ROUND_READS_MAX).await > 0 {
             let started = self.0.clock.now();
             let result = self.0.group.read_index().await.map(drop);
             if result.is_ok() {
                 self.record_complete(started);
             }
-            for sender in waiters {
+            for sender in waiters.drain(..) {
                 // The caller may have stopped waiting.
                 drop(sender.send(result.clone()));
             }
@@ -154,22 +150,28 @@ impl TableReader {
             return Err(ReadError::NotLeader);
         }
         let (sender, receiver) = oneshot::channel();
-        {
-            let mut waiters = self
-                .0
-                .waiters
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            waiters.push(sender);
-        }
-        self.0.wake.notify_one();
+        // A closed queue drops the sender, which ends the wait.
+        drop(self.0.waiters.send(sender).await);
         receiver
             .await
             .unwrap_or_else(|_| Err(ReadError::Stopped("reads have stopped".into())))
     }
 
+    /// Waits until the table contains everything that was acknowledged before this call, also on a follower. Does not end
+    /// without a quorum.
+    pub async fn wait_until_confirmed(&self) {
+        const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+        let asked_at = Some(self.0.clock.now());
+        let is_complete = || *self.complete_until() >= asked_at;
+        // A follower asks the leader regularly, see `table_age`.
+        while self.ensure_linearizable().await.is_err() && !is_complete() {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// Records that the table contains everything that was acknowledged before a moment.
     pub fn record_complete(&self, until: Instant) {
+        self.0.dispatcher.record_complete(until);
         let mut complete_until = self.complete_until();
         *complete_until = (*complete_until).max(Some(until));
     }
@@ -268,7 +270,7 @@ impl TableReader {
         let deadline = self.0.clock.now() + wait.min(NODE_LONG_POLL_MAX);
         loop {
             let found = self.0.group.applied_table().read(|table, _| {
-                if table.has_changed_since(name, after) {
+                if table.has_changed_since(name, after) || table.placement().is_away(name) {
                     Err(table.lock_view(name))
                 } else {
                     self.0
@@ -357,7 +359,7 @@ impl TableReader {
             pending.sort_unstable_by_key(|pending| pending.since);
             pending
                 .into_iter()
-                .map(PendingConsent::without_id)
+                .map(|pending| table.consent_for_validators(pending))
                 .collect()
         })
     }
@@ -367,19 +369,13 @@ impl TableReader {
         self.read(|_table| self.0.dispatcher.watch(Watched::Slot(slot)))
     }
 
-    /// Some claims that hold locks of a slot.
+    /// Some claims that keep a slot in use.
     pub fn slot_holders(&self, slot: HashSlot) -> Vec<SlotHolder> {
         self.read(|table| {
-            let locks = table
-                .placement()
-                .locks_of(slot, None)
-                .take(SLOT_HOLDERS_MAX);
-            let holders = locks.filter_map(|lock| {
-                let holder = *table.lock(lock)?.holders.claims().next()?;
-                Some(SlotHolder {
-                    lock: lock.clone(),
-                    claim: table.claim_summary(holder),
-                })
+            let users = table.slot_users(slot).take(SLOT_HOLDERS_MAX);
+            let holders = users.map(|(lock, claim)| SlotHolder {
+                lock: lock.clone(),
+                claim,
             });
             holders.collect()
         })
@@ -488,6 +484,20 @@ impl TableReader {
         })
     }
 
+    /// The claims of these keys whose leases are over, each with its last renewal.
+    pub fn overdue_keys(&self, compares: &[Compare]) -> Vec<(ClaimRef, RenewalNumber)> {
+        let claims: Vec<ClaimRef> = self.read(|table| {
+            let holders = compares
+                .iter()
+                .filter_map(|it| table.lock(&it.lock)?.holders.claims().next().copied());
+            holders
+                .filter(|claim| table.lease(*claim).is_some_and(|it| it.is_key))
+                .collect()
+        });
+        let overdue = |claim| Some((claim, self.0.dispatcher.overdue_lease(claim)?));
+        claims.into_iter().filter_map(overdue).collect()
+    }
+
     /// Fills in how much is left of each lease.
     pub fn fill_key_times(&self, keys: &mut [KeyView]) {
         for key in keys {
@@ -498,15 +508,24 @@ impl TableReader {
                 name: key.lock.clone(),
                 mode: Mode::Exclusive,
             };
+            let lease = holder.id.as_ref().and_then(|id| self.lease(id));
+            // The timer is exact, whereas ages of revisions are sampled.
+            let timer = lease
+                .as_ref()
+                .and_then(|it| self.0.dispatcher.lease_left(it.claim));
+            let timer_ms = timer.and_then(|it| u32::try_from(it.as_micros().div_ceil(1_000)).ok());
+            holder.hold_left_ms = lease.and_then(|lease| lease.hold_left_ms);
             holder.left_ms = match holder.left_ms > self.lease_max_ms(&[lock]) {
                 true => LONGEST_TTL_MS,
-                false => self.time_left(holder.left_ms, holder.renewed_at),
+                false => self
+                    .time_left(holder.left_ms, holder.renewed_at)
+                    .min(timer_ms.unwrap_or(u32::MAX)),
             };
         }
     }
 
     /// The most that can be left of a time that began with a revision, in milliseconds.
-    fn time_left(&self, whole_ms: u32, since: Revision) -> u32 {
+    pub(super) fn time_left(&self, whole_ms: u32, since: Revision) -> u32 {
         let age = self.0.dispatcher.applied_age(since);
         whole_ms.saturating_sub(u32::try_from(age.as_millis()).unwrap_or(u32::MAX))
     }
@@ -562,6 +581,11 @@ impl TableReader {
         mut query: HistoryQuery,
         wait: Duration,
     ) -> HistoryPage {
+        if query.source == HistorySource::Attempts {
+            let mut page = self.0.dispatcher.telemetry().attempts_after(&query);
+            redact::history_under(rights, &query.prefix, &mut page.records);
+            return page;
+        }
         let deadline = self.0.clock.now() + wait.min(NODE_LONG_POLL_MAX);
         loop {
             let remaining = deadline.since(self.0.clock.now());
@@ -589,7 +613,17 @@ impl TableReader {
 
     /// Leaves out records that are certainly older than `age`.
     pub fn limit_age(&self, query: HistoryQuery, age: Option<Duration>) -> HistoryQuery {
-        let older = age.and_then(|age| self.0.dispatcher.newest_older_than(age));
+        let older = age.and_then(|age| match query.source {
+            HistorySource::Table => self.0.dispatcher.newest_older_than(age),
+            HistorySource::Attempts => {
+                let age_ms = u64::try_from(age.as_millis()).ok()?;
+                self.0
+                    .clock
+                    .unix_ms()
+                    .checked_sub(age_ms)
+                    .map(first_number_at)
+            }
+        });
         HistoryQuery {
             after: query.after.max(older.unwrap_or_default()),
             ..query

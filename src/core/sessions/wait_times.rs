@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::revision_ages::RevisionAges;
-use crate::platform::clock::Instant;
-use crate::table::effect::Effect;
-use crate::table::id::{ClaimRef, Revision};
-use crate::table::state::lock_table::Table;
+use sidelock_platform::clock::Instant;
+use sidelock_table::effect::Effect;
+use sidelock_table::id::{ClaimRef, Revision};
+use sidelock_table::state::lock_table::Table;
 
 /// Waits that are over and remembered, some 5 MB. The oldest are forgotten first, and then count as 0.
 const WAITS_MAX: usize = 100_000;

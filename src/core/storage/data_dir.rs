@@ -11,13 +11,14 @@ use super::disk_identity::{self, DiskIdentity};
 use super::error::StorageError;
 use super::fsync::{DurableWriter, MetricsSlot, SyncThread};
 use super::log_store::LogStore;
+use super::migration;
 use super::open_disk::OpenDisk;
 use super::rocksdb_engine::RocksDbEngine;
 use super::snapshot_file::{IncomingSnapshot, SnapshotDir};
 use super::state_machine::{self, AppliedTable, InitialState, StateMachine};
-use crate::core::raft_types::Membership;
-use crate::platform::storage_engine::{Engine, SnapshotJob, Syncer};
-use crate::telemetry::core_metrics::CoreMetrics;
+use crate::raft_types::Membership;
+use sidelock_platform::storage_engine::{Engine, SnapshotJob, Syncer};
+use sidelock_telemetry::core_metrics::CoreMetrics;
 
 /// An open data directory. It stays locked against other processes until the last clone, log store and state machine
 /// are dropped.
@@ -25,10 +26,11 @@ use crate::telemetry::core_metrics::CoreMetrics;
 pub struct Storage {
     disk: Arc<OpenDisk>,
     identity: Arc<watch::Sender<DiskIdentity>>,
+    is_migrated: bool,
 }
 
 impl Storage {
-    /// Opens or creates the data directory. Blocks while RocksDB replays its write-ahead log.
+    /// Opens, migrates or creates the data directory. Blocks while RocksDB replays its write-ahead log.
     ///
     /// # Errors
     /// If another process uses the directory, or if anything that is read from it is damaged.
@@ -77,6 +79,7 @@ impl Storage {
         metrics: MetricsSlot,
     ) -> Result<Self, StorageError> {
         let identity = disk_identity::load_or_create(&*engine, dir)?;
+        let is_migrated = migration::migrate(&*engine, dir)?;
         Ok(Self {
             disk: Arc::new(OpenDisk {
                 dir: dir.to_owned(),
@@ -84,12 +87,18 @@ impl Storage {
                 metrics,
             }),
             identity: Arc::new(watch::Sender::new(identity)),
+            is_migrated,
         })
     }
 
     /// Reports fsyncs and snapshots to these metrics. Only the first call counts.
     pub fn set_metrics(&self, metrics: Arc<CoreMetrics>) {
         self.disk.metrics.get_or_init(|| metrics);
+    }
+
+    /// Whether the directory once had the first format.
+    pub fn is_migrated(&self) -> bool {
+        self.is_migrated
     }
 
     pub fn dir(&self) -> &Path {

@@ -10,9 +10,9 @@ use rand::rngs::OsRng;
 use super::error::StorageError;
 use super::keys;
 use super::stored_messages::{put_message, read_message};
-use crate::core::raft_types::DiskId;
-use crate::platform::storage_engine::{Engine, Keyspace, WriteBatch};
-use crate::wire::disk;
+use crate::raft_types::DiskId;
+use sidelock_platform::storage_engine::{Engine, Keyspace, WriteBatch};
+use sidelock_wire::disk;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskIdentity {
@@ -62,7 +62,7 @@ pub(super) fn load_or_create(
         read_message::<disk::DiskIdentity>(engine, Keyspace::Meta, &keys::identity(), &what)?;
     if let Some(stored) = stored {
         return identity_from_proto(stored)
-            .ok_or_else(|| StorageError::damaged(what, "a field has an impossible value"));
+            .ok_or_else(|| StorageError::unknown_format(what, "a field has an unknown value"));
     }
     if !is_empty_disk(engine).map_err(|error| StorageError::from_read(&what, error))? {
         return Err(StorageError::damaged(what, "it is missing"));

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::core::raft_types::LogEntry;
+use crate::raft_types::LogEntry;
 
 const ENTRIES_MAX: usize = 8192;
 /// Stored size of all cached entries. The newest entry stays even if it is larger.

@@ -20,9 +20,10 @@ pub enum StorageError {
         what: String,
         detail: String,
     },
+    /// The stored bytes are those that were written, but this version cannot read them.
     #[error(
-        "{what} needs a newer version of Sidelock than {}: {detail}. Start the version that ran here before, or a later \
-         one. The data directory is not damaged",
+        "{what} has a format that Sidelock {} does not know: {detail}. Start the version that ran here before, or a \
+         newer version of Sidelock. Keep the data directory as it is",
         env!("CARGO_PKG_VERSION")
     )]
     Newer { what: String, detail: String },
@@ -46,6 +47,14 @@ impl StorageError {
         }
     }
 
+    /// For all data that has the right checksum, but cannot be decoded.
+    pub(super) fn unknown_format(what: impl Into<String>, detail: impl ToString) -> Self {
+        Self::Newer {
+            what: what.into(),
+            detail: detail.to_string(),
+        }
+    }
+
     /// The stored bytes are those that were written, if `is_newer`, but this version does not know them.
     pub(super) fn unreadable(
         what: impl Into<String>,
@@ -53,10 +62,7 @@ impl StorageError {
         detail: impl ToString,
     ) -> Self {
         match is_newer {
-            true => Self::Newer {
-                what: what.into(),
-                detail: detail.to_string(),
-            },
+            true => Self::unknown_format(what, detail),
             false => Self::damaged(what, detail),
         }
     }

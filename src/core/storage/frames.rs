@@ -90,6 +90,10 @@ impl<R: Read> FrameReader<R> {
         StorageError::damaged(&*self.path, detail)
     }
 
+    pub fn format_error(&self, detail: impl ToString) -> StorageError {
+        StorageError::unknown_format(&*self.path, detail)
+    }
+
     fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), StorageError> {
         let filled = self.reader.read_exact(buffer);
         filled.map_err(|error| match error.kind() {

@@ -8,9 +8,9 @@ use std::thread::JoinHandle;
 
 use tokio::sync::{oneshot, watch};
 
-use crate::platform::clock::{BootClock, Clock};
-use crate::platform::storage_engine::{Engine, SyncCallback, Syncer, WriteBatch};
-use crate::telemetry::core_metrics::CoreMetrics;
+use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_platform::storage_engine::{Engine, SyncCallback, Syncer, WriteBatch};
+use sidelock_telemetry::core_metrics::CoreMetrics;
 
 /// Callers that can wait for the next fsync; further ones block until the current fsync ends.
 const WAITERS_MAX: usize = 4096;

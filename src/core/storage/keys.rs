@@ -7,6 +7,7 @@
 //! | meta | 0, 2 | sidelock.v1.LogId: last entry known to be committed | permanent, overwritten |
 //! | meta | 0, 3 | sidelock.v1.LogId: last purged entry | permanent, overwritten |
 //! | meta | 0xffffffff, 1 | Identity | permanent, overwritten |
+//! | meta | 0xffffffff, 2 | MigrationMark | permanent, overwritten |
 //! | state | 0, 0 | Applied | permanent, overwritten by each write of state |
 //! | state | 0, 1 | Counters | as in the lock table |
 //! | state | 0, 2, session | Session | as in the lock table |
@@ -31,11 +32,11 @@
 //! all others are u64. Kinds are only ever added, never reused. A value is a format byte, the message, and the CRC-32C
 //! of key, format and message. Lock classes contain no control characters, so a zero byte can separate them.
 
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::id::{ClaimId, ClaimRef, LockName, Revision, Seq, SessionId};
-use crate::table::lock_class::LockClass;
-use crate::table::state::lock_table::{StoredKey, StoredObject};
-use crate::wire::RAFT_GROUP;
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::id::{ClaimId, ClaimRef, LockName, Revision, Seq, SessionId};
+use sidelock_table::lock_class::LockClass;
+use sidelock_table::state::lock_table::{StoredKey, StoredObject};
+use sidelock_wire::RAFT_GROUP;
 
 /// The format of most values.
 const VALUE_FORMAT: u8 = 1;
@@ -67,6 +68,11 @@ pub fn identity() -> Vec<u8> {
     let mut key = NODE_PREFIX.to_be_bytes().to_vec();
     key.push(1);
     key
+}
+
+/// The progress of the migration from the first format.
+pub(super) fn migration() -> Vec<u8> {
+    [&NODE_PREFIX.to_be_bytes()[..], &[2]].concat()
 }
 
 /// A log entry.
@@ -198,6 +204,11 @@ impl ValueError {
 /// The value to store under `key` for an encoded message.
 pub fn encode_value(key: &[u8], message: &[u8]) -> Vec<u8> {
     encode_as(VALUE_FORMAT, key, message)
+}
+
+/// Like [`encode_value`], for a value that release 0.1.0 must refuse.
+pub(super) fn encode_newest_value(key: &[u8], message: &[u8]) -> Vec<u8> {
+    encode_as(NEWEST_VALUE_FORMAT, key, message)
 }
 
 /// The value to store under `key` for an encoded object of the lock table.

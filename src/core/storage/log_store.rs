@@ -14,11 +14,11 @@ use super::error::StorageError;
 use super::keys;
 use super::open_disk::OpenDisk;
 use super::stored_messages::{decode_message, put_message, read_message};
-use crate::core::raft_codec;
-use crate::core::raft_types::{LogEntry, LogId, TypeConfig, Vote};
-use crate::mutants::{self, Mutant};
-use crate::platform::storage_engine::{Keyspace, WriteBatch};
-use crate::wire::{disk, v1};
+use crate::raft_codec;
+use crate::raft_types::{LogEntry, LogId, TypeConfig, Vote};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::storage_engine::{Keyspace, WriteBatch};
+use sidelock_wire::{disk, v1};
 
 /// Bytes that one read returns, as stored: one append to a lagging follower carries no more.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -364,7 +364,7 @@ fn parse_entry(disk: &OpenDisk, key: &[u8], value: &[u8]) -> Result<LogEntry, St
     };
     let entry = decode_message::<disk::Entry>(key, value, &what)?;
     let entry = raft_codec::entry_from_proto(entry)
-        .map_err(|error| StorageError::unreadable(&what, error.is_newer(), error))?;
+        .map_err(|error| StorageError::unknown_format(&what, error))?;
     if index != Some(entry.log_id.index) {
         let detail = format!("it contains entry {}", entry.log_id.index);
         return Err(StorageError::damaged(what, detail));

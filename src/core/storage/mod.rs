@@ -8,6 +8,7 @@ pub(crate) mod frames;
 mod fsync;
 pub mod keys;
 pub mod log_store;
+mod migration;
 mod open_disk;
 pub mod rocksdb_engine;
 pub(crate) mod snapshot;

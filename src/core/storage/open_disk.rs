@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::fsync::{DurableWriter, MetricsSlot};
-use crate::platform::storage_engine::Engine;
+use sidelock_platform::storage_engine::Engine;
 
 pub(crate) struct OpenDisk {
     pub dir: PathBuf,

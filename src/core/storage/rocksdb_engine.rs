@@ -1,8 +1,6 @@
 //! The storage engine of a real node: one RocksDB database with three column families.
 
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,9 +13,10 @@ use rocksdb::{
 
 use super::error::StorageError;
 use super::wal_check;
-use crate::platform::directory_lock::DirectoryLock;
-use crate::platform::file_descriptors;
-use crate::platform::storage_engine::{
+use sidelock_platform::directory_lock::DirectoryLock;
+use sidelock_platform::file_descriptors;
+use sidelock_platform::private_files;
+use sidelock_platform::storage_engine::{
     BackgroundJob, Engine, KeyReader, Keyspace, ScanVisitor, SnapshotJob, WriteBatch, WriteOp,
 };
 
@@ -59,7 +58,7 @@ impl RocksDbEngine {
     pub fn open(dir: &Path) -> Result<Self, StorageError> {
         // The database contains all session keys, and RocksDB creates files that anybody may read. So the directory keeps
         // other users out.
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        let created = private_files::create_dir(dir);
         created.map_err(|source| StorageError::io(dir, source))?;
         // RocksDB locks its files only when it opens them, but the check changes them before that.
         let lock = DirectoryLock::acquire(dir, "SIDELOCK").map_err(|error| match error.kind() {
@@ -282,6 +281,13 @@ fn open_error(dir: &Path, error: &rocksdb::Error) -> StorageError {
     let text = error.to_string();
     match error.kind() {
         rocksdb::ErrorKind::IOError if text.contains("LOCK") => StorageError::in_use(dir),
+        // RocksDB reports a table file of a later version as corruption (`table/format.cc`).
+        rocksdb::ErrorKind::Corruption if text.contains("unsupported format_version") => {
+            StorageError::unknown_format(
+                damaged_file(dir, &text),
+                "RocksDB does not know its format version",
+            )
+        }
         rocksdb::ErrorKind::Corruption => StorageError::damaged(damaged_file(dir, &text), text),
         _ => StorageError::io(dir, io::Error::other(text)),
     }

@@ -3,7 +3,8 @@
 use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -12,11 +13,18 @@ use super::keys;
 use super::open_disk::OpenDisk;
 use super::snapshot_file::{self, Snapshot, SnapshotDir, SnapshotDraft, SnapshotFile};
 use super::stored_messages::read_message;
-use crate::core::raft_codec;
-use crate::core::raft_types::{SnapshotMeta, TypeConfig};
-use crate::platform::storage_engine::{KeyReader, Keyspace};
-use crate::telemetry::core_metrics::CountedEvent;
-use crate::wire::disk;
+use crate::raft_codec;
+use crate::raft_types::{SnapshotMeta, TypeConfig};
+use sidelock_platform::storage_engine::{KeyReader, Keyspace};
+use sidelock_telemetry::core_metrics::CountedEvent;
+use sidelock_wire::disk;
+
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Each attempt reads the whole state, and may fill the disk for a moment.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The file that the writing thread returns.
+type PendingFile = oneshot::Receiver<io::Result<(SnapshotMeta, SnapshotFile)>>;
 
 /// The current snapshot, shared by the state machine and its snapshot builder.
 #[derive(Clone)]
@@ -59,51 +67,39 @@ impl CurrentSnapshot {
 
 /// Writes a snapshot of the state at the moment when the builder was created.
 pub struct SnapshotBuilder {
-    disk: Arc<OpenDisk>,
+    /// openraft does not cancel a builder when it stops, and one that waits must not keep the disk open.
+    disk: Weak<OpenDisk>,
     current_snapshot: CurrentSnapshot,
-    /// The file that the writing thread returns; taken once.
-    draft: Option<oneshot::Receiver<io::Result<(SnapshotMeta, SnapshotFile)>>>,
+    first_attempt: Option<io::Result<PendingFile>>,
+    retries: bool,
 }
 
 impl SnapshotBuilder {
-    /// Fixes the state of this moment and starts a thread that writes it.
-    pub(super) fn start(disk: &Arc<OpenDisk>, current: &CurrentSnapshot) -> io::Result<Self> {
-        let (sender, draft) = oneshot::channel();
-        let draft_file = current.dir.create_draft()?;
-        disk.engine().spawn_with_snapshot(Box::new(move |view| {
-            let result = write_snapshot(view, draft_file, &|| sender.is_closed());
-            // The builder may have been dropped.
-            sender.send(result).ok();
-        }))?;
-        Ok(Self {
-            disk: Arc::clone(disk),
-            current_snapshot: current.clone(),
-            draft: Some(draft),
-        })
-    }
-
-    /// A builder that returns this error, because openraft's trait cannot fail earlier.
-    pub(super) fn failed(
+    /// `stored` is the result of writing all changes to the disk. The builder returns its error later, because openraft's
+    /// trait cannot fail here.
+    ///
+    /// openraft stops the node if a builder fails. With `retries`, the builder tries again instead, with the state of then.
+    pub(super) fn start(
         disk: &Arc<OpenDisk>,
         current: &CurrentSnapshot,
-        error: io::Error,
+        stored: io::Result<()>,
+        retries: bool,
     ) -> Self {
-        let (sender, draft) = oneshot::channel();
-        sender.send(Err(error)).ok();
         Self {
-            disk: Arc::clone(disk),
+            disk: Arc::downgrade(disk),
             current_snapshot: current.clone(),
-            draft: Some(draft),
+            retries: retries && stored.is_ok(),
+            first_attempt: Some(stored.and_then(|()| start_writing(disk, current))),
         }
     }
 
-    async fn build(&mut self) -> Result<Snapshot, io::Error> {
-        let draft = self.draft.take();
-        let draft = draft.ok_or_else(|| io::Error::other("a builder builds only one snapshot"))?;
-        let (meta, file) = draft.await.map_err(io::Error::other)??;
+    async fn attempt(&mut self, disk: &OpenDisk) -> io::Result<Snapshot> {
+        let first = self.first_attempt.take();
+        let pending = first.unwrap_or_else(|| start_writing(disk, &self.current_snapshot))?;
+        let (meta, file) = pending.await.map_err(io::Error::other)??;
         // State is written without an fsync. Without this one, a crash could leave the snapshot, and a log purged up to
         // it, but not the state that both belong to.
-        self.disk.writer.wait_until_durable().await?;
+        disk.writer.wait_until_durable().await?;
         self.current_snapshot.publish(meta, file)
     }
 }
@@ -112,18 +108,40 @@ impl openraft::RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let built = self.build().await;
-        if let Some(metrics) = self.disk.metrics.get() {
-            metrics.count_event(match &built {
-                Ok(_) => CountedEvent::Snapshot,
-                Err(_) => CountedEvent::SnapshotFailure,
-            });
+        let mut pause = RETRY_PAUSE_MIN;
+        while let Some(disk) = self.disk.upgrade() {
+            let built = self.attempt(&disk).await;
+            if let Some(metrics) = disk.metrics.get() {
+                metrics.count_event(match &built {
+                    Ok(_) => CountedEvent::Snapshot,
+                    Err(_) => CountedEvent::SnapshotFailure,
+                });
+            }
+            let Err(error) = built else { return built };
+            // Damaged state and a failed database still stop the node.
+            if !self.retries || error.kind() == io::ErrorKind::InvalidData {
+                return Err(error);
+            }
+            disk.writer.wait_until_durable().await?;
+            drop(disk);
+            tracing::error!(%error, retry_in_s = pause.as_secs(), "snapshot failed, so the log keeps growing");
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
-        if let Err(error) = &built {
-            tracing::error!(%error, "snapshot failed, so the log keeps growing");
-        }
-        built
+        Err(io::Error::other("the node has stopped"))
     }
+}
+
+/// Fixes the stored state of this moment and starts a thread that writes it.
+fn start_writing(disk: &OpenDisk, current: &CurrentSnapshot) -> io::Result<PendingFile> {
+    let (sender, pending) = oneshot::channel();
+    let draft = current.dir.create_draft()?;
+    disk.engine().spawn_with_snapshot(Box::new(move |view| {
+        let result = write_snapshot(view, draft, &|| sender.is_closed());
+        // The builder may have been dropped.
+        sender.send(result).ok();
+    }))?;
+    Ok(pending)
 }
 
 /// Writes all state of `view` into the draft, unless `is_cancelled`.

@@ -3,9 +3,9 @@
 //! A file starts with `MAGIC`. Frames (see `frames.rs`) follow: a `SnapshotMeta`, a `SnapshotRecord` for each stored object,
 //! and a last record with an empty key and the number of records.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,15 +13,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::error::StorageError;
 use super::frames::{FrameReader, FrameWriter};
 use super::keys::ValueError;
-use crate::core::raft_codec;
-use crate::core::raft_types::{SnapshotMeta, TypeConfig};
-use crate::wire::{RAFT_GROUP, disk};
+use crate::raft_codec;
+use crate::raft_types::{SnapshotMeta, TypeConfig};
+use sidelock_platform::private_files;
+use sidelock_wire::{RAFT_GROUP, disk};
 
 /// A snapshot with the last entry and the membership that it covers.
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
 /// The magic bytes of format 1.
 const MAGIC: &[u8; 8] = b"SLSNAP01";
+/// All formats begin like this.
+const MAGIC_START: &[u8] = b"SLSNAP";
 const READ_BUFFER_BYTES: usize = 1 << 16;
 const FINAL_EXTENSION: &str = "snap";
 const TEMPORARY_EXTENSION: &str = "tmp";
@@ -106,10 +109,7 @@ impl SnapshotDir {
     fn create_temporary(&self) -> io::Result<(File, TemporaryFile)> {
         /// Two files of one process never share a name; those of earlier processes were removed at the start.
         static NUMBER: AtomicU64 = AtomicU64::new(0);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.0)?;
+        private_files::create_dir(&self.0)?;
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let path = self.0.join(format!("{number}.{TEMPORARY_EXTENSION}"));
         let mut options = OpenOptions::new();
@@ -294,11 +294,15 @@ pub(crate) fn read_frames(
     frames: &mut FrameReader<impl Read>,
     visit: &mut RecordVisitor<'_>,
 ) -> Result<SnapshotMeta, StorageError> {
-    if frames.read_magic()? != *MAGIC {
-        return Err(frames.damage_error("it does not start like a snapshot of a known format"));
+    let magic = frames.read_magic()?;
+    if !magic.starts_with(MAGIC_START) {
+        return Err(frames.damage_error("it does not start like a snapshot"));
+    }
+    if magic != *MAGIC {
+        return Err(frames.format_error(format!("it starts with {}", magic.escape_ascii())));
     }
     let meta = raft_codec::snapshot_meta_from_proto(frames.read::<disk::SnapshotMeta>()?);
-    let meta = meta.map_err(|error| frames.damage_error(error))?;
+    let meta = meta.map_err(|error| frames.format_error(error))?;
     let mut records = 0;
     loop {
         let record = frames.read::<disk::SnapshotRecord>()?;
@@ -308,7 +312,10 @@ pub(crate) fn read_frames(
                 false => Err(frames.damage_error("its number of records is wrong")),
             };
         }
-        visit(&record.key, &record.value).map_err(|error| frames.damage_error(error))?;
+        visit(&record.key, &record.value).map_err(|error| match error.is_newer() {
+            true => frames.format_error(error),
+            false => frames.damage_error(error),
+        })?;
         records += 1;
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::{Stream, StreamExt};
@@ -16,19 +15,19 @@ use super::open_disk::OpenDisk;
 use super::snapshot::{self, CurrentSnapshot, SnapshotBuilder, SnapshotRecords};
 use super::snapshot_file::{Snapshot, SnapshotFile};
 use super::stored_messages::{put_message, read_message};
-use super::stored_table::{load_table, put_object};
-use crate::core::raft_codec;
-use crate::core::raft_types::{
+use super::stored_table::{load_table, put_object, read_objects};
+use crate::raft_codec;
+use crate::raft_types::{
     BatchReply, LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig,
 };
-use crate::mutants::{self, Mutant};
-use crate::platform::storage_engine::{Keyspace, WriteBatch};
-use crate::table::id::{Revision, Seq, SessionId};
-use crate::table::state::lock_table::{StoredKey, StoredObject};
-use crate::table::{Command, Effect, Table};
-use crate::telemetry::names;
-use crate::telemetry::traces::SpanHandle;
-use crate::wire::disk;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::storage_engine::{Keyspace, WriteBatch};
+use sidelock_table::id::{Revision, Seq, SessionId};
+use sidelock_table::state::lock_table::{StoredKey, StoredObject};
+use sidelock_table::{Command, Effect, Table};
+use sidelock_telemetry::names;
+use sidelock_telemetry::traces::SpanHandle;
+use sidelock_wire::disk;
 
 /// Changed objects that are collected before they are written. A reply need not wait for this write: the log holds every
 /// command, and a restart replays those whose effects are not on disk. Most objects are deleted before the next write, so
@@ -39,7 +38,8 @@ const UNWRITTEN_OBJECTS_MAX: usize = 2048;
 /// quick and must not call [`AppliedTable::read`].
 pub trait ApplyListener: Send + Sync {
     /// Called after each entry, also after those without commands. `table` is the state after the entry.
-    fn on_applied(&self, table: &Table, index: u64, effects: &[Effect]);
+    /// `unix_ms` is when the leader proposed the entry, or 0.
+    fn on_applied(&self, table: &Table, unix_ms: u64, effects: &[Effect]);
 
     /// Called when the whole table is new: in [`AppliedTable::set_listener`], and after a snapshot was installed. The
     /// listener then drops all its timers and gives every session its full TTL.
@@ -155,9 +155,9 @@ impl StateMachine {
         let applied = read_message::<disk::Applied>(disk.engine(), Keyspace::State, &key, &what)?;
         let applied = raft_codec::applied_from_proto(applied.unwrap_or_default());
         let (last_applied, membership) =
-            applied.map_err(|error| StorageError::damaged(what, error))?;
+            applied.map_err(|error| StorageError::unknown_format(what, error))?;
         let what = disk.describe("state");
-        let table = load_table(&what, &read_objects(&disk, &what)?)?;
+        let table = load_table(&what, &read_objects(disk.engine(), &what)?)?;
         let index = last_applied.map_or(0, |id| id.index);
         let current_snapshot = CurrentSnapshot::open(&disk.dir, index)?;
         let persisted = PersistedObjects::from_table(&table);
@@ -180,12 +180,12 @@ impl StateMachine {
     /// Returns the replies to the entry, and how many changed objects are not written yet.
     fn apply_entry(&mut self, entry: &LogEntry) -> (BatchReply, usize) {
         self.last_applied = Some(entry.log_id);
-        let commands: &[Command] = match &entry.payload {
-            EntryPayload::Blank => &[],
-            EntryPayload::Normal(batch) => batch.commands(),
+        let (commands, unix_ms): (&[Command], u64) = match &entry.payload {
+            EntryPayload::Blank => (&[], 0),
+            EntryPayload::Normal(batch) => (batch.commands(), batch.unix_ms()),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                &[]
+                (&[], 0)
             }
         };
         let index = entry.log_id.index;
@@ -194,13 +194,13 @@ impl StateMachine {
         let mut replies = Vec::with_capacity(commands.len());
         let mut effects = Vec::new();
         for command in commands {
-            let (reply, command_effects) = shared.table.apply(index, command);
+            let (reply, command_effects) = shared.table.apply_at(index, unix_ms, command);
             replies.push(reply);
             effects.extend(command_effects);
         }
         shared.index = index;
         if let Some(listener) = &shared.listener {
-            listener.on_applied(&shared.table, index, &effects);
+            listener.on_applied(&shared.table, unix_ms, &effects);
         }
         (BatchReply(replies), shared.table.changes_len())
     }
@@ -234,6 +234,12 @@ impl StateMachine {
         // No fsync: the batch comes after its entries in the same write-ahead log. So a crash leaves the state after some
         // entry, and Raft replays the later ones.
         self.disk.writer.write(&batch)
+    }
+
+    fn start_snapshot(&mut self, retries: bool) -> SnapshotBuilder {
+        // The snapshot is read from the disk, so all changes must be there.
+        let stored = self.write_changes();
+        SnapshotBuilder::start(&self.disk, &self.current_snapshot, stored, retries)
     }
 
     /// Deletes the dropped history as one range.
@@ -307,17 +313,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<SnapshotBuilder> {
-        Some(self.get_snapshot_builder().await)
+    /// openraft forces a snapshot only during its start, which retries would hold up for ever.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        Some(self.start_snapshot(!force))
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        // The snapshot is read from the disk, so all changes must be there.
-        let written = self.write_changes();
-        match written.and_then(|()| SnapshotBuilder::start(&self.disk, &self.current_snapshot)) {
-            Ok(builder) => builder,
-            Err(error) => SnapshotBuilder::failed(&self.disk, &self.current_snapshot, error),
-        }
+        self.start_snapshot(false)
     }
 
     async fn install_snapshot(
@@ -389,17 +391,4 @@ fn apply_span(entry: &LogEntry) -> SpanHandle {
     let span = proposal.child("lock.apply", None);
     span.set_integer(names::LOCK_ENTRY_INDEX, entry.log_id.index);
     span
-}
-
-fn read_objects(disk: &OpenDisk, what: &str) -> Result<SnapshotRecords, StorageError> {
-    let (from, to) = keys::object_range();
-    let mut records = SnapshotRecords::new();
-    let scanned = disk
-        .engine()
-        .scan(Keyspace::State, &from, &to, &mut |key, value| {
-            records.push((key.to_vec(), value.to_vec()));
-            ControlFlow::Continue(())
-        });
-    scanned.map_err(|error| StorageError::from_read(what, error))?;
-    Ok(records)
 }

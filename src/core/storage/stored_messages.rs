@@ -4,7 +4,7 @@ use prost::Message;
 
 use super::error::StorageError;
 use super::keys;
-use crate::platform::storage_engine::{KeyReader, Keyspace, WriteBatch};
+use sidelock_platform::storage_engine::{KeyReader, Keyspace, WriteBatch};
 
 /// Reads the message under `key`. Errors call it `what`.
 pub(super) fn read_message<M: Message + Default>(
@@ -28,7 +28,7 @@ pub(crate) fn decode_message<M: Message + Default>(
 ) -> Result<M, StorageError> {
     let message = keys::decode_value(key, value)
         .map_err(|error| StorageError::unreadable(what, error.is_newer(), error))?;
-    M::decode(message).map_err(|error| StorageError::damaged(what, error))
+    M::decode(message).map_err(|error| StorageError::unknown_format(what, error))
 }
 
 /// Adds a write of `message` to the batch.

@@ -1,6 +1,6 @@
 //! Checks RocksDB's write-ahead log before RocksDB opens it: removes a half-written end, and refuses any other damage.
 //! RocksDB's own recovery modes either refuse a half-written end too, or silently drop everything after the first bad
-//! record, wherever it is (`docs/decisions/0005-torn-tail-or-damage.md`).
+//! record, wherever it is (`docs/internals/decisions/0005-torn-tail-or-damage.md`).
 //!
 //! A record is bad if it is incomplete or its checksum does not match. A crash leaves bad records only among those that
 //! were never synced. These records look torn: bytes are missing, or a disk sector is still zero. So a bad record is

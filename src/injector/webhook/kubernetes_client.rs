@@ -5,17 +5,14 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
-use hyper::header::AUTHORIZATION;
-use hyper::{Request, Response};
+use reqwest::{Body, Response, redirect};
 use tokio::sync::watch;
 
-use crate::injector::kubernetes_version::KubernetesVersion;
-use crate::injector::sidecar_spec::SERVICE_ACCOUNT_DIR;
-use crate::tls::credentials::{CredentialFiles, Credentials};
-use crate::tls::https_client;
+use crate::kubernetes_version::KubernetesVersion;
+use crate::sidecar_spec::SERVICE_ACCOUNT_DIR;
+use sidelock_tls::credentials::{CredentialFiles, Credentials};
+use sidelock_tls::http_client;
 
 /// A version takes about 400 bytes.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
@@ -104,21 +101,26 @@ impl ApiServer {
             true => format!("[{}]:{}", self.host, self.port),
             false => format!("{}:{}", self.host, self.port),
         };
-        let request = Request::get(format!("https://{address}/version"))
-            .header(AUTHORIZATION, format!("Bearer {}", token.trim()))
-            .body(Bytes::new())
-            .map_err(|error| ApiServerError::Invalid(error.to_string()))?;
-        let response = https_client::send_once(&credentials, request).await;
+        let client = http_client::with_credentials(&credentials)
+            .map_err(|error| invalid(self.ca_file.display(), error))?
+            .redirect(redirect::Policy::none())
+            .build()
+            .map_err(|error| invalid(&address, error))?;
+        let request = client
+            .get(format!("https://{address}/version"))
+            .header("accept", "application/json");
+        let response = request.bearer_auth(token.trim()).send().await;
+        let response = response.map_err(|error| io::Error::other(http_client::root_cause(&error)));
         parse_response(response.map_err(|error| io_error(address, error))?).await
     }
 }
 
-async fn parse_response(response: Response<Incoming>) -> Result<KubernetesVersion, ApiServerError> {
+async fn parse_response(response: Response) -> Result<KubernetesVersion, ApiServerError> {
     let status = response.status();
     if !status.is_success() {
         return Err(invalid("API server", format_args!("status {status}")));
     }
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
+    let body = Limited::new(Body::from(response), RESPONSE_BYTES_MAX);
     let body = body.collect().await;
     let body = body.map_err(|error| invalid("response of the API server", error))?;
     KubernetesVersion::from_json(&body.to_bytes())

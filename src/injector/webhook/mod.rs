@@ -1,4 +1,3 @@
 pub mod kubernetes_client;
 pub mod server;
-mod timeout_stream;
 pub mod tls_files;

@@ -1,48 +1,33 @@
 //! Serves the admission webhook over HTTPS. Every review gets its response before the API server's timeout.
 
-use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, Uri, header};
-use axum::middleware::{self, Next};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use futures::future;
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use axum::{Router, middleware};
 use serde_json::json;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
-use tower::ServiceExt;
-use tracing::{debug, info};
+use tracing::info;
 
 use super::kubernetes_client::ApiServer;
-use super::timeout_stream::{RequestActivity, TimeoutStream};
 use super::tls_files::{WatchedCaBundle, WatchedServerConfig};
-use crate::config::limits;
-use crate::injector::admission;
-use crate::injector::admission::AdmissionRequest;
-use crate::injector::decision::{Decision, decide};
-use crate::injector::kubernetes_version::KubernetesVersion;
-use crate::injector::settings::{CaSource, Settings};
-use crate::platform::accept_loop::accept_connections;
-use crate::platform::connection_limit::{ConnectionLimit, ConnectionSlot, PROBE_RESERVE};
-use crate::platform::file_descriptors;
-use crate::platform::guarded_body::GuardedBody;
-use crate::telemetry::metrics_push;
-use crate::telemetry::registry::{OPENMETRICS_MEDIA_TYPE, Registry};
-use crate::views::problem::{Problem, ProblemCode};
-use crate::views::request_body::collect_body;
+use crate::admission;
+use crate::admission::AdmissionRequest;
+use crate::decision::{Decision, decide};
+use crate::kubernetes_version::KubernetesVersion;
+use crate::settings::{CaSource, Settings};
+use sidelock_config::limits;
+use sidelock_http::server::{Server, ServerLimits, ServerTls, method_not_allowed, render_problems};
+use sidelock_platform::file_descriptors;
+use sidelock_telemetry::metrics_push;
+use sidelock_telemetry::registry::{OPENMETRICS_MEDIA_TYPE, Registry};
+use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_views::request_body::collect_body;
 
 /// From the headers of a review to the end of its body. The API server waits 5 s for the response, including the network.
 const BODY_TIMEOUT: Duration = Duration::from_secs(4);
@@ -51,10 +36,20 @@ const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// An API server keeps 25 idle connections, and sends up to 200 reviews at a time.
 const CONNECTIONS_MAX: usize = 512;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// These paths are available even if all connections are in use.
-const PROBE_PATHS: &[&str] = &["/livez", "/readyz"];
-/// Time for active requests to finish during shutdown.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(4);
+
+const LIMITS: ServerLimits = ServerLimits {
+    head_bytes_max: limits::HEAD_BYTES_MAX,
+    // The API server needs milliseconds.
+    head_timeout: Duration::from_secs(5),
+    // Longer than the 90 s of the API server, so that it never sends a request on a connection that was just closed.
+    idle_timeout: Duration::from_secs(120),
+    stall_timeout: None,
+    check_interval: Duration::from_secs(1),
+    keepalive: false,
+    shutdown_grace: Duration::from_secs(4),
+    probe_paths: &["/livez", "/readyz"],
+    connections_exhausted,
+};
 
 #[derive(Debug)]
 pub struct Config {
@@ -96,6 +91,8 @@ pub async fn serve(config: Config, listeners: Vec<TcpListener>, shutdown: Shutdo
         metrics,
     });
     let router = router(Arc::clone(&state));
+    let tls_config = Arc::new(config.tls_config);
+    let server = https_server(router, Arc::clone(&tls_config), shutdown.closing);
     let watch_ca_bundle = async {
         if let Some(ca_bundle) = &state.ca_bundle {
             ca_bundle.watch().await;
@@ -115,55 +112,34 @@ pub async fn serve(config: Config, listeners: Vec<TcpListener>, shutdown: Shutdo
     };
     let background_tasks = async {
         tokio::join!(
-            config.tls_config.watch(),
+            tls_config.watch(),
             watch_ca_bundle,
             discover_version,
             push_metrics,
         )
     };
     tokio::select! {
-        () = accept_all(listeners, &config.tls_config, &router, &shutdown.closing) => {}
+        () = server.serve(listeners) => {}
         _ = background_tasks => {}
     }
 }
 
-async fn accept_all(
-    listeners: Vec<TcpListener>,
-    tls_config: &WatchedServerConfig,
-    router: &Router,
-    closing: &CancellationToken,
-) {
-    let sockets = CONNECTIONS_MAX.min(file_descriptors::client_sockets_max(
-        file_descriptors::RESERVED_WITHOUT_STORAGE,
-    ));
-    let slots = ConnectionLimit::new(sockets, PROBE_RESERVE);
-    let handle_connection = |socket: TcpStream, slot: Arc<ConnectionSlot>| {
-        // A connection keeps the certificate with which it began.
-        let tls_config = tls_config.current();
-        let connection = serve_connection(
-            socket,
-            tls_config,
-            Arc::clone(&slot),
-            router.clone(),
-            closing.clone(),
-        );
-        async move {
-            tokio::select! {
-                () = connection => {}
-                () = slot.close_requested() => debug!("idle connection closed to make room"),
-            }
-        }
-    };
-    let accept = |listener| {
-        accept_connections(
-            listener,
-            slots.clone(),
-            SHUTDOWN_GRACE,
-            closing.clone(),
-            handle_connection,
-        )
-    };
-    future::join_all(listeners.into_iter().map(accept)).await;
+fn https_server(
+    router: Router,
+    tls_config: Arc<WatchedServerConfig>,
+    closing: CancellationToken,
+) -> Server {
+    let sockets = file_descriptors::client_sockets_max(file_descriptors::RESERVED_WITHOUT_STORAGE);
+    Server {
+        router,
+        limits: &LIMITS,
+        sockets_max: CONNECTIONS_MAX.min(sockets),
+        tls: Some(ServerTls {
+            config: Box::new(move || tls_config.current()),
+            handshake_timeout: HANDSHAKE_TIMEOUT,
+        }),
+        closing,
+    }
 }
 
 fn router(state: Arc<AppState>) -> Router {
@@ -176,21 +152,9 @@ fn router(state: Arc<AppState>) -> Router {
         .route("/readyz", get(readyz))
         .route("/metrics", get(get_metrics))
         .fallback(async || Problem::new(ProblemCode::NotFound, "this path does not exist"))
-        .method_not_allowed_fallback(async || {
-            let detail = "the header `Allow` lists the methods that this path supports";
-            Problem::new(ProblemCode::MethodNotAllowed, detail)
-        })
-        .layer(middleware::from_fn(render_problem))
+        .method_not_allowed_fallback(method_not_allowed)
+        .layer(middleware::from_fn(render_problems))
         .with_state(state)
-}
-
-/// Turns the problem that a handler returned into a response. Only here is the path of the request known.
-async fn render_problem(uri: Uri, request: Request, next: Next) -> Response {
-    let mut response = next.run(request).await;
-    match response.extensions_mut().remove::<Problem>() {
-        Some(problem) => problem.render(uri.path(), ""),
-        None => response,
-    }
 }
 
 /// The injector is not ready before it knows the version of Kubernetes, because it would skip all pods.
@@ -248,58 +212,9 @@ fn log_decision(request: &AdmissionRequest, decision: &Decision) {
     );
 }
 
-async fn serve_connection(
-    socket: TcpStream,
-    tls_config: Arc<ServerConfig>,
-    slot: Arc<ConnectionSlot>,
-    router: Router,
-    closing: CancellationToken,
-) {
-    let handshake = TlsAcceptor::from(tls_config).accept(socket);
-    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return debug!(%error, "TLS handshake failed"),
-        Err(_elapsed) => return debug!("TLS handshake timed out"),
-    };
-    let activity = RequestActivity::default();
-    let stream = TimeoutStream::new(stream, activity.clone());
-    let service = service_fn(move |request: hyper::Request<Incoming>| {
-        let active = activity.begin_request();
-        let busy = slot.mark_busy();
-        let path = request.uri().path();
-        let rejection = (slot.is_in_reserve() && !PROBE_PATHS.contains(&path))
-            .then(|| connections_exhausted().render(path, ""));
-        let response = router.clone().oneshot(request.map(Body::new));
-        async move {
-            let response = match rejection {
-                Some(rejection) => rejection,
-                None => response.await?,
-            };
-            drop(active);
-            Ok::<_, Infallible>(response.map(|body| GuardedBody::new(body, busy)))
-        }
-    });
-    let connection = http1::Builder::new()
-        .max_header_size(limits::HEAD_BYTES_MAX)
-        .header_read_timeout(None)
-        .serve_connection(TokioIo::new(stream), service);
-    let mut connection = pin!(connection);
-    let result = tokio::select! {
-        result = connection.as_mut() => result,
-        () = closing.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    };
-    if let Err(error) = result {
-        debug!(%error, "connection failed");
-    }
-}
-
-/// Only the reserved connections are left, which are for probes. This one is closed after the response.
+/// Only the reserved connections are left, which are for probes.
 fn connections_exhausted() -> Problem {
     let detail =
         "all connections of this injector are in use: only /livez and /readyz are available";
     Problem::new(ProblemCode::NotReady, detail)
-        .with_header(header::CONNECTION, HeaderValue::from_static("close"))
 }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::version::TLS13;
 
-use crate::config::watched_file::{WatchedFile, WatchedFileError};
-use crate::tls::pem;
+use sidelock_config::watched_file::{WatchedFile, WatchedFileError};
+use sidelock_tls::pem;
 
 /// The authorities are stored in an annotation, and all annotations of a pod together must fit into 256 KiB.
 const CA_BUNDLE_BYTES_MAX: usize = 64 * 1024;

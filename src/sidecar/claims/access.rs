@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::claim::{Claim, ClaimPhase, WaitingCaller};
+use super::lease::ClaimLease;
 use super::store::Claims;
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::{CallerId, ClaimKey};
-use crate::sidecar::service::{ClaimError, ClaimEventKind, ClaimRequest};
-use crate::table::id::{ClaimId, Seq};
+use crate::ids::{CallerId, ClaimKey};
+use crate::service::{ClaimError, ClaimEventKind, ClaimRequest};
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::{ClaimId, Seq};
 
 /// The result of a repeated request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,14 +60,23 @@ impl Claims {
         };
         self.change(key, |claim| {
             claim.attended_until = now + claim.ttl;
+            if claim.awaits_resume() {
+                claim.queue = false;
+                if let ClaimLease::Cluster(lease) = &mut claim.lease {
+                    lease.call_at = Some(now);
+                }
+            }
             if request.queue {
-                // The longest wait counts, from the time at which it was requested.
-                let wait = now.since(claim.requested_at) + request.wait;
+                // The longest wait counts, from the time at which it was requested. It is saved in whole milliseconds.
+                let waited_ms = now.since(claim.requested_at).as_micros().div_ceil(1_000);
+                let wait =
+                    Duration::from_millis(waited_ms.try_into().unwrap_or(u64::MAX)) + request.wait;
                 claim.request.wait = match claim.queue {
                     true => wait.max(claim.request.wait),
                     false => wait,
                 };
                 claim.queue = true;
+                claim.request.is_resumable = false;
             }
             if outcome == Repeat::Waits {
                 claim.callers.push(caller);
@@ -99,7 +109,7 @@ impl Claims {
     /// An app has read the claim. That keeps a claim with `queue` alive, but does not renew a lease.
     pub fn attend(&mut self, now: Instant, key: ClaimKey) {
         self.touch(key, |claim| {
-            if claim.queue && !claim.has_ended() {
+            if claim.queue && !claim.has_ended() && !claim.awaits_resume() {
                 claim.attended_until = now + claim.ttl;
             }
         });

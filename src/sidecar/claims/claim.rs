@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::{CallerId, LocalLockId};
-use crate::sidecar::service::{
+use super::lease::ClaimLease;
+use crate::ids::{CallerId, LocalLockId};
+use crate::service::{
     ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
 };
-use crate::table::claim::{ClaimInfo, ClaimSummary};
-use crate::table::id::{ClaimId, OwnerId, Revision, Seq, Token};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimInfo, ClaimSummary};
+use sidelock_table::id::{ClaimId, OwnerId, Revision, Seq, Token};
 
 /// A stream that resumes can get this many past events of a claim. If it missed more, it reads the present state.
 pub const EVENTS_MAX: usize = 16;
@@ -45,6 +46,7 @@ pub struct Claim {
     pub id: ClaimId,
     /// The first request, with which repeated requests are compared.
     pub request: Box<ClaimRequest>,
+    pub lease: ClaimLease,
     /// The lease of the app. A renewal can change it.
     pub ttl: Duration,
     /// Whether the claim keeps waiting without a connection.
@@ -163,6 +165,8 @@ pub enum NextTimeout {
     HoldLimit,
     /// The minimum hold time of a released claim is over.
     MinHold,
+    /// The next request about a durable claim is due.
+    ClusterCall,
     /// An ended claim can be forgotten.
     Forget,
 }
@@ -225,6 +229,7 @@ impl Claim {
         events.push(ClaimEventKind::Queued);
         Self {
             id,
+            lease: ClaimLease::new(request.is_durable),
             ttl: request.ttl,
             queue: request.queue,
             requested_at: now,
@@ -260,8 +265,45 @@ impl Claim {
     pub fn owner(&self) -> OwnerId {
         match &self.request.owner {
             Some(owner) => owner.clone(),
-            None => OwnerId::parse(self.id.as_str()).expect("owners have the syntax of claim ids"),
+            None => OwnerId::of(&self.id),
         }
+    }
+
+    pub fn is_durable(&self) -> bool {
+        self.lease.at_cluster().is_some()
+    }
+
+    /// The id for lists and telemetry. A durable claim reaches them only after the cluster has named it.
+    pub fn shown_id(&self) -> &ClaimId {
+        let shown = self.lease.at_cluster().and_then(|it| it.shown_id.as_ref());
+        shown.unwrap_or(&self.id)
+    }
+
+    /// The owner for lists and telemetry.
+    pub fn shown_owner(&self) -> OwnerId {
+        let named = self
+            .request
+            .owner
+            .clone()
+            .filter(|owner| owner.stored() != self.id.as_str());
+        named.unwrap_or_else(|| OwnerId::of(self.shown_id()))
+    }
+
+    /// Whether the claim only records that a DELETE has used up its id.
+    pub fn is_placeholder(&self) -> bool {
+        let is_deleted = |reason| {
+            matches!(
+                reason,
+                ClaimReason::Deleted | ClaimReason::DeletedBeforeClaimed
+            )
+        };
+        self.request.locks.is_empty()
+            && matches!(&self.phase, ClaimPhase::Ended(outcome) if outcome.reason.is_some_and(is_deleted))
+    }
+
+    /// Whether the claim is live, and its app does not hold it yet.
+    pub fn is_waiting(&self) -> bool {
+        !self.is_held() && !self.has_ended()
     }
 
     /// The claim as the cluster shows it.
@@ -293,6 +335,16 @@ impl Claim {
     /// The next timeout of this claim, and when it is due. Handling a timeout always removes its cause. So no claim has a
     /// timeout in the past once [`super::store::Claims::take_due_timeout`] has returned `None` for it.
     pub fn next_timeout(&self) -> Option<(Instant, NextTimeout)> {
+        let of_phase = self.next_phase_timeout();
+        match self.lease.at_cluster().and_then(|lease| lease.call_at) {
+            Some(at) if of_phase.is_none_or(|(other, _)| at < other) => {
+                Some((at, NextTimeout::ClusterCall))
+            }
+            _ => of_phase,
+        }
+    }
+
+    fn next_phase_timeout(&self) -> Option<(Instant, NextTimeout)> {
         match &self.phase {
             ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. } => {
                 self.next_wait_timeout()
@@ -340,6 +392,11 @@ impl Claim {
     /// Whether the claim prefers waiting to a refusal.
     pub fn would_wait(&self) -> bool {
         self.queue || self.callers.iter().any(|caller| caller.is_willing_to_wait)
+    }
+
+    /// Whether the claim has waited in an earlier process, and its caller has not repeated the request yet.
+    pub fn awaits_resume(&self) -> bool {
+        self.request.is_resumable && self.queue && self.is_waiting()
     }
 
     /// Whether nobody waits for the claim any more.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::claim::{Claim, ClaimOutcome, ClaimPhase, Placement};
 use super::store::Claims;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::{CallerId, ClaimKey, LocalLockId};
-use crate::sidecar::service::{ClaimEventKind, ClaimReason, ClaimState, QueueEntry};
-use crate::table::claim::{ClaimSummary, EndCause};
-use crate::table::id::{Revision, Seq, Token};
+use crate::ids::{CallerId, ClaimKey, LocalLockId};
+use crate::service::{ClaimEventKind, ClaimReason, ClaimState, QueueEntry};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimSummary, EndCause};
+use sidelock_table::id::{Revision, Seq, Token};
 
 /// An ended claim is remembered at least this long.
 pub const TOMBSTONE_TTL_MIN: Duration = Duration::from_secs(60);
@@ -61,13 +61,18 @@ impl Claims {
     /// promised. Returns a value that is still to be published.
     pub fn grant(&mut self, now: Instant, key: ClaimKey, tokens: Vec<Token>) -> Option<Arc<str>> {
         self.change(key, |claim| {
-            claim.waited = Some(now.since(claim.requested_at));
+            // The cluster measures the wait of a durable claim, and numbers its events.
+            if claim.is_durable() {
+                claim.waited.get_or_insert_default();
+            } else {
+                claim.waited = Some(now.since(claim.requested_at));
+                claim.events.push(ClaimEventKind::Granted);
+            }
             claim.phase = ClaimPhase::Held {
                 tokens,
                 since: now,
                 until: now + lease_duration(claim.ttl),
             };
-            claim.events.push(ClaimEventKind::Granted);
             claim.unpublished_value.take()
         })?
     }
@@ -138,13 +143,17 @@ impl Claims {
                     (Vec::new(), None)
                 }
             };
+            let wait = match claim.request.waits_forever() {
+                true => Duration::ZERO,
+                false => claim.request.wait,
+            };
             claim.phase = ClaimPhase::Ended(ClaimOutcome {
                 state: how.state,
                 reason: how.reason,
                 tokens,
                 id_used_up: how.id_used_up,
                 release_at: how.release_at,
-                forget_at: now + (claim.ttl + claim.request.wait).max(TOMBSTONE_TTL_MIN),
+                forget_at: now + (claim.ttl + wait).max(TOMBSTONE_TTL_MIN),
             });
             claim.events.push(end_event_kind(how.state));
             let placement = claim.placement;
@@ -349,7 +358,7 @@ fn lease_duration(ttl: Duration) -> Duration {
     ttl
 }
 
-fn end_event_kind(state: ClaimState) -> ClaimEventKind {
+pub(super) fn end_event_kind(state: ClaimState) -> ClaimEventKind {
     match state {
         ClaimState::Released => ClaimEventKind::Released,
         ClaimState::Expired => ClaimEventKind::Expired,

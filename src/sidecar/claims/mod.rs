@@ -2,8 +2,10 @@
 
 pub mod access;
 pub mod claim;
+pub mod lease;
 pub mod lifecycle;
 pub mod moving;
+pub mod reports;
 pub mod store;
 pub mod timeouts;
 pub mod tombstones;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::claim::Claim;
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::ClaimKey;
-use crate::table::fleet::placement::MovedSlot;
+use crate::ids::ClaimKey;
+use sidelock_platform::clock::Instant;
+use sidelock_table::fleet::placement::MovedSlot;
 
 /// A claim for the lock manager of another cluster.
 #[derive(Debug)]

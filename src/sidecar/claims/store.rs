@@ -4,20 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::claim::{Claim, ClaimPhase};
+use super::lease::ClaimLease;
 use super::tombstones::Tombstones;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::{CallerId, ClaimKey};
-use crate::sidecar::recovery::claim_record::save_claim;
-use crate::sidecar::recovery::record::SavedRecord;
-use crate::sidecar::service::{ClaimEventKind, ClaimRequest, LeaveNotice};
-use crate::table::id::{ClaimId, OwnerId, Seq};
+use crate::ids::{CallerId, ClaimKey};
+use crate::recovery::claim_record::save_claim;
+use crate::recovery::record::SavedRecord;
+use crate::service::{ClaimEventKind, ClaimRequest, LeaveNotice};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::{ClaimId, LockName, OwnerId, Seq};
 
 /// All claims. Claims that have ended move to tombstones, which need less memory.
 #[derive(Debug, Default)]
 pub struct Claims {
     by_key: BTreeMap<ClaimKey, Box<Claim>>,
+    /// The claims of the session.
     keys_by_id: BTreeMap<ClaimId, ClaimKey>,
+    /// Durable claims. Lists must not use this order: a reader could find an id by trying cursors.
+    keys_by_secret_id: BTreeMap<ClaimId, ClaimKey>,
+    /// Durable claims that the cluster has named.
+    keys_by_shown_id: BTreeMap<ClaimId, ClaimKey>,
     /// Live claims of each owner that a request has named.
     keys_by_owner: BTreeMap<OwnerId, BTreeSet<ClaimKey>>,
     /// Claims that the cluster knows, by their number there.
@@ -30,9 +36,18 @@ pub struct Claims {
     /// Callers that watched a claim which has changed.
     woken_watchers: Vec<CallerId>,
     unsaved: UnsavedClaims,
-    granted_count: u64,
-    queued_count: u64,
+    counts: ClaimCounts,
     last_key: u64,
+}
+
+/// Numbers of claims.
+#[derive(Debug, Default)]
+struct ClaimCounts {
+    queued: u64,
+    held_in_session: u64,
+    held_keys: u64,
+    /// Without keys.
+    held_durably: u64,
 }
 
 /// The changes since the records were last taken.
@@ -68,16 +83,42 @@ impl Claims {
             .map(|(key, claim)| (*key, claim.as_ref()))
     }
 
-    /// Claims by id, after this one.
+    /// Claims by their shown id, after this one.
     pub fn iter_by_id(&self, after: Option<ClaimId>) -> impl Iterator<Item = &Claim> {
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let keys = self.keys_by_id.range((start, Bound::Unbounded));
+        let range = (
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let mut in_session = self.keys_by_id.range(range.clone()).peekable();
+        let mut durable = self.keys_by_shown_id.range(range).peekable();
+        let keys = std::iter::from_fn(move || {
+            let next = in_session.peek().copied();
+            durable
+                .next_if(|it| next.is_none_or(|next| *it < next))
+                .or_else(|| in_session.next())
+        });
         keys.filter_map(|(_, key)| self.get(*key))
     }
 
     /// The key of a claim that is no tombstone.
     pub fn key_of(&self, id: &ClaimId) -> Option<ClaimKey> {
-        self.keys_by_id.get(id).copied()
+        self.keys_by_id
+            .get(id)
+            .or_else(|| self.keys_by_secret_id.get(id))
+            .copied()
+    }
+
+    /// The cluster has named a durable claim.
+    pub fn set_shown_id(&mut self, key: ClaimKey, shown_id: &ClaimId) {
+        if let Some(claim) = self.by_key.get_mut(&key)
+            && let ClaimLease::Cluster(lease) = &mut claim.lease
+            && lease.shown_id.as_ref() != Some(shown_id)
+        {
+            if let Some(before) = lease.shown_id.replace(shown_id.clone()) {
+                self.keys_by_shown_id.remove(&before);
+            }
+            self.keys_by_shown_id.insert(shown_id.clone(), key);
+        }
     }
 
     /// The claim with this number in the cluster.
@@ -113,12 +154,22 @@ impl Claims {
 
     /// Claims that hold.
     pub fn granted_count(&self) -> u64 {
-        self.granted_count
+        self.counts.held_in_session + self.counts.held_keys + self.counts.held_durably
+    }
+
+    /// Live claims that would end with the session.
+    pub fn in_session_count(&self) -> u64 {
+        self.counts.queued + self.counts.held_in_session
+    }
+
+    /// Claims that Redis clients hold.
+    pub fn key_count(&self) -> u64 {
+        self.counts.held_keys
     }
 
     /// Claims that wait.
     pub fn queued_count(&self) -> u64 {
-        self.queued_count
+        self.counts.queued
     }
 
     /// Released claims whose minimum hold time is not over. Walks over all claims.
@@ -137,14 +188,18 @@ impl Claims {
         if let Some(seq) = claim.seq() {
             self.keys_by_seq.insert(seq, key);
         }
-        let (granted, queued) = live_counts(&claim.phase);
-        self.granted_count += granted;
-        self.queued_count += queued;
+        self.counts.add(&claim);
         set_timer(&mut self.timers, key, &mut claim);
         if claim.has_ended() {
             self.tombstone_candidates.push(key);
         }
-        self.keys_by_id.insert(claim.id.clone(), key);
+        if let Some(lease) = claim.lease.at_cluster() {
+            self.keys_by_secret_id.insert(claim.id.clone(), key);
+            self.keys_by_shown_id
+                .extend(lease.shown_id.clone().map(|id| (id, key)));
+        } else {
+            self.keys_by_id.insert(claim.id.clone(), key);
+        }
         self.by_key.insert(key, Box::new(claim));
         key
     }
@@ -173,9 +228,7 @@ impl Claims {
             claim.is_saved = false;
         }
         self.woken_watchers.append(&mut claim.watchers);
-        let (granted, queued) = live_counts(&claim.phase);
-        self.granted_count -= granted;
-        self.queued_count -= queued;
+        self.counts.remove(&claim);
         claim.timer = None;
         Some(claim)
     }
@@ -251,6 +304,19 @@ impl Claims {
         });
     }
 
+    /// Removes the notices of claims whose locks are all open again. Walks over all claims.
+    pub fn end_leave_notices(&mut self, is_closed: impl Fn(&LockName) -> bool) {
+        for claim in self
+            .by_key
+            .values_mut()
+            .filter(|it| it.leave_notice.is_some())
+        {
+            if !claim.request.locks.iter().any(|lock| is_closed(&lock.name)) {
+                claim.leave_notice = None;
+            }
+        }
+    }
+
     /// When the next timer fires.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.timers.first().map(|(at, _)| *at)
@@ -286,11 +352,14 @@ impl Claims {
             }
         }
         for key in std::mem::take(&mut self.unsaved.changed) {
-            if let Some(claim) = self.by_key.get_mut(&key)
-                && let Some(saved) = save_claim(claim)
-            {
+            let Some(claim) = self.by_key.get_mut(&key) else {
+                continue;
+            };
+            if let Some(saved) = save_claim(claim) {
                 claim.is_saved = true;
                 records.push(SavedRecord::Claim(Box::new(saved)));
+            } else if claim.is_durable() && std::mem::take(&mut claim.is_saved) {
+                records.push(SavedRecord::ClaimRemoved(claim.id.clone()));
             }
         }
         records
@@ -322,12 +391,10 @@ impl Claims {
         change: impl FnOnce(&mut Claim) -> R,
     ) -> Option<R> {
         let claim = self.by_key.get_mut(&key)?;
-        let (granted_before, queued_before) = live_counts(&claim.phase);
+        self.counts.remove(claim);
         let revision_before = claim.events.revision();
         let result = change(claim);
-        let (granted, queued) = live_counts(&claim.phase);
-        self.granted_count = self.granted_count + granted - granted_before;
-        self.queued_count = self.queued_count + queued - queued_before;
+        self.counts.add(claim);
         if claim.events.revision() != revision_before {
             self.woken_watchers.append(&mut claim.watchers);
         }
@@ -363,6 +430,10 @@ impl Claims {
         }
         if self.key_of(&claim.id) == Some(key) {
             self.keys_by_id.remove(&claim.id);
+            self.keys_by_secret_id.remove(&claim.id);
+        }
+        if claim.is_durable() {
+            self.keys_by_shown_id.remove(claim.shown_id());
         }
         Some(claim)
     }
@@ -404,11 +475,26 @@ fn set_timer(timers: &mut BTreeSet<(Instant, ClaimKey)>, key: ClaimKey, claim: &
     claim.timer = Some(due);
 }
 
-/// Counts a claim in this phase as held (first number) or as waiting (second number).
-fn live_counts(phase: &ClaimPhase) -> (u64, u64) {
-    match phase {
-        ClaimPhase::Held { .. } => (1, 0),
-        ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. } => (0, 1),
-        ClaimPhase::Ended(_) => (0, 0),
+impl ClaimCounts {
+    fn add(&mut self, claim: &Claim) {
+        if let Some(count) = self.of(claim) {
+            *count += 1;
+        }
+    }
+
+    fn remove(&mut self, claim: &Claim) {
+        if let Some(count) = self.of(claim) {
+            *count -= 1;
+        }
+    }
+
+    fn of(&mut self, claim: &Claim) -> Option<&mut u64> {
+        Some(match &claim.lease {
+            _ if claim.has_ended() => return None,
+            _ if !claim.is_held() => &mut self.queued,
+            ClaimLease::Session => &mut self.held_in_session,
+            ClaimLease::Cluster(lease) if lease.is_key => &mut self.held_keys,
+            ClaimLease::Cluster(_) => &mut self.held_durably,
+        })
     }
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::claim::{Claim, ClaimPhase, NextTimeout};
 use super::store::Claims;
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::{CallerId, ClaimKey};
-use crate::sidecar::service::ClaimReason;
-use crate::table::id::Seq;
+use crate::ids::{CallerId, ClaimKey};
+use crate::service::ClaimReason;
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::Seq;
 
 /// A timeout that the lock manager must handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub enum ClaimTimeout {
     Expire,
     /// The claim has held for as long as its policy allows.
     Revoke,
+    /// The next request about a durable claim is due.
+    CallCluster,
     /// The minimum hold time is over: the release can be sent.
     SendRelease {
         /// The claim's number in the cluster.
@@ -52,7 +54,13 @@ impl Claims {
                     return Some(ClaimTimeout::Cancel(ClaimReason::WaitTimeout));
                 }
                 NextTimeout::Attendance => {
-                    let is_attended = claim.bound_streams > 0
+                    // People take longer to consent than a lease lasts.
+                    let awaits_consent = claim
+                        .lease
+                        .at_cluster()
+                        .is_some_and(|it| it.consents.is_some());
+                    let is_attended = awaits_consent
+                        || claim.bound_streams > 0
                         || !claim.watchers.is_empty()
                         || !claim.callers.is_empty();
                     if !is_attended {
@@ -61,6 +69,10 @@ impl Claims {
                     self.touch(key, |claim| {
                         claim.attended_until = now + attendance_ttl(claim)
                     });
+                }
+                NextTimeout::ClusterCall => {
+                    self.change_lease(key, |lease| lease.call_at = None);
+                    return Some(ClaimTimeout::CallCluster);
                 }
                 NextTimeout::Lease => return Some(ClaimTimeout::Expire),
                 NextTimeout::HoldLimit => return Some(ClaimTimeout::Revoke),

@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase};
 use super::view::empty_request;
-use crate::platform::clock::Instant;
-use crate::sidecar::service::{
-    ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, TraceContext,
-};
-use crate::table::claim::LockRequest;
-use crate::table::id::{ClaimId, Token};
+use crate::service::{ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, TraceContext};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::LockRequest;
+use sidelock_table::id::{ClaimId, Token};
 
 /// With more tombstones, the oldest is forgotten early and its id can be claimed again. Enough for 8,000 claims a
 /// second over the minute for which they should be remembered.
@@ -34,6 +32,7 @@ struct Tombstone {
     reason: Option<ClaimReason>,
     id_used_up: bool,
     was_queued: bool,
+    is_durable: bool,
     granted_locally: bool,
     is_saved: bool,
 }
@@ -69,7 +68,11 @@ impl Tombstones {
         let ClaimPhase::Ended(ended) = claim.phase else {
             return;
         };
-        if !claim.from_tombstone {
+        // No request names a key by its id.
+        if claim.lease.at_cluster().is_some_and(|lease| lease.is_key) {
+            return;
+        }
+        if !claim.from_tombstone && !claim.request.is_durable {
             self.latest.push_back(claim.id.clone());
             if self.latest.len() > LATEST_MAX {
                 self.latest.pop_front();
@@ -77,6 +80,7 @@ impl Tombstones {
         }
         let waited = claim.waited.unwrap_or_default();
         let tombstone = Tombstone {
+            is_durable: claim.request.is_durable,
             locks: claim.request.locks.into_boxed_slice(),
             tokens: ended.tokens.into_boxed_slice(),
             events: LastEvents::from_log(&claim.events),
@@ -186,6 +190,7 @@ impl From<LastEvents> for ClaimEventLog {
 fn restore_claim(id: ClaimId, tombstone: Tombstone, now: Instant) -> Claim {
     let request = ClaimRequest {
         locks: tombstone.locks.into_vec(),
+        is_durable: tombstone.is_durable,
         ..empty_request(&id)
     };
     let mut claim = Claim::new(id, request, TraceContext::default(), now);

@@ -3,31 +3,36 @@
 use std::time::Duration;
 
 use super::claim::{Claim, ClaimPhase};
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::service::{
+use crate::durable::promises::Promises;
+use crate::service::{
     ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, ClaimView, SidecarMode,
 };
-use crate::sidecar::session::safe_deadline::time_left;
-use crate::table::id::ClaimId;
+use crate::session::safe_deadline::time_left;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::ClaimId;
 
 /// The inputs of a view besides the claim.
 #[derive(Debug, Clone, Copy)]
-pub struct ViewContext {
+pub struct ViewContext<'a> {
     /// The time of the response.
     pub now: Instant,
     /// The session's safe deadline, if it has not passed.
     pub safe_deadline: Option<Instant>,
+    /// The safe times of durable claims.
+    pub promises: &'a Promises,
     /// The mode of the sidecar.
     pub mode: SidecarMode,
 }
 
 /// The present state of a claim. Its lease counts from a time at which the sidecar already had the request. The app
 /// counts from when it sent the request, which is earlier. So the app always stops first.
-pub fn claim_view(claim: &Claim, context: ViewContext) -> ClaimView {
+pub fn claim_view(claim: &Claim, context: ViewContext<'_>) -> ClaimView {
     let waited = claim.waited;
+    let cluster_lease = claim.lease.at_cluster();
     let mut view = ClaimView {
         claim_id: claim.id.clone(),
+        shown_id: cluster_lease.and_then(|lease| lease.shown_id.clone()),
         state: ClaimState::Queued,
         reason: None,
         locks: claim.request.locks.clone(),
@@ -38,7 +43,7 @@ pub fn claim_view(claim: &Claim, context: ViewContext) -> ClaimView {
         waited: waited.unwrap_or_else(|| context.now.since(claim.requested_at)),
         granted_locally: claim.granted_locally,
         replayed: false,
-        is_durable: false,
+        is_durable: claim.is_durable(),
         leave_notice: claim.leave_notice.clone(),
         consents: None,
         revision: claim.events.revision(),
@@ -49,24 +54,20 @@ pub fn claim_view(claim: &Claim, context: ViewContext) -> ClaimView {
     };
     match &claim.phase {
         ClaimPhase::Requested | ClaimPhase::Withheld { .. } | ClaimPhase::Queued { .. } => {
+            view.consents = cluster_lease.and_then(|lease| lease.consents.clone());
+            view.reason = view.consents.as_ref().map(|_| ClaimReason::AwaitingConsent);
             view.expires_in = claim
                 .queue
                 .then(|| lease_end(claim, claim.attended_until, context.now).since(context.now));
         }
         ClaimPhase::Held { tokens, until, .. } => {
             view.tokens.clone_from(tokens);
-            let lease_end = lease_end(claim, *until, context.now);
-            view.expires_in = Some(lease_end.since(context.now));
-            match context.safe_deadline {
-                Some(deadline) => {
-                    let safe_until = deadline.min(lease_end);
-                    let safe_for = time_left(safe_until, context.now);
-                    view.state = ClaimState::Granted;
-                    view.safe_for = Some(safe_for.unwrap_or(Duration::ZERO));
-                    view.safe_until = Some(safe_until);
-                }
-                None => (view.state, view.reason) = state_past_deadline(),
-            }
+            show_hold(
+                &mut view,
+                claim,
+                lease_end(claim, *until, context.now),
+                context,
+            );
         }
         ClaimPhase::Ended(outcome) => {
             view.state = outcome.state;
@@ -75,6 +76,34 @@ pub fn claim_view(claim: &Claim, context: ViewContext) -> ClaimView {
         }
     }
     view
+}
+
+/// Sets the state and the times of a claim that holds.
+fn show_hold(view: &mut ClaimView, claim: &Claim, lease_end: Instant, context: ViewContext<'_>) {
+    view.state = ClaimState::Granted;
+    view.expires_in = Some(lease_end.since(context.now));
+    match (claim.lease.at_cluster(), context.safe_deadline) {
+        (None, Some(deadline)) => view.safe_until = Some(deadline.min(lease_end)),
+        (None, None) => {
+            (view.state, view.reason) = state_past_deadline();
+            return;
+        }
+        (Some(lease), _) => {
+            // Only the sidecar that has sent the last renewal knows a safe time.
+            if let Some(promise) = context.promises.of(&claim.id, lease.number) {
+                view.expires_in = Some(promise.expires_at.since(context.now));
+                view.safe_until = Some(promise.safe_until);
+            }
+            if lease.is_restored {
+                (view.state, view.reason) =
+                    (ClaimState::Jeopardy, Some(ClaimReason::ClusterRestored));
+            }
+        }
+    }
+    let safe_for = view
+        .safe_until
+        .and_then(|until| time_left(until, context.now));
+    view.safe_for = Some(safe_for.unwrap_or(Duration::ZERO));
 }
 
 /// The claim as it was after one of its events. `present` is the present state, `later` are the events since then. The
@@ -143,7 +172,7 @@ fn lease_end(claim: &Claim, until: Instant, now: Instant) -> Instant {
 /// Stands for the request of a claim that was never requested, or whose request was forgotten.
 pub fn empty_request(id: &ClaimId) -> ClaimRequest {
     ClaimRequest {
-        owner: crate::table::id::OwnerId::parse(id.as_str()).ok(),
+        owner: sidelock_table::id::OwnerId::parse(id.as_str()).ok(),
         ..ClaimRequest::default()
     }
 }

@@ -3,59 +3,114 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::mutants::{self, Mutant};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_wire::v1;
+
+/// A cluster, and its place among the clusters that were restored from each other's backups.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClusterLineage {
+    /// Empty if no node has ever answered.
+    pub id: Arc<str>,
+    /// The id of the cluster with which all restores began. Empty if no restore is known.
+    pub first_ancestor: Arc<str>,
+    /// Greater for each later restore, as tokens are. 0 if no restore is known.
+    pub restored_at: u64,
+}
+
+impl ClusterLineage {
+    /// A cluster of which only the id is known.
+    pub fn of_id(id: Arc<str>) -> Self {
+        Self {
+            id,
+            ..Self::default()
+        }
+    }
+
+    pub fn of_frame(frame: &v1::CoreFrame) -> Self {
+        Self {
+            id: frame.cluster_id.as_str().into(),
+            first_ancestor: frame.predecessors.first().map_or("", String::as_str).into(),
+            restored_at: frame.restored_at,
+        }
+    }
+}
 
 #[derive(Debug, Default)]
-pub struct ClusterIdentity(Mutex<Arc<str>>);
+pub struct ClusterIdentity(Mutex<IdentityState>);
+
+#[derive(Debug, Default)]
+struct IdentityState {
+    own: ClusterLineage,
+    /// The id of the cluster that has taken the place of this one in the fleet.
+    replacement: Option<Arc<str>>,
+}
 
 /// The relation of a node to the sidecar's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeOrigin {
     /// The node belongs to the cluster, or to none yet.
     Same,
-    /// The sidecar had no cluster yet, and uses that of the node from now on.
+    /// The sidecar had no cluster yet and uses that of the node from now on, or first learns the lineage of its cluster.
     First,
-    /// The node's cluster was restored from a backup of the sidecar's cluster. The sidecar uses it from now on.
+    /// The node's cluster was restored from a backup of the sidecar's cluster, or later than it from that of a related one.
+    /// The sidecar uses it from now on.
     Successor,
     Other,
 }
 
 impl ClusterIdentity {
-    /// `id` is empty if no node has ever answered.
-    pub fn new(id: Arc<str>) -> Self {
-        Self(Mutex::new(id))
+    pub fn new(own: ClusterLineage) -> Self {
+        Self(Mutex::new(IdentityState {
+            own,
+            replacement: None,
+        }))
     }
 
     /// Empty until a node has answered.
     pub fn id(&self) -> Arc<str> {
-        self.lock().clone()
+        self.lock().own.id.clone()
+    }
+
+    /// Counts a cluster as related, even if no node of the present one has ever reported its lineage.
+    pub fn expect_replacement(&self, id: Arc<str>) {
+        self.lock().replacement = Some(id);
     }
 
     /// Compares the cluster of a node that answers. `act` runs before any other node is compared.
-    pub fn compare(
-        &self,
-        id: &str,
-        predecessors: &[String],
-        act: impl FnOnce(NodeOrigin),
-    ) -> NodeOrigin {
-        let mut own = self.lock();
-        let origin = match &**own {
-            _ if id.is_empty() => NodeOrigin::Same,
-            own if own == id => NodeOrigin::Same,
-            "" => NodeOrigin::First,
-            own if predecessors.iter().any(|it| it == own) => NodeOrigin::Successor,
-            _ if follows_any_cluster() => NodeOrigin::Successor,
-            _ => NodeOrigin::Other,
-        };
+    pub fn compare(&self, frame: &v1::CoreFrame, act: impl FnOnce(NodeOrigin)) -> NodeOrigin {
+        let mut state = self.lock();
+        let origin = state.origin_of(frame);
         if matches!(origin, NodeOrigin::First | NodeOrigin::Successor) {
-            *own = id.into();
+            state.own = ClusterLineage::of_frame(frame);
         }
         act(origin);
         origin
     }
 
-    fn lock(&self) -> MutexGuard<'_, Arc<str>> {
+    fn lock(&self) -> MutexGuard<'_, IdentityState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl IdentityState {
+    fn origin_of(&self, frame: &v1::CoreFrame) -> NodeOrigin {
+        let (own, theirs) = (&self.own, frame.cluster_id.as_str());
+        let descends_from = |id: &str| frame.predecessors.iter().any(|it| it == id);
+        let is_later = frame.restored_at > own.restored_at;
+        let is_related =
+            descends_from(&own.first_ancestor) || self.replacement.as_deref() == Some(theirs);
+        // Most frames have no lineage, and nodes of earlier releases send only the predecessors.
+        let adds_lineage =
+            is_later || own.first_ancestor.is_empty() && !frame.predecessors.is_empty();
+        match &*own.id {
+            _ if theirs.is_empty() => NodeOrigin::Same,
+            id if id == theirs && adds_lineage => NodeOrigin::First,
+            id if id == theirs => NodeOrigin::Same,
+            "" => NodeOrigin::First,
+            id if descends_from(id) || is_related && is_later => NodeOrigin::Successor,
+            _ if follows_any_cluster() => NodeOrigin::Successor,
+            _ => NodeOrigin::Other,
+        }
     }
 }
 
@@ -68,13 +123,45 @@ fn follows_any_cluster() -> bool {
 mod tests {
     use super::*;
 
+    fn frame(id: &str, predecessors: &[&str], restored_at: u64) -> v1::CoreFrame {
+        v1::CoreFrame {
+            cluster_id: id.to_owned(),
+            predecessors: predecessors.iter().map(ToString::to_string).collect(),
+            restored_at,
+            ..v1::CoreFrame::default()
+        }
+    }
+
+    #[test]
+    fn a_sidecar_follows_only_later_restores_of_related_clusters() {
+        let identity = ClusterIdentity::new(ClusterLineage::of_id("b".into()));
+        for (frame, expected) in [
+            (frame("b", &["a"], 0), NodeOrigin::First),
+            (frame("b", &[], 0), NodeOrigin::Same),
+            (frame("c", &["a"], 20), NodeOrigin::Successor),
+            (frame("b", &["a"], 10), NodeOrigin::Other),
+            (frame("y", &["x"], 90), NodeOrigin::Other),
+            (frame("d", &["a", "b"], 30), NodeOrigin::Successor),
+            (frame("c", &["a"], 20), NodeOrigin::Other),
+        ] {
+            assert_eq!(identity.compare(&frame, |_| {}), expected, "{frame:?}");
+        }
+    }
+
+    #[test]
+    fn the_fleet_names_the_successor_of_a_cluster_that_never_answered() {
+        let identity = ClusterIdentity::new(ClusterLineage::of_id("b".into()));
+        let sibling = frame("c", &["a"], 20);
+        assert_eq!(identity.compare(&sibling, |_| {}), NodeOrigin::Other);
+        identity.expect_replacement("c".into());
+        assert_eq!(identity.compare(&sibling, |_| {}), NodeOrigin::Successor);
+    }
+
     #[test]
     fn a_sidecar_follows_a_restored_cluster_and_never_goes_back() {
         let identity = ClusterIdentity::default();
-        let compare = |id: &str, predecessors: &[&str]| {
-            let predecessors: Vec<String> = predecessors.iter().map(ToString::to_string).collect();
-            identity.compare(id, &predecessors, |_| {})
-        };
+        let compare =
+            |id: &str, predecessors: &[&str]| identity.compare(&frame(id, predecessors, 0), |_| {});
         assert_eq!(compare("", &[]), NodeOrigin::Same);
         assert_eq!(compare("a", &[]), NodeOrigin::First);
         assert_eq!(compare("x", &["y"]), NodeOrigin::Other);

@@ -3,21 +3,23 @@
 use std::time::Duration;
 
 use super::frame::{
-    ClusterEvent, IncomingFrame, LeaderStatus, OperationResponse, OutgoingFrame, OutgoingQuery,
-    QueryResponse, ReadRefusal, ReadReply, ReadRequest, RenewalOutcome, RenewalResponse,
+    ClosedLocks, ClusterEvent, IncomingFrame, LeaderStatus, OperationResponse, OutgoingFrame,
+    OutgoingQuery, QueryResponse, ReadRefusal, ReadReply, ReadRequest, RenewalOutcome,
+    RenewalResponse,
 };
-use crate::config::limits::NODE_LONG_POLL_MAX;
-use crate::sidecar::service::{
-    BreakAnswer, DiagnosticResult, HistoryView, LockView, Page, TokenStatus,
-};
-use crate::table::effect::Effect;
-use crate::table::fleet::placement::MovedSlot;
-use crate::table::id::{Revision, SessionId};
-use crate::table::reply::{BreakReply, DurableReply, RenewalReply};
-use crate::wire::convert::fleet::FleetView;
-use crate::wire::convert::policy::decode_policies;
-use crate::wire::convert::{self, ConvertError, NodeAnswer};
-use crate::wire::v1;
+use crate::service::{BreakAnswer, DiagnosticResult, HistoryView, LockView, Page, TokenStatus};
+use sidelock_config::limits::NODE_LONG_POLL_MAX;
+use sidelock_table::effect::Effect;
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_table::id::{Revision, SessionId};
+use sidelock_table::reply::{BreakReply, DurableReply, RenewalReply};
+use sidelock_table::views::locks::HistorySource;
+use sidelock_telemetry::traces::split_traceparent;
+use sidelock_wire::convert::fleet::FleetView;
+use sidelock_wire::convert::policy::decode_policies;
+use sidelock_wire::convert::{self, ConvertError, NodeAnswer};
+use sidelock_wire::v1;
 
 /// Collects the list of claims that the leader sends when a stream attaches. A long list comes in several frames.
 #[derive(Debug, Default)]
@@ -48,7 +50,8 @@ pub fn encode(frame: &OutgoingFrame, cluster_id: &str, to: u64) -> v1::SidecarFr
     let mut operations: Vec<v1::Operation> = frame.operations.iter().map(Into::into).collect();
     for (seq, traceparent) in &frame.traceparents {
         if let Some(operation) = operations.iter_mut().find(|it| it.seq == seq.0) {
-            operation.traceparent = traceparent.to_string();
+            let (parent, state) = split_traceparent(traceparent);
+            (operation.traceparent, operation.tracestate) = (parent.to_owned(), state.to_owned());
         }
     }
     v1::SidecarFrame {
@@ -58,6 +61,7 @@ pub fn encode(frame: &OutgoingFrame, cluster_id: &str, to: u64) -> v1::SidecarFr
         renewals: frame.renewals.iter().map(Into::into).collect(),
         operations,
         queries: frame.queries.iter().map(encode_query).collect(),
+        attempts: frame.attempts.iter().map(Into::into).collect(),
     }
 }
 
@@ -89,6 +93,14 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
             .map(decode_query_response)
             .collect(),
         policies: frame.policies.map(decode_policies).transpose()?,
+        closed_locks: frame.closed_locks.map(|closed| ClosedLocks {
+            prefixes: closed.prefixes,
+            slots: closed
+                .slots
+                .into_iter()
+                .filter_map(|slot| HashSlot::new(slot.try_into().ok()?))
+                .collect(),
+        }),
         region: frame.region,
         fleet: frame
             .fleet
@@ -137,6 +149,7 @@ fn encode_query(query: &OutgoingQuery) -> v1::Query {
             prefix: read.query.prefix.clone(),
             limit: u32::try_from(read.query.limit).unwrap_or(u32::MAX),
             after: read.query.after.0,
+            attempts: read.query.source == HistorySource::Attempts,
             since_ms: read.since.map_or(0, |since| {
                 u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1)
             }),

@@ -20,14 +20,13 @@ use tonic::{Code, Request};
 use super::codec;
 use super::frame::{IncomingFrame, OutgoingFrame};
 use super::nodes::NodeDirectory;
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::StreamRef;
-use crate::tls::connector::{ALERT_TEXT, Connector};
-use crate::wire::v1::cluster_client::ClusterClient;
-use crate::wire::{FRAME_BYTES_MAX, v1};
+use crate::ids::StreamRef;
+use sidelock_config::text_file;
+use sidelock_platform::clock::Instant;
+use sidelock_tls::connector::{ALERT_TEXT, CONNECT_TIMEOUT, Connector};
+use sidelock_wire::v1::cluster_client::ClusterClient;
+use sidelock_wire::{FRAME_BYTES_MAX, v1};
 
-/// A node that takes longer to accept a connection counts as unreachable.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that takes longer to accept a stream counts as unreachable.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two HTTP/2 pings on an idle connection. Each sidecar pings each node, and this is most of what idle
@@ -161,7 +160,6 @@ async fn run_stream<H: StreamHost>(
 ) -> Result<(), StreamError> {
     let options = host.connect_options();
     let channel = Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
@@ -231,9 +229,9 @@ async fn read_bearer_token(path: &Path) -> Result<AsciiMetadataValue, StreamErro
         path: path.to_owned(),
         why: why.to_string(),
     };
-    let token = tokio::fs::read_to_string(path).await;
+    let token = text_file::read_token(path).await;
     let token = token.map_err(|error| unreadable(&error))?;
-    let value = AsciiMetadataValue::try_from(format!("Bearer {}", token.trim()));
+    let value = AsciiMetadataValue::try_from(format!("Bearer {token}"));
     let mut value = value.map_err(|_| unreadable(&"the file does not contain a valid token"))?;
     value.set_sensitive(true);
     Ok(value)
@@ -253,7 +251,7 @@ pub enum StreamError {
     AcceptTimeout,
     /// The node belongs neither to the cluster of this sidecar nor to a successor of it.
     #[error(
-        "the node belongs to cluster {theirs:?}, but this sidecar uses cluster {ours:?}: check --core"
+        "the node belongs to cluster {theirs:?}, but this sidecar uses cluster {ours:?}: check --core, and after a restore, the clock and --token-floor of the nodes"
     )]
     OtherCluster {
         /// The cluster of this sidecar.
@@ -271,10 +269,10 @@ pub enum StreamError {
     },
     /// The node has sent an invalid list of certificate authorities.
     #[error(transparent)]
-    TrustBundle(#[from] crate::tls::TlsError),
+    TrustBundle(#[from] sidelock_tls::TlsError),
     /// The node has sent a malformed frame.
     #[error(transparent)]
-    Malformed(#[from] crate::wire::convert::ConvertError),
+    Malformed(#[from] sidelock_wire::convert::ConvertError),
 }
 
 /// If credentials are the reason why there is no stream: who has refused whose, and what to do.

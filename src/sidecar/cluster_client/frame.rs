@@ -3,20 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::sidecar::service::{
+use crate::service::{
     BreakAnswer, DiagnosticQuery, DiagnosticResult, HistoryRead, HistoryView, LockStateFilter,
-    LockView, Page, TokenStatus,
+    LockView, Page, TokenStatus, Unavailable,
 };
-use crate::table::claim::{ClaimSummary, EndCause, WaitEdge};
-use crate::table::command::PolicySet;
-use crate::table::command::{OpenSession, Renewal, SequencedOperation};
-use crate::table::fleet::placement::MovedSlot;
-use crate::table::id::TokenBlock;
-use crate::table::id::{LockName, RenewalNumber, Revision, Seq, SessionId, Token};
-use crate::table::reply::{DurableReply, Refusal, SequencedReply};
-use crate::table::views::session_snapshot::SessionSnapshot;
-use crate::wire::convert::durable::DurableRequest;
-use crate::wire::convert::fleet::FleetView;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimSummary, EndCause, WaitEdge};
+use sidelock_table::command::PolicySet;
+use sidelock_table::command::{OpenSession, Operation, Renewal, SequencedOperation};
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_table::id::TokenBlock;
+use sidelock_table::id::{LockName, RenewalNumber, Revision, Seq, SessionId, Token};
+use sidelock_table::reply::{DurableReply, Refusal, SequencedReply};
+use sidelock_table::views::contention::FailedAttempts;
+use sidelock_table::views::session_snapshot::SessionSnapshot;
+use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::convert::fleet::FleetView;
 
 /// A frame for a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -31,9 +34,27 @@ pub struct OutgoingFrame {
     pub traceparents: Vec<(Seq, Arc<str>)>,
     /// Reads in any order.
     pub queries: Vec<OutgoingQuery>,
+    /// For the leader's statistics. They only travel with other messages.
+    pub attempts: Vec<FailedAttempts>,
 }
 
 impl OutgoingFrame {
+    /// Whether the frame has something that only the leader handles.
+    pub fn is_for_leader(&self) -> bool {
+        !self.renewals.is_empty()
+            || !self.operations.is_empty()
+            || self.queries.iter().any(|query| query.linearizable)
+    }
+
+    /// Sets [`sidelock_table::command::DelegationReturn::sent_at_ms`].
+    pub fn set_send_time(&mut self, now: Instant) {
+        for sequenced in &mut self.operations {
+            if let Operation::ReturnDelegation(returned) = &mut sequenced.operation {
+                returned.sent_at_ms = now.as_millis();
+            }
+        }
+    }
+
     /// Whether there is nothing to send.
     pub fn is_empty(&self) -> bool {
         self.open_session.is_none()
@@ -125,9 +146,24 @@ impl ReadRequest {
     pub fn needs_session(&self) -> bool {
         match self {
             Self::Durable(DurableRequest::Take(_)) => true,
+            // The leader ends the session's earlier stream, so the request cannot arrive after its give-back.
+            Self::Durable(DurableRequest::Release(release)) => release.attempt.is_some(),
             Self::Durable(DurableRequest::Transact(transaction)) => !transaction.changes.is_empty(),
             _ => false,
         }
+    }
+
+    /// The error for this request if it was sent and has failed: the outcome of a change is unknown.
+    pub fn error_after_sending(&self, error: Unavailable) -> Unavailable {
+        let claim_id = match self {
+            Self::Durable(DurableRequest::Take(take)) => Some(take.id()),
+            Self::Durable(DurableRequest::Renew { id, .. }) => Some(id),
+            Self::Durable(DurableRequest::Release(release)) => Some(&release.id),
+            Self::Durable(DurableRequest::Transact(it)) if !it.changes.is_empty() => None,
+            Self::Durable(DurableRequest::Vote(_)) | Self::Break { .. } => None,
+            _ => return error,
+        };
+        error.with_unknown_outcome(claim_id.cloned())
     }
 
     /// The same read, but without waiting for a change.
@@ -161,10 +197,29 @@ pub struct IncomingFrame {
     pub query_responses: Vec<QueryResponse>,
     /// All policies, if they are new.
     pub policies: Option<PolicySet>,
+    /// The locks that are closed after the events of this frame, if that may have changed.
+    pub closed_locks: Option<ClosedLocks>,
     /// Where the node runs, if it has sent that.
     pub region: String,
     /// The fleet of the cluster, if there is one and the node sends it.
     pub fleet: Option<Box<FleetView>>,
+}
+
+/// The locks whose holders are asked to leave.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClosedLocks {
+    /// Prefixes that an operator has closed.
+    pub prefixes: Vec<String>,
+    /// Hash slots that are about to move.
+    pub slots: Vec<HashSlot>,
+}
+
+impl ClosedLocks {
+    pub fn contains(&self, name: &LockName) -> bool {
+        let name = name.as_str();
+        self.prefixes.iter().any(|prefix| name.starts_with(prefix))
+            || self.slots.contains(&HashSlot::of(name))
+    }
 }
 
 /// Whether a node is the leader.

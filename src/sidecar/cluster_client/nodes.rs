@@ -13,6 +13,9 @@ pub struct NodeDirectory {
     members_log_index: Option<u64>,
 }
 
+/// No node has this Raft id.
+const UNKNOWN_ID: u64 = 0;
+
 #[derive(Debug)]
 struct NodeEntry {
     address: String,
@@ -61,7 +64,25 @@ impl NodeDirectory {
         if Some(at) > self.members_log_index {
             self.members_log_index = Some(at);
             self.members = members;
+            for node in self.slots.iter_mut().flatten() {
+                if node.discovered_as == Some(UNKNOWN_ID)
+                    && let Some((id, _)) = self.members.iter().find(|(_, at)| *at == node.address)
+                {
+                    node.discovered_as = Some(*id);
+                }
+            }
         }
+    }
+
+    /// Takes these addresses for the members, until a node lists them.
+    pub fn expect_members_at(&mut self, addresses: impl Iterator<Item = String>) {
+        let known = std::mem::take(&mut self.members);
+        let members = addresses.map(|address| {
+            let same = known.iter().find(|(_, at)| *at == address);
+            (same.map_or(UNKNOWN_ID, |(id, _)| *id), address)
+        });
+        self.members = members.collect();
+        self.members_log_index = None;
     }
 
     /// Adds members without a connection, as far as the limit allows, and returns them. Several nodes can share an

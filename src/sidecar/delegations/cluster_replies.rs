@@ -3,21 +3,21 @@
 use super::local_lock::{Delegation, LocalLock, LocalLockState};
 use super::retention_policy::FIRST_BLOCK_TOKENS;
 use super::store::Delegations;
-use crate::mutants::{self, Mutant};
-use crate::sidecar::ids::{ClaimKey, LocalLockId};
-use crate::table::claim::ClaimSummary;
-use crate::table::delegation::lifecycle::TOKEN_BLOCK_MAX;
-use crate::table::id::TokenBlock;
-use crate::table::id::{Revision, Seq, Token};
-use crate::table::reply::Refusal;
+use crate::ids::{ClaimKey, LocalLockId};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_table::claim::ClaimSummary;
+use sidelock_table::delegation::lifecycle::TOKEN_BLOCK_MAX;
+use sidelock_table::id::TokenBlock;
+use sidelock_table::id::{Revision, Seq, Token};
+use sidelock_table::reply::Refusal;
 
 /// The consequence of a granted request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantEffect {
     /// Nothing: there is no such request, or the lock is delegated now.
     None,
-    /// The lock cannot be delegated. The claim that the request named has it, under this number.
-    Claim(ClaimKey, Seq),
+    /// The lock is granted under this number, but not delegated. Its claims must go on by name.
+    HandOver(Seq),
     /// Nobody needs the grant any more.
     Abandon(Seq),
 }
@@ -44,15 +44,11 @@ impl Delegations {
             self.mark_unsettled(id);
             return GrantEffect::None;
         }
-        let fits = !request.missing_in_snapshot && lock.request_fits(&request);
-        if fits {
-            lock.remove(request.named_claim);
+        if request.missing_in_snapshot {
+            self.drop_request(id);
+            return GrantEffect::Abandon(request.seq);
         }
-        self.drop_request(id);
-        match fits {
-            true => GrantEffect::Claim(request.named_claim, request.seq),
-            false => GrantEffect::Abandon(request.seq),
-        }
+        GrantEffect::HandOver(request.seq)
     }
 
     /// The cluster has queued the request for a lock.
@@ -161,11 +157,12 @@ impl Delegations {
     ) -> Option<Vec<ClaimKey>> {
         let lock = self.locks.get_mut(id)?;
         if let Some(request) = lock.request_mut() {
-            // The recall has overtaken the reply with the grant.
+            // Another claim has queued behind the request, or the recall has overtaken the reply with the grant.
             if keeps_early_recalls() {
                 let before = request.early_recall == Some(true);
                 request.early_recall = Some(usage_requested || before);
             }
+            self.mark_unsettled(id);
             return None;
         }
         let delegation = lock.delegation_mut()?;

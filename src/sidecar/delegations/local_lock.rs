@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::wait_queue::{LocalWaiter, WaitQueue};
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::ClaimKey;
-use crate::table::claim::{ClaimInfo, ClaimSummary, EndCause, Mode};
-use crate::table::command::EndedClaim;
-use crate::table::delegation::lifecycle::ENDED_CLAIMS_MAX;
-use crate::table::id::TokenBlock;
-use crate::table::id::{LockName, Revision, Seq, Token};
+use crate::ids::ClaimKey;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimInfo, ClaimSummary, EndCause, Mode};
+use sidelock_table::command::EndedClaim;
+use sidelock_table::delegation::lifecycle::ENDED_CLAIMS_MAX;
+use sidelock_table::id::TokenBlock;
+use sidelock_table::id::{LockName, Revision, Seq, Token};
 
 /// A claim that holds the lock under the delegation.
 #[derive(Debug, Clone, Copy)]
@@ -31,8 +31,6 @@ pub struct ClusterRequest {
     pub seq: Seq,
     /// The claim that the request names.
     pub named_claim: ClaimKey,
-    /// Priority of the request.
-    pub priority: u8,
     /// Mode of the request.
     pub mode: Mode,
     /// Whether the cluster may queue the request.
@@ -138,6 +136,8 @@ pub struct EndReport {
     pub waited: Duration,
     /// How long it held.
     pub held: Duration,
+    /// When it ended.
+    pub ended_at: Instant,
 }
 
 impl Delegation {
@@ -257,6 +257,10 @@ impl LocalLock {
             token: holder.token,
             cause: report.cause,
             waited_ms: millis(report.waited),
+            granted_at_ms: report
+                .ended_at
+                .as_millis()
+                .saturating_sub(millis(report.held)),
             held_ms: millis(report.held),
         });
     }
@@ -279,9 +283,40 @@ impl LocalLock {
         self.wait_queue.len()
     }
 
-    /// Whether a waiting claim would share the lock.
-    pub fn has_shared_waiters(&self) -> bool {
-        self.wait_queue.has_shared()
+    /// Whether the cluster has recalled the delegation or its request.
+    pub fn is_recalled(&self) -> bool {
+        self.delegation().is_some_and(obeys_recall)
+            || self.request().is_some_and(|it| it.early_recall.is_some())
+    }
+
+    /// Whether a new claim can join this lock without passing a claim that waits in the cluster. A request has its
+    /// place among the claims of one priority.
+    pub fn admits(&self, priority: u8) -> bool {
+        !self.is_recalled() && (self.delegation().is_some() || priority == self.highest_priority())
+    }
+
+    /// Whether fewer than `max` claims are known to wait, here and ahead in the cluster.
+    pub fn has_fewer_waiters(&self, max: u32) -> bool {
+        let ahead = match &self.state {
+            LocalLockState::Delegated(_) => 0,
+            LocalLockState::Queued { claims_ahead, .. } => *claims_ahead,
+            LocalLockState::Unrequested
+            | LocalLockState::RequestPending
+            | LocalLockState::Requested(_) => return false,
+        };
+        self.waiter_count() < max.saturating_sub(ahead) as usize
+    }
+
+    /// Whether the claims that wait here keep their turn although the cluster does not know them.
+    pub fn can_keep_waiters(&self) -> bool {
+        // Beside a reader, the cluster lets further readers in without waiting for this sidecar.
+        let hides_writer = |mode| mode == Mode::Shared && self.wait_queue.has_exclusive();
+        if let Some(request) = self.request() {
+            let is_open = !self.is_recalled() && !hides_writer(request.mode);
+            return self.request_fits(request) && (is_open || self.waiter_count() == 1);
+        }
+        let in_use = self.delegation().filter(|_| !self.holders.is_empty());
+        !self.is_recalled() && in_use.is_none_or(|it| !hides_writer(it.mode))
     }
 
     /// Whether this claim waits here.
@@ -446,9 +481,11 @@ fn covers(delegation: &Delegation, mode: Mode) -> bool {
 /// A recall stops further grants. The claim that the request named gets the lock all the same, because it has waited in
 /// the cluster's queue.
 fn is_open_to_next(delegation: &Delegation) -> bool {
-    delegation.first_token.is_some()
-        || !delegation.is_recalled
-        || mutants::is_active(Mutant::RecallIgnored)
+    delegation.first_token.is_some() || !obeys_recall(delegation)
+}
+
+fn obeys_recall(delegation: &Delegation) -> bool {
+    delegation.is_recalled && !mutants::is_active(Mutant::RecallIgnored)
 }
 
 fn millis(duration: Duration) -> u64 {

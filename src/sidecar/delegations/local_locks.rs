@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::local_lock::{ClusterRequest, LocalLock, LocalLockState};
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::LocalLockId;
-use crate::table::id::{LockName, Seq};
+use crate::ids::LocalLockId;
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::{LockName, Seq};
 
 /// All locks that claims of this sidecar hold or wait for without being known to the cluster by name.
 #[derive(Debug, Default)]

@@ -2,12 +2,12 @@
 
 use super::local_lock::{LocalGrant, LocalLockState};
 use super::store::{Delegations, IDLE_DELEGATIONS_MAX};
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::lifecycle::LocalGrantFacts;
-use crate::sidecar::ids::{ClaimKey, LocalLockId};
-use crate::table::claim::ClaimSummary;
-use crate::table::id::{LockName, Seq, Token};
+use crate::claims::lifecycle::LocalGrantFacts;
+use crate::ids::{ClaimKey, LocalLockId};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::ClaimSummary;
+use sidelock_table::id::{LockName, Seq, Token};
 
 /// An action for the lock manager.
 #[derive(Debug)]
@@ -25,15 +25,8 @@ pub enum LockAction {
     },
     /// Move a claim into the wait queue, or refuse it.
     Wait(NewWaiter),
-    /// Report to the cluster that an open request is now for another claim.
-    ReassignWaiter {
-        /// Number of the request.
-        request: Seq,
-        /// The claim.
-        key: ClaimKey,
-        /// The highest priority of all waiting claims.
-        priority: u8,
-    },
+    /// Let the claims of a lock go on at the cluster, by name.
+    HandOver(LocalLockId),
     /// Request more tokens for a delegation.
     RefillTokens {
         /// The lock.
@@ -119,9 +112,11 @@ impl Delegations {
             LocalLockState::Delegated(_) => self.next_delegated_step(now, id, ended, may_grant),
             LocalLockState::Unrequested if waits => Some(LockAction::Request(id)),
             LocalLockState::RequestPending if waits => None,
-            LocalLockState::Requested(_) | LocalLockState::Queued { .. } if waits => self
-                .reassign_waiter(id)
-                .or_else(|| self.next_new_waiter(id)),
+            LocalLockState::Requested(_) | LocalLockState::Queued { .. } if waits => {
+                // The claim that takes the request over must know before that it is queued.
+                let hand_over = (!lock.can_keep_waiters()).then_some(LockAction::HandOver(id));
+                self.next_new_waiter(id).or(hand_over)
+            }
             _ => {
                 let request = lock.request().map(|request| request.seq);
                 self.locks.remove(id);
@@ -154,6 +149,9 @@ impl Delegations {
         }
         let (seq, is_recalled) = (delegation.seq, delegation.is_recalled);
         let waits = lock.waiter_count() > 0;
+        if waits && !lock.can_keep_waiters() {
+            return Some(LockAction::HandOver(id));
+        }
         if waits && !may_grant {
             self.blocked.insert(id);
         }
@@ -174,10 +172,9 @@ impl Delegations {
             self.locks.set_idle(id, Some(now));
             return None;
         }
-        // If others wait too, a claim that cannot be granted now is served sooner by the cluster. If not, it waits for
-        // tokens, or until the session is safe.
+        // A claim waits for tokens, or until the session is safe. Otherwise it needs another delegation.
         let is_stuck = may_grant && !lock.is_awaiting_tokens();
-        (!waits || is_recalled || is_stuck).then_some(LockAction::Return { lock: id, ended })
+        (!waits || is_stuck).then_some(LockAction::Return { lock: id, ended })
     }
 
     fn grant_action(
@@ -196,23 +193,6 @@ impl Delegations {
                 freed_at,
             },
         }
-    }
-
-    /// An open request must name a claim that still waits, and have the highest priority of all.
-    fn reassign_waiter(&mut self, id: LocalLockId) -> Option<LockAction> {
-        let lock = self.locks.get_mut(id)?;
-        let (next, priority) = (lock.next_waiter()?.key, lock.highest_priority());
-        let request = lock.request()?;
-        if lock.has_waiter(request.named_claim) && request.priority == priority {
-            return None;
-        }
-        let request = lock.request_mut()?;
-        (request.named_claim, request.priority) = (next, priority);
-        Some(LockAction::ReassignWaiter {
-            request: request.seq,
-            key: next,
-            priority,
-        })
     }
 
     fn next_new_waiter(&mut self, id: LocalLockId) -> Option<LockAction> {

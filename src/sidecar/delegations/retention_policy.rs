@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::table::id::LockName;
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::LockName;
 
 /// A lock is retained only if a claim here has used it within this time. Most locks are used once, and others should
 /// not have to recall them.
@@ -55,31 +55,16 @@ impl RetentionPolicy {
         self.enabled
     }
 
-    /// How many tokens to request with a lock; 0 if it should not be delegated.
-    pub fn token_block_size(&self, lock: &LockName, now: Instant) -> u32 {
-        if self.should_retain(lock, now) {
-            FIRST_BLOCK_TOKENS
-        } else {
-            0
-        }
-    }
-
     /// Whether to retain a lock: claims here have used it recently, and others do not need it more.
     pub fn should_retain(&self, lock: &LockName, now: Instant) -> bool {
-        let is_paused = |usage: &LockUsage| usage.paused_until.is_some_and(|until| until > now);
-        self.should_queue_locally(lock, now) && !self.locks.get(lock).is_some_and(is_paused)
-    }
-
-    /// Whether claims on a lock wait here and share one request, even if the lock is not retained. So a sidecar with
-    /// many waiting claims does not get the lock more often than one with few.
-    pub fn should_queue_locally(&self, lock: &LockName, now: Instant) -> bool {
         let Some(usage) = self.locks.get(lock).filter(|_| self.enabled) else {
             return false;
         };
         let used = usage
             .last_released
             .is_some_and(|at| now.since(at) < RECENT_USE_WINDOW);
-        used && usage.external_read_until.is_none_or(|until| until <= now)
+        let paused_until = usage.paused_until.max(usage.external_read_until);
+        used && paused_until.is_none_or(|until| until <= now)
     }
 
     /// A claim of this sidecar has released a lock.
@@ -190,6 +175,6 @@ mod tests {
         let lock = LockName::parse("a").expect("a name");
         let mut policy = RetentionPolicy::new(false);
         policy.record_release(&lock, at(0));
-        assert_eq!(policy.token_block_size(&lock, at(0)), 0);
+        assert!(!policy.should_retain(&lock, at(0)));
     }
 }

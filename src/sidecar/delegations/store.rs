@@ -9,14 +9,14 @@ use std::time::Duration;
 use super::local_lock::{ClusterRequest, EndReport, LocalHolder, LocalLock, LocalLockState};
 use super::local_locks::LocalLocks;
 use super::retention_policy::RetentionPolicy;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::{ClaimKey, LocalLockId};
-use crate::sidecar::service::ClaimRequest;
-use crate::table::apply::policy::WAITERS_MAX;
-use crate::table::claim::{LockRequest, Mode};
-use crate::table::command::DelegationReturn;
-use crate::table::id::{LockName, Seq};
+use crate::ids::{ClaimKey, LocalLockId};
+use crate::service::ClaimRequest;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::apply::policy::WAITERS_MAX;
+use sidelock_table::claim::{LockRequest, Mode};
+use sidelock_table::command::DelegationReturn;
+use sidelock_table::id::{LockName, Seq};
 
 /// A delegation that nobody has used for this long goes back.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,6 +40,8 @@ pub struct Delegations {
 /// The rest of a lock that was removed here, because the cluster now knows its claims by name.
 #[derive(Debug)]
 pub struct HandOver {
+    /// The request or delegation that has reserved places in the cluster's queue for the claims that wait.
+    pub reserved_by: Option<Seq>,
     /// The request that was sent, and whether the claim that it names can take it over.
     pub request: Option<(ClusterRequest, bool)>,
     /// The return of the delegation, without the claims that hold.
@@ -55,7 +57,7 @@ pub struct HandOver {
 pub enum RequestAgain {
     /// Nobody waits: the lock was removed.
     Removed,
-    /// With one request for all of them.
+    /// With a request for a delegation, which later claims can join.
     Together,
     /// Each by name. The caller must call [`Delegations::hand_over`].
     Separately,
@@ -126,16 +128,23 @@ impl Delegations {
         if existing.is_some_and(|lock| lock.is_semaphore() != wants_permits) {
             return None;
         }
+        // Only the cluster can tell whether a queue near its limit is full.
+        let waiters_max = request
+            .waiters_max
+            .filter(|_| request.queue || !request.wait.is_zero());
+        let can_join = |lock: &LocalLock| {
+            lock.admits(request.priority)
+                && waiters_max
+                    .is_none_or(|max| lock.is_free_for(wanted.mode) || lock.has_fewer_waiters(max))
+        };
+        if !wants_permits && !existing.is_none_or(can_join) {
+            return None;
+        }
         let policy = &self.retention_policy;
         let is_local = policy.should_retain(&wanted.name, now)
             || match wanted.mode {
                 Mode::Semaphore { .. } => self.lock_for(wanted).is_some(),
-                Mode::Exclusive => {
-                    existing.is_some() || policy.should_queue_locally(&wanted.name, now)
-                }
-                // Readers of a lock that is not retained do not queue here: one request for all of them would let
-                // them in one after the other.
-                Mode::Shared => existing.is_some_and(|lock| lock.delegation().is_some()),
+                Mode::Exclusive | Mode::Shared => existing.is_some(),
             };
         is_local.then_some(wanted.mode)
     }
@@ -192,13 +201,20 @@ impl Delegations {
 
     /// Locks here that would keep a claim on the same lock from getting it at the cluster. Permits of a semaphore keep
     /// nobody away: there may be more of them, and the cluster recalls them if not.
-    pub fn conflicting_local_locks(&self, wanted: &LockRequest) -> Vec<LocalLockId> {
+    /// Neither does a request of lower priority. It stays, so that a pod with mixed priorities gets its delegation.
+    pub fn conflicting_local_locks(&self, wanted: &LockRequest, priority: u8) -> Vec<LocalLockId> {
+        let is_passed = |lock: &LocalLock| {
+            matches!(lock.state, LocalLockState::Queued { .. })
+                && lock.highest_priority() < priority
+        };
         let wants_permits = matches!(wanted.mode, Mode::Semaphore { .. });
         let locks = self.locks.find_all(&wanted.name);
         locks
             .filter(|id| {
                 let lock = self.get(*id);
-                lock.is_some_and(|lock| !(wants_permits && lock.is_semaphore()))
+                lock.is_some_and(|lock| {
+                    !((wants_permits && lock.is_semaphore()) || is_passed(lock))
+                })
             })
             .collect()
     }
@@ -208,7 +224,11 @@ impl Delegations {
         let delegation_return = self.build_return(now, id);
         let lock = self.locks.remove(id)?;
         let request = lock.request().cloned();
+        if request.is_some() && lock.is_recalled() {
+            self.retention_policy.record_recall(lock.name(), 0, now);
+        }
         Some(HandOver {
+            reserved_by: lock.seq(),
             request: request.map(|request| {
                 let fits = lock.request_fits(&request);
                 (request, fits)
@@ -236,6 +256,7 @@ impl Delegations {
             retained: Vec::new(),
             ended: std::mem::take(&mut delegation.ended_claims).into(),
             has_more: false,
+            sent_at_ms: 0,
         })
     }
 
@@ -245,9 +266,9 @@ impl Delegations {
             self.locks.remove(id);
             return RequestAgain::Removed;
         };
-        // The cluster lets all readers in at once if it knows them by name.
+        // Several waiters may differ in their priorities.
         let separately =
-            lock.has_shared_waiters() && !self.retention_policy.should_retain(lock.name(), now);
+            lock.waiter_count() > 1 || !self.retention_policy.should_retain(lock.name(), now);
         self.locks.reset(id);
         self.set_request_pending(id);
         match separately {
@@ -269,29 +290,26 @@ impl Delegations {
         self.set_request_pending(id);
     }
 
-    /// The request of a lock leaves under this number, and names the next claim. Returns the request and the number of
-    /// tokens to ask for, or `None` if there is nothing to request any more.
+    /// The request of a lock leaves under this number, and names the next claim. `None` if there is nothing to
+    /// request any more.
     pub fn start_request(
         &mut self,
-        now: Instant,
         id: LocalLockId,
         seq: Seq,
         would_wait: impl Fn(ClaimKey) -> bool,
-    ) -> Option<(ClusterRequest, u32)> {
+    ) -> Option<ClusterRequest> {
         let lock = self.get(id).filter(|lock| lock.is_unrequested())?;
         let next = lock.next_waiter()?;
         let request = ClusterRequest {
             seq,
             named_claim: next.key,
-            priority: lock.highest_priority(),
             mode: next.mode,
             may_be_queued: lock.waiting_claims().any(would_wait),
             missing_in_snapshot: false,
             early_recall: None,
         };
-        let token_count = self.retention_policy.token_block_size(lock.name(), now);
         self.locks.set_requested(id, request.clone());
-        Some((request, token_count))
+        Some(request)
     }
 
     /// Somebody outside of this sidecar reads the lock. It is not delegated for a while, so that the cluster sees what

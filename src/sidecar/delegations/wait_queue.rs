@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::sidecar::ids::ClaimKey;
-use crate::table::apply::queue_scheduler::OVERTAKES_MAX;
-use crate::table::claim::Mode;
+use crate::ids::ClaimKey;
+use sidelock_table::apply::queue_scheduler::OVERTAKES_MAX;
+use sidelock_table::claim::Mode;
 
 /// A claim that waits here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct WaitQueue {
     by_priority: BTreeSet<(Reverse<u8>, ClaimKey)>,
     /// Claims that were passed too often. They are next.
     promoted: BTreeSet<ClaimKey>,
-    shared_count: usize,
+    exclusive_count: usize,
 }
 
 impl WaitQueue {
@@ -39,7 +39,7 @@ impl WaitQueue {
             priority,
             times_passed: 0,
         };
-        self.shared_count += usize::from(mode == Mode::Shared);
+        self.exclusive_count += usize::from(mode == Mode::Exclusive);
         self.by_arrival.insert(key, waiter);
         self.by_priority.insert((Reverse(priority), key));
     }
@@ -47,7 +47,7 @@ impl WaitQueue {
     /// Removes a claim.
     pub fn remove(&mut self, key: ClaimKey) {
         if let Some(waiter) = self.by_arrival.remove(&key) {
-            self.shared_count -= usize::from(waiter.mode == Mode::Shared);
+            self.exclusive_count -= usize::from(waiter.mode == Mode::Exclusive);
             self.by_priority.remove(&(Reverse(waiter.priority), key));
             self.promoted.remove(&key);
         }
@@ -84,9 +84,9 @@ impl WaitQueue {
         highest.map_or(0, |(Reverse(priority), _)| *priority)
     }
 
-    /// Whether any claim would share the lock.
-    pub fn has_shared(&self) -> bool {
-        self.shared_count > 0
+    /// Whether any claim wants the lock for itself.
+    pub fn has_exclusive(&self) -> bool {
+        self.exclusive_count > 0
     }
 
     /// A claim, if it waits.

@@ -1,11 +1,5 @@
-//! Durable claims. The cluster keeps them and their leases, so this part has no queue and no state that must survive: it
-//! sends requests, waits with long polls, and remembers what the cluster has promised to this sidecar.
+//! The lock manager's components for leases that the cluster keeps. The claims themselves are in `claims/`.
 
-mod background;
-pub mod key_claims;
-mod keys;
+pub mod calls;
+pub mod give_backs;
 pub mod promises;
-mod requests;
-mod take;
-pub mod tasks;
-mod view;

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::sidecar::session::safe_deadline::{ClockMargin, safe_deadline};
-use crate::table::durable::view::{DurableStage, DurableView};
-use crate::table::id::{ClaimId, RenewalNumber};
+use crate::session::safe_deadline::{ClockMargin, safe_deadline};
+use sidelock_platform::clock::Instant;
+use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::id::{ClaimId, RenewalNumber};
 
 /// Promises that are remembered, some 50 MB. The one that ends first is forgotten first, and its claim counts as unsafe.
 const PROMISES_MAX: usize = 100_000;
@@ -21,8 +21,6 @@ pub struct Promise {
     pub safe_until: Instant,
     /// The lease ends at this time, or a little later.
     pub expires_at: Instant,
-    /// Whether an app has read the claim since, and may rely on the promise.
-    pub is_shown: bool,
 }
 
 impl Promise {
@@ -61,7 +59,6 @@ impl Promises {
         let promise = Promise {
             safe_until: safe_deadline(sent, ttl, margin),
             expires_at: sent + ttl,
-            is_shown: false,
             claim,
         };
         self.by_end.insert((promise.expires_at, id.clone()));
@@ -82,13 +79,6 @@ impl Promises {
     /// The last promise for a claim, whether or not another sidecar has renewed it since.
     pub fn last(&self, id: &ClaimId) -> Option<&Promise> {
         self.by_id.get(id)
-    }
-
-    /// An app reads the claim.
-    pub fn mark_shown(&mut self, id: &ClaimId) {
-        if let Some(promise) = self.by_id.get_mut(id) {
-            promise.is_shown = true;
-        }
     }
 
     /// The claim is about to be released. With an attempt, only a claim that this attempt made and that nobody has renewed.
@@ -122,8 +112,8 @@ impl Promises {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::claim::{ClaimInfo, ClaimSummary};
-    use crate::table::id::{ClaimRef, Revision, Seq, SessionId};
+    use sidelock_table::claim::{ClaimInfo, ClaimSummary};
+    use sidelock_table::id::{ClaimRef, Revision, Seq, SessionId};
 
     const MARGIN: ClockMargin = ClockMargin {
         drift_max_ppm: 10_000,

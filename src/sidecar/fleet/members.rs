@@ -2,19 +2,20 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prost::Message;
 use rand::Rng;
 
 use super::placement_map::PlacementMap;
-use crate::platform::clock::{Instant, SharedClock};
-use crate::sidecar::recovery::state_dir::{StateDir, StateError};
-use crate::sidecar::runtime::driver::{Config, Driver, FleetObserver};
-use crate::table::fleet::command::FleetCluster;
-use crate::wire::convert::fleet::FleetView;
-use crate::wire::v1;
+use crate::recovery::state_dir::{StateDir, StateError};
+use crate::runtime::driver::{Config, Driver, FleetObserver};
+use crate::service::{Sidecar, SidecarMode};
+use sidelock_platform::clock::{Instant, SharedClock};
+use sidelock_table::fleet::command::FleetCluster;
+use sidelock_wire::convert::fleet::FleetView;
+use sidelock_wire::v1;
 
 /// A driver without claims is stopped after this time without a request. It closes its session with the cluster.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -29,6 +30,7 @@ pub struct Member {
     pub name: Arc<str>,
     pub driver: Arc<Driver>,
     last_used: Mutex<Instant>,
+    silent_until: Mutex<Instant>,
 }
 
 impl Member {
@@ -37,6 +39,7 @@ impl Member {
             name,
             driver,
             last_used: Mutex::new(now),
+            silent_until: Mutex::new(now),
         })
     }
 
@@ -46,6 +49,24 @@ impl Member {
             .last_used
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = now;
+    }
+
+    /// Whether the cluster is out, or has lately failed to answer in time.
+    pub(super) fn is_silent(&self, now: Instant) -> bool {
+        self.driver.current_mode() != SidecarMode::Normal || now < *self.silent_until()
+    }
+
+    /// Does not prolong an earlier mark: nobody waits for a silent cluster, so it could never lose the mark.
+    pub(super) fn mark_silent(&self, now: Instant, duration: Duration) {
+        if !self.is_silent(now) {
+            *self.silent_until() = now + duration;
+        }
+    }
+
+    fn silent_until(&self) -> MutexGuard<'_, Instant> {
+        self.silent_until
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether no call has used the cluster for long.
@@ -150,7 +171,7 @@ pub fn start_driver(
             let path = dir.to_owned();
             StateError::Io { path, error }
         }),
-        Err(error @ StateError::InUse(_)) => {
+        Err(error @ (StateError::InUse(_) | StateError::UnknownFormat(_))) => {
             tracing::warn!(%error, "starting without a state directory: a restart will lose the claims");
             Ok(Driver::start(config, clock.clone()))
         }

@@ -3,37 +3,47 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::sidecar::service::{
+use crate::service::{
     ClaimView, ClusterMode, Consistency, ContentionView, DiagnosticQuery, DiagnosticResult,
     HistoryView, LockView, ModeView, Page, ReadResult, StatusView, TimeWindow, Unavailable,
 };
-use crate::table::views::contention::ContentionTotals;
-use crate::table::views::locks::UNKNOWN_AGE_MS;
+use sidelock_table::views::contention::{ContendedLock, ContentionTotals};
+use sidelock_table::views::diagnostics::LockOrderView;
+use sidelock_table::views::locks::UNKNOWN_AGE_MS;
+
+/// The name of a cluster, and its result if that came in time.
+type ClusterRead<T> = (Arc<str>, Option<Result<ReadResult<T>, Unavailable>>);
 
 /// The results of the same read at each cluster. If one does not answer, a linearizable read fails; others return what is known,
 /// with an unknown age.
 pub fn merge_reads<T>(
-    reads: Vec<Result<ReadResult<T>, Unavailable>>,
+    reads: Vec<ClusterRead<T>>,
     consistency: Consistency,
     merge: impl FnOnce(Vec<T>) -> T,
 ) -> Result<ReadResult<T>, Unavailable> {
     let mut outage = None;
     let mut values = Vec::new();
     let (mut linearizable, mut age) = (true, Duration::ZERO);
-    for read in reads {
+    let mut missing_clusters = Vec::new();
+    for (cluster, read) in reads {
         match read {
-            Ok(read) => {
+            Some(Ok(read)) => {
                 linearizable &= read.linearizable;
                 age = age.max(read.age);
                 values.push(read.value);
             }
-            Err(error) => outage = Some(error),
+            failed => {
+                outage = failed.and_then(Result::err).or(outage);
+                missing_clusters.push(cluster);
+            }
         }
     }
-    if let Some(error) = outage {
-        if values.is_empty() || consistency == Consistency::Linearizable {
-            return Err(error);
-        }
+    if let Some(error) = outage
+        && (values.is_empty() || consistency == Consistency::Linearizable)
+    {
+        return Err(error);
+    }
+    if !missing_clusters.is_empty() {
         linearizable = false;
         age = Duration::from_millis(UNKNOWN_AGE_MS.into());
     }
@@ -45,6 +55,7 @@ pub fn merge_reads<T>(
         value,
         linearizable,
         age,
+        missing_clusters,
     })
 }
 
@@ -105,12 +116,8 @@ pub fn merge_diagnostics(
             all.append(&mut more);
             DiagnosticResult::Deadlocks(all)
         }
-        (DiagnosticResult::LockOrder(mut all), DiagnosticResult::LockOrder(mut more)) => {
-            all.edges.append(&mut more.edges);
-            all.missed_edges += more.missed_edges;
-            all.declared.append(&mut more.declared);
-            all.violated_policies.append(&mut more.violated_policies);
-            DiagnosticResult::LockOrder(all)
+        (DiagnosticResult::LockOrder(all), DiagnosticResult::LockOrder(more)) => {
+            DiagnosticResult::LockOrder(merge_lock_orders(all, more))
         }
         (DiagnosticResult::Waits(mut all), DiagnosticResult::Waits(mut more)) => {
             all.edges.append(&mut more.edges);
@@ -123,7 +130,11 @@ pub fn merge_diagnostics(
             DiagnosticResult::Sessions(all)
         }
         (DiagnosticResult::Contention(one), DiagnosticResult::Contention(other)) => {
-            let (window, limit) = (one.window, one.locks.len().max(other.locks.len()));
+            let window = one.window;
+            let limit = match query {
+                DiagnosticQuery::Contention { limit, .. } => *limit as usize,
+                _ => usize::MAX,
+            };
             DiagnosticResult::Contention(merge_contention(vec![one, other], window, limit))
         }
         (merged, _other) => merged,
@@ -136,6 +147,46 @@ pub fn merge_diagnostics(
     merged
 }
 
+/// Clusters observe the same classes and have the same policies, so each edge and declaration appears once.
+fn merge_lock_orders(mut all: LockOrderView, mut more: LockOrderView) -> LockOrderView {
+    all.edges.append(&mut more.edges);
+    all.edges.sort_by(|a, b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
+    all.edges.dedup_by(|next, kept| {
+        let is_same = next.0 == kept.0 && next.1 == kept.1;
+        if is_same {
+            if kept.2.closed_cycle.is_empty() {
+                std::mem::swap(next, kept);
+            }
+            kept.2.count += next.2.count;
+        }
+        is_same
+    });
+    all.missed_edges += more.missed_edges;
+    more.declared.retain(|it| !all.declared.contains(it));
+    all.declared.append(&mut more.declared);
+    all.declared.sort_by(|a, b| a.after.cmp(&b.after));
+    all.violated_policies.append(&mut more.violated_policies);
+    all
+}
+
+/// A lock that has moved has contention in two clusters.
+fn add_contention(sum: &mut ContendedLock, other: ContendedLock) {
+    sum.wait_time += other.wait_time;
+    sum.overcount += other.overcount;
+    sum.waits += other.waits;
+    sum.longest_wait = sum.longest_wait.max(other.longest_wait);
+    sum.waiters += other.waiters;
+    sum.peak_waiters = sum.peak_waiters.max(other.peak_waiters);
+    sum.holds += other.holds;
+    sum.hold_time += other.hold_time;
+    sum.refused_tries += other.refused_tries;
+    sum.recalls += other.recalls;
+    let sample_count = sum.samples.len().max(other.samples.len());
+    sum.samples.extend(other.samples);
+    sum.samples.sort_by_key(|sample| sample.ended_ago);
+    sum.samples.truncate(sample_count);
+}
+
 /// The locks with the longest total wait time.
 pub fn merge_contention(
     mut views: Vec<ContentionView>,
@@ -146,15 +197,21 @@ pub fn merge_contention(
         return views.remove(0);
     }
     let mut totals = ContentionTotals::default();
-    let mut locks = Vec::new();
+    let mut locks: Vec<ContendedLock> = Vec::new();
     for view in views {
         totals.wait_time += view.totals.wait_time;
         totals.waits += view.totals.waits;
         totals.holds += view.totals.holds;
         totals.recalls += view.totals.recalls;
-        locks.extend(view.locks);
+        totals.refused_tries += view.totals.refused_tries;
+        for lock in view.locks {
+            match locks.iter_mut().find(|known| known.name == lock.name) {
+                Some(known) => add_contention(known, lock),
+                None => locks.push(lock),
+            }
+        }
     }
-    locks.sort_by_key(|lock| std::cmp::Reverse(lock.wait_time));
+    locks.sort_by_key(|lock| std::cmp::Reverse((lock.wait_time, lock.refused_tries)));
     locks.truncate(limit);
     ContentionView {
         window,

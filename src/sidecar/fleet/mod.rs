@@ -4,6 +4,8 @@
 //! cluster directly, and learns of moved locks when a cluster refuses them. Without a fleet, every call goes straight to the
 //! only driver.
 
+mod claim_lookup;
+mod fan_out;
 pub mod members;
 mod merged_lists;
 pub mod placement_map;

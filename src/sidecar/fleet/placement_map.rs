@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::table::fleet::command::{FleetCluster, SlotOwner};
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::fleet::placement::{Fleet, MovedSlot};
-use crate::wire::convert::fleet::FleetView;
+use sidelock_table::fleet::command::{FleetCluster, SlotOwner};
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::{Fleet, MovedSlot};
+use sidelock_wire::convert::fleet::FleetView;
 
 /// Empty until a node has sent its fleet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,30 +4,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::join_all;
 use tokio::sync::watch;
 
 use super::members::Member;
 use super::merged_lists::{
     merge_claims, merge_contention, merge_diagnostics, merge_history, merge_locks, merge_modes,
-    merge_reads, merge_status,
+    merge_status,
 };
 use super::router::FleetSidecar;
-use crate::platform::clock::Instant;
-use crate::sidecar::service::{
+use crate::service::{
     BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView, Consistency,
     ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView,
     LockQuery, LockView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar,
     SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext, Unavailable,
 };
-use crate::table::command::{PolicySet, Transaction};
-use crate::table::durable::key_view::KeysReply;
-use crate::table::durable::pending_consent::PendingConsent;
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::fleet::placement::FIRST_CLUSTER;
-use crate::table::id::{ClaimId, LockName, Revision, Token};
-use crate::table::reply::VoteReply;
-use crate::telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::ClaimInfo;
+use sidelock_table::command::{PolicySet, Transaction};
+use sidelock_table::durable::key_view::KeysReply;
+use sidelock_table::durable::pending_consent::PendingConsent;
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::FIRST_CLUSTER;
+use sidelock_table::id::{ClaimId, LockName, Revision, Token};
+use sidelock_table::reply::VoteReply;
+use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+
+/// How long a transaction waits for a slot that moves: longer than a slot stays closed by default, and shorter than the Redis
+/// port waits before it assumes an outage.
+const TRANSACTION_MOVE_WAIT: Duration = Duration::from_millis(2_100);
 
 #[async_trait]
 impl Sidecar for FleetSidecar {
@@ -37,6 +41,10 @@ impl Sidecar for FleetSidecar {
         request: ClaimRequest,
         trace: TraceContext,
     ) -> Result<ClaimAnswer, ClaimError> {
+        if request.is_durable && !self.knows_clusters() {
+            // Another cluster may have the id. After an error, the driver refuses the claim.
+            self.home().driver.policies().await.ok();
+        }
         let started = self.now();
         if !self.has_fleet() {
             let driver = &self.home().driver;
@@ -57,17 +65,16 @@ impl Sidecar for FleetSidecar {
     }
 
     async fn policies(&self) -> Result<Arc<PolicySet>, Unavailable> {
-        self.home().driver.policies().await
+        self.default_member().driver.policies().await
     }
 
     async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError> {
-        let members = self.all_members();
-        let lists = members.iter().map(|member| member.driver.consents());
-        let mut all = Vec::new();
-        for list in join_all(lists).await {
-            all.append(&mut list?);
-        }
-        Ok(all)
+        Ok(self.read_consents(Consistency::Linearizable).await?.value)
+    }
+
+    async fn known_consents(&self) -> Result<(Vec<PendingConsent>, Vec<Arc<str>>), ClaimError> {
+        let read = self.read_consents(Consistency::Available).await?;
+        Ok((read.value, read.missing_clusters))
     }
 
     async fn vote(
@@ -76,8 +83,14 @@ impl Sidecar for FleetSidecar {
         approves: bool,
         reason: Arc<str>,
     ) -> Result<VoteReply, ClaimError> {
+        if !self.has_fleet() {
+            match self.home().driver.vote(id, approves, reason.clone()).await {
+                Ok(VoteReply::UnknownClaim) if self.has_fleet() => {}
+                result => return result,
+            }
+        }
         let mut outage = None;
-        for member in self.all_members() {
+        for member in self.members_for_vote(id).await? {
             match member.driver.vote(id, approves, reason.clone()).await {
                 Ok(VoteReply::UnknownClaim) => {}
                 Err(ClaimError::Unavailable(error)) => outage = Some(error),
@@ -122,29 +135,53 @@ impl Sidecar for FleetSidecar {
     }
 
     async fn transact(&self, transaction: Transaction) -> Result<KeysReply, ClaimError> {
+        self.transact_traced(transaction, TraceContext::default())
+            .await
+    }
+
+    async fn transact_traced(
+        &self,
+        transaction: Transaction,
+        trace: TraceContext,
+    ) -> Result<KeysReply, ClaimError> {
         let names: Vec<&LockName> = transaction.compares.iter().map(|it| &it.lock).collect();
         let Some(first) = names.first() else {
-            return self.home().driver.transact(transaction).await;
+            return self.home().driver.transact_traced(transaction, trace).await;
         };
-        let (names, transaction) = (&names, &transaction);
-        let result = self.follow(self.slot_of(first), |member| async move {
-            // Each attempt can show that another key has moved.
-            if names.len() > 1
-                && let Err(error) = self.common_cluster(names).await
-            {
-                return Ok(Err(error));
-            }
-            match member.driver.transact(transaction.clone()).await {
-                Err(ClaimError::Unavailable(error)) => Err(error),
-                result => Ok(result),
-            }
-        });
+        let (names, transaction, trace) = (&names, &transaction, &trace);
+        let result = self.follow_for(
+            TRANSACTION_MOVE_WAIT,
+            self.slot_of(first),
+            |member| async move {
+                // Each attempt can show that another key has moved.
+                if names.len() > 1
+                    && let Err(error) = self.common_cluster(names).await
+                {
+                    return Ok(Err(error));
+                }
+                match member
+                    .driver
+                    .transact_traced(transaction.clone(), trace.clone())
+                    .await
+                {
+                    Err(ClaimError::Unavailable(error)) => Err(error),
+                    result => Ok(result),
+                }
+            },
+        );
         result.await?
     }
 
     async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
         let release = |member: Arc<Member>| async move { member.driver.release(id).await };
         self.follow_claim(id, release).await
+    }
+
+    async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        match self.known_member(id).driver.give_back(id).await {
+            ReleaseAnswer::Released => self.release(id).await,
+            ReleaseAnswer::Accepted => Ok(ReleaseAnswer::Accepted),
+        }
     }
 
     fn claims(&self, limit: usize, cursor: Option<&str>) -> Page<ClaimView> {
@@ -181,20 +218,35 @@ impl Sidecar for FleetSidecar {
         wait: Duration,
     ) -> Result<ReadResult<LockView>, Unavailable> {
         let deadline = self.now() + wait;
-        self.follow(self.slot_of(name), |member| async move {
-            let left = deadline.since(self.now());
-            member.driver.lock(name, consistency, after, left).await
-        })
-        .await
+        let mut is_repeated = false;
+        let read = |member: Arc<Member>| {
+            let has_moved = std::mem::replace(&mut is_repeated, true);
+            async move {
+                if has_moved && after.is_some() {
+                    // The next cluster would wait for a change, although the lock has become free before its move.
+                    let read = member
+                        .driver
+                        .lock(name, consistency, None, Duration::ZERO)
+                        .await?;
+                    if Some(read.value.revision) > after {
+                        return Ok(read);
+                    }
+                }
+                let left = deadline.since(self.now());
+                member.driver.lock(name, consistency, after, left).await
+            }
+        };
+        self.follow_for(wait + self.outage_timeout(), self.slot_of(name), read)
+            .await
     }
 
     async fn locks(&self, query: LockQuery) -> Result<ReadResult<Page<LockView>>, Unavailable> {
-        let (limit, consistency) = (query.limit, query.consistency);
-        let members = self.all_members();
-        let reads = members.iter();
-        let reads = reads.map(|member| member.driver.locks(query.clone()));
-        let pages = join_all(reads).await;
-        merge_reads(pages, consistency, |pages| merge_locks(pages, limit))
+        let query = &query;
+        let read = |member: Arc<Member>| async move { member.driver.locks(query.clone()).await };
+        self.read_all(query.consistency, read, |pages| {
+            merge_locks(pages, query.limit)
+        })
+        .await
     }
 
     async fn history(
@@ -204,13 +256,14 @@ impl Sidecar for FleetSidecar {
         cursor: Option<String>,
     ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
         // Revisions of a lock increase across moves, so one cursor fits all clusters.
-        let members = self.all_members();
-        let reads = members.iter();
-        let reads = reads.map(|member| member.driver.history(name, limit, cursor.clone()));
-        let pages = join_all(reads).await;
-        merge_reads(pages, Consistency::Available, |pages| {
+        let cursor = &cursor;
+        let read = |member: Arc<Member>| async move {
+            member.driver.history(name, limit, cursor.clone()).await
+        };
+        self.read_all(Consistency::Available, read, |pages| {
             merge_history(pages, limit)
         })
+        .await
     }
 
     async fn history_after(
@@ -218,7 +271,12 @@ impl Sidecar for FleetSidecar {
         read: HistoryRead,
     ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
         // Each cluster numbers its records by itself, so a reader can follow only one of them.
-        self.home().driver.history_after(read).await
+        let member = self.default_member();
+        let mut page = member.driver.history_after(read).await?;
+        let covered = self.cluster_name(&member);
+        page.missing_clusters = self.cluster_names();
+        page.missing_clusters.retain(|name| *name != covered);
+        Ok(page)
     }
 
     async fn diagnose(
@@ -226,21 +284,17 @@ impl Sidecar for FleetSidecar {
         query: DiagnosticQuery,
         consistency: Consistency,
     ) -> Result<ReadResult<DiagnosticResult>, Unavailable> {
-        if let DiagnosticQuery::LockExplanation(name) = &query {
-            let slot = self.slot_of(name);
-            let explain = |member: Arc<Member>| {
-                let query = query.clone();
-                async move { member.driver.diagnose(query, consistency).await }
-            };
-            return self.follow(slot, explain).await;
+        let query = &query;
+        let read = |member: Arc<Member>| async move {
+            member.driver.diagnose(query.clone(), consistency).await
+        };
+        if let DiagnosticQuery::LockExplanation(name) = query {
+            return self.follow(self.slot_of(name), read).await;
         }
-        let members = self.all_members();
-        let reads = members.iter();
-        let reads = reads.map(|member| member.driver.diagnose(query.clone(), consistency));
-        let results = join_all(reads).await;
-        merge_reads(results, consistency, |results| {
-            merge_diagnostics(results, &query)
+        self.read_all(consistency, read, |results| {
+            merge_diagnostics(results, query)
         })
+        .await
     }
 
     async fn verify_token(
@@ -295,6 +349,11 @@ impl Sidecar for FleetSidecar {
         Some(member.driver.clone())
     }
 
+    fn knows_clusters(&self) -> bool {
+        // A leader sends its fleet before the policies.
+        self.has_fleet() || self.home().driver.policies.all().is_some()
+    }
+
     fn subscribe_mode(&self) -> watch::Receiver<ModeStatus> {
         self.mode.subscribe()
     }
@@ -323,12 +382,40 @@ impl Sidecar for FleetSidecar {
         merge_contention(views.collect(), window, limit)
     }
 
+    fn record_refused_key(&self, lock: &LockName, info: ClaimInfo, token: u64) {
+        if let Some(member) = self.member_for_slot(self.slot_of(lock)) {
+            member.driver.record_refused_key(lock, info, token);
+        }
+    }
+
     fn metrics(&self) -> &SidecarMetrics {
         self.home().driver.metrics()
     }
 }
 
 impl FleetSidecar {
+    async fn read_consents(
+        &self,
+        consistency: Consistency,
+    ) -> Result<ReadResult<Vec<PendingConsent>>, Unavailable> {
+        let read = |member: Arc<Member>| async move {
+            match member.driver.consents().await {
+                Ok(value) => Ok(ReadResult {
+                    value,
+                    linearizable: true,
+                    age: Duration::ZERO,
+                    missing_clusters: Vec::new(),
+                }),
+                Err(ClaimError::Unavailable(error)) => Err(error),
+                Err(_) => Err(Unavailable::WRONG_REPLY),
+            }
+        };
+        self.read_all(consistency, read, |lists: Vec<Vec<PendingConsent>>| {
+            lists.concat()
+        })
+        .await
+    }
+
     /// Claims at the cluster that serves the locks, and follows them if they move.
     async fn claim_in_fleet(
         &self,
@@ -342,15 +429,20 @@ impl FleetSidecar {
         }
         let deadline = started + request.wait.max(self.outage_timeout());
         let slot = self.slot_of(&request.locks[0].name);
+        let mut earlier_user = match request.is_durable {
+            true => self.earlier_user_of_id(&id, slot).await,
+            false => None,
+        };
         loop {
-            let Some(member) = self.member_for_claim(&id, &request).await? else {
+            let member = self.member_for_claim(&id, &request).await?;
+            let Some(member) = earlier_user.take().or(member) else {
                 // The cluster is new, and its addresses are on their way.
                 self.wait_for_move(slot, None, deadline).await?;
                 continue;
             };
             let waited = self.now().since(started);
             let attempt = ClaimRequest {
-                wait: remaining_wait(request.wait, waited),
+                wait: remaining_wait(&request, waited),
                 ..request.clone()
             };
             let driver = &member.driver;
@@ -373,16 +465,15 @@ impl FleetSidecar {
         F: Future<Output = Result<T, ClaimError>>,
     {
         if !self.has_fleet() {
-            return call(self.home().clone()).await;
+            match call(self.home().clone()).await {
+                Err(ClaimError::NotFound(_)) if self.has_fleet() => {}
+                result => return result,
+            }
         }
         let mut deadline = None;
         loop {
             let mut deadline =
                 || *deadline.get_or_insert_with(|| self.now() + self.outage_timeout());
-            if let Some(slot) = self.slot_of_moving_claim(id) {
-                self.wait_for_move(slot, None, deadline()).await?;
-                continue;
-            }
             let error = match Box::pin(self.member_of_claim(id)).await {
                 Err(error) => error,
                 Ok(member) => match call(member.clone()).await {
@@ -401,8 +492,10 @@ impl FleetSidecar {
 }
 
 /// A request that waits at all still waits after its time is over, because the last cluster may grant it at once.
-fn remaining_wait(wait: Duration, waited: Duration) -> Duration {
-    match wait.is_zero() {
+/// A wait that the app has not stated stays as it is, so that policies recognise it.
+fn remaining_wait(request: &ClaimRequest, waited: Duration) -> Duration {
+    let wait = request.wait;
+    match wait.is_zero() || request.has_default_wait() {
         true => wait,
         false => wait.saturating_sub(waited).max(Duration::from_millis(1)),
     }

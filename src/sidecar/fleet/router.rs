@@ -12,24 +12,24 @@ use tokio::time::sleep;
 
 use super::members::{Member, MemberStarter, start_driver};
 use super::placement_map::PlacementMap;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::{Instant, SharedClock};
-use crate::sidecar::claims::moving::DepartedClaim;
-use crate::sidecar::durable::tasks::QueuedRequest;
-use crate::sidecar::recovery::state_dir::StateError;
-use crate::sidecar::runtime::driver::{Config, FleetObserver};
-use crate::sidecar::service::{
+use crate::claims::moving::DepartedClaim;
+use crate::recovery::state_dir::StateError;
+use crate::runtime::driver::{Config, FleetObserver};
+use crate::service::{
     ClaimError, ClaimRequest, Consistency, DrainView, ModeStatus, Sidecar, SidecarMode, Unavailable,
 };
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::fleet::placement::MovedSlot;
-use crate::table::id::{ClaimId, LockName};
-use crate::wire::convert::fleet::FleetView;
+use sidelock_platform::clock::{Instant, SharedClock};
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_table::id::{ClaimId, LockName};
+use sidelock_wire::convert::fleet::FleetView;
 
 /// How long to wait before a cluster is asked again about a lock that is between two clusters.
 const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How often idle drivers are looked for.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// If so many clusters are out, the cause is more likely the network of this sidecar.
+const FALLBACK_CLUSTERS_MAX: usize = 4;
 
 /// Before the first driver has started.
 const STARTING: ModeStatus = ModeStatus {
@@ -57,8 +57,6 @@ struct Routes {
     placement: PlacementMap,
     /// The other clusters in use, by name.
     members: BTreeMap<Arc<str>, Arc<Member>>,
-    /// Waiting durable claims that have left one cluster, and have not reached the next one.
-    moving_claims: BTreeMap<ClaimId, HashSlot>,
 }
 
 impl Routes {
@@ -117,7 +115,7 @@ impl FleetSidecar {
 
     /// Continues with the claims that an earlier process has left at other clusters.
     fn resume_members(&self) {
-        let names: Vec<Arc<str>> = self.routes().placement.clusters().keys().cloned().collect();
+        let names = self.cluster_names();
         for name in names {
             if self.starter.has_saved_claims(&name) {
                 self.member(&name);
@@ -135,11 +133,43 @@ impl FleetSidecar {
                 *mode = worst;
                 has_changed
             });
+            sidecar.stay_connected();
             tokio::select! {
                 () = sidecar.mode_changed.notified() => {}
                 _ = next_check.tick() => sidecar.stop_idle_members().await,
             }
         }
+    }
+
+    /// If all clusters in use are out, connects to one more. Only a cluster that answers can report where the others are now.
+    fn stay_connected(&self) {
+        let is_out = |member: &Arc<Member>| member.driver.current_mode() == SidecarMode::ReadOnly;
+        let members = self.members_in_use();
+        if members.len() < FALLBACK_CLUSTERS_MAX
+            && members.iter().all(is_out)
+            && !self.is_draining()
+        {
+            let mut names = self.cluster_names().into_iter();
+            if let Some(unused) = names.find(|name| self.started_member(name).is_none()) {
+                self.member(&unused);
+            }
+        }
+    }
+
+    /// All clusters of the fleet.
+    pub(super) fn cluster_names(&self) -> Vec<Arc<str>> {
+        self.routes().placement.clusters().keys().cloned().collect()
+    }
+
+    /// The driver for requests that any cluster can answer: that of the configured nodes, unless their cluster has left the
+    /// fleet and gets no changes any more.
+    pub(super) fn default_member(&self) -> Arc<Member> {
+        let (names, home) = (self.cluster_names(), self.cluster_name(self.home()));
+        let is_removed = !home.is_empty() && !names.contains(&home);
+        let other = names.first().filter(|_| is_removed);
+        other
+            .and_then(|name| self.member(name))
+            .unwrap_or_else(|| self.home().clone())
     }
 
     fn worst_mode(&self) -> ModeStatus {
@@ -177,7 +207,8 @@ impl FleetSidecar {
             .expect("it is set before anybody has `self`")
     }
 
-    /// Whether there may be more than one cluster.
+    /// Whether there may be more than one cluster. A node sends its fleet before any answer, so a new sidecar must look again
+    /// after a call.
     pub(super) fn has_fleet(&self) -> bool {
         self.has_fleet.load(Ordering::Relaxed)
     }
@@ -200,7 +231,7 @@ impl FleetSidecar {
         if !self.has_fleet() {
             return vec![self.home().clone()];
         }
-        let names: Vec<Arc<str>> = self.routes().placement.clusters().keys().cloned().collect();
+        let names = self.cluster_names();
         let members = names.iter().filter_map(|name| self.member(name));
         members.collect()
     }
@@ -223,6 +254,15 @@ impl FleetSidecar {
         drop(routes);
         tracing::info!(cluster = %name, "using another cluster of the fleet");
         Some(member)
+    }
+
+    /// The driver for a cluster, if it is in use.
+    fn started_member(&self, name: &Arc<str>) -> Option<Arc<Member>> {
+        let routes = self.routes();
+        match routes.home_name.as_ref() == Some(name) {
+            true => self.home.get().cloned(),
+            false => routes.members.get(name).cloned(),
+        }
     }
 
     /// The driver for the cluster that serves a slot. Before anything is known, that of the configured nodes.
@@ -250,12 +290,25 @@ impl FleetSidecar {
     pub(super) async fn follow<T, F>(
         &self,
         slot: HashSlot,
+        call: impl FnMut(Arc<Member>) -> F,
+    ) -> Result<T, Unavailable>
+    where
+        F: Future<Output = Result<T, Unavailable>>,
+    {
+        self.follow_for(self.outage_timeout(), slot, call).await
+    }
+
+    /// As [`Self::follow`], but gives up `longest` after the first call began.
+    pub(super) async fn follow_for<T, F>(
+        &self,
+        longest: Duration,
+        slot: HashSlot,
         mut call: impl FnMut(Arc<Member>) -> F,
     ) -> Result<T, Unavailable>
     where
         F: Future<Output = Result<T, Unavailable>>,
     {
-        let deadline = self.now() + self.outage_timeout();
+        let deadline = self.now() + longest;
         loop {
             let Some(member) = self.member_for_slot(slot) else {
                 // The list of clusters is on its way.
@@ -305,41 +358,14 @@ impl FleetSidecar {
     /// The driver that knows a claim, without asking its cluster.
     pub(super) fn member_with(&self, id: &ClaimId) -> Option<Arc<Member>> {
         let mut members = self.members_in_use().into_iter();
-        members.find(|member| member.driver.knows_claim(id))
+        let first = members.find(|member| member.driver.knows_claim(id))?;
+        Some(self.member_owning(id).unwrap_or(first))
     }
 
-    /// The driver for requests about an existing claim. Any sidecar can use a durable claim, so the clusters are asked for it.
-    ///
-    /// # Errors
-    /// No cluster has the claim, but one of them did not answer.
-    pub(super) async fn member_of_claim(&self, id: &ClaimId) -> Result<Arc<Member>, ClaimError> {
-        if let Some(member) = self.member_with(id) {
-            return Ok(member);
-        }
-        let named = slot_in_id(id).and_then(|slot| self.member_for_slot(slot));
-        if let Some(member) = named {
-            let found = member.driver.claim_view(id, None, Duration::ZERO).await;
-            if found.is_ok() {
-                return Ok(member);
-            }
-        }
-        let members = self.all_members();
-        let answers = members.iter().map(|member| {
-            let driver = &member.driver;
-            driver.claim_view(id, None, Duration::ZERO)
-        });
-        let mut outage = None;
-        for (member, answer) in members.iter().zip(join_all(answers).await) {
-            match answer {
-                Err(ClaimError::NotFound(_)) => {}
-                Err(ClaimError::Unavailable(error)) => outage = Some(error),
-                Ok(_) | Err(_) => return Ok(member.clone()),
-            }
-        }
-        match outage.filter(|_| !ignores_silent_clusters()) {
-            Some(error) => Err(error.into()),
-            None => Ok(self.home().clone()),
-        }
+    /// As [`Self::member_with`], if the id cannot refer to a newer claim at another cluster.
+    pub(super) fn member_owning(&self, id: &ClaimId) -> Option<Arc<Member>> {
+        let mut members = self.members_in_use().into_iter();
+        members.find(|member| member.driver.owns_id(id))
     }
 
     /// The driver for a new claim.
@@ -394,14 +420,8 @@ impl FleetSidecar {
 
     /// Whether a claim has gone to another cluster, so that the answer of this one does not count.
     pub(super) fn has_left(&self, id: &ClaimId, member: &Arc<Member>) -> bool {
-        let present = self.member_with(id);
+        let present = self.member_owning(id);
         present.is_some_and(|present| !Arc::ptr_eq(&present, member))
-            || self.slot_of_moving_claim(id).is_some()
-    }
-
-    /// The slot of a durable claim that no cluster knows at the moment, because its lock moves.
-    pub(super) fn slot_of_moving_claim(&self, id: &ClaimId) -> Option<HashSlot> {
-        self.routes().moving_claims.get(id).copied()
     }
 
     /// The name of a cluster in the fleet; empty without a fleet.
@@ -438,7 +458,7 @@ impl FleetSidecar {
         join_all(members.iter().map(|it| it.driver.wait_until_drained())).await;
     }
 
-    /// See [`crate::sidecar::runtime::driver::Driver::wait_until_resumed`].
+    /// See [`crate::runtime::driver::Driver::wait_until_resumed`].
     pub async fn wait_until_resumed(&self) {
         let members = self.members_in_use();
         join_all(members.iter().map(|it| it.driver.wait_until_resumed())).await;
@@ -491,6 +511,7 @@ impl FleetObserver for MemberObserver {
         if self.is_home {
             routes.home_name = Some(view.fleet.own_name.clone());
         }
+        let before = routes.placement.clusters().clone();
         let saved = routes
             .placement
             .update(view)
@@ -505,6 +526,14 @@ impl FleetObserver for MemberObserver {
         sidecar.has_fleet.store(true, Ordering::Relaxed);
         if let Some(placement) = saved {
             sidecar.starter.save_placement(&placement);
+            for (name, cluster) in placement.clusters() {
+                if before.get(name).is_some_and(|old| {
+                    old.id != cluster.id || old.grpc_addresses != cluster.grpc_addresses
+                }) && let Some(member) = sidecar.started_member(name)
+                {
+                    member.driver.follow_replacement(cluster);
+                }
+            }
         }
     }
 
@@ -519,41 +548,9 @@ impl FleetObserver for MemberObserver {
         member.driver.adopt_claim(departed.claim);
     }
 
-    fn continue_request(&self, queued: QueuedRequest) {
-        let Some(sidecar) = self.sidecar.upgrade() else {
-            return;
-        };
-        let (id, lock) = (queued.id, queued.request.locks[0].name.clone());
-        let slot = sidecar.slot_of(&lock);
-        sidecar.routes().moving_claims.insert(id.clone(), slot);
-        tokio::spawn(async move {
-            let left = queued.deadline.since(sidecar.now());
-            let request = ClaimRequest {
-                wait: left.max(Duration::from_millis(1)),
-                ..queued.request
-            };
-            let claimed = sidecar.claim(id.clone(), request, queued.trace).await;
-            sidecar.routes().moving_claims.remove(&id);
-            if let Err(error) = claimed {
-                tracing::warn!(%lock, %error, "a waiting claim could not follow its lock to another cluster");
-            }
-        });
-    }
-
     fn mode_changed(&self) {
         if let Some(sidecar) = self.sidecar.upgrade() {
             sidecar.mode_changed.notify_one();
         }
     }
-}
-
-/// The id of a claim that this program has made names its slot, as in `0123abcd.511`.
-fn slot_in_id(id: &ClaimId) -> Option<HashSlot> {
-    let (_, slot) = id.as_str().rsplit_once('.')?;
-    HashSlot::new(slot.parse().ok()?)
-}
-
-/// The claim may be at the cluster that does not answer.
-fn ignores_silent_clusters() -> bool {
-    mutants::is_active(Mutant::SilentClusterIgnored)
 }

@@ -1,29 +1,34 @@
 //! How apps begin and end claims, and how the sidecar stops.
 
-use super::responses::{ClaimResult, Completion, ReleaseResult};
+use std::time::Duration;
+
+use super::claim_lookup::repeat_answer;
+use super::cluster_calls::get_request;
+use super::responses::{CallerResponse, ClaimResult, Completion, ReleaseResult};
 use super::state::LockManager;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::access::Repeat;
-use crate::sidecar::claims::claim::{Claim, ClaimOutcome, ClaimPhase, WaitingCaller};
-use crate::sidecar::claims::lifecycle::EndOptions;
-use crate::sidecar::claims::view::empty_request;
-use crate::sidecar::ids::{CallerId, ClaimKey};
-use crate::sidecar::service::{
+use crate::claims::access::Repeat;
+use crate::claims::claim::{Claim, ClaimOutcome, ClaimPhase, WaitingCaller};
+use crate::claims::lifecycle::EndOptions;
+use crate::claims::view::empty_request;
+use crate::durable::calls::{Access, CallPurpose};
+use crate::ids::{CallerId, ClaimKey};
+use crate::service::{
     ClaimAnswer, ClaimError, ClaimReason, ClaimRequest, ClaimState, ReleaseAnswer, SidecarMode,
     TraceContext, Unavailable,
 };
-use crate::sidecar::session::operation_queue::{OperationPurpose, RequestTarget};
-use crate::table::apply::policy::WAITERS_MAX;
-use crate::table::claim::EndCause;
-use crate::table::command::Operation;
-use crate::table::id::{ClaimId, Seq};
+use crate::session::operation_queue::{OperationPurpose, RequestTarget};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::apply::policy::WAITERS_MAX;
+use sidelock_table::claim::EndCause;
+use sidelock_table::command::Operation;
+use sidelock_table::id::{ClaimId, Seq};
 
 /// The number of live claims is limited, because each needs memory. The limit is far above what one pod uses.
 pub const CLAIMS_MAX: usize = 2_000_000;
 
 impl LockManager {
-    /// Requests a claim; see [`crate::sidecar::service::Sidecar::claim`].
+    /// Requests a claim; see [`crate::service::Sidecar::claim`].
     pub fn claim(
         &mut self,
         now: Instant,
@@ -35,6 +40,14 @@ impl LockManager {
             let claim = self.claims.get(key).expect("it was just found");
             match &claim.phase {
                 ClaimPhase::Ended(outcome) if is_id_free(outcome) => self.claims.remove(key),
+                // Only the cluster knows whether a durable claim that held was renewed through another sidecar.
+                ClaimPhase::Ended(outcome)
+                    if claim.is_durable()
+                        && request.is_durable
+                        && outcome.state != ClaimState::Cancelled =>
+                {
+                    self.claims.remove(key)
+                }
                 ClaimPhase::Ended(_) => {
                     let view = self.claim_view(now, claim);
                     return Completion::Ready(Err(ClaimError::Ended(Box::new(view))));
@@ -42,7 +55,20 @@ impl LockManager {
                 _ => return self.repeat_claim(now, key, &request),
             }
         }
-        let result = match self.check_admission(now, &request) {
+        // Another sidecar has taken a durable claim with this id, and this one has renewed it.
+        if !request.is_durable
+            && self
+                .promises
+                .last(&id)
+                .is_some_and(|it| it.expires_at > now)
+        {
+            return Completion::Ready(Err(ClaimError::Conflict(id)));
+        }
+        let admitted = self.check_admission(now).and_then(|()| {
+            let names = self.name_prefix.prefixed_locks(&request);
+            names.map(drop).map_err(ClaimError::Invalid)
+        });
+        let result = match admitted {
             Ok(()) => self.create_claim(now, id.clone(), request, trace.into()),
             Err(error) => Completion::Ready(Err(error)),
         };
@@ -52,7 +78,7 @@ impl LockManager {
         result
     }
 
-    /// Releases or cancels a claim.
+    /// Releases a claim of the session, or cancels a claim that waits. Apps enter through [`Self::release_by_id`].
     pub fn release(&mut self, now: Instant, id: &ClaimId) -> Completion<ReleaseResult> {
         let Some(key) = self.find_claim(now, id) else {
             return Completion::Ready(self.release_unknown_id(now, id));
@@ -95,17 +121,65 @@ impl LockManager {
         }
     }
 
+    /// Ends a claim whose app has given up before it learned of a grant. Uses the id up, also if the request is still to come.
+    pub fn give_back(&mut self, now: Instant, id: &ClaimId) {
+        let key = self.find_claim(now, id);
+        let Some(key) = key.filter(|key| self.claims.get(*key).is_some_and(Claim::is_held)) else {
+            return drop(self.release(now, id));
+        };
+        let how = EndOptions {
+            state: ClaimState::Cancelled,
+            reason: Some(ClaimReason::Deleted),
+            cause: Some(EndCause::GrantTooLate),
+            id_used_up: true,
+            release_at: None,
+        };
+        self.end_claim(now, key, how);
+        self.process_local_locks(now);
+    }
+
+    /// Whether the cluster has yet to undo the request for a durable claim.
+    pub fn is_giving_back(&self, id: &ClaimId) -> bool {
+        self.give_backs.is_pending(id)
+    }
+
     /// A caller has left. If it was the last one that waited for a claim, the claim ends, unless it has `queue`.
     pub fn cancel_caller(&mut self, now: Instant, caller: CallerId, id: Option<&ClaimId>) {
-        match id.and_then(|id| self.claims.key_of(id)) {
-            Some(key) => {
-                if self.claims.remove_caller(key, caller) {
-                    self.cancel_if_abandoned(now, key, ClaimReason::CallerGone);
-                    self.process_local_locks(now);
+        if let Some(key) = id.and_then(|id| self.claims.key_of(id))
+            && self.claims.remove_caller(key, caller)
+        {
+            self.cancel_if_abandoned(now, key, ClaimReason::CallerGone);
+            self.process_local_locks(now);
+        }
+        // Releases and values are delivered even if nobody waits.
+        if !matches!(
+            self.calls.purpose(caller),
+            Some(CallPurpose::Access(_, Access::Release(_)))
+        ) {
+            self.abandon_call(now, caller);
+        }
+    }
+
+    /// A caller has left at the moment of its response, so no app knows of the grants in it.
+    pub fn discard_response(&mut self, now: Instant, response: &CallerResponse) {
+        match response {
+            CallerResponse::Claim(Ok(ClaimAnswer::Granted(view))) => {
+                self.release_undelivered_grant(now, &view.claim_id);
+            }
+            CallerResponse::Keys { taken, .. } => {
+                for id in taken {
+                    self.release_undelivered_grant(now, id);
                 }
             }
-            // Releases and values are delivered even if nobody waits.
-            None => self.reads.cancel(caller),
+            _ => {}
+        }
+    }
+
+    /// Requests a claim from the cluster by name, in the way that its lease needs.
+    pub(super) fn request_claim(&mut self, now: Instant, key: ClaimKey) {
+        match self.claims.get(key).is_some_and(Claim::is_durable) {
+            true => self.continue_lease(now, key),
+            false => self.session.push_request(now, RequestTarget::Claim(key)),
         }
     }
 
@@ -113,7 +187,7 @@ impl LockManager {
     pub fn start_drain(&mut self, now: Instant) {
         self.is_draining = true;
         let waiting = self.claims.iter();
-        let waiting = waiting.filter(|(_, claim)| !claim.has_ended() && !claim.is_held());
+        let waiting = waiting.filter(|(_, claim)| claim.is_waiting());
         let waiting: Vec<ClaimKey> = waiting.map(|(key, _)| key).collect();
         for key in waiting {
             self.respond_to_claim_callers(key, &Err(Unavailable::Draining.into()));
@@ -148,7 +222,8 @@ impl LockManager {
         self.claims.key_of(id)
     }
 
-    fn check_admission(&mut self, now: Instant, request: &ClaimRequest) -> Result<(), ClaimError> {
+    /// Whether the sidecar accepts a new claim of any kind.
+    pub(super) fn check_admission(&mut self, now: Instant) -> Result<(), ClaimError> {
         if self.is_draining {
             return Err(Unavailable::Draining.into());
         }
@@ -163,22 +238,25 @@ impl LockManager {
         if self.live_claims() >= CLAIMS_MAX as u64 {
             return Err(self.overloaded_error().into());
         }
-        let names = self.name_prefix.prefixed_locks(request);
-        names.map(drop).map_err(ClaimError::Invalid)
+        Ok(())
     }
 
     fn create_claim(
         &mut self,
         now: Instant,
         id: ClaimId,
-        request: ClaimRequest,
+        mut request: ClaimRequest,
         trace: TraceContext,
     ) -> Completion<ClaimResult> {
+        if request.has_implicit_owner() && !self.suits_implicit_owner(&request) {
+            request.owner = None;
+        }
         let owner_has_claims = self.claims.owner_has_claims(&request);
-        let is_local = self
-            .delegations
-            .local_grant_mode(now, &request, owner_has_claims)
-            .is_some();
+        let is_local = !request.is_durable
+            && self
+                .delegations
+                .local_grant_mode(now, &request, owner_has_claims)
+                .is_some();
         if is_local && self.delegations.is_queue_full(&request.locks[0]) {
             return Completion::Ready(Err(ClaimError::QueueFull {
                 lock: request.locks[0].name.clone(),
@@ -199,9 +277,21 @@ impl LockManager {
         if is_local {
             return self.claim_locally(now, key, caller.id);
         }
-        self.session.push_request(now, RequestTarget::Claim(key));
+        self.request_claim(now, key);
         self.process_local_locks(now);
         Completion::Pending(caller.id)
+    }
+
+    /// A claim that outlives its block of code would cause false deadlocks. And a thread that asks again for a lock that it
+    /// holds expects the same answer as everybody else.
+    fn suits_implicit_owner(&self, request: &ClaimRequest) -> bool {
+        let mut held = self
+            .claims
+            .of_owner(request)
+            .flat_map(|claim| &claim.request.locks);
+        !request.is_durable
+            && request.min_hold.is_zero()
+            && !held.any(|held| request.locks.iter().any(|lock| lock.name == held.name))
     }
 
     /// Adds a new claim to the queue of its lock here. If the lock is free, the result is ready at once.
@@ -232,26 +322,28 @@ impl LockManager {
         request: &ClaimRequest,
     ) -> Completion<ClaimResult> {
         let caller = self.new_waiting_caller(now, request);
-        let repeat = match self.claims.repeat(now, key, request, caller) {
+        match self.claims.repeat(now, key, request, caller) {
             Ok(Repeat::Waits) => {
                 // A caller that does not want to wait gets its response at once.
                 self.handle_claim_timeouts(now, key);
                 self.process_local_locks(now);
                 return Completion::Pending(caller.id);
             }
-            Ok(repeat) => repeat,
+            Ok(Repeat::Granted | Repeat::Queued) => {}
             Err(error) => return Completion::Ready(Err(error)),
-        };
+        }
         let claim = self.claims.get(key).expect("it is live");
-        let mut view = self.claim_view(now, claim);
-        view.replayed = true;
-        Completion::Ready(match repeat {
-            Repeat::Granted if view.state == ClaimState::Jeopardy => {
-                Err(ClaimError::Jeopardy(Box::new(view)))
-            }
-            Repeat::Granted => Ok(ClaimAnswer::AlreadyGranted(view)),
-            Repeat::Queued | Repeat::Waits => Ok(ClaimAnswer::Queued(view)),
-        })
+        if claim.is_durable() {
+            // The claim may have ended through another sidecar.
+            let id = claim.id.clone();
+            return self.access_at_cluster(
+                now,
+                &id,
+                Access::Repeat,
+                get_request(&id, None, Duration::ZERO),
+            );
+        }
+        Completion::Ready(repeat_answer(self.claim_view(now, claim)))
     }
 
     fn new_waiting_caller(&mut self, now: Instant, request: &ClaimRequest) -> WaitingCaller {

@@ -4,32 +4,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::responses::{ClaimResult, Completion};
+use super::responses::{ClaimResult, Completion, ViewResult};
 use super::state::LockManager;
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::Claim;
-use crate::sidecar::claims::lifecycle::EndOptions;
-use crate::sidecar::claims::view::claim_view_at_event;
-use crate::sidecar::ids::{CallerId, ClaimKey};
-use crate::sidecar::service::{
+use crate::claims::claim::Claim;
+use crate::claims::lifecycle::EndOptions;
+use crate::claims::view::claim_view_at_event;
+use crate::ids::{CallerId, ClaimKey};
+use crate::service::{
     ClaimAnswer, ClaimError, ClaimEvent, ClaimEventKind, ClaimReason, ClaimState, ClaimView, Page,
 };
-use crate::sidecar::session::operation_queue::OperationPurpose;
-use crate::table::claim::EndCause;
-use crate::table::command::Operation;
-use crate::table::id::ClaimId;
+use crate::session::operation_queue::OperationPurpose;
+use sidelock_config::limits::TTL_MS_MAX;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::EndCause;
+use sidelock_table::command::Operation;
+use sidelock_table::id::ClaimId;
 
 /// A page of claims ends after this many, even if it has fewer items than requested.
 const LIST_SCAN_MAX: usize = 10_000;
-
-/// A view of a claim, or why there is none.
-type ClaimViewResult = Result<ClaimView, ClaimError>;
 
 impl LockManager {
     /// The response for a caller that was granted a claim. It shows the claim as it is now, some time after the grant.
     pub fn confirm_grant(&mut self, now: Instant, answer: ClaimAnswer) -> ClaimResult {
         let (granted, wrap): (ClaimView, fn(ClaimView) -> ClaimAnswer) = match answer {
             ClaimAnswer::Granted(view) => (view, ClaimAnswer::Granted),
+            // The cluster has just reported the claim.
+            ClaimAnswer::AlreadyGranted(view) if view.is_durable => {
+                return Ok(ClaimAnswer::AlreadyGranted(view));
+            }
             ClaimAnswer::AlreadyGranted(view) => (view, ClaimAnswer::AlreadyGranted),
             ClaimAnswer::Queued(view) => return Ok(ClaimAnswer::Queued(view)),
         };
@@ -44,20 +46,20 @@ impl LockManager {
     }
 
     /// The present state of a claim. Reading keeps a claim with `queue` alive.
-    pub fn read_claim(&mut self, now: Instant, id: &ClaimId) -> ClaimViewResult {
+    pub fn read_claim(&mut self, now: Instant, id: &ClaimId) -> ViewResult {
         let key = self.expect_claim(now, id)?;
         self.claims.attend(now, key);
         Ok(self.view(now, key))
     }
 
-    /// Whether this sidecar remembers a claim with this id.
+    /// Whether this sidecar remembers a claim with this id, or has renewed one.
     pub fn has_claim(&mut self, now: Instant, id: &ClaimId) -> bool {
-        self.find_claim(now, id).is_some()
+        self.find_claim(now, id).is_some() || self.promises.last(id).is_some()
     }
 
     /// As [`Self::read_claim`], for an app that may have missed the response to its request and acts on this one
     /// instead.
-    pub fn read_claim_as_response(&mut self, now: Instant, id: &ClaimId) -> ClaimViewResult {
+    pub fn read_claim_as_response(&mut self, now: Instant, id: &ClaimId) -> ViewResult {
         let view = self.read_claim(now, id)?;
         if let Some(key) = self.claims.key_of(id) {
             self.claims.count_delivery(key);
@@ -105,14 +107,14 @@ impl LockManager {
         Ok((events.iter().enumerate().map(with_view).collect(), has_more))
     }
 
-    /// Renews the app's lease, and publishes a value if there is one.
+    /// Renews a claim of the session, and publishes a value if there is one. Apps enter through [`Self::renew_by_id`].
     pub fn renew_claim(
         &mut self,
         now: Instant,
         id: &ClaimId,
         ttl: Option<Duration>,
         value: Option<Arc<str>>,
-    ) -> Completion<ClaimViewResult> {
+    ) -> Completion<ViewResult> {
         let key = match self.expect_claim(now, id) {
             Ok(key) => key,
             Err(error) => return Completion::Ready(Err(error)),
@@ -120,6 +122,11 @@ impl LockManager {
         let view = self.view(now, key);
         if !matches!(view.state, ClaimState::Granted | ClaimState::Queued) {
             return Completion::Ready(Err(not_granted_error(view)));
+        }
+        if ttl > Some(Duration::from_millis(TTL_MS_MAX)) {
+            let text =
+                format!("`ttl_ms` must be at most {TTL_MS_MAX}, unless the claim is durable");
+            return Completion::Ready(Err(ClaimError::Invalid(text)));
         }
         if value.is_some()
             && view.state == ClaimState::Granted
@@ -147,6 +154,9 @@ impl LockManager {
     pub fn bind_stream(&mut self, now: Instant, id: &ClaimId) -> Result<(), ClaimError> {
         let view = self.read_claim(now, id)?;
         let key = self.expect_claim(now, id)?;
+        if view.is_durable {
+            return Err(ClaimError::NotFound(id.clone()));
+        }
         if self.claims.get(key).is_none_or(Claim::has_ended) {
             return Err(ClaimError::Ended(Box::new(view)));
         }
@@ -195,16 +205,20 @@ impl LockManager {
         }
     }
 
-    /// Live claims by id, after the cursor.
+    /// Live claims by their shown id, after the cursor.
     pub fn list_claims(&self, now: Instant, limit: usize, cursor: Option<&str>) -> Page<ClaimView> {
         let after = cursor.and_then(|cursor| ClaimId::parse(cursor).ok());
         let mut items = Vec::new();
         for (index, claim) in self.claims.iter_by_id(after).enumerate() {
             if !claim.has_ended() {
-                items.push(self.claim_view(now, claim));
+                items.push(ClaimView {
+                    claim_id: claim.shown_id().clone(),
+                    owner: claim.shown_owner(),
+                    ..self.claim_view(now, claim)
+                });
             }
             if items.len() >= limit || index + 1 >= LIST_SCAN_MAX {
-                let next_cursor = Some(claim.id.to_string());
+                let next_cursor = Some(claim.shown_id().to_string());
                 return Page { items, next_cursor };
             }
         }

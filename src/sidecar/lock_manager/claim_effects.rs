@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use super::responses::{CallerResponse, ClaimResult};
 use super::state::LockManager;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::{Claim, ClaimPhase, Placement};
-use crate::sidecar::claims::lifecycle::EndOptions;
-use crate::sidecar::delegations::local_lock::EndReport;
-use crate::sidecar::ids::ClaimKey;
-use crate::sidecar::service::{ClaimAnswer, ClaimError, ClaimReason, ClaimState, LeaveNotice};
-use crate::sidecar::session::operation_queue::{OperationPurpose, RequestTarget};
-use crate::sidecar::telemetry_event::TelemetryEvent;
-use crate::table::claim::{ClaimSummary, EndCause, WaitEdge};
-use crate::table::command::{Operation, Release};
-use crate::table::id::{Seq, Token};
-use crate::table::reply::Refusal;
+use crate::claims::claim::{Claim, ClaimPhase, Placement};
+use crate::claims::lifecycle::EndOptions;
+use crate::delegations::local_lock::EndReport;
+use crate::ids::ClaimKey;
+use crate::service::{ClaimAnswer, ClaimError, ClaimReason, ClaimState, LeaveNotice};
+use crate::session::operation_queue::OperationPurpose;
+use crate::telemetry_event::TelemetryEvent;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimSummary, EndCause, WaitEdge};
+use sidelock_table::command::{Operation, Release};
+use sidelock_table::id::{Seq, Token};
+use sidelock_table::reply::Refusal;
 
 impl LockManager {
     /// The cluster has granted a claim. The app is not notified while the session is past its safe deadline.
@@ -44,7 +44,15 @@ impl LockManager {
             return;
         };
         self.telemetry.record_grant(claim, token);
-        let granted = ClaimAnswer::Granted(self.claim_view(now, claim));
+        let mut view = self.claim_view(now, claim);
+        view.replayed = claim
+            .lease
+            .at_cluster()
+            .is_some_and(|it| it.was_granted_before);
+        let granted = match view.replayed {
+            true => ClaimAnswer::AlreadyGranted(view),
+            false => ClaimAnswer::Granted(view),
+        };
         self.respond_to_claim_callers(key, &Ok(granted));
         if let Some(value) = value {
             self.publish_initial_value(now, key, value);
@@ -112,7 +120,7 @@ impl LockManager {
         let would_wait_now = !claim.requested_queueing && claim.would_wait();
         if is_temporary && would_wait_now && self.session.has_capacity() {
             self.claims.restart_request(key);
-            return self.session.push_request(now, RequestTarget::Claim(key));
+            return self.request_claim(now, key);
         }
         let reason = ClaimReason::of(&refusal);
         let retry_estimator = &mut self.retry_estimator;
@@ -239,16 +247,23 @@ impl LockManager {
         if !held.is_zero() {
             self.retry_estimator.record_hold(held);
         }
+        if claim.is_durable() {
+            return self.end_cluster_lease(now, key, how.cause);
+        }
         if let ([lock], Some(_)) = (claim.request.locks.as_slice(), ended.held) {
             self.delegations.record_release(now, &lock.name);
         }
         match (ended.placement, how.cause) {
             (Placement::LocalLock(lock), cause) => {
+                if ended.held.is_none() {
+                    self.telemetry.record_local_wait_end(claim, ended.waited);
+                }
                 let report = cause.map(|cause| EndReport {
                     claim_info: claim.info(),
                     cause,
                     waited: ended.waited,
                     held,
+                    ended_at: now,
                 });
                 self.delegations.leave(now, lock, key, report);
             }
@@ -296,6 +311,11 @@ impl LockManager {
 
     /// Sends the result to all callers that wait for the response to a claim request.
     pub(super) fn respond_to_claim_callers(&mut self, key: ClaimKey, result: &ClaimResult) {
+        if let Err(error) = result
+            && let Some(claim) = self.claims.get(key)
+        {
+            self.telemetry.record_refusal(claim, error);
+        }
         for caller in self.claims.take_callers(key) {
             let response = CallerResponse::Claim(result.clone());
             self.responses.respond(caller, response);
@@ -311,9 +331,12 @@ impl LockManager {
         }
     }
 
-    /// Claims that hold.
+    /// Claims that hold under the session.
     pub(super) fn held_claims(&self) -> Vec<ClaimKey> {
-        let held = self.claims.iter().filter(|(_, claim)| claim.is_held());
+        let held = self
+            .claims
+            .iter()
+            .filter(|(_, claim)| claim.is_held() && !claim.is_durable());
         held.map(|(key, _)| key).collect()
     }
 }
@@ -322,6 +345,6 @@ fn releases_late_grants() -> bool {
     !mutants::is_active(Mutant::LateGrantKept)
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,26 +4,29 @@
 
 use std::sync::Arc;
 
+use super::leave_notices::leave_notices;
 use super::responses::CallerResponse;
 use super::state::LockManager;
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::ClaimPhase;
-use crate::sidecar::claims::lifecycle::EndOptions;
-use crate::sidecar::cluster_client::frame::{
+use crate::claims::claim::ClaimPhase;
+use crate::claims::lifecycle::EndOptions;
+use crate::cluster_client::cluster_identity::ClusterLineage;
+use crate::cluster_client::frame::{
     ClusterEvent, IncomingFrame, LeaderStatus, OperationResponse, RenewalResponse,
 };
-use crate::sidecar::ids::{ClaimKey, StreamRef};
-use crate::sidecar::service::{
+use crate::durable::promises::Promises;
+use crate::ids::{ClaimKey, StreamRef};
+use crate::service::{
     ClaimError, ClaimEventKind, ClaimReason, ClaimState, ReleaseAnswer, Unavailable,
 };
-use crate::sidecar::session::cluster_session::{OperationEffect, RenewalEffect};
-use crate::sidecar::session::lease::AttachOutcome;
-use crate::sidecar::session::operation_queue::{OperationPurpose, RequestTarget};
-use crate::sidecar::telemetry_event::TelemetryEvent;
-use crate::table::claim::EndCause;
-use crate::table::id::Seq;
-use crate::table::reply::{OperationReply, PreviousState};
-use crate::table::views::session_snapshot::SessionSnapshot;
+use crate::session::cluster_session::{OperationEffect, RenewalEffect};
+use crate::session::lease::AttachOutcome;
+use crate::session::operation_queue::{OperationPurpose, RequestTarget};
+use crate::telemetry_event::TelemetryEvent;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::EndCause;
+use sidelock_table::id::Seq;
+use sidelock_table::reply::{OperationReply, PreviousState};
+use sidelock_table::views::session_snapshot::SessionSnapshot;
 
 impl LockManager {
     /// A stream to a node is open.
@@ -38,8 +41,9 @@ impl LockManager {
 
     /// The cluster was restored from a backup, which has ended the session. Streams to nodes of the old cluster do not count
     /// any more.
-    pub fn change_cluster(&mut self, now: Instant, cluster_id: Arc<str>) {
-        self.set_cluster_id(cluster_id);
+    pub fn change_cluster(&mut self, now: Instant, lineage: ClusterLineage) {
+        self.set_lineage(lineage);
+        self.promises = Promises::default();
         for stream in self.session.streams().collect::<Vec<_>>() {
             self.remove_stream(now, stream);
         }
@@ -76,7 +80,19 @@ impl LockManager {
             .partition(|event| matches!(event, ClusterEvent::SessionEnded { .. }));
         // Events come before the replies of the same frame, so that a release that finds no claim knows the reason. The
         // end of the session comes last, because nothing counts after it.
+        let notices = leave_notices(now, &events);
         self.handle_events(now, stream, events);
+        if self.session.is_attached_to(stream) {
+            self.notify_retained_holders(&notices);
+        }
+        if let Some(closed) = frame
+            .closed_locks
+            .filter(|_| self.session.is_attached_to(stream))
+        {
+            let prefix = &self.name_prefix;
+            self.claims
+                .end_leave_notices(|name| prefix.add(name).is_ok_and(|it| closed.contains(&it)));
+        }
         for response in frame.operation_responses {
             if self.session.is_attached_to(stream) {
                 self.handle_operation_response(now, response);
@@ -301,7 +317,9 @@ impl LockManager {
             lost.push(key);
         }
         if self.recovery.take_inherited().is_some() {
-            lost.extend(self.claims.iter().map(|(key, _)| key));
+            // The cluster reports what has become of durable claims.
+            let in_session = self.claims.iter().filter(|(_, claim)| !claim.is_durable());
+            lost.extend(in_session.map(|(key, _)| key));
         }
         let retry_after = self.retry_estimator.for_missing_quorum();
         let error = Unavailable::SessionLost { retry_after };
@@ -312,7 +330,7 @@ impl LockManager {
         self.session.suspect_quorum(now);
     }
 
-    fn end_lost_claim(
+    pub(super) fn end_lost_claim(
         &mut self,
         now: Instant,
         key: ClaimKey,

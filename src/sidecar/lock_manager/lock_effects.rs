@@ -4,20 +4,22 @@
 //! the other until nothing is left to do. Only the public methods of the lock manager call it, at their end. So an
 //! action can change further locks without calling itself.
 
+use super::claim_effects::millis;
 use super::state::LockManager;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::store::Claims;
-use crate::sidecar::delegations::local_lock::{ClusterRequest, LocalHolder, LocalLock};
-use crate::sidecar::delegations::next_action::{Blocker, LockAction, NewWaiter};
-use crate::sidecar::delegations::store::{Delegations, RequestAgain};
-use crate::sidecar::ids::{ClaimKey, LocalLockId};
-use crate::sidecar::name_prefix::NamePrefix;
-use crate::sidecar::service::{ClaimError, ClaimRequest, LockContention};
-use crate::sidecar::session::operation_queue::{OperationPurpose, RequestTarget, TracedOperation};
-use crate::table::claim::{ClaimInfo, ClaimSummary, Mode};
-use crate::table::command::{Acquire, DelegationReturn, Operation, RetainedClaim};
-use crate::table::id::{ClaimRef, Seq, SessionId, Token};
+use crate::claims::store::Claims;
+use crate::delegations::local_lock::{LocalHolder, LocalLock};
+use crate::delegations::next_action::{Blocker, LockAction, NewWaiter};
+use crate::delegations::retention_policy::FIRST_BLOCK_TOKENS;
+use crate::delegations::store::{Delegations, RequestAgain};
+use crate::ids::{ClaimKey, LocalLockId};
+use crate::name_prefix::NamePrefix;
+use crate::service::{ClaimError, ClaimRequest, LockContention};
+use crate::session::operation_queue::{OperationPurpose, RequestTarget, TracedOperation};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimSummary, Mode};
+use sidelock_table::command::{Acquire, DelegationReturn, Operation, RetainedClaim};
+use sidelock_table::id::{ClaimRef, Seq, SessionId, Token};
 
 impl LockManager {
     /// Does everything that follows from the changes of locks so far.
@@ -38,9 +40,10 @@ impl LockManager {
                         self.claims.set_return_seq(key, seq);
                     }
                 }
-                LockAction::ReassignWaiter { .. }
-                | LockAction::RefillTokens { .. }
-                | LockAction::ReportInUse { .. } => self.push_lock_operation(now, action),
+                LockAction::HandOver(lock) => self.hand_over_lock(now, lock),
+                LockAction::RefillTokens { .. } | LockAction::ReportInUse { .. } => {
+                    self.push_lock_operation(now, action)
+                }
             }
         }
     }
@@ -68,20 +71,6 @@ impl LockManager {
     fn push_lock_operation(&mut self, now: Instant, action: LockAction) {
         let info = |key| self.claims.get(key).map(|claim| claim.info());
         let (operation, purpose) = match action {
-            LockAction::ReassignWaiter {
-                request,
-                key,
-                priority,
-            } => {
-                let operation = info(key).map(|claim_info| Operation::ReassignWaiter {
-                    claim: request,
-                    info: ClaimInfo {
-                        priority,
-                        ..claim_info
-                    },
-                });
-                (operation, OperationPurpose::Notify)
-            }
             LockAction::ReportInUse { delegation, holder } => {
                 let operation = info(holder).map(|claim_info| Operation::ReportInUse {
                     delegation,
@@ -114,7 +103,7 @@ impl LockManager {
         let next = self.delegations.get(lock).and_then(LocalLock::next_waiter);
         self.request_again(now, lock);
         if let Some(next) = next {
-            self.number_request_now(now, lock, next.key);
+            self.number_request_now(lock, next.key);
         }
         Some(self.session.push_return(now, back?).1)
     }
@@ -132,7 +121,7 @@ impl LockManager {
     }
 
     /// Numbers the request of the claim that is next, if the claim would wait.
-    fn number_request_now(&mut self, now: Instant, lock: LocalLockId, next: ClaimKey) {
+    fn number_request_now(&mut self, lock: LocalLockId, next: ClaimKey) {
         let Self {
             claims,
             delegations,
@@ -151,7 +140,7 @@ impl LockManager {
         };
         if would_wait {
             session.assign_seq_now(target, |seq| {
-                build_request(now, claims, delegations, name_prefix, target, seq)
+                build_request(claims, delegations, name_prefix, target, seq)
             });
         }
     }
@@ -161,10 +150,10 @@ impl LockManager {
     pub(super) fn hand_over_conflicting_locks(&mut self, now: Instant, request: &ClaimRequest) {
         let of_owner = self.claims.of_owner(request);
         let of_owner = of_owner.filter_map(|claim| claim.local_lock());
-        let with_same_name = request
-            .locks
-            .iter()
-            .flat_map(|wanted| self.delegations.conflicting_local_locks(wanted));
+        let with_same_name = request.locks.iter().flat_map(|wanted| {
+            self.delegations
+                .conflicting_local_locks(wanted, request.priority)
+        });
         let locks: Vec<LocalLockId> = of_owner.chain(with_same_name).collect();
         for lock in locks {
             self.hand_over_lock(now, lock);
@@ -177,29 +166,49 @@ impl LockManager {
         let Some(handed_over) = self.delegations.hand_over(now, lock) else {
             return;
         };
-        let mut named = None;
-        if let Some((request, fits)) = handed_over.request {
-            match fits {
-                true => named = Some(self.give_request_to_claim(&request)),
-                false => self.abandon_grant(now, request.seq),
+        let taken_over = handed_over.request.as_ref().filter(|(_, fits)| *fits);
+        let named = taken_over.map(|(request, _)| request.named_claim);
+        // The waiters go first, because their reserved places end with the request or the delegation.
+        for key in handed_over.waiting {
+            if named != Some(key) {
+                self.request_by_name(now, key, handed_over.reserved_by);
             }
+        }
+        match handed_over.request {
+            Some((request, true)) => self.claims.take_over_request(
+                request.named_claim,
+                request.seq,
+                request.may_be_queued,
+            ),
+            Some((request, false)) => self.abandon_grant(now, request.seq),
+            None => {}
         }
         if let Some(back) = handed_over.delegation_return {
             self.return_with_holders(now, back, &handed_over.holders);
         }
-        for key in handed_over.waiting {
-            if named != Some(key) {
-                self.claims.restart_request(key);
-                self.session.push_request(now, RequestTarget::Claim(key));
-            }
-        }
     }
 
-    fn give_request_to_claim(&mut self, request: &ClusterRequest) -> ClaimKey {
-        let key = request.named_claim;
-        self.claims
-            .take_over_request(key, request.seq, request.may_be_queued);
-        key
+    /// Moves a claim from the wait queue here to its place in the cluster's queue.
+    fn request_by_name(&mut self, now: Instant, key: ClaimKey, reserved_by: Option<Seq>) {
+        let target = RequestTarget::Claim(key);
+        self.claims.restart_request(key);
+        self.session.push_request(now, target);
+        // A try needs no place, and must not be refused because of what this sidecar is about to give up.
+        let Some(request) = reserved_by.filter(|_| self.claims.would_wait(key)) else {
+            return;
+        };
+        self.session.assign_seq_now(target, |seq| {
+            self.claims.start_request(key, seq)?;
+            let acquire = build_acquire(&self.claims, key, &self.name_prefix, true)?;
+            let traceparent = self.claims.get(key)?.trace.traceparent.clone();
+            let waited = now.since(self.claims.get(key)?.requested_at);
+            let operation = Operation::AcquireReserved {
+                acquire,
+                request,
+                waited_ms: millis(waited),
+            };
+            Some((operation, traceparent))
+        });
     }
 
     fn return_with_holders(
@@ -247,6 +256,7 @@ impl LockManager {
             retained: retained.into_iter().collect(),
             ended: Vec::new(),
             has_more: false,
+            sent_at_ms: 0,
         };
         let operation = Operation::ReturnDelegation(back);
         let purpose = OperationPurpose::ReturnDelegation(1);
@@ -263,13 +273,15 @@ impl LockManager {
         token: Token,
     ) -> Option<RetainedClaim> {
         let claim = self.claims.get(key)?;
-        let held = claim.held_for(now).as_millis();
+        let held_ms = millis(claim.held_for(now));
         Some(RetainedClaim {
             info: claim.info(),
             mode,
             token,
             metadata: claim.request.metadata.clone(),
-            held_ms: u64::try_from(held).unwrap_or(u64::MAX),
+            waited_ms: millis(claim.waited.unwrap_or_default()),
+            granted_at_ms: now.as_millis().saturating_sub(held_ms),
+            held_ms,
         })
     }
 
@@ -289,7 +301,6 @@ impl LockManager {
 
 /// The request that leaves under this number. `None` if it is not needed any more.
 pub(super) fn build_request(
-    now: Instant,
     claims: &mut Claims,
     delegations: &mut Delegations,
     name_prefix: &NamePrefix,
@@ -306,16 +317,11 @@ pub(super) fn build_request(
         }
         RequestTarget::LocalLock(lock) => {
             let would_wait = |key| claims.would_wait(key);
-            let (request, block_size) = delegations.start_request(now, lock, seq, would_wait)?;
+            let request = delegations.start_request(lock, seq, would_wait)?;
             let key = request.named_claim;
-            let mut acquire = build_acquire(claims, key, name_prefix, request.may_be_queued)?;
-            acquire.info.priority = request.priority;
-            let operation = match block_size {
-                0 => Operation::Acquire(acquire),
-                _ => Operation::Delegate {
-                    acquire,
-                    block_size,
-                },
+            let operation = Operation::Delegate {
+                acquire: build_acquire(claims, key, name_prefix, request.may_be_queued)?,
+                block_size: FIRST_BLOCK_TOKENS,
             };
             let traceparent = claims.get(key)?.trace.traceparent.clone();
             Some((operation, traceparent))
@@ -323,7 +329,7 @@ pub(super) fn build_request(
     }
 }
 
-fn build_acquire(
+pub(super) fn build_acquire(
     claims: &Claims,
     key: ClaimKey,
     name_prefix: &NamePrefix,

@@ -2,16 +2,16 @@
 //! that wait for them.
 
 use super::state::LockManager;
-use crate::platform::clock::Instant;
-use crate::sidecar::cluster_client::frame::ClusterEvent;
-use crate::sidecar::delegations::cluster_replies::GrantEffect;
-use crate::sidecar::ids::{ClaimKey, LocalLockId};
-use crate::sidecar::service::{ClaimEventKind, ClaimReason, LeaveNotice};
-use crate::sidecar::telemetry_event::TelemetryEvent;
-use crate::table::claim::{ClaimSummary, EndCause, WaitEdge};
-use crate::table::id::TokenBlock;
-use crate::table::id::{Revision, Seq, Token};
-use crate::table::reply::{OperationReply, Refusal};
+use crate::cluster_client::frame::ClusterEvent;
+use crate::delegations::cluster_replies::GrantEffect;
+use crate::ids::{ClaimKey, LocalLockId};
+use crate::service::{ClaimEventKind, ClaimReason, LeaveNotice};
+use crate::telemetry_event::TelemetryEvent;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimSummary, EndCause, WaitEdge};
+use sidelock_table::id::TokenBlock;
+use sidelock_table::id::{Revision, Seq, Token};
+use sidelock_table::reply::{OperationReply, Refusal};
 
 impl LockManager {
     /// An event about a claim or a delegation. It can be outdated.
@@ -70,14 +70,7 @@ impl LockManager {
                 grace,
             } => {
                 let deadline = now + grace;
-                let notice = LeaveNotice { reason, deadline };
-                let holders = match self.delegations.find_by_seq(claim) {
-                    Some(lock) => self.delegations.holders_of(lock),
-                    None => Vec::from_iter(self.claims.claim_if_newer(claim, revision)),
-                };
-                for key in holders {
-                    self.handle_leave_request(key, notice.clone());
-                }
+                self.notify_holders(claim, revision, &LeaveNotice { reason, deadline });
             }
             ClusterEvent::Refused {
                 claim,
@@ -236,10 +229,12 @@ impl LockManager {
         match self.delegations.handle_grant(lock, revision, token, block) {
             GrantEffect::None => {}
             GrantEffect::Abandon(seq) => self.abandon_grant(now, seq),
-            GrantEffect::Claim(key, seq) => {
-                self.claims.place_in_cluster(key, seq);
-                self.claims.set_revision(key, revision);
-                self.handle_grant(now, key, vec![token]);
+            GrantEffect::HandOver(seq) => {
+                self.hand_over_lock(now, lock);
+                if let Some(key) = self.claims.key_by_seq(seq) {
+                    self.claims.set_revision(key, revision);
+                    self.handle_grant(now, key, vec![token]);
+                }
             }
         }
     }

@@ -3,7 +3,11 @@
 pub mod app_requests;
 pub mod claim_access;
 pub mod claim_effects;
+pub mod claim_lookup;
+pub mod cluster_calls;
+pub mod cluster_leases;
 pub mod incoming_frame;
+mod leave_notices;
 pub mod lock_effects;
 pub mod lock_events;
 pub mod moving_claims;
@@ -16,3 +20,4 @@ pub mod retry_estimator;
 pub mod state;
 pub mod status;
 pub mod timeouts;
+pub mod transactions;

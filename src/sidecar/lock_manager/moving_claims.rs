@@ -7,14 +7,14 @@
 use std::time::Duration;
 
 use super::state::LockManager;
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::{Claim, ClaimPhase};
-use crate::sidecar::claims::lifecycle::EndOptions;
-use crate::sidecar::claims::moving::DepartedClaim;
-use crate::sidecar::ids::ClaimKey;
-use crate::sidecar::service::{ClaimReason, ClaimState, Unavailable};
-use crate::sidecar::session::operation_queue::RequestTarget;
-use crate::table::fleet::placement::MovedSlot;
+use crate::claims::claim::{Claim, ClaimPhase};
+use crate::claims::lifecycle::EndOptions;
+use crate::claims::moving::DepartedClaim;
+use crate::ids::ClaimKey;
+use crate::service::{ClaimReason, ClaimState, Unavailable};
+use sidelock_platform::clock::Instant;
+use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_table::id::ClaimId;
 
 /// How long to wait before a claim on a closed lock is requested again. Most locks are closed for as long as they are held.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -64,10 +64,21 @@ impl LockManager {
                 matches!(claim.phase, ClaimPhase::Requested) && claim.seq().is_none()
             });
             match is_waiting {
-                true => self.session.push_request(now, RequestTarget::Claim(key)),
+                true => self.request_claim(now, key),
                 false => self.moving_claims.forget_slot(key),
             }
         }
+    }
+
+    /// Whether an id certainly refers to a claim of this cluster. After a DELETE of an unknown id, or a durable claim that was
+    /// never granted, another sidecar may have used the id elsewhere.
+    pub fn owns_id(&mut self, now: Instant, id: &ClaimId) -> bool {
+        let key = self.find_claim(now, id);
+        let Some(claim) = key.and_then(|key| self.claims.get(key)) else {
+            return self.promises.last(id).is_some();
+        };
+        let is_free = matches!(&claim.phase, ClaimPhase::Ended(outcome) if !outcome.id_used_up);
+        !(claim.is_placeholder() || claim.is_durable() && is_free)
     }
 
     /// The claims that another lock manager must continue with.
@@ -80,11 +91,12 @@ impl LockManager {
         if let Some(key) = self.claims.key_of(&claim.id) {
             return self.claims.join(key, &claim);
         }
+        let is_durable = claim.is_durable();
         let key = self.claims.insert(claim);
         self.claims.mark_unsaved(key);
-        if !self.recovery.is_pending() {
+        if is_durable || !self.recovery.is_pending() {
             // Otherwise, all claims are requested when the earlier process's session continues.
-            self.session.push_request(now, RequestTarget::Claim(key));
+            self.request_claim(now, key);
         }
         self.process_local_locks(now);
     }

@@ -2,10 +2,10 @@
 
 use super::lock_effects::build_request;
 use super::state::LockManager;
-use crate::platform::clock::Instant;
-use crate::sidecar::cluster_client::frame::OutgoingFrame;
-use crate::sidecar::ids::StreamRef;
-use crate::sidecar::reads::pending::StreamRole;
+use crate::cluster_client::frame::OutgoingFrame;
+use crate::ids::StreamRef;
+use crate::reads::pending::StreamRole;
+use sidelock_platform::clock::Instant;
 
 impl LockManager {
     /// The frame that a new stream starts with, if there is one. The node has not answered yet.
@@ -43,7 +43,7 @@ impl LockManager {
             ..
         } = self;
         session.fill_frame(now, stream, &mut frame, |target, seq| {
-            build_request(now, claims, delegations, name_prefix, target, seq)
+            build_request(claims, delegations, name_prefix, target, seq)
         });
         if frame.is_empty() {
             return None;

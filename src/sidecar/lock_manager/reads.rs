@@ -2,17 +2,17 @@
 
 use super::responses::{CallerResponse, Completion};
 use super::state::LockManager;
-use crate::platform::clock::Instant;
-use crate::sidecar::cluster_client::frame::{QueryResponse, ReadRefusal, ReadReply, ReadRequest};
-use crate::sidecar::ids::StreamRef;
-use crate::sidecar::reads::pending::{FinishedRead, PendingReads, ReadOutcome};
-use crate::sidecar::service::{Consistency, ReadResult, Unavailable};
+use crate::cluster_client::frame::{QueryResponse, ReadRefusal, ReadReply, ReadRequest};
+use crate::ids::{CallerId, StreamRef};
+use crate::reads::pending::{FinishedRead, PendingReads, ReadOutcome};
+use crate::service::{Consistency, ReadResult, Unavailable};
+use sidelock_platform::clock::Instant;
 
 /// The result of a read.
 type ReadAnswer = Result<ReadResult<ReadReply>, Unavailable>;
 
 impl LockManager {
-    /// Reads something; see [`crate::sidecar::service::Sidecar::lock`].
+    /// Reads something; see [`crate::service::Sidecar::lock`].
     pub fn read(
         &mut self,
         now: Instant,
@@ -23,13 +23,8 @@ impl LockManager {
             return Completion::Ready(Ok(result));
         }
         let is_quorum_lost = self.session.is_quorum_lost(now);
-        if is_quorum_lost {
-            if let Some(result) = self.local_reads(now).verify_held_token(&request) {
-                return Completion::Ready(Ok(result));
-            }
-            if consistency == Consistency::Linearizable {
-                return Completion::Ready(Err(self.unavailable_error()));
-            }
+        if is_quorum_lost && let Some(result) = self.local_reads(now).verify_held_token(&request) {
+            return Completion::Ready(Ok(result));
         }
         let has_connection = self.session.has_connection();
         if is_quorum_lost && !has_connection {
@@ -40,6 +35,25 @@ impl LockManager {
             }
         }
         let caller = self.responses.new_caller();
+        match self.start_query(now, caller, request, consistency) {
+            Ok(()) => Completion::Pending(caller),
+            Err(error) => Completion::Ready(Err(error)),
+        }
+    }
+
+    /// Sends a query with the next frame to a node that can answer it.
+    pub(super) fn start_query(
+        &mut self,
+        now: Instant,
+        caller: CallerId,
+        request: ReadRequest,
+        consistency: Consistency,
+    ) -> Result<(), Unavailable> {
+        let is_quorum_lost = self.session.is_quorum_lost(now);
+        if is_quorum_lost && consistency == Consistency::Linearizable {
+            return Err(self.unavailable_error());
+        }
+        let has_connection = self.session.has_connection();
         let deadline = PendingReads::deadline(now, &request, self.session.no_quorum_after());
         // Before any node has answered, the first one may be the leader.
         let has_leader =
@@ -48,12 +62,12 @@ impl LockManager {
             .reads
             .start(caller, request, consistency, has_leader, deadline)
         {
-            return Completion::Ready(Err(self.overloaded_error()));
+            return Err(self.overloaded_error());
         }
         if self.reads.awaits_quorum() {
             self.session.suspect_quorum(now);
         }
-        Completion::Pending(caller)
+        Ok(())
     }
 
     /// A node runs in the same region as this sidecar.
@@ -85,8 +99,20 @@ impl LockManager {
         }
         if let Some((read, outcome)) = finished {
             let answer = self.read_answer(outcome);
-            self.responses
-                .respond(read.caller, CallerResponse::Read(answer));
+            self.finish_query(now, &read, answer);
+        }
+    }
+
+    fn finish_query(&mut self, now: Instant, read: &FinishedRead, answer: ReadAnswer) {
+        let answer = answer.map_err(|error| match read.was_sent {
+            true => read.request.error_after_sending(error),
+            false => error,
+        });
+        match self.remove_call(read.caller) {
+            Some(call) => self.finish_call(now, read.caller, call, answer),
+            None => self
+                .responses
+                .respond(read.caller, CallerResponse::Read(answer)),
         }
     }
 
@@ -111,8 +137,7 @@ impl LockManager {
         let request = read.request.without_wait();
         let cached = self.read_cached(now, &request, read.consistency);
         let answer = cached.ok_or_else(|| self.unavailable_error());
-        self.responses
-            .respond(read.caller, CallerResponse::Read(answer));
+        self.finish_query(now, read, answer);
     }
 
     fn read_cached(

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use super::state::LockManager;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::claim_state::end_cause;
-use crate::sidecar::claims::claim::ClaimPhase;
-use crate::sidecar::ids::{ClaimKey, LocalLockId};
-use crate::sidecar::recovery::record::LatestTokens;
-use crate::sidecar::recovery::resume::InheritedState;
-use crate::sidecar::session::operation_queue::RequestTarget;
-use crate::table::claim::EndCause;
-use crate::table::command::{DelegationReturn, RetainedClaim};
-use crate::table::id::{Revision, Seq};
-use crate::table::views::session_snapshot::{ClaimSnapshot, SessionSnapshot};
+use crate::claim_state::end_cause;
+use crate::claims::claim::ClaimPhase;
+use crate::ids::{ClaimKey, LocalLockId};
+use crate::recovery::record::LatestTokens;
+use crate::recovery::resume::InheritedState;
+use crate::session::operation_queue::RequestTarget;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::EndCause;
+use sidelock_table::command::{DelegationReturn, RetainedClaim};
+use sidelock_table::id::{Revision, Seq};
+use sidelock_table::views::session_snapshot::{ClaimSnapshot, SessionSnapshot};
 
 impl LockManager {
     /// The session continues on a new stream. Events may have been lost in between.
@@ -99,7 +99,8 @@ impl LockManager {
     ) {
         self.session.start_numbering(snapshot.last_seq);
         let mut holders: BTreeMap<Seq, Vec<ClaimKey>> = BTreeMap::new();
-        let keys: Vec<ClaimKey> = self.claims.iter().map(|(key, _)| key).collect();
+        let in_session = self.claims.iter().filter(|(_, claim)| !claim.is_durable());
+        let keys: Vec<ClaimKey> = in_session.map(|(key, _)| key).collect();
         for key in keys {
             self.claims.set_revision(key, snapshot.revision);
             if let Some(delegation) = self.reconcile_inherited_claim(now, key, snapshot) {
@@ -186,6 +187,7 @@ impl LockManager {
             retained,
             ended: Vec::new(),
             has_more: false,
+            sent_at_ms: 0,
         };
         let (seqs, _) = self.session.push_return(now, back);
         for (key, seq) in keys.into_iter().zip(seqs) {

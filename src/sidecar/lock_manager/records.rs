@@ -1,14 +1,13 @@
 //! Creates the records for the state directory, and restores a lock manager from them.
 
-use std::sync::Arc;
-
 use super::state::{LockManager, LockManagerConfig};
-use crate::platform::clock::Instant;
-use crate::sidecar::recovery::claim_record::{load_claim, save_claim};
-use crate::sidecar::recovery::record::{
-    LatestTokens, SavedClaim, SavedPhase, SavedRecord, SavedState,
-};
-use crate::sidecar::recovery::resume::InheritedState;
+use crate::cluster_client::cluster_identity::ClusterLineage;
+use crate::recovery::claim_record::{load_claim, save_claim};
+use crate::recovery::record::{LatestTokens, SavedClaim, SavedPhase, SavedRecord, SavedState};
+use crate::recovery::resume::InheritedState;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::EndCause;
+use sidelock_table::id::ClaimId;
 
 /// A new state file has the locks and tokens of ended claims up to this size. Of older ones, it has only the ids: a
 /// busy pod ends thousands of claims in the minute for which they are remembered, and the directory may have only 1
@@ -19,28 +18,44 @@ impl LockManager {
     /// A lock manager that continues where an earlier process has ended.
     pub fn resume(config: LockManagerConfig, saved: SavedState, now: Instant) -> Self {
         let mut manager = Self::new(config, now);
-        manager.recovery.set_cluster_id(saved.cluster_id);
-        let Some(session) = saved.session.filter(|session| session.id.is_some()) else {
-            return manager; // Nothing can have been granted.
-        };
-        manager.session.resume(session, now);
-        manager.recovery.inherit(InheritedState {
-            latest_tokens: saved.latest_tokens,
-        });
-        for claim in saved.claims.into_values() {
-            manager.claims.insert(load_claim(claim, now));
+        manager.recovery.set_lineage(saved.lineage);
+        // Without a session, nothing can have been granted under it.
+        if let Some(session) = saved.session.filter(|session| session.id.is_some()) {
+            manager.session.resume(session, now);
+            manager.recovery.inherit(InheritedState {
+                latest_tokens: saved.latest_tokens,
+            });
+            for claim in saved.claims.into_values() {
+                manager.claims.insert(load_claim(claim, now));
+            }
+        }
+        for (id, attempt) in saved.attempts {
+            manager.resume_attempt(now, &id, attempt);
         }
         manager
     }
 
-    /// The id of the cluster; empty if it is not known yet.
-    pub fn cluster_id(&self) -> &Arc<str> {
-        self.recovery.cluster_id()
+    /// A durable claim that was saved goes on waiting. The callers of all other requests have lost their connections.
+    fn resume_attempt(&mut self, now: Instant, id: &ClaimId, attempt: u64) {
+        self.give_backs.register(id, attempt);
+        match self
+            .claims
+            .key_of(id)
+            .filter(|key| self.live_lease(*key).is_some())
+        {
+            Some(key) => self.claims.start_attempt(key, attempt),
+            None => self.give_backs.start(now, id, EndCause::GrantTooLate),
+        }
+    }
+
+    /// The cluster. Its id is empty if it is not known yet.
+    pub fn lineage(&self) -> &ClusterLineage {
+        self.recovery.lineage()
     }
 
     /// A later process must not use another cluster, unless it is a successor of this one.
-    pub fn set_cluster_id(&mut self, id: Arc<str>) {
-        self.recovery.set_cluster_id(id);
+    pub fn set_lineage(&mut self, lineage: ClusterLineage) {
+        self.recovery.set_lineage(lineage);
     }
 
     /// The changes since the last call. They must be written before anybody learns of the changes.
@@ -48,6 +63,7 @@ impl LockManager {
         let session = self.recovery.session_record(self.session.saved());
         let mut records: Vec<SavedRecord> = session.into_iter().collect();
         records.append(&mut self.claims.take_unsaved());
+        records.append(&mut self.give_backs.take_unsaved());
         records
     }
 
@@ -81,9 +97,10 @@ impl LockManager {
                 claim
             });
         let claims = claims.chain(ended);
-        let session = SavedRecord::Session(self.session.saved(), self.cluster_id().clone());
+        let session = SavedRecord::Session(self.session.saved(), self.lineage().clone());
         std::iter::once(session)
             .chain(latest_tokens)
+            .chain(self.give_backs.records())
             .chain(self.recovery.inherited_records())
             .chain(claims.map(|claim| SavedRecord::Claim(Box::new(claim))))
             .collect()

@@ -2,17 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::sidecar::cluster_client::frame::ReadReply;
-use crate::sidecar::ids::CallerId;
-use crate::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimView, ReadResult, ReleaseAnswer, Unavailable,
+use crate::cluster_client::frame::ReadReply;
+use crate::ids::CallerId;
+use crate::service::{
+    ClaimAnswer, ClaimError, ClaimEvent, ClaimView, ReadResult, ReleaseAnswer, Unavailable,
 };
-use crate::table::id::Seq;
+use sidelock_table::durable::key_view::KeysReply;
+use sidelock_table::id::{ClaimId, Seq};
 
 /// The result of a claim request.
 pub type ClaimResult = Result<ClaimAnswer, ClaimError>;
 /// The result of a release.
 pub type ReleaseResult = Result<ReleaseAnswer, ClaimError>;
+/// The result of a read or a renewal of a claim.
+pub type ViewResult = Result<ClaimView, ClaimError>;
+/// The next events of a claim.
+pub type EventsResult = Result<Vec<ClaimEvent>, ClaimError>;
+/// The result of a transaction.
+pub type KeysResult = Result<KeysReply, ClaimError>;
 
 /// The response to a call that had to wait.
 #[derive(Debug, Clone, PartialEq)]
@@ -21,8 +28,18 @@ pub enum CallerResponse {
     Claim(ClaimResult),
     /// To a release.
     Release(ReleaseResult),
-    /// To a renewal with a value.
-    Renew(Result<ClaimView, ClaimError>),
+    /// To a renewal that needs the cluster.
+    Renew(ViewResult),
+    /// To a read of a claim.
+    View(ViewResult),
+    /// To a read of a claim's events.
+    Events(EventsResult),
+    /// To a transaction.
+    Keys {
+        result: KeysResult,
+        /// The claims that it has made.
+        taken: Vec<ClaimId>,
+    },
     /// The claim that the caller watches has changed.
     ClaimChanged,
     /// To a read.

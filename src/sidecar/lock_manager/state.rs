@@ -12,23 +12,26 @@ use rand::rngs::StdRng;
 use super::responses::Responses;
 pub use super::responses::{CallerResponse, Completion};
 use super::retry_estimator::RetryEstimator;
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::Claim;
-use crate::sidecar::claims::moving::MovingClaims;
-use crate::sidecar::claims::store::Claims;
-use crate::sidecar::claims::view::{ViewContext, claim_view};
-use crate::sidecar::delegations::store::Delegations;
-use crate::sidecar::ids::{CallerId, StreamRef};
-use crate::sidecar::name_prefix::NamePrefix;
-use crate::sidecar::reads::local_reads::LocalReads;
-use crate::sidecar::reads::routing::Reads;
-use crate::sidecar::recovery::resume::Recovery;
-use crate::sidecar::service::{ClaimError, ClaimView, Unavailable};
-use crate::sidecar::session::cluster_session::ClusterSession;
-use crate::sidecar::session::lease::{SessionConfig, earliest};
-use crate::sidecar::session::safe_deadline::ClockMargin;
-use crate::sidecar::telemetry_event::{TelemetryEvent, TelemetryLog};
-use crate::table::reply::Refusal;
+use crate::claims::claim::Claim;
+use crate::claims::moving::MovingClaims;
+use crate::claims::store::Claims;
+use crate::claims::view::{ViewContext, claim_view};
+use crate::delegations::store::Delegations;
+use crate::durable::calls::Calls;
+use crate::durable::give_backs::GiveBacks;
+use crate::durable::promises::Promises;
+use crate::ids::{CallerId, StreamRef};
+use crate::name_prefix::NamePrefix;
+use crate::reads::local_reads::LocalReads;
+use crate::reads::routing::Reads;
+use crate::recovery::resume::Recovery;
+use crate::service::{ClaimError, ClaimView, Unavailable};
+use crate::session::cluster_session::ClusterSession;
+use crate::session::lease::{SessionConfig, earliest};
+use crate::session::safe_deadline::ClockMargin;
+use crate::telemetry_event::{TelemetryEvent, TelemetryLog};
+use sidelock_platform::clock::Instant;
+use sidelock_table::reply::Refusal;
 
 /// Settings of the lock manager.
 #[derive(Debug, Clone)]
@@ -62,6 +65,12 @@ pub struct LockManager {
     pub(super) delegations: Delegations,
     pub(super) session: ClusterSession,
     pub(super) reads: Reads,
+    pub(super) calls: Calls,
+    pub(super) give_backs: GiveBacks,
+    pub(super) promises: Promises,
+    pub(super) clock_margin: ClockMargin,
+    /// Numbers the attempts of durable claims.
+    pub(super) attempt_rng: StdRng,
     pub(super) recovery: Recovery,
     pub(super) responses: Responses,
     pub(super) telemetry: TelemetryLog,
@@ -91,6 +100,11 @@ impl LockManager {
             delegations: Delegations::new(config.delegations_enabled),
             session: ClusterSession::new(session_config, node_count, no_quorum_after, rng, now),
             reads: Reads::default(),
+            calls: Calls::default(),
+            give_backs: GiveBacks::new(config.persist_claims),
+            promises: Promises::default(),
+            clock_margin: config.clock_margin,
+            attempt_rng: StdRng::from_seed(config.rng_seed.map(|byte| !byte)),
             recovery: Recovery::new(config.persist_claims),
             responses: Responses::default(),
             telemetry: TelemetryLog::default(),
@@ -105,6 +119,7 @@ impl LockManager {
     pub fn next_wake(&self, now: Instant) -> Option<Instant> {
         let claims = earliest(self.claims.next_deadline(), self.reads.next_deadline());
         let claims = earliest(claims, self.moving_claims.next_deadline());
+        let claims = earliest(claims, self.give_backs.next_deadline());
         let locks = earliest(claims, self.delegations.next_deadline());
         earliest(locks, self.session.next_deadline(now))
     }
@@ -132,12 +147,28 @@ impl LockManager {
         self.claims.granted_count() + self.claims.queued_count()
     }
 
-    /// Claims for which a stop waits: first the live ones, then those in their minimum hold time.
+    /// Claims that need this sidecar, and grants that it has yet to give back. Other sidecars can serve durable claims,
+    /// but a Redis client knows only this one.
+    pub fn dependent_claims(&self) -> u64 {
+        self.claims.in_session_count() + self.claims.key_count() + self.pending_give_backs()
+    }
+
+    /// Claims for which a stop waits: first the dependent ones, then those in their minimum hold time.
     pub fn unfinished_claims(&self) -> u64 {
-        match self.live_claims() {
+        match self.dependent_claims() {
             0 => self.claims_in_min_hold(),
-            live => live,
+            dependent => dependent,
         }
+    }
+
+    /// Whether the end of the session would end a claim, or its minimum hold time.
+    pub fn needs_session(&self) -> bool {
+        self.claims.in_session_count() > 0 || self.claims_in_min_hold() > 0
+    }
+
+    /// Requests for durable claims that no app waits for, and that the cluster has not undone yet.
+    pub fn pending_give_backs(&self) -> u64 {
+        self.give_backs.pending_count()
     }
 
     /// Released claims whose minimum hold time is not over. Walks over all claims.
@@ -157,7 +188,7 @@ impl LockManager {
 
     /// Whether the cluster has answered everything, and nothing waits to be sent.
     pub fn is_idle(&self) -> bool {
-        self.session.is_idle() && !self.recovery.is_pending()
+        self.session.is_idle() && !self.recovery.is_pending() && self.pending_give_backs() == 0
     }
 
     /// The prefix of all lock names.
@@ -183,14 +214,9 @@ impl LockManager {
         }
     }
 
-    /// When to try again after an outage.
-    pub fn retry_after_outage(&mut self) -> Duration {
-        self.retry_estimator.for_missing_quorum()
-    }
-
-    /// When to try again if this many claims wait for a lock.
-    pub fn retry_after_hold(&mut self, waiter_count: u32) -> Duration {
-        self.retry_estimator.for_held_lock(waiter_count)
+    pub(super) fn session_lost_error(&mut self) -> Unavailable {
+        let retry_after = self.retry_estimator.for_missing_quorum();
+        Unavailable::SessionLost { retry_after }
     }
 
     /// The error for an app whose claim the cluster has refused.
@@ -212,6 +238,7 @@ impl LockManager {
         let context = ViewContext {
             now,
             safe_deadline: self.session.safe_deadline(now),
+            promises: &self.promises,
             mode: self.session.mode(now),
         };
         claim_view(claim, context)

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::state::LockManager;
-use crate::platform::clock::Instant;
-use crate::sidecar::service::{
+use crate::service::{
     ModeStatus, ModeView, NodeConnectionView, SessionView, SidecarMode, StatusView,
 };
+use sidelock_platform::clock::Instant;
 
 impl LockManager {
     /// The mode.
@@ -51,7 +51,8 @@ impl LockManager {
             mode: self.mode_view(now),
             granted: self.claims.granted_count(),
             queued: self.claims.queued_count(),
-            operations_in_flight: self.session.unanswered_count() as u64,
+            operations_in_flight: self.session.unanswered_count() as u64
+                + self.pending_give_backs(),
             frames_sent: self.frames_sent,
             operations_sent: self.session.sent_count(),
             delegations: self.delegations.delegated_count(),

@@ -2,16 +2,17 @@
 
 use super::responses::{CallerResponse, ClaimResult};
 use super::state::LockManager;
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::ClaimPhase;
-use crate::sidecar::claims::lifecycle::EndOptions;
-use crate::sidecar::claims::timeouts::ClaimTimeout;
-use crate::sidecar::ids::{CallerId, ClaimKey};
-use crate::sidecar::service::{
+use crate::claims::claim::ClaimPhase;
+use crate::claims::lifecycle::EndOptions;
+use crate::claims::reports::reported_end;
+use crate::claims::timeouts::ClaimTimeout;
+use crate::ids::{CallerId, ClaimKey};
+use crate::service::{
     ClaimError, ClaimEventKind, ClaimReason, ClaimState, LockContention, ReleaseAnswer, Unavailable,
 };
-use crate::sidecar::telemetry_event::TelemetryEvent;
-use crate::table::claim::EndCause;
+use crate::telemetry_event::TelemetryEvent;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::EndCause;
 
 /// Timers that one step handles, so that many at once do not delay a request for long. The next step handles the rest.
 /// A claim that a request is about is checked first.
@@ -33,6 +34,7 @@ impl LockManager {
         }
         self.request_moving_claims(now);
         self.handle_session_timeouts(now);
+        self.send_give_backs(now);
         self.process_local_locks(now);
     }
 
@@ -41,30 +43,21 @@ impl LockManager {
         while let Some(timeout) = self.claims.take_due_timeout(now, key) {
             match timeout {
                 ClaimTimeout::NoReply(callers) => {
-                    let error = if let Some(slot) = self.moving_claims.slot_of(key) {
-                        let retry_after = self.retry_estimator.for_held_lock(0);
-                        Unavailable::Moved { slot, retry_after }
-                    } else if self.session.is_quorum_lost(now)
-                        || self.session.leader_stream().is_none()
-                    {
-                        self.unavailable_error()
-                    } else {
-                        self.overloaded_error()
-                    };
-                    self.end_waits(now, key, callers, &error.into());
+                    let error = self.no_reply_error(now, key);
+                    self.end_waits(now, key, callers, &error);
                 }
                 ClaimTimeout::WaitOver(callers) => {
                     let error = self.wait_timeout_error(now, key);
                     self.end_waits(now, key, callers, &error);
                 }
                 ClaimTimeout::Cancel(reason) => self.cancel_claim(now, key, reason),
+                ClaimTimeout::CallCluster => self.continue_lease(now, key),
                 ClaimTimeout::Expire => {
+                    let ending = self.live_lease(key).and_then(|(_, lease)| lease.ending);
+                    let cause = ending.unwrap_or(EndCause::LeaseExpired);
                     let how = EndOptions {
-                        state: ClaimState::Expired,
-                        reason: Some(ClaimReason::TtlExpired),
-                        cause: Some(EndCause::LeaseExpired),
-                        id_used_up: true,
-                        release_at: None,
+                        cause: Some(cause),
+                        ..reported_end(cause, None)
                     };
                     self.end_claim(now, key, how);
                 }
@@ -98,6 +91,38 @@ impl LockManager {
             self.responses.respond(caller, response);
         }
         self.cancel_if_abandoned(now, key, ClaimReason::WaitTimeout);
+    }
+
+    fn no_reply_error(&mut self, now: Instant, key: ClaimKey) -> ClaimError {
+        if let Some(slot) = self.moving_claims.slot_of(key) {
+            let retry_after = self.retry_estimator.for_held_lock(0);
+            return Unavailable::Moved { slot, retry_after }.into();
+        }
+        let is_taken = self
+            .live_lease(key)
+            .is_some_and(|(_, lease)| lease.is_taken);
+        let error = if self.session.is_quorum_lost(now) || self.session.leader_stream().is_none() {
+            self.unavailable_error()
+        } else if is_taken
+            && let ClaimError::WaitTimeout { contention, .. } = self.wait_timeout_error(now, key)
+        {
+            // The sidecar to which the lock is delegated has not reported whether it is in use.
+            return ClaimError::Held(contention);
+        } else if self
+            .claims
+            .get(key)
+            .is_some_and(|it| it.queue_entry.is_some())
+            && !self.may_be_at_cluster(key)
+        {
+            // The wait has ended while the claim moved from the queue here to that of the cluster.
+            return self.wait_timeout_error(now, key);
+        } else {
+            self.overloaded_error()
+        };
+        match self.claims.get(key).filter(|_| self.may_be_at_cluster(key)) {
+            Some(claim) => error.with_unknown_outcome(Some(claim.id.clone())).into(),
+            None => error.into(),
+        }
     }
 
     fn wait_timeout_error(&mut self, now: Instant, key: ClaimKey) -> ClaimError {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::sidecar::service::{Page, ReadResult};
-use crate::table::id::LockName;
-use crate::table::views::locks::{LockStateFilter, LockView};
+use crate::service::{Page, ReadResult};
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::LockName;
+use sidelock_table::views::locks::{LockStateFilter, LockView};
 
 /// The cache has at most this many locks, which need some 2 MB. The one that was read longest ago is removed first.
 pub const CACHED_LOCKS_MAX: usize = 4_096;
@@ -104,5 +104,6 @@ fn stale_result<T>(value: T, age: Duration) -> ReadResult<T> {
         value,
         linearizable: false,
         age,
+        missing_clusters: Vec::new(),
     }
 }

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::{Claim, ClaimPhase};
-use crate::sidecar::claims::store::Claims;
-use crate::sidecar::cluster_client::frame::{ReadReply, ReadRequest};
-use crate::sidecar::delegations::local_lock::{Delegation, LocalLock};
-use crate::sidecar::delegations::store::Delegations;
-use crate::sidecar::name_prefix::NamePrefix;
-use crate::sidecar::service::{HolderView, LockView, ReadResult, TokenStatus, WaiterView};
-use crate::sidecar::session::cluster_session::ClusterSession;
-use crate::table::claim::Mode;
-use crate::table::id::{ClaimRef, LockName, Revision, SessionId, Token};
-use crate::table::views::locks::{HOLDERS_SHOWN_MAX, QUEUE_SHOWN_MAX};
+use crate::claims::claim::{Claim, ClaimPhase};
+use crate::claims::store::Claims;
+use crate::cluster_client::frame::{ReadReply, ReadRequest};
+use crate::delegations::local_lock::{Delegation, LocalLock};
+use crate::delegations::store::Delegations;
+use crate::name_prefix::NamePrefix;
+use crate::service::{HolderView, LockView, ReadResult, TokenStatus, WaiterView};
+use crate::session::cluster_session::ClusterSession;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::Mode;
+use sidelock_table::id::{ClaimRef, LockName, Revision, SessionId, Token};
+use sidelock_table::views::locks::{HOLDERS_SHOWN_MAX, QUEUE_SHOWN_MAX};
 
 /// Borrows what is needed to answer one read, and changes nothing.
 pub struct LocalReads<'a> {
@@ -112,13 +112,15 @@ impl LocalReads<'_> {
             },
             linearizable: false,
             age: Duration::ZERO,
+            missing_clusters: Vec::new(),
         })
     }
 
-    /// The claims here that hold the lock with this name in the cluster.
+    /// The claims of the session that hold the lock with this name in the cluster.
     fn holders(&self, name: &LockName) -> impl Iterator<Item = (&Claim, Mode, Token)> {
         let name = self.name_prefix.strip(name);
-        self.claims.iter().filter_map(move |(_, claim)| {
+        let in_session = self.claims.iter().filter(|(_, claim)| !claim.is_durable());
+        in_session.filter_map(move |(_, claim)| {
             let ClaimPhase::Held { tokens, .. } = &claim.phase else {
                 return None;
             };
@@ -195,5 +197,6 @@ fn linearizable(value: ReadReply) -> ReadResult<ReadReply> {
         value,
         linearizable: true,
         age: Duration::ZERO,
+        missing_clusters: Vec::new(),
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::sidecar::cluster_client::frame::{
+use crate::cluster_client::frame::{
     OutgoingQuery, QueryResponse, ReadRefusal, ReadReply, ReadRequest,
 };
-use crate::sidecar::ids::{CallerId, StreamRef};
-use crate::sidecar::service::{Consistency, ReadResult};
-use crate::table::fleet::placement::MovedSlot;
-use crate::wire::convert::durable::DurableRequest;
+use crate::ids::{CallerId, StreamRef};
+use crate::service::{Consistency, ReadResult};
+use sidelock_platform::clock::Instant;
+use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_wire::convert::durable::DurableRequest;
 
 /// With this many pending reads, further ones are refused as overload.
 pub const READS_MAX: usize = 10_000;
@@ -29,6 +29,8 @@ struct PendingRead {
     may_fall_back: bool,
     /// The stream on which the query was sent.
     sent_on: Option<StreamRef>,
+    /// Whether the query was ever sent.
+    was_sent: bool,
     /// A node that has refused the query. Another one may answer.
     refused_by: Option<StreamRef>,
     deadline: Instant,
@@ -43,6 +45,8 @@ pub struct FinishedRead {
     pub request: ReadRequest,
     /// The consistency that the app requested.
     pub consistency: Consistency,
+    /// Whether a node may have received the request.
+    pub was_sent: bool,
 }
 
 /// What a node can answer on a stream.
@@ -75,6 +79,7 @@ pub enum ReadOutcome {
 pub struct PendingReads {
     last_id: u64,
     pending: BTreeMap<u64, PendingRead>,
+    ids_by_caller: BTreeMap<CallerId, u64>,
     /// Reads that are not sent yet. First those that any node can answer (`false`), then those for the leader.
     unsent: BTreeSet<(bool, u64)>,
     /// Reads that need a linearizable response.
@@ -122,10 +127,12 @@ impl PendingReads {
                 consistency,
                 may_fall_back,
                 sent_on: None,
+                was_sent: false,
                 refused_by: None,
                 deadline,
             },
         );
+        self.ids_by_caller.insert(caller, self.last_id);
         self.unsent.insert((linearizable, self.last_id));
         self.by_deadline.insert((deadline, self.last_id));
         true
@@ -171,6 +178,7 @@ impl PendingReads {
             if let Some(read) = self.pending.get_mut(&id) {
                 self.unsent.remove(&(read.linearizable, id));
                 read.sent_on = Some(stream);
+                read.was_sent = true;
                 queries.push(OutgoingQuery {
                     id,
                     linearizable: read.linearizable,
@@ -201,6 +209,7 @@ impl PendingReads {
                 value,
                 linearizable: response.linearizable,
                 age: response.age,
+                missing_clusters: Vec::new(),
             }),
             Err(ReadRefusal::NotLeader | ReadRefusal::NoQuorum) => {
                 self.retry_elsewhere(response.id, stream);
@@ -279,11 +288,18 @@ impl PendingReads {
 
     /// The caller has left.
     pub fn cancel(&mut self, caller: CallerId) {
-        let mut reads = self.pending.iter();
-        if let Some((id, _)) = reads.find(|(_, read)| read.caller == caller) {
-            let id = *id;
-            self.finish(id);
+        if let Some(id) = self.ids_by_caller.get(&caller) {
+            self.finish(*id);
         }
+    }
+
+    /// Whether a node may have received the pending request of this caller.
+    pub fn was_sent(&self, caller: CallerId) -> bool {
+        let read = self
+            .ids_by_caller
+            .get(&caller)
+            .and_then(|id| self.pending.get(id));
+        read.is_some_and(|read| read.was_sent)
     }
 
     /// How long the cluster may wait for a change before it answers.
@@ -329,7 +345,9 @@ impl PendingReads {
         self.linearizable.remove(&id);
         self.awaiting_quorum.remove(&id);
         self.by_deadline.remove(&(read.deadline, id));
+        self.ids_by_caller.remove(&read.caller);
         Some(FinishedRead {
+            was_sent: read.was_sent,
             caller: read.caller,
             request: read.request,
             consistency: read.consistency,

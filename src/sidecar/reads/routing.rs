@@ -2,11 +2,11 @@
 
 use super::cache::ReadCache;
 use super::pending::{FinishedRead, PendingReads, ReadOutcome, StreamRole};
-use crate::platform::clock::Instant;
-use crate::sidecar::cluster_client::frame::{OutgoingQuery, QueryResponse, ReadReply, ReadRequest};
-use crate::sidecar::ids::{CallerId, StreamRef};
-use crate::sidecar::service::{Consistency, LockView, Page, ReadResult};
-use crate::table::claim::Mode;
+use crate::cluster_client::frame::{OutgoingQuery, QueryResponse, ReadReply, ReadRequest};
+use crate::ids::{CallerId, StreamRef};
+use crate::service::{Consistency, LockView, Page, ReadResult};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::Mode;
 
 /// Pending reads and the cache.
 #[derive(Debug, Default)]
@@ -72,6 +72,11 @@ impl Reads {
     /// A node leads (again) and can answer what it has refused before.
     pub fn allow_retry_on(&mut self, stream: StreamRef) {
         self.pending.allow_retry_on(stream);
+    }
+
+    /// Whether a node may have received the pending request of this caller.
+    pub fn was_sent(&self, caller: CallerId) -> bool {
+        self.pending.was_sent(caller)
     }
 
     /// The caller has left.

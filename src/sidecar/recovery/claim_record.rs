@@ -3,18 +3,25 @@
 use std::sync::Arc;
 
 use super::record::{SavedClaim, SavedPhase};
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::{Claim, ClaimEventLog, ClaimPhase, Placement};
-use crate::sidecar::service::ClaimEventKind;
+use crate::claims::claim::{Claim, ClaimEventLog, ClaimPhase, Placement};
+use crate::claims::lease::ClaimLease;
+use crate::service::ClaimEventKind;
+use sidelock_config::limits::CLIENT_RESUME_TIMEOUT;
+use sidelock_platform::clock::Instant;
 
 /// The part of a claim that a later process needs because an app knows of it, or was promised it. `None` if there is none.
 pub fn save_claim(claim: &Claim) -> Option<SavedClaim> {
+    // Most claims are granted without a wait, and need no record before that.
+    let has_place = claim.is_waiting() && (claim.queue_entry.is_some() || claim.is_saved);
+    let queue = claim.queue || claim.request.is_resumable && has_place;
     let phase = match &claim.phase {
         ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. }
-            if claim.queue =>
+            if queue =>
         {
             SavedPhase::Queued
         }
+        // The cluster keeps durable claims that hold or have ended.
+        _ if claim.is_durable() => return None,
         ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. } => {
             return None;
         }
@@ -37,7 +44,7 @@ pub fn save_claim(claim: &Claim) -> Option<SavedClaim> {
         request: (*claim.request).clone(),
         trace_id: Arc::clone(&claim.trace.trace_id),
         ttl: claim.ttl,
-        queue: claim.queue,
+        queue,
         requested_at: claim.requested_at,
         waited: claim.waited,
         revision: claim.events.revision(),
@@ -68,6 +75,9 @@ pub fn load_claim(saved: SavedClaim, now: Instant) -> Claim {
     claim.unpublished_value = saved.unpublished_value;
     claim.delivered_grants = 1;
     claim.is_saved = true;
+    if let ClaimLease::Cluster(lease) = &mut claim.lease {
+        (lease.is_inherited, lease.call_at) = (true, Some(now));
+    }
     claim.events = ClaimEventLog::after_revision(saved.revision);
     claim.phase = match saved.phase {
         SavedPhase::Queued => ClaimPhase::Queued {
@@ -92,5 +102,12 @@ pub fn load_claim(saved: SavedClaim, now: Instant) -> Claim {
         }
         SavedPhase::Ended(outcome) => ClaimPhase::Ended(outcome),
     };
+    if claim.awaits_resume() {
+        claim.attended_until = now + CLIENT_RESUME_TIMEOUT;
+        // The app may be dead, so a durable grant is not confirmed before it is back.
+        if let ClaimLease::Cluster(lease) = &mut claim.lease {
+            lease.call_at = None;
+        }
+    }
     claim
 }

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::ClaimOutcome;
-use crate::sidecar::service::ClaimRequest;
-use crate::table::claim::Mode;
-use crate::table::id::{ClaimId, Generation, Seq, SessionId, SessionKey, Token};
+use crate::claims::claim::ClaimOutcome;
+use crate::cluster_client::cluster_identity::ClusterLineage;
+use crate::service::ClaimRequest;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::Mode;
+use sidelock_table::id::{ClaimId, Generation, Seq, SessionId, SessionKey, Token};
 
 /// The data with which a process attaches to the session of an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,27 +86,31 @@ pub struct LatestTokens {
 /// A record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SavedRecord {
-    /// The present session, and the id of its cluster.
-    Session(SavedSession, Arc<str>),
+    /// The present session, and its cluster.
+    Session(SavedSession, ClusterLineage),
     /// The present state of a claim.
     Claim(Box<SavedClaim>),
     /// The claim is forgotten.
     ClaimRemoved(ClaimId),
     /// The latest tokens of this delegation.
     LatestTokens(Seq, LatestTokens),
+    /// A request for a durable claim whose grant has reached no app. `None` once nothing is left to give back.
+    Attempt(ClaimId, Option<u64>),
 }
 
 /// The state that all records add up to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SavedState {
-    /// The id of the cluster; empty if it was not known yet.
-    pub cluster_id: Arc<str>,
+    /// The cluster. Its id is empty if it was not known yet.
+    pub lineage: ClusterLineage,
     /// The session, if there was one.
     pub session: Option<SavedSession>,
     /// The claims.
     pub claims: BTreeMap<ClaimId, SavedClaim>,
     /// The latest tokens of each delegation.
     pub latest_tokens: BTreeMap<Seq, LatestTokens>,
+    /// See [`SavedRecord::Attempt`].
+    pub attempts: BTreeMap<ClaimId, u64>,
 }
 
 impl LatestTokens {
@@ -122,8 +127,8 @@ impl SavedState {
     /// Applies a record.
     pub fn apply(&mut self, record: SavedRecord) {
         match record {
-            SavedRecord::Session(session, cluster_id) => {
-                self.cluster_id = cluster_id;
+            SavedRecord::Session(session, lineage) => {
+                self.lineage = lineage;
                 // Numbers of claims and delegations mean nothing in another session.
                 let is_another = |before: SavedSession| {
                     before.key != session.key || (before.id.is_some() && before.id != session.id)
@@ -149,6 +154,8 @@ impl SavedState {
                 }
                 self.claims.insert(claim.id.clone(), *claim);
             }
+            SavedRecord::Attempt(id, Some(attempt)) => _ = self.attempts.insert(id, attempt),
+            SavedRecord::Attempt(id, None) => _ = self.attempts.remove(&id),
             SavedRecord::ClaimRemoved(id) => {
                 self.claims.remove(&id);
             }

@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use prost::Message;
+
 use super::record::{LatestTokens, SavedClaim, SavedPhase, SavedRecord, SavedSession};
-use crate::platform::clock::Instant;
-use crate::sidecar::claims::claim::ClaimOutcome;
-use crate::sidecar::service::{ClaimReason, ClaimRequest, ClaimState};
-use crate::table::command::Acquire;
-use crate::table::id::{ClaimId, Generation, Seq, SessionId, SessionKey, Token};
-use crate::wire::{state, v1};
+use crate::claims::claim::ClaimOutcome;
+use crate::cluster_client::cluster_identity::ClusterLineage;
+use crate::service::{ClaimReason, ClaimRequest, ClaimState};
+use sidelock_platform::clock::Instant;
+use sidelock_table::command::Acquire;
+use sidelock_table::id::{ClaimId, Generation, Seq, SessionId, SessionKey, Token};
+use sidelock_wire::state::record::Newer;
+use sidelock_wire::{first_format, state, v1};
 
 /// States by number. Append only.
 const STATES: &[ClaimState] = &[
@@ -45,12 +49,23 @@ const OLD_REASONS_MAX: u32 = 14;
 pub fn encode(record: &SavedRecord) -> state::Record {
     use state::record::Record as Wire;
     let record = match record {
-        SavedRecord::Session(session, cluster_id) => Wire::Session(state::Session {
+        SavedRecord::Session(session, lineage) => Wire::Session(state::Session {
             key: session.key.0.to_be_bytes().to_vec(),
             generation: session.generation.0,
             id: session.id.map_or(0, |id| id.0),
-            cluster_id: cluster_id.to_string(),
+            cluster_id: lineage.id.to_string(),
+            first_ancestor: lineage.first_ancestor.to_string(),
+            restored_at: lineage.restored_at,
         }),
+        SavedRecord::Claim(claim) if claim.request.is_durable => {
+            return encode_newer(Newer::DurableClaim(encode_claim(claim)));
+        }
+        SavedRecord::Attempt(id, attempt) => {
+            return encode_newer(Newer::Attempt(state::Attempt {
+                claim_id: id.to_string(),
+                number: *attempt,
+            }));
+        }
         SavedRecord::Claim(claim) => Wire::Claim(encode_claim(claim)),
         SavedRecord::ClaimRemoved(id) => Wire::ClaimRemoved(id.to_string()),
         SavedRecord::LatestTokens(delegation, newest) => Wire::LatestTokens(state::LatestTokens {
@@ -61,12 +76,45 @@ pub fn encode(record: &SavedRecord) -> state::Record {
     };
     state::Record {
         record: Some(record),
+        newer: None,
     }
+}
+
+/// Earlier releases read the record as the tokens of delegation 0, which does not exist.
+fn encode_newer(newer: Newer) -> state::Record {
+    state::Record {
+        record: Some(state::record::Record::LatestTokens(
+            state::LatestTokens::default(),
+        )),
+        newer: Some(newer),
+    }
+}
+
+fn decode_newer(newer: Newer) -> Option<SavedRecord> {
+    Some(match newer {
+        Newer::Attempt(attempt) => {
+            SavedRecord::Attempt(ClaimId::parse(&attempt.claim_id).ok()?, attempt.number)
+        }
+        Newer::DurableClaim(claim) => {
+            let mut claim = decode_claim(claim)?;
+            claim.request.is_durable = true;
+            SavedRecord::Claim(Box::new(claim))
+        }
+    })
+}
+
+/// An encoded message of today's format or of the first one as a record. Only claims differ, and no claim is valid in both.
+pub(super) fn decode_bytes(bytes: &[u8]) -> Option<SavedRecord> {
+    let current = state::Record::decode(bytes).ok().and_then(decode);
+    current.or_else(|| decode(first_format::decode_state_record(bytes).ok()?))
 }
 
 /// A message as a record. `None` if this version does not write such a message.
 pub fn decode(record: state::Record) -> Option<SavedRecord> {
     use state::record::Record as Wire;
+    if let Some(newer) = record.newer {
+        return decode_newer(newer);
+    }
     Some(match record.record? {
         Wire::Origin(_) => return None,
         Wire::Session(session) => {
@@ -75,7 +123,12 @@ pub fn decode(record: state::Record) -> Option<SavedRecord> {
                 generation: Generation(session.generation),
                 id: Some(SessionId(session.id)).filter(|id| id.0 > 0),
             };
-            SavedRecord::Session(saved, session.cluster_id.into())
+            let lineage = ClusterLineage {
+                id: session.cluster_id.into(),
+                first_ancestor: session.first_ancestor.into(),
+                restored_at: session.restored_at,
+            };
+            SavedRecord::Session(saved, lineage)
         }
         Wire::Claim(claim) => SavedRecord::Claim(Box::new(decode_claim(claim)?)),
         Wire::ClaimRemoved(id) => SavedRecord::ClaimRemoved(ClaimId::parse(&id).ok()?),
@@ -132,6 +185,9 @@ fn encode_claim(claim: &SavedClaim) -> state::Claim {
         requested_ttl_ms: millis(request.ttl),
         wait_ms: millis(request.wait),
         min_hold_ms: millis(request.min_hold),
+        hold_max_ms: request.hold_max.map(millis),
+        is_default_ttl: request.is_default_ttl,
+        is_resumable: request.is_resumable,
         ttl_ms: millis(claim.ttl),
         queue: claim.queue,
         requested_us: encode_instant(claim.requested_at),
@@ -182,6 +238,9 @@ fn decode_claim(claim: state::Claim) -> Option<SavedClaim> {
             metadata: acquire.metadata,
             value: acquire.value,
             min_hold: Duration::from_millis(claim.min_hold_ms),
+            hold_max: claim.hold_max_ms.map(Duration::from_millis),
+            is_default_ttl: claim.is_default_ttl,
+            is_resumable: claim.is_resumable,
             ..ClaimRequest::from_claim_info(acquire.info, claim.has_owner)
         },
         ttl: Duration::from_millis(claim.ttl_ms),

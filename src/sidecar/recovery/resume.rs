@@ -1,20 +1,20 @@
 //! The state that this process has inherited from an earlier one, and the session in the state directory.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::record::{LatestTokens, SavedRecord, SavedSession};
-use crate::table::id::Seq;
+use crate::cluster_client::cluster_identity::ClusterLineage;
+use sidelock_table::id::Seq;
 
 /// The part of the recovery state that belongs to no claim.
 #[derive(Debug, Default)]
 pub struct Recovery {
     /// Whether the sidecar has a state directory.
     is_enabled: bool,
-    /// The id of the cluster; empty if it is not known yet.
-    cluster_id: Arc<str>,
-    /// The session and the id of its cluster, as they were last saved.
-    last_session: Option<(SavedSession, Arc<str>)>,
+    /// The cluster. Its id is empty if it is not known yet.
+    lineage: ClusterLineage,
+    /// The session and its cluster, as they were last saved.
+    last_session: Option<(SavedSession, ClusterLineage)>,
     inherited: Option<InheritedState>,
 }
 
@@ -49,24 +49,24 @@ impl Recovery {
         self.inherited.is_some()
     }
 
-    pub fn cluster_id(&self) -> &Arc<str> {
-        &self.cluster_id
+    pub fn lineage(&self) -> &ClusterLineage {
+        &self.lineage
     }
 
-    pub fn set_cluster_id(&mut self, id: Arc<str>) {
-        self.cluster_id = id;
+    pub fn set_lineage(&mut self, lineage: ClusterLineage) {
+        self.lineage = lineage;
     }
 
     /// A record of the session, if it or its cluster has changed since the last call.
     pub fn session_record(&mut self, session: SavedSession) -> Option<SavedRecord> {
-        let is_saved = |(last, cluster_id): &(SavedSession, Arc<str>)| {
-            *last == session && *cluster_id == self.cluster_id
+        let is_saved = |(last, lineage): &(SavedSession, ClusterLineage)| {
+            *last == session && *lineage == self.lineage
         };
         if !self.is_enabled || self.last_session.as_ref().is_some_and(is_saved) {
             return None;
         }
-        self.last_session = Some((session, self.cluster_id.clone()));
-        Some(SavedRecord::Session(session, self.cluster_id.clone()))
+        self.last_session = Some((session, self.lineage.clone()));
+        Some(SavedRecord::Session(session, self.lineage.clone()))
     }
 
     /// Records of the inherited delegations, for a new state file.
@@ -79,7 +79,7 @@ impl Recovery {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::id::{Generation, SessionKey};
+    use sidelock_table::id::{Generation, SessionKey};
 
     #[test]
     fn a_session_is_saved_when_it_has_changed() {

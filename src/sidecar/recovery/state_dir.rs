@@ -12,9 +12,9 @@ use prost::Message;
 use rustix::fs::{AtFlags, StatxFlags, statx};
 
 use super::record::{SavedRecord, SavedState};
-use super::record_codec::{decode, encode};
-use crate::platform::directory_lock::DirectoryLock;
-use crate::wire::state;
+use super::record_codec::{decode_bytes, encode};
+use sidelock_platform::directory_lock::DirectoryLock;
+use sidelock_wire::state;
 
 /// Version of the file format. Files with another version are not read.
 const FORMAT_VERSION: u32 = 2;
@@ -42,6 +42,9 @@ pub enum StateError {
     /// Another process uses the directory.
     #[error("{}: another sidecar uses it", .0.display())]
     InUse(PathBuf),
+    /// The file is intact, and stays as it is for the version that wrote it.
+    #[error("{} has a format that this version does not know: to continue with its claims, start the version that ran here before, or a newer version of Sidelock", .0.display())]
+    UnknownFormat(PathBuf),
 }
 
 /// The directory, which stays locked until this is dropped.
@@ -78,7 +81,7 @@ impl StateDir {
             Ok(mut file) => {
                 let mut bytes = Vec::new();
                 file.read_to_end(&mut bytes).map_err(failed(&path))?;
-                read_records(&bytes, &file_origin(&file).map_err(failed(&path))?)
+                read_records(&path, &bytes, &file_origin(&file).map_err(failed(&path))?)?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(failed(&path)(error)),
@@ -148,6 +151,7 @@ fn replace_file(dir: &Path, records: &[SavedRecord]) -> io::Result<(File, u64)> 
         .open(&path)?;
     let first = state::Record {
         record: Some(state::record::Record::Origin(file_origin(&file)?)),
+        newer: None,
     };
     let mut bytes = Vec::new();
     encode_record(&mut bytes, &first);
@@ -192,24 +196,38 @@ fn encode_record(bytes: &mut Vec<u8>, record: &state::Record) {
 }
 
 /// The state that the records add up to. `None` if the file is damaged, a copy, or from another boot.
-fn read_records(bytes: &[u8], here: &state::Origin) -> Option<SavedState> {
+fn read_records(
+    path: &Path,
+    bytes: &[u8],
+    here: &state::Origin,
+) -> Result<Option<SavedState>, StateError> {
+    let unknown_format = || StateError::UnknownFormat(path.to_owned());
     let mut records = RecordReader { remaining: bytes };
-    let first = records.next()??;
-    let is_valid = matches!(&first.record,
-        Some(state::record::Record::Origin(origin)) if origin == here);
-    if !is_valid {
-        tracing::warn!("the state file is a copy or from another boot; starting without it");
-        return None;
+    let Some(Some(first)) = records.next() else {
+        return Ok(None);
+    };
+    let first = state::Record::decode(first).ok().and_then(|it| it.record);
+    match first.ok_or_else(unknown_format)? {
+        state::record::Record::Origin(origin) if origin == *here => {}
+        state::record::Record::Origin(origin)
+            if origin.format != here.format && origin.boot_id == here.boot_id =>
+        {
+            return Err(unknown_format());
+        }
+        _ => {
+            tracing::warn!("the state file is a copy or from another boot; starting without it");
+            return Ok(None);
+        }
     }
     let mut saved = SavedState::default();
     for record in records {
-        let Some(record) = record.and_then(decode) else {
+        let Some(record) = record else {
             tracing::error!("the state file is damaged; starting without it");
-            return None;
+            return Ok(None);
         };
-        saved.apply(record);
+        saved.apply(decode_bytes(record).ok_or_else(unknown_format)?);
     }
-    Some(saved)
+    Ok(Some(saved))
 }
 
 /// The records of a file, up to one that was not completely written. Nobody had learnt of that change.
@@ -217,9 +235,9 @@ struct RecordReader<'a> {
     remaining: &'a [u8],
 }
 
-impl Iterator for RecordReader<'_> {
+impl<'a> Iterator for RecordReader<'a> {
     /// `None` for a damaged record.
-    type Item = Option<state::Record>;
+    type Item = Option<&'a [u8]>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let (head, body) = self.remaining.split_at_checked(RECORD_HEADER_BYTES)?;
@@ -231,6 +249,6 @@ impl Iterator for RecordReader<'_> {
         let (body, rest) = body.split_at_checked(usize::try_from(number(0)?).ok()?)?;
         self.remaining = rest;
         let whole = crc32c::crc32c(body) == number(8)?;
-        Some(whole.then(|| state::Record::decode(body).ok()).flatten())
+        Some(whole.then_some(body))
     }
 }

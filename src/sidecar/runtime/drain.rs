@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::driver::Driver;
-use crate::sidecar::service::DrainView;
+use crate::service::DrainView;
 
 /// How long a stop waits until the cluster has confirmed the releases and the end of the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Driver {
-    /// Starts to stop; see [`crate::sidecar::service::Sidecar::drain`].
+    /// Starts to stop; see [`crate::service::Sidecar::drain`].
     pub fn start_drain(&self) -> DrainView {
         let (view, is_new) = self.step(|state, now| {
             let is_new = !state.lock_manager.is_draining();
@@ -22,7 +22,7 @@ impl Driver {
             let until = *self.drain.deadline.get_or_init(|| now + self.drain.timeout);
             (
                 DrainView {
-                    live_claims: state.lock_manager.live_claims(),
+                    live_claims: state.lock_manager.dependent_claims(),
                     time_left: until.since(now),
                 },
                 is_new,
@@ -42,14 +42,11 @@ impl Driver {
         self.drain.wait_for(|progress| progress.has_started).await;
     }
 
-    /// Waits until no claim holds, but not longer than the drain timeout.
+    /// Waits until no claim needs the sidecar and all give-backs are done, but not longer than the drain timeout.
     pub async fn wait_until_drained(&self) {
         let until = self.drain.deadline.get().copied();
         let left = until.map_or(self.drain.timeout, |until| until.since(self.clock.now()));
-        let idle = async {
-            let claims = self.drain.wait_for(|it| it.unfinished_claims == 0);
-            tokio::join!(claims, self.key_claims.wait_until_released(&self.clock));
-        };
+        let idle = self.drain.wait_for(|it| it.unfinished_claims == 0);
         if timeout(left, idle).await.is_err() {
             let unfinished_claims = self.step(|state, _| state.lock_manager.unfinished_claims());
             tracing::warn!(
@@ -69,9 +66,15 @@ impl Driver {
         if timeout(CLOSE_TIMEOUT, idle).await.is_err() {
             tracing::info!("the cluster did not confirm all releases in time");
         }
+        let give_backs = self.step(|state, _| state.lock_manager.pending_give_backs());
+        if give_backs > 0 {
+            tracing::warn!(
+                give_backs,
+                "stopping before durable claims were given back; a process with the same state directory continues, or their leases expire"
+            );
+        }
         let closing = self.step(|state, now| {
-            // The end of the session would also end claims in their minimum hold time.
-            let can_close = state.lock_manager.unfinished_claims() == 0;
+            let can_close = !state.lock_manager.needs_session();
             let caller = can_close
                 .then(|| state.lock_manager.close_session(now))
                 .flatten()?;
@@ -82,8 +85,10 @@ impl Driver {
             if timeout(left, closed).await.is_err() {
                 tracing::info!("the cluster did not confirm the end of the session in time");
             }
-            // No claim holds, so a later process has nothing to continue.
-            self.step(|state, _| state.delete_state_file());
+            // No claim holds, so a later process has nothing else to continue.
+            if give_backs == 0 {
+                self.step(|state, _| state.delete_state_file());
+            }
         }
         self.stop_tasks().await;
     }

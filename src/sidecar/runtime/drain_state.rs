@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::platform::clock::Instant;
-use crate::sidecar::lock_manager::state::LockManager;
+use crate::lock_manager::state::LockManager;
+use sidelock_platform::clock::Instant;
 
 /// Progress of a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -17,34 +17,30 @@ use tokio::time::{sleep, timeout};
 
 use super::drain_state::Drain;
 use super::telemetry::SidecarTelemetry;
-use crate::config::limits::SESSION_TTL_DEFAULT;
-use crate::platform::clock::{Instant, SharedClock};
-use crate::sidecar::claims::claim::Claim;
-use crate::sidecar::claims::moving::DepartedClaim;
-use crate::sidecar::cluster_client::cluster_identity::{ClusterIdentity, NodeOrigin};
-use crate::sidecar::cluster_client::connection;
-use crate::sidecar::cluster_client::connection::{ConnectOptions, StreamError, StreamHost};
-use crate::sidecar::cluster_client::frame::{IncomingFrame, OutgoingFrame};
-use crate::sidecar::cluster_client::nodes::{DISCOVERED_NODES_MAX, NodeDirectory};
-use crate::sidecar::durable::key_claims::KeyClaims;
-use crate::sidecar::durable::promises::Promises;
-use crate::sidecar::durable::tasks::{DurableTasks, QueuedRequest};
-use crate::sidecar::ids::{CallerId, StreamRef};
-use crate::sidecar::lock_manager::state::{
-    CallerResponse, Completion, LockManager, LockManagerConfig,
-};
-use crate::sidecar::name_prefix::NamePrefix;
-use crate::sidecar::policies::Policies;
-use crate::sidecar::recovery::record::SavedState;
-use crate::sidecar::recovery::state_dir::{StateDir, StateFile};
-use crate::sidecar::service::{ClaimAnswer, ModeReason, ModeStatus, SidecarMode};
-use crate::sidecar::session::safe_deadline::ClockMargin;
-use crate::table::id::ClaimId;
-use crate::telemetry::sidecar_metrics::SidecarMetrics;
-use crate::tls::connector::Connector;
-use crate::tls::credentials::Credentials;
-use crate::wire::convert::fleet::FleetView;
-use crate::wire::v1;
+use crate::claims::claim::Claim;
+use crate::claims::moving::DepartedClaim;
+use crate::cluster_client::cluster_identity::{ClusterIdentity, ClusterLineage, NodeOrigin};
+use crate::cluster_client::connection;
+use crate::cluster_client::connection::{ConnectOptions, StreamError, StreamHost};
+use crate::cluster_client::frame::{IncomingFrame, OutgoingFrame};
+use crate::cluster_client::nodes::{DISCOVERED_NODES_MAX, NodeDirectory};
+use crate::ids::{CallerId, StreamRef};
+use crate::lock_manager::state::{CallerResponse, Completion, LockManager, LockManagerConfig};
+use crate::name_prefix::NamePrefix;
+use crate::policies::Policies;
+use crate::recovery::record::SavedState;
+use crate::recovery::state_dir::{StateDir, StateFile};
+use crate::service::{ModeReason, ModeStatus, SidecarMode};
+use crate::session::safe_deadline::ClockMargin;
+use sidelock_config::limits::SESSION_TTL_DEFAULT;
+use sidelock_platform::clock::{Instant, SharedClock};
+use sidelock_table::fleet::command::FleetCluster;
+use sidelock_table::id::ClaimId;
+use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_tls::connector::Connector;
+use sidelock_tls::credentials::Credentials;
+use sidelock_wire::convert::fleet::FleetView;
+use sidelock_wire::v1;
 
 /// The longest sleep of the timer task. Its timer does not count the time in which the machine was suspended.
 const TIMER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -83,8 +79,6 @@ pub trait FleetObserver: Send + Sync {
     fn update_fleet(&self, view: &FleetView);
     /// The lock manager of another cluster must continue with this claim.
     fn continue_claim(&self, departed: DepartedClaim);
-    /// Another cluster must continue with this request for a durable claim.
-    fn continue_request(&self, queued: QueuedRequest);
     /// The mode for the locks of this cluster has changed. Called under the driver's lock.
     fn mode_changed(&self);
 }
@@ -132,14 +126,10 @@ pub struct Driver {
     last_stream_number: AtomicU64,
     cluster_identity: ClusterIdentity,
     pub(crate) drain: Drain,
-    pub(crate) durable_tasks: DurableTasks,
-    pub(crate) key_claims: KeyClaims,
-    promises: Mutex<Promises>,
     pub(crate) policies: Policies,
     pub(crate) name_prefix: NamePrefix,
     /// See [`Config::region`].
     region: Arc<str>,
-    pub(crate) clock_margin: ClockMargin,
     pub(crate) telemetry: SidecarTelemetry,
     pub(crate) mode_status: watch::Sender<ModeStatus>,
     fleet_observer: Option<Arc<dyn FleetObserver>>,
@@ -187,6 +177,41 @@ impl Driver {
         Ok(Self::start_with(config, clock, manager, Some(state_file)))
     }
 
+    /// The fleet has a restored cluster in the place of this driver's, perhaps at other addresses. Or the cluster has other
+    /// nodes, which matters only if none of the known ones can report that.
+    pub(crate) fn follow_replacement(self: &Arc<Self>, cluster: &FleetCluster) {
+        let is_connected = self.step(|state, _| state.lock_manager.streams().next().is_some());
+        if self.cluster_identity.id() == cluster.id && is_connected {
+            return;
+        }
+        self.cluster_identity.expect_replacement(cluster.id.clone());
+        let addresses = cluster.grpc_addresses.iter().map(ToString::to_string);
+        self.node_directory().expect_members_at(addresses);
+        self.connect_to_missing_members();
+    }
+
+    fn connect_to_missing_members(self: &Arc<Self>) {
+        let (added, missing_count) = {
+            let mut nodes = self.node_directory();
+            (nodes.add_missing_members(), nodes.missing_members().count())
+        };
+        if missing_count > 0 {
+            tracing::warn!(
+                missing_count,
+                "too many cluster nodes; not connecting to all"
+            );
+        }
+        if let Some(tasks) = self.tasks().as_mut() {
+            for (node, address) in added {
+                tasks.spawn(connection::maintain_discovered_stream(
+                    Arc::clone(self),
+                    node,
+                    address,
+                ));
+            }
+        }
+    }
+
     fn start_with(
         config: Config,
         clock: SharedClock,
@@ -194,17 +219,16 @@ impl Driver {
         state_file: Option<StateFile>,
     ) -> Arc<Self> {
         manager.enable_telemetry();
-        if manager.cluster_id().is_empty() {
-            manager.set_cluster_id(config.cluster_id);
+        if manager.lineage().id.is_empty() {
+            manager.set_lineage(ClusterLineage::of_id(config.cluster_id));
         }
-        let cluster_id = manager.cluster_id().clone();
+        let lineage = manager.lineage().clone();
         let mode_status = watch::Sender::new(manager.mode_status());
         let nodes_max = config.core_addresses.len() + DISCOVERED_NODES_MAX;
         let connect_options = ConnectOptions {
             connector: Connector::new(config.tls),
             token_file: config.token_file,
         };
-        let (durable_tasks, started_tasks) = DurableTasks::new();
         let telemetry = SidecarTelemetry::new(
             config.metrics,
             config.lock_manager.identity,
@@ -212,13 +236,9 @@ impl Driver {
         );
         let driver = Arc::new(Self {
             clock,
-            durable_tasks,
-            key_claims: KeyClaims::default(),
-            promises: Mutex::default(),
             policies: Policies::default(),
             name_prefix: manager.name_prefix().clone(),
             region: config.region,
-            clock_margin: config.lock_manager.clock_margin,
             stream_wakers: (0..nodes_max).map(|_| AtomicWaker::new()).collect(),
             state: Mutex::new(DriverState {
                 lock_manager: manager,
@@ -228,7 +248,7 @@ impl Driver {
             }),
             deadline_changed: Notify::new(),
             last_stream_number: AtomicU64::new(0),
-            cluster_identity: ClusterIdentity::new(cluster_id),
+            cluster_identity: ClusterIdentity::new(lineage),
             drain: Drain::new(config.drain_timeout),
             telemetry,
             mode_status,
@@ -261,7 +281,6 @@ impl Driver {
             });
         }
         tasks.spawn(Arc::clone(&driver).run_timers());
-        tasks.spawn(Arc::clone(&driver).run_durable_tasks(started_tasks));
         *driver.tasks() = Some(tasks);
         driver
     }
@@ -273,7 +292,17 @@ impl Driver {
 
     /// Whether this sidecar has a claim at the cluster, without asking the cluster.
     pub fn knows_claim(&self, id: &ClaimId) -> bool {
-        self.promises().last(id).is_some() || self.has_claim(id)
+        self.step(|state, now| state.lock_manager.has_claim(now, id))
+    }
+
+    /// See [`LockManager::has_refused`].
+    pub(crate) fn has_refused(&self, id: &ClaimId) -> bool {
+        self.step(|state, _| state.lock_manager.has_refused(id))
+    }
+
+    /// See [`LockManager::owns_id`].
+    pub(crate) fn owns_id(&self, id: &ClaimId) -> bool {
+        self.step(|state, now| state.lock_manager.owns_id(now, id))
     }
 
     /// Waits until the cluster has confirmed the session of an earlier process, but not long. Before that, all requests of
@@ -298,11 +327,6 @@ impl Driver {
         if let Some(mut tasks) = tasks {
             tasks.shutdown().await;
         }
-    }
-
-    /// What the cluster has promised about durable claims. Held only for short steps.
-    pub(crate) fn promises(&self) -> MutexGuard<'_, Promises> {
-        self.promises.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn tasks(&self) -> MutexGuard<'_, Option<JoinSet<()>>> {
@@ -348,13 +372,6 @@ impl Driver {
             self.deadline_changed.notify_one();
         }
         result
-    }
-
-    /// The lock of a durable claim that waits has moved to another cluster.
-    pub(crate) fn continue_elsewhere(&self, queued: QueuedRequest) {
-        if let Some(observer) = &self.fleet_observer {
-            observer.continue_request(queued);
-        }
     }
 
     /// As [`Self::step`], for a call that may have to wait for its response.
@@ -438,26 +455,9 @@ impl StreamHost for Driver {
     fn connect_to_members(self: &Arc<Self>, members: &v1::Members) {
         let listed = members.nodes.iter();
         let listed = listed.map(|node| (node.id, node.address.clone()));
-        let (added, missing_count) = {
-            let mut nodes = self.node_directory();
-            nodes.update_members(members.index, listed.collect());
-            (nodes.add_missing_members(), nodes.missing_members().count())
-        };
-        if missing_count > 0 {
-            tracing::warn!(
-                missing_count,
-                "too many cluster nodes; not connecting to all"
-            );
-        }
-        if let Some(tasks) = self.tasks().as_mut() {
-            for (node, address) in added {
-                tasks.spawn(connection::maintain_discovered_stream(
-                    Arc::clone(self),
-                    node,
-                    address,
-                ));
-            }
-        }
+        self.node_directory()
+            .update_members(members.index, listed.collect());
+        self.connect_to_missing_members();
     }
 
     fn cluster_id(&self) -> Arc<str> {
@@ -466,22 +466,22 @@ impl StreamHost for Driver {
 
     fn check_cluster(&self, frame: &v1::CoreFrame) -> Result<(), StreamError> {
         let theirs = frame.cluster_id.as_str();
+        let lineage = || ClusterLineage::of_frame(frame);
         let change_cluster = |origin| match origin {
             NodeOrigin::Same | NodeOrigin::Other => {}
             NodeOrigin::First => {
-                self.step(|state, _| state.lock_manager.set_cluster_id(theirs.into()));
+                self.step(|state, _| state.lock_manager.set_lineage(lineage()));
             }
             NodeOrigin::Successor => {
                 tracing::warn!(
                     cluster_id = theirs,
                     "the cluster was restored from a backup: all claims are lost, except for durable ones"
                 );
-                *self.promises() = Promises::default();
-                self.step(|state, now| state.lock_manager.change_cluster(now, theirs.into()));
+                self.step(|state, now| state.lock_manager.change_cluster(now, lineage()));
             }
         };
         let identity = &self.cluster_identity;
-        match identity.compare(theirs, &frame.predecessors, change_cluster) {
+        match identity.compare(frame, change_cluster) {
             NodeOrigin::Same | NodeOrigin::First | NodeOrigin::Successor => Ok(()),
             NodeOrigin::Other => Err(StreamError::OtherCluster {
                 ours: identity.id(),
@@ -536,7 +536,13 @@ impl StreamHost for Driver {
 
     fn take_frame(&self, stream: StreamRef) -> Option<OutgoingFrame> {
         // The step reads the clock right before, and safe deadlines count from that time.
-        self.step(|state, now| state.lock_manager.take_frame(now, stream))
+        let mut frame = self.step(|state, now| state.lock_manager.take_frame(now, stream))?;
+        let now = self.clock.now();
+        frame.set_send_time(now);
+        if frame.is_for_leader() && frame.open_session.is_none() {
+            frame.attempts = self.telemetry.take_attempts(now);
+        }
+        Some(frame)
     }
 
     fn has_frame(&self, stream: StreamRef) -> bool {
@@ -620,6 +626,20 @@ impl PendingCall<'_> {
         self.response = None;
         answer
     }
+
+    /// As [`Self::response`], but also `None` after `bound`. A timeout of the lock manager that is due by then comes first.
+    pub(crate) async fn response_within(mut self, bound: Duration) -> Option<CallerResponse> {
+        let receiver = self.response.as_mut()?;
+        let answer = match timeout(bound, &mut *receiver).await {
+            Ok(answer) => answer.ok(),
+            Err(_elapsed) => {
+                self.driver.step(|_, _| ());
+                Some(receiver.try_recv().ok()?)
+            }
+        };
+        self.response = None;
+        answer
+    }
 }
 
 impl Drop for PendingCall<'_> {
@@ -629,12 +649,11 @@ impl Drop for PendingCall<'_> {
         };
         self.driver.step(|state, now| {
             state.response_senders.remove(&self.caller);
-            match (receiver.try_recv(), self.claim_id) {
-                // The claim was granted at the moment when the connection was closed, so no app knows.
-                (Ok(CallerResponse::Claim(Ok(ClaimAnswer::Granted(_)))), Some(id)) => {
-                    state.lock_manager.release_undelivered_grant(now, id);
-                }
-                (Ok(_) | Err(_), id) => state.lock_manager.cancel_caller(now, self.caller, id),
+            match receiver.try_recv() {
+                Ok(response) => state.lock_manager.discard_response(now, &response),
+                Err(_none) => state
+                    .lock_manager
+                    .cancel_caller(now, self.caller, self.claim_id),
             }
         });
     }

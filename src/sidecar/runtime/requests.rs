@@ -7,25 +7,32 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::driver::{Driver, DriverState, PendingCall};
-use crate::config::limits::NODE_LONG_POLL_MAX;
-use crate::platform::clock::Instant;
-use crate::sidecar::cluster_client::connection::StreamHost;
-use crate::sidecar::cluster_client::frame::{ReadReply, ReadRequest};
-use crate::sidecar::lock_manager::state::{CallerResponse, Completion};
-use crate::sidecar::name_prefix::NamePrefix;
-use crate::sidecar::service::{
+use crate::cluster_client::connection::StreamHost;
+use crate::cluster_client::frame::{ReadReply, ReadRequest};
+use crate::lock_manager::state::CallerResponse;
+use crate::name_prefix::NamePrefix;
+use crate::service::{
     BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView, Consistency,
     DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView, LockQuery, LockView,
     ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar, SidecarMode, StatusView,
     TokenStatus, TraceContext, Unavailable,
 };
-use crate::table::command::{PolicySet, Transaction};
-use crate::table::durable::key_view::KeysReply;
-use crate::table::durable::pending_consent::PendingConsent;
-use crate::table::id::{ClaimId, LockName, Revision, Token};
-use crate::table::reply::VoteReply;
-use crate::table::views::contention::{ContentionView, TimeWindow};
-use crate::telemetry::sidecar_metrics::SidecarMetrics;
+use crate::telemetry_event::TelemetryEvent;
+use sidelock_config::limits::NODE_LONG_POLL_MAX;
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimInfo, LockRequest, Mode};
+use sidelock_table::command::{ConsentVote, PolicySet, Transaction};
+use sidelock_table::durable::key_view::KeysReply;
+use sidelock_table::durable::pending_consent::PendingConsent;
+use sidelock_table::id::{ClaimId, LockName, OwnerId, Revision, Token};
+use sidelock_table::reply::{DurableReply, VoteReply};
+use sidelock_table::views::contention::{ContentionView, TimeWindow};
+use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_wire::convert::durable::DurableRequest;
+
+/// How often an event stream looks whether the cluster is back.
+const EVENTS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const GIVE_BACK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[async_trait]
 impl Sidecar for Driver {
@@ -41,10 +48,7 @@ impl Sidecar for Driver {
             self.policies().await.ok();
         }
         self.policies.apply(&mut request, &name_prefix)?;
-        let answer = match request.is_durable {
-            true => self.claim_durable(id, request, trace).await,
-            false => self.claim_in_session(id, request, trace).await,
-        };
+        let answer = self.submit_claim(id, request, trace).await;
         answer.map_err(|error| self.policies.add_note(error, &name_prefix))
     }
 
@@ -59,7 +63,11 @@ impl Sidecar for Driver {
     }
 
     async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError> {
-        let mut pending = self.pending_consents().await?;
+        let DurableReply::Consents(mut pending) =
+            self.ask_about_consent(DurableRequest::ListConsents).await?
+        else {
+            return Err(unexpected_reply_error().into());
+        };
         for lock in pending.iter_mut().flat_map(|it| &mut it.take.acquire.locks) {
             lock.name = self.name_prefix.strip(&lock.name);
         }
@@ -72,13 +80,21 @@ impl Sidecar for Driver {
         approves: bool,
         reason: Arc<str>,
     ) -> Result<VoteReply, ClaimError> {
-        self.send_vote(id, approves, reason).await
+        let request = DurableRequest::Vote(ConsentVote {
+            claim_id: id.clone(),
+            // The node knows the identity.
+            identity: "".into(),
+            approves,
+            reason,
+        });
+        match self.ask_about_consent(request).await? {
+            DurableReply::Voted(reply) => Ok(reply),
+            _another => Err(unexpected_reply_error().into()),
+        }
     }
 
     fn release_unread_grant(&self, id: &ClaimId) {
-        if !self.release_unread_durable(id) {
-            self.step(|state, now| state.lock_manager.release_unread_grant(now, id));
-        }
+        self.step(|state, now| state.lock_manager.release_unread_grant(now, id));
     }
 
     async fn claim_view(
@@ -87,31 +103,20 @@ impl Sidecar for Driver {
         after: Option<u64>,
         wait: Duration,
     ) -> Result<ClaimView, ClaimError> {
-        if !self.has_claim(id) {
-            return self.durable_claim(id, after, wait).await;
-        }
         let end = self.clock.now() + wait;
         loop {
-            let outcome = self.step_or_wait(Some(id), |state, now| {
-                let view = match after {
-                    None => state.lock_manager.read_claim_as_response(now, id),
-                    Some(_) => state.lock_manager.read_claim(now, id),
-                };
-                let view = match view {
-                    Ok(view) => view,
-                    Err(error) => return Completion::Ready(Err(error)),
-                };
-                if now >= end || after.is_none_or(|after| view.revision > after) {
-                    return Completion::Ready(Ok(view));
-                }
-                match state.lock_manager.watch_claim(id) {
-                    Some(caller) => Completion::Pending(caller),
-                    None => Completion::Ready(Ok(view)),
-                }
-            });
-            match outcome {
+            let left = end.since(self.clock.now());
+            let response = match self.step_or_wait(Some(id), |state, now| {
+                state.lock_manager.poll_claim(now, id, after, left)
+            }) {
                 Ok(done) => return done,
-                Err(waiting) => self.wait_for_change(waiting, end).await,
+                Err(waiting) if left.is_zero() => waiting.response().await,
+                Err(waiting) => waiting.response_within(left).await,
+            };
+            match response {
+                Some(CallerResponse::View(view)) => return view,
+                None if left.is_zero() => return Err(missing_response_error(None).into()),
+                _changed_or_over => {}
             }
         }
     }
@@ -133,11 +138,8 @@ impl Sidecar for Driver {
                 .flat_map(|lock| name_prefix.add(&lock.name));
             self.policies.check_renewal(ttl, names)?;
         }
-        if !self.has_claim(id) {
-            return self.renew_durable(id, ttl, value).await;
-        }
         let published = self.step_or_wait(None, |state, now| {
-            state.lock_manager.renew_claim(now, id, ttl, value)
+            state.lock_manager.renew_by_id(now, id, ttl, value)
         });
         let waiting = match published {
             Ok(done) => return done,
@@ -148,31 +150,53 @@ impl Sidecar for Driver {
             // The lease is renewed, but the value may not be published.
             _silent => Err(self
                 .step(|state, _| state.lock_manager.unavailable_error())
+                .with_unknown_outcome(Some(id.clone()))
                 .into()),
         }
     }
 
     async fn transact(&self, transaction: Transaction) -> Result<KeysReply, ClaimError> {
-        self.send_transaction(transaction).await
+        self.transact_traced(transaction, TraceContext::default())
+            .await
+    }
+
+    async fn transact_traced(
+        &self,
+        transaction: Transaction,
+        trace: TraceContext,
+    ) -> Result<KeysReply, ClaimError> {
+        match self.step_or_wait(None, |state, now| {
+            state.lock_manager.transact(now, transaction, trace)
+        }) {
+            Ok(done) => done,
+            Err(waiting) => match waiting.response().await {
+                Some(CallerResponse::Keys { result, .. }) => result,
+                other => Err(missing_response_error(other).into()),
+            },
+        }
     }
 
     async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
-        if !self.has_claim(id) {
-            match self.release_durable(id).await {
-                // The lock manager remembers the id, in case its claim request arrives later.
-                Err(ClaimError::NotFound(_)) => {}
-                answer => return answer,
-            }
-        }
-        let waiting =
-            match self.step_or_wait(None, |state, now| state.lock_manager.release(now, id)) {
+        loop {
+            let waiting = match self
+                .step_or_wait(None, |state, now| state.lock_manager.release_by_id(now, id))
+            {
                 Ok(done) => return done,
                 Err(waiting) => waiting,
             };
-        match self.wait_for_response(waiting).await {
-            Some(CallerResponse::Release(answer)) => answer,
-            // The release is sent until the cluster has applied it.
-            _silent => Ok(ReleaseAnswer::Accepted),
+            match self.wait_for_response(waiting).await {
+                Some(CallerResponse::Release(answer)) => return answer,
+                Some(CallerResponse::ClaimChanged) => {}
+                // The release is sent until the cluster has applied it.
+                _silent => return Ok(ReleaseAnswer::Accepted),
+            }
+        }
+    }
+
+    async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        match self.give_back(id).await {
+            ReleaseAnswer::Released => self.release(id).await,
+            ReleaseAnswer::Accepted => Ok(ReleaseAnswer::Accepted),
         }
     }
 
@@ -185,30 +209,23 @@ impl Sidecar for Driver {
         id: &ClaimId,
         after: Option<u64>,
     ) -> Result<Vec<ClaimEvent>, ClaimError> {
-        if !self.has_claim(id) {
-            return self.durable_claim_events(id, after).await;
-        }
         loop {
-            let outcome = self.step_or_wait(Some(id), |state, now| {
-                let (events, more) = match state.lock_manager.claim_events(now, id, after) {
-                    Ok(result) => result,
-                    Err(error) => return Completion::Ready(Err(error)),
-                };
-                if !events.is_empty() || !more {
-                    return Completion::Ready(Ok(events));
-                }
-                match state.lock_manager.watch_claim(id) {
-                    Some(caller) => Completion::Pending(caller),
-                    None => Completion::Ready(Ok(events)),
-                }
-            });
-            match outcome {
+            let waiting = match self.step_or_wait(Some(id), |state, now| {
+                state.lock_manager.poll_events(now, id, after)
+            }) {
                 Ok(done) => return done,
-                Err(waiting) => {
-                    if waiting.response().await.is_none() {
-                        return Ok(Vec::new());
-                    }
+                Err(waiting) => waiting,
+            };
+            match waiting.response().await {
+                // A stream that has begun goes on when the cluster is back.
+                Some(CallerResponse::Events(Err(ClaimError::Unavailable(error))))
+                    if after.is_some() && !matches!(error, Unavailable::Moved { .. }) =>
+                {
+                    tokio::time::sleep(EVENTS_RETRY_INTERVAL).await;
                 }
+                Some(CallerResponse::Events(events)) => return events,
+                Some(_changed) => {}
+                None => return Ok(Vec::new()),
             }
         }
     }
@@ -248,6 +265,7 @@ impl Sidecar for Driver {
                     value: view,
                     linearizable: read.linearizable,
                     age: read.age,
+                    missing_clusters: Vec::new(),
                 });
             }
         }
@@ -282,6 +300,7 @@ impl Sidecar for Driver {
             value: page,
             linearizable: read.linearizable,
             age: read.age,
+            missing_clusters: Vec::new(),
         })
     }
 
@@ -308,6 +327,7 @@ impl Sidecar for Driver {
             value: page,
             linearizable: read.linearizable,
             age: read.age,
+            missing_clusters: Vec::new(),
         })
     }
 
@@ -329,6 +349,7 @@ impl Sidecar for Driver {
             value: page,
             linearizable: read.linearizable,
             age: read.age,
+            missing_clusters: Vec::new(),
         })
     }
 
@@ -358,6 +379,7 @@ impl Sidecar for Driver {
             value: prefix.strip_diagnostics(result),
             linearizable: read.linearizable,
             age: read.age,
+            missing_clusters: Vec::new(),
         })
     }
 
@@ -443,14 +465,24 @@ impl Sidecar for Driver {
             .contention(|tracker| tracker.report(now, window, limit))
     }
 
+    fn record_refused_key(&self, lock: &LockName, mut info: ClaimInfo, token: u64) {
+        // Each try of a Redis client has another owner, which would end the series.
+        info.owner = OwnerId::of(&info.claim_id);
+        let lock = LockRequest {
+            name: lock.clone(),
+            mode: Mode::Exclusive,
+        };
+        let event = TelemetryEvent::refused_try(lock, info, token);
+        self.telemetry.record_events(self.clock.now(), vec![event]);
+    }
+
     fn metrics(&self) -> &SidecarMetrics {
         &self.telemetry.metrics
     }
 }
 
 impl Driver {
-    /// Claims locks that end with the session of this sidecar.
-    async fn claim_in_session(
+    async fn submit_claim(
         &self,
         id: ClaimId,
         request: ClaimRequest,
@@ -472,14 +504,36 @@ impl Driver {
         }
     }
 
+    /// Undoes the request with this id, and waits until the cluster has undone a durable one. A release that overtook the
+    /// give-back would start the minimum hold.
+    pub(crate) async fn give_back(&self, id: &ClaimId) -> ReleaseAnswer {
+        let end = self.step(|state, now| {
+            state.lock_manager.give_back(now, id);
+            now + state.lock_manager.no_quorum_after()
+        });
+        while self.step(|state, _| state.lock_manager.is_giving_back(id)) {
+            if self.clock.now() >= end {
+                return ReleaseAnswer::Accepted;
+            }
+            tokio::time::sleep(GIVE_BACK_POLL_INTERVAL).await;
+        }
+        ReleaseAnswer::Released
+    }
+
     /// The prefix of all lock names.
     pub(crate) fn name_prefix(&self) -> NamePrefix {
         self.name_prefix.clone()
     }
 
-    /// Whether the lock manager knows the claim. Otherwise it may be a durable claim, which the cluster knows.
-    pub(crate) fn has_claim(&self, id: &ClaimId) -> bool {
-        self.step(|state, now| state.lock_manager.has_claim(now, id))
+    async fn ask_about_consent(
+        &self,
+        request: DurableRequest,
+    ) -> Result<DurableReply, Unavailable> {
+        let read = self.read_from_cluster(ReadRequest::Durable(request), Consistency::Linearizable);
+        match read.await?.value {
+            ReadReply::Durable(reply) => Ok(*reply),
+            _another => Err(unexpected_reply_error()),
+        }
     }
 
     /// Reads something and waits for the result.
@@ -506,24 +560,10 @@ impl Driver {
         prefixed.map_err(|_too_long| Unavailable::Forbidden)
     }
 
-    /// Waits for a change, but not longer than until `end`.
-    async fn wait_for_change(&self, waiting: PendingCall<'_>, end: Instant) {
-        let left = end.since(self.clock.now());
-        if tokio::time::timeout(left, waiting.response())
-            .await
-            .is_err()
-        {
-            tracing::trace!("a long poll has ended without a change");
-        }
-    }
-
     /// Waits for a response as long as requests are held without a quorum. `None` if there was none.
     async fn wait_for_response(&self, waiting: PendingCall<'_>) -> Option<CallerResponse> {
         let bound = self.step(|state, _| state.lock_manager.no_quorum_after());
-        tokio::time::timeout(bound, waiting.response())
-            .await
-            .ok()
-            .flatten()
+        waiting.response_within(bound).await
     }
 }
 
@@ -538,7 +578,5 @@ fn missing_response_error(answer: Option<CallerResponse>) -> Unavailable {
 /// The error for a reply to another request, which no node sends.
 fn unexpected_reply_error() -> Unavailable {
     tracing::error!("a cluster node sent the reply to another request");
-    Unavailable::UnusableReply {
-        why: "it belongs to another request",
-    }
+    Unavailable::WRONG_REPLY
 }

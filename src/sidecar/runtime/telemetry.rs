@@ -1,20 +1,22 @@
 //! Turns the lock manager's telemetry events into metrics, contention statistics and traces.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::sidecar::name_prefix::NamePrefix;
-use crate::sidecar::service::QueueEntry;
-use crate::sidecar::telemetry_event::{TelemetryEvent, TracedHold, WaitedGrant};
-use crate::table::command::PolicySet;
-use crate::table::id::{ClaimId, LockName};
-use crate::telemetry::contention::{ContentionTracker, FinishedWait};
-use crate::telemetry::names;
-use crate::telemetry::sidecar_metrics::SidecarMetrics;
-use crate::telemetry::traces::{self, SpanHandle};
-use crate::telemetry::wait_budgets::WaitBudgets;
+use crate::name_prefix::NamePrefix;
+use crate::service::QueueEntry;
+use crate::telemetry_event::{TelemetryEvent, TracedHold, WaitedGrant};
+use sidelock_config::limits::ATTEMPTS_REPORTED_MAX;
+use sidelock_platform::clock::Instant;
+use sidelock_table::command::PolicySet;
+use sidelock_table::id::{ClaimId, LockName};
+use sidelock_table::views::contention::FailedAttempts;
+use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
+use sidelock_telemetry::names;
+use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_telemetry::traces::{self, SpanHandle};
+use sidelock_telemetry::wait_budgets::WaitBudgets;
 
 /// Metrics and what is needed to update them.
 pub(crate) struct SidecarTelemetry {
@@ -27,9 +29,25 @@ pub(crate) struct SidecarTelemetry {
 #[derive(Default)]
 struct TelemetryState {
     contention: ContentionTracker,
+    /// What the leader is still to learn, by series, with the time of the last attempt.
+    attempts: BTreeMap<u64, (FailedAttempts, Instant)>,
     wait_budgets: WaitBudgets,
     /// Open spans of claims that hold.
     hold_spans: HashMap<ClaimId, SpanHandle>,
+}
+
+impl TelemetryState {
+    fn record_attempt(&mut self, now: Instant, mut attempt: FailedAttempts) {
+        self.contention
+            .record_refused_tries(now, &attempt.lock.name, attempt.refused_tries);
+        if let Some((earlier, at)) = self.attempts.remove(&attempt.series) {
+            attempt.refused_tries = attempt.refused_tries.saturating_add(earlier.refused_tries);
+            attempt.duration = earlier.duration + now.since(at);
+        }
+        if self.attempts.len() < ATTEMPTS_REPORTED_MAX {
+            self.attempts.insert(attempt.series, (attempt, now));
+        }
+    }
 }
 
 impl SidecarTelemetry {
@@ -62,20 +80,21 @@ impl SidecarTelemetry {
         look(&mut self.state().contention)
     }
 
+    /// The failed attempts since the last call, with the cluster's names of their locks.
+    pub(crate) fn take_attempts(&self, now: Instant) -> Vec<FailedAttempts> {
+        let attempts = std::mem::take(&mut self.state().attempts);
+        let reports = attempts.into_values().filter_map(|(mut attempts, at)| {
+            attempts.lock.name = self.name_prefix.add(&attempts.lock.name).ok()?;
+            attempts.ended_ago = now.since(at);
+            Some(attempts)
+        });
+        reports.collect()
+    }
+
     /// The policies of the cluster have changed.
     pub(crate) fn set_wait_budgets(&self, policies: &PolicySet) {
         let counters = self.metrics.wait_budget_exceeded();
         self.state().wait_budgets.replace(policies, counters);
-    }
-
-    /// Counts the wait of a durable claim, which the lock manager does not see. `locks` are names in the cluster.
-    pub(crate) fn record_durable_wait<'a>(
-        &self,
-        locks: impl Iterator<Item = &'a LockName>,
-        waited: Duration,
-    ) {
-        let locks = locks.map(LockName::as_str);
-        self.state().wait_budgets.record_wait(locks, waited);
     }
 
     fn state(&self) -> MutexGuard<'_, TelemetryState> {
@@ -100,6 +119,7 @@ impl SidecarTelemetry {
     fn record_event(&self, tracked: &mut TelemetryState, now: Instant, event: TelemetryEvent) {
         match event {
             TelemetryEvent::ClaimQueued(lock) => tracked.contention.record_queued(now, &lock),
+            TelemetryEvent::AttemptFailed(attempt) => tracked.record_attempt(now, *attempt),
             TelemetryEvent::WaitAbandoned {
                 lock,
                 other_locks,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::table::id::Seq;
+use sidelock_table::id::Seq;
 
 /// The longest pause after the first refusal.
 const RESEND_PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -11,18 +11,18 @@ use rand::rngs::StdRng;
 use super::lease::{AttachOutcome, RETRY_PAUSE, SessionConfig, SessionLease, earliest};
 use super::operation_queue::{OperationPurpose, OperationQueue, RequestTarget, TracedOperation};
 use super::quorum::QuorumMonitor;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::cluster_client::frame::{
+use crate::cluster_client::frame::{
     LeaderStatus, OperationResponse, OutgoingFrame, RenewalOutcome, RenewalResponse,
 };
-use crate::sidecar::ids::{ClaimKey, StreamRef};
-use crate::sidecar::recovery::record::SavedSession;
-use crate::sidecar::service::{ClaimReason, ModeReason, ModeStatus, SidecarMode};
-use crate::table::command::{DelegationReturn, OpenSession, Operation};
-use crate::table::id::{Seq, SessionId, SessionKey};
-use crate::table::reply::{OperationReply, SequencedReply};
-use crate::table::views::session_snapshot::SessionSnapshot;
+use crate::ids::{ClaimKey, StreamRef};
+use crate::recovery::record::SavedSession;
+use crate::service::{ClaimReason, ModeReason, ModeStatus, SidecarMode};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::command::{DelegationReturn, OpenSession, Operation};
+use sidelock_table::id::{Seq, SessionId, SessionKey};
+use sidelock_table::reply::{OperationReply, SequencedReply};
+use sidelock_table::views::session_snapshot::SessionSnapshot;
 
 /// The session and the connections that it uses.
 #[derive(Debug)]
@@ -330,6 +330,16 @@ impl ClusterSession {
     /// Whether one more claim can be requested.
     pub fn has_capacity(&self) -> bool {
         self.operations.has_capacity()
+    }
+
+    /// So many requests for durable claims are unanswered. They count for [`Self::has_capacity`].
+    pub fn set_durable_requests(&mut self, count: usize) {
+        self.operations.set_durable_requests(count);
+    }
+
+    /// A request for a durable claim from `since` was answered.
+    pub fn record_durable_reply(&mut self, now: Instant, since: Instant) {
+        self.operations.record_durable_reply(now, since);
     }
 
     /// Requests a claim or a lock. The caller has checked [`Self::has_capacity`], unless it was requested before.

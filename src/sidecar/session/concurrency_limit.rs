@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
+use sidelock_platform::clock::Instant;
 
 /// The smallest limit: so many requests are one small frame.
 pub const LIMIT_MIN: usize = 64;

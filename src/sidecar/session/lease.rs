@@ -1,16 +1,16 @@
 //! The lease of the sidecar's session with the cluster. Only the acknowledgement of a renewal moves the safe deadline,
-//! and it counts from when that renewal was sent (rule L1 in docs/protocol.md).
+//! and it counts from when that renewal was sent (rule L1 in docs/internals/protocol.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::safe_deadline::{ClockMargin, safe_deadline, time_left};
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::StreamRef;
-use crate::sidecar::recovery::record::SavedSession;
-use crate::table::command::{OpenSession, Renewal};
-use crate::table::id::{Generation, RenewalNumber, SessionId, SessionKey};
+use crate::ids::StreamRef;
+use crate::recovery::record::SavedSession;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::command::{OpenSession, Renewal};
+use sidelock_table::id::{Generation, RenewalNumber, SessionId, SessionKey};
 
 /// With more unanswered renewals than this, the acknowledgement of the oldest one does not count any more.
 const UNANSWERED_RENEWALS_MAX: usize = 64;

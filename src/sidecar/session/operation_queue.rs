@@ -9,12 +9,13 @@ use rand::rngs::StdRng;
 
 use super::backoff::ResendBackoff;
 use super::concurrency_limit::ConcurrencyLimit;
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
-use crate::sidecar::ids::{CallerId, ClaimKey, LocalLockId};
-use crate::table::command::{DelegationReturn, Operation, RetainedClaim, SequencedOperation};
-use crate::table::id::{CLAIM_ID_BYTES_MAX, Generation, Seq, SessionId};
-use crate::wire::FRAME_FULL_BYTES;
+use crate::ids::{CallerId, ClaimKey, LocalLockId};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::APP_TEXT_BYTES_MAX;
+use sidelock_table::command::{DelegationReturn, Operation, RetainedClaim, SequencedOperation};
+use sidelock_table::id::{CLAIM_ID_BYTES_MAX, Generation, Seq, SessionId};
+use sidelock_wire::FRAME_FULL_BYTES;
 
 /// A frame has at most this many operations, so that the first does not wait long for the last.
 const FRAME_OPERATIONS_MAX: usize = 2_048;
@@ -24,8 +25,8 @@ const RETURNED_CLAIMS_MAX: usize = 256;
 /// The estimated size of these claims is at most about this.
 const RETURNED_CLAIMS_BYTES_MAX: usize = 256 << 10;
 
-/// Size of a claim id, an owner, a trace id and some numbers.
-const CLAIM_INFO_BYTES_MAX: usize = 2 * CLAIM_ID_BYTES_MAX + 128;
+/// Size of a claim id, an owner, a trace id, an app and some numbers.
+const CLAIM_INFO_BYTES_MAX: usize = 2 * CLAIM_ID_BYTES_MAX + 4 * APP_TEXT_BYTES_MAX + 160;
 
 /// The purpose of an operation. It decides how the reply is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +91,8 @@ pub struct OperationQueue {
     sent_count: usize,
     /// How many of `pending` are requests.
     requests_in_flight: usize,
+    /// Unanswered requests for durable claims. They have no number, but count against the same limit.
+    durable_requests: usize,
     /// The number of the next operation.
     next_seq: Seq,
     /// When to send everything again, if the cluster could not handle it.
@@ -108,6 +111,7 @@ impl OperationQueue {
             pending: VecDeque::new(),
             sent_count: 0,
             requests_in_flight: 0,
+            durable_requests: 0,
             next_seq: Seq(applied.0 + 1),
             resend_at: None,
             sent_total: 0,
@@ -205,8 +209,18 @@ impl OperationQueue {
         self.concurrency_limit.average_delay()
     }
 
+    pub fn set_durable_requests(&mut self, count: usize) {
+        self.durable_requests = count;
+    }
+
+    /// A request for a durable claim from `since` was answered.
+    pub fn record_durable_reply(&mut self, now: Instant, since: Instant) {
+        let under_way = self.open_requests() + 1;
+        self.concurrency_limit.record_reply(now, since, under_way);
+    }
+
     fn open_requests(&self) -> usize {
-        self.unsent_requests.len() + self.requests_in_flight
+        self.unsent_requests.len() + self.requests_in_flight + self.durable_requests
     }
 
     /// Adds a request, which gets its number when it is sent.
@@ -465,7 +479,9 @@ impl OperationQueue {
 /// Estimates the encoded size of an operation.
 fn operation_bytes(operation: &Operation) -> usize {
     match operation {
-        Operation::Acquire(acquire) | Operation::Delegate { acquire, .. } => {
+        Operation::Acquire(acquire)
+        | Operation::AcquireReserved { acquire, .. }
+        | Operation::Delegate { acquire, .. } => {
             let names: usize = acquire
                 .locks
                 .iter()

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::platform::clock::Instant;
-use crate::sidecar::service::{ModeStatus, SidecarMode};
+use crate::service::{ModeStatus, SidecarMode};
+use sidelock_platform::clock::Instant;
 
 /// The state of the quorum. Silence alone means nothing. The sidecar suspects a loss while a request that needs a
 /// quorum is not answered, or while there is no leader. After a timeout, the quorum counts as lost.

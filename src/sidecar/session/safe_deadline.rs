@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::mutants::{self, Mutant};
-use crate::platform::clock::Instant;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
 
 const MILLION: u64 = 1_000_000;
 
@@ -17,7 +17,7 @@ pub struct ClockMargin {
 }
 
 /// The time until which the cluster certainly keeps a session, after it has acknowledged a renewal (rule L1 in
-/// docs/protocol.md). `sent` must be read before the renewal is sent: a later time can lose a lock. Rounds down.
+/// docs/internals/protocol.md). `sent` must be read before the renewal is sent: a later time can lose a lock. Rounds down.
 pub fn safe_deadline(sent: Instant, ttl: Duration, margin: ClockMargin) -> Instant {
     let (kept_ppm, reserve) = usable_share(margin);
     let ttl_us = u64::try_from(ttl.as_micros()).unwrap_or(u64::MAX);

@@ -43,9 +43,10 @@ impl Table {
         };
         let holders = lock.holders.claims();
         let holders = holders.filter(|claim| break_request.force || !is_requested(claim));
-        let mut holders: Vec<ClaimRef> = holders.take(COMMAND_BREAKS_MAX + 1).copied().collect();
-        let is_complete = holders.len() <= COMMAND_BREAKS_MAX;
-        holders.truncate(COMMAND_BREAKS_MAX);
+        let breaks_max = self.rules.bound(COMMAND_BREAKS_MAX);
+        let mut holders: Vec<ClaimRef> = holders.take(breaks_max + 1).copied().collect();
+        let is_complete = holders.len() <= breaks_max;
+        holders.truncate(breaks_max);
         let note: Arc<str> = format!("{}: {}", break_request.operator, break_request.reason).into();
         for holder in holders {
             if !context.budget.has_remaining() {

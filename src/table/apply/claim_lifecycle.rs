@@ -20,6 +20,7 @@ use crate::state::lock_table::{CLAIM_IS_LIVE, owner_claim};
 use crate::state::lock_table::{
     ClaimRecord, ClaimStage, HistoryEvent, Lock, LockDelay, OwnerClaim, OwnerKey, StoredKey, Table,
 };
+use crate::state::record_details::saturate;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// The note in history when a lock is taken from a session that had it as a delegation.
@@ -65,16 +66,28 @@ impl Table {
         acquire: &Acquire,
         block: u32,
     ) -> OperationReply {
+        let position = self.next_position(acquire.info.priority);
+        self.acquire_at(context, claim_ref, acquire, block, position)
+    }
+
+    /// As [`Self::acquire`], at the next position or at a reserved one.
+    pub(crate) fn acquire_at(
+        &mut self,
+        context: &mut ApplyContext,
+        claim_ref: ClaimRef,
+        acquire: &Acquire,
+        block: u32,
+        position: QueuePosition,
+    ) -> OperationReply {
         if let Err(refusal) = self.validate_acquire(acquire) {
             return OperationReply::Refused(refusal);
         }
-        if let Some(refusal) = self.placement_refusal(&acquire.locks) {
+        if let Some(refusal) = self.placement_refusal_at(claim_ref, &acquire.locks, position) {
             return OperationReply::Refused(refusal);
         }
         if let Some(refusal) = self.policy_refusal(claim_ref, acquire) {
             return OperationReply::Refused(refusal);
         }
-        let position = self.next_position(acquire.info.priority);
         let block = self.allowed_block_size(&acquire.locks, block);
         let wait_reason = self.initial_wait_reason(&acquire.locks, acquire.wait, position);
         let is_undecided =
@@ -98,7 +111,9 @@ impl Table {
         if !acquire.wait && !self.may_be_grantable(&acquire.locks, position) {
             return OperationReply::Refused(self.blocked_refusal(&blocked.name));
         }
-        if let Some(refusal) = self.queue_full_refusal(&acquire.locks) {
+        // A claim with a reserved place was admitted to the queue by its sidecar.
+        let is_new = position.arrival > self.counters.last_arrival;
+        if is_new && let Some(refusal) = self.queue_full_refusal(&acquire.locks) {
             return OperationReply::Refused(refusal);
         }
         let blocked_by = self
@@ -126,7 +141,10 @@ impl Table {
             }
             DetectionResult::NoDeadlock | DetectionResult::Inconclusive => {}
         }
-        self.counters.last_arrival = position.arrival;
+        if is_new {
+            self.counters.last_arrival = position.arrival;
+            self.recall_requests_before(context, &acquire.locks, position);
+        }
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
         let revision = self.record_event(context, claim_ref, HistoryEvent::Queued);
         for request in &acquire.locks {
@@ -237,12 +255,13 @@ impl Table {
             ClaimStage::Holding { .. } | ClaimStage::Waiting { .. } => None,
         };
         // Only the sidecar knew which local claim used the lock.
-        let is_delegated = is_unmeasured && self.is_delegated(claim_ref);
+        let is_delegated = is_unmeasured && self.is_delegated(claim_ref) && !self.rules.are_first();
         let note = match (is_delegated, details.note.is_empty()) {
             (false, _) => details.note,
             (true, true) => DELEGATED_NOTE.into(),
             (true, false) => format!("{}; {DELEGATED_NOTE}", details.note).into(),
         };
+        let has_left_queue = matches!(claim.stage, ClaimStage::Waiting { .. });
         let event = match &claim.stage {
             ClaimStage::Waiting { .. } => HistoryEvent::LeftQueue {
                 cause: details.cause,
@@ -261,6 +280,17 @@ impl Table {
         } else {
             self.next_revision()
         };
+        if has_left_queue {
+            let waited_ms = details.durations_ms.map_or(0, |(waited, _)| waited);
+            let is_try = matches!(
+                details.refusal,
+                Some(Refusal::Held { .. } | Refusal::LockDelay { .. })
+            );
+            self.add_details(revision, |record| {
+                record.waited_ms = saturate(waited_ms);
+                record.refused_tries = is_try.into();
+            });
+        }
         if let Some((granted_at, held_before_ms)) = unmeasured_hold {
             context.effects.push(Effect::UnmeasuredHold {
                 revision,
@@ -271,7 +301,11 @@ impl Table {
         // The sidecar did not report which tokens it granted under this delegation, so any of them may have been
         // granted.
         let unknown_token = match self.remove_delegation_state(claim_ref) {
-            Some(DelegationState::Granted { block, .. }) if !details.is_returned => block.last(),
+            Some(DelegationState::Granted { block, .. })
+                if !details.is_returned && !self.rules.are_first() =>
+            {
+                block.last()
+            }
             Some(_) | None => None,
         };
         let claim = self.remove_claim(claim_ref);
@@ -303,7 +337,9 @@ impl Table {
                 }
             };
             self.mark_changed(context, &request.name, revision);
-            if makes_room {
+            if self.rules.are_first() {
+                context.schedule_queue(&request.name, QueuePosition::FIRST);
+            } else if makes_room {
                 context.schedule_queue(&request.name, first_blocked);
             }
         }
@@ -325,6 +361,7 @@ impl Table {
             None => Effect::Granted(grant),
         };
         context.effects.push(effect);
+        self.announce_move(context, claim_ref, &locks);
         has_promoted
     }
 
@@ -337,7 +374,7 @@ impl Table {
         let claim = self.claims.get(&claim_ref).expect(CLAIM_IS_LIVE);
         ClaimSummary {
             claim: claim_ref,
-            info: claim.info.clone(),
+            info: self.rules.recorded_info(claim.info.clone()),
             identity: self.identity_of(claim_ref),
         }
     }
@@ -371,6 +408,7 @@ impl Table {
             locks: acquire.locks.as_slice().into(),
             metadata: acquire.metadata.clone(),
             value: acquire.value.clone(),
+            reserved_arrivals: 0..0,
             quotas: self.quotas_of(claim_ref, &acquire.locks),
             stage: ClaimStage::Waiting {
                 position,

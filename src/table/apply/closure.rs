@@ -9,7 +9,7 @@ use crate::claim::{EndCause, LockRequest};
 use crate::command::Closure;
 use crate::durable::view::LeaveRequest;
 use crate::effect::Effect;
-use crate::id::{ClaimRef, LockName, Revision};
+use crate::id::{ClaimRef, LockName, Revision, SessionId};
 use crate::reply::Refusal;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimStage, HistoryEvent, StoredKey, Table};
@@ -69,7 +69,7 @@ impl Table {
 
     pub(crate) fn is_closed(&self, name: &LockName) -> bool {
         let closure = longest_prefix(&self.closures, name.as_str());
-        closure.is_some() && closures_are_enforced() || self.placement.is_closing(name)
+        closure.is_some() && closures_are_enforced() || self.is_evicted(name)
     }
 
     /// Why a claim over these locks is refused, if one of them is closed.
@@ -100,6 +100,17 @@ impl Table {
             left_ms: closure.grace_ms,
             since: closure.since,
         })
+    }
+
+    /// The holders of a session that are asked to leave, for a sidecar that may have missed the events.
+    pub fn leave_requests_of(&self, session: SessionId) -> Vec<(ClaimRef, LeaveRequest)> {
+        if self.closures.is_empty() && self.placement.closing_slots().next().is_none() {
+            return Vec::new();
+        }
+        self.claims_of(session)
+            .filter(|(_, claim)| matches!(claim.stage, ClaimStage::Holding { .. }))
+            .filter_map(|(name, claim)| Some((name, self.leave_request(&claim.locks)?)))
+            .collect()
     }
 
     /// Refuses the waiting claims of a closed lock, and asks its holders to leave. Returns false if the budget of the command

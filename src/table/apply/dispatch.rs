@@ -6,24 +6,44 @@
 use super::claim_lifecycle::EndDetails;
 use crate::claim::EndCause;
 use crate::collections::lock_queue::QueuePosition;
+use crate::collections::work_budget::{COMMAND_STEPS_MAX, WorkBudget};
 use crate::command::Command;
 use crate::deadlock::detection::{Deadlock, DetectionResult};
 use crate::effect::Effect;
 use crate::id::{DelayNumber, LockName};
 use crate::reply::{DurableReply, Refusal, Reply};
+use crate::rules::Rules;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{StoredKey, Table};
+use crate::state::record_details::RecordTime;
+use crate::version::Feature;
 use crate::views::verify_token::FREE_LOCKS_MAX;
 
 impl Table {
     /// Applies one command of the log entry at `index`. Equal logs give equal tables, replies and effects on every
     /// replica.
     pub fn apply(&mut self, index: u64, command: &Command) -> (Reply, Vec<Effect>) {
+        self.apply_at(index, 0, command)
+    }
+
+    /// As [`Self::apply`], for an entry with the leader's time of day, or 0. The time only goes into history.
+    pub fn apply_at(
+        &mut self,
+        index: u64,
+        unix_ms: u64,
+        command: &Command,
+    ) -> (Reply, Vec<Effect>) {
         let before = self.counters;
         let mut context = ApplyContext::new(index, self.entry_budget.next_command_budget(index));
+        if self.has(Feature::RecordDetails) {
+            context.time = RecordTime::of_entry(unix_ms);
+        }
         let reply = self.dispatch(&mut context, command);
         self.process_pending_work(&mut context);
         self.finish_changed_locks(&mut context);
+        if std::mem::take(&mut self.rules).are_first() {
+            self.counters.newest_forgotten_token = self.counters.last_token;
+        }
         if self.counters != before {
             self.dirty_keys.insert(StoredKey::Counters);
         }
@@ -33,6 +53,11 @@ impl Table {
 
     fn dispatch(&mut self, context: &mut ApplyContext, command: &Command) -> Reply {
         match command {
+            Command::FirstFormat(command) => {
+                self.rules = Rules::FirstRelease;
+                context.budget = WorkBudget::with_limit(self.rules.bound(COMMAND_STEPS_MAX));
+                self.dispatch(context, command)
+            }
             Command::OpenSession(open) => self.open_session(context, open),
             Command::Renew(renewals) => {
                 let replies = renewals
@@ -52,6 +77,10 @@ impl Table {
             Command::Break(break_request) => Reply::Broken(self.break_lock(context, break_request)),
             Command::SetPolicy { prefix, policy } => {
                 Reply::PolicySet(self.set_policy(context, prefix, policy.as_ref()))
+            }
+            Command::ReplacePolicies(policies) => {
+                self.replace_policies(context, policies);
+                Reply::PolicySet(Ok(()))
             }
             Command::SetClosure { prefix, closure } => {
                 self.set_closure(context, prefix, closure.as_ref());
@@ -166,7 +195,9 @@ impl Table {
     /// Serves the scheduled queues, and defers those for which the budget of this command does not suffice.
     pub(crate) fn serve_scheduled_queues(&mut self, context: &mut ApplyContext) {
         while let Some((name, from)) = context.next_scheduled_queue() {
-            if context.budget.has_remaining() && self.deferred_queues.get(&name).is_none() {
+            if self.rules.are_first() {
+                self.serve_queue(context, &name, QueuePosition::FIRST);
+            } else if context.budget.has_remaining() && self.deferred_queues.get(&name).is_none() {
                 self.serve_queue(context, &name, from);
             } else {
                 self.defer_queue(&name, from);
@@ -217,7 +248,8 @@ impl Table {
             }
             if lock.is_idle() {
                 self.deferred_queues.remove(&name);
-                if lock.newest_tokens.any.is_some() && !self.placement.is_closing(&name) {
+                if lock.newest_tokens.any.is_some() && !self.is_evicted(&name) {
+                    self.report_free_lock(context, &name);
                     self.free_locks.insert((revision, name.clone()));
                 } else {
                     self.forget_lock(context, &name);

@@ -4,6 +4,7 @@ pub mod claim_lifecycle;
 mod closure;
 pub mod dispatch;
 pub mod policy;
+pub mod policy_set;
 pub mod queue_scheduler;
 pub mod restore;
 pub mod session;

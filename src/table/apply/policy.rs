@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::policy_set::{POLICIES_MAX, POLICY_BYTES_MAX, differences, overlaps, text_bytes};
 use crate::claim::LockRequest;
 use crate::collections::lock_queue::QueuePosition;
-use crate::command::{Acquire, Policy};
+use crate::command::{Acquire, Policy, PolicySet};
 use crate::effect::Effect;
 use crate::id::{ClaimRef, LockName, Seq, SessionId};
 use crate::reply::{PolicyError, Refusal};
@@ -18,10 +19,6 @@ use sidelock_mutants::{self as mutants, Mutant};
 /// full queue needs 10 MiB. A claim at position 10,001 is better refused than kept waiting.
 pub const WAITERS_MAX: u32 = 10_000;
 
-/// How many policies can exist. All of them are sent to each sidecar.
-pub const POLICIES_MAX: usize = 1_000;
-/// The text in all policies. One message must be able to contain them.
-const POLICY_BYTES_MAX: usize = 512 * 1_024;
 /// How many locks one command reviews after a change of a policy.
 const REVIEWED_LOCKS_MAX: usize = 1_024;
 /// How many claims of an owner are checked against an enforced order. No owner that takes locks in order has that many.
@@ -99,23 +96,43 @@ impl Table {
         {
             return Err(PolicyError::Cycle(prefix.clone()));
         }
-        match policy {
-            Some(policy) => self.policies.insert(prefix.clone(), policy.clone()),
-            None => self.policies.remove(prefix),
-        };
-        self.index_ordered_prefixes();
-        self.dirty_keys.insert(StoredKey::Policy(prefix.clone()));
+        self.change_policies(context, [(prefix, policy)]);
+        Ok(())
+    }
+
+    /// Replaces all policies at once, with the consequences of [`Self::set_policy`] for those that differ.
+    pub(crate) fn replace_policies(&mut self, context: &mut ApplyContext, wanted: &PolicySet) {
+        let changes = differences(&self.policies, wanted);
+        let changes = changes
+            .iter()
+            .map(|(prefix, policy)| (prefix, policy.as_ref()));
+        self.change_policies(context, changes);
+    }
+
+    /// No lock is reviewed before all changes are made.
+    fn change_policies<'a>(
+        &mut self,
+        context: &mut ApplyContext,
+        changes: impl IntoIterator<Item = (&'a Arc<str>, Option<&'a Policy>)>,
+    ) {
         context.effects.push(Effect::PoliciesChanged);
         // Unless the review of a closure is incomplete, all holders of closed locks know of it.
         context.holders_are_asked = self.policy_reviews.is_empty();
-        // Other policies order these locks, so that they must not be delegated any more.
-        let ordered = policy.filter(|policy| policy.order_enforced);
-        let ordered = ordered.into_iter().flat_map(|policy| &policy.after);
-        for reviewed in ordered.chain([prefix]) {
-            self.start_review(reviewed);
+        for (prefix, policy) in changes {
+            match policy {
+                Some(policy) => self.policies.insert(prefix.clone(), policy.clone()),
+                None => self.policies.remove(prefix),
+            };
+            self.dirty_keys.insert(StoredKey::Policy(prefix.clone()));
+            // Other policies order these locks, so that they must not be delegated any more.
+            let ordered = policy.filter(|policy| policy.order_enforced);
+            let ordered = ordered.into_iter().flat_map(|policy| &policy.after);
+            for reviewed in ordered.chain([prefix]) {
+                self.start_review(reviewed);
+            }
         }
+        self.index_ordered_prefixes();
         self.continue_policy_reviews(context);
-        Ok(())
     }
 
     /// Existing locks under a prefix must follow its new policy or closure.
@@ -263,7 +280,7 @@ impl Table {
 
     /// Whether the table must see each claim of a lock, because a policy limits or orders them.
     pub(crate) fn forbids_delegation(&self, name: &LockName) -> bool {
-        if self.is_closed(name) {
+        if self.is_closed(name) || self.placement.is_closing(name) {
             return true;
         }
         let policy = self.policy_of(name).map(|(_, policy)| policy);
@@ -332,17 +349,6 @@ impl Table {
             .deadlock_suspects
             .extend(waiters.map(|waiter| self.owner_of(*waiter)));
     }
-}
-
-fn text_bytes((prefix, policy): (&Arc<str>, &Policy)) -> usize {
-    let validators = policy.consent.iter().flat_map(|rule| &rule.validators);
-    let after = policy.after.iter().chain(validators).map(|text| text.len());
-    prefix.len() + policy.description.len() + policy.owner.len() + after.sum::<usize>()
-}
-
-/// Whether a lock can be under both prefixes.
-fn overlaps(one: &str, other: &str) -> bool {
-    one.starts_with(other) || other.starts_with(one)
 }
 
 /// The entry with the longest key that a lock's name starts with.

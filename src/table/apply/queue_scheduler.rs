@@ -173,7 +173,7 @@ impl Table {
         priority: u8,
         arrival: u64,
     ) -> bool {
-        let counted = (OVERTAKES_COUNTED_MAX / requests.len().max(1)).max(1);
+        let counted = (self.rules.bound(OVERTAKES_COUNTED_MAX) / requests.len().max(1)).max(1);
         let mut overtaken: Vec<ClaimRef> = Vec::new();
         for request in requests {
             let Some(lock) = self.locks.get(&request.name) else {
@@ -212,6 +212,8 @@ impl Table {
     /// Moves a waiter ahead of all that are not promoted. The overtaken waiters now wait for it, so its queues are
     /// served again and its owner is checked for deadlocks.
     fn promote(&mut self, context: &mut ApplyContext, claim_ref: ClaimRef) {
+        // Later claims of its priority no longer queue right behind it.
+        self.recall_request(context, claim_ref);
         self.change_rank(context, claim_ref, 0);
     }
 

@@ -15,9 +15,7 @@ use crate::state::lock_table::{ClaimStage, Origin, Table};
 use crate::version;
 use sidelock_mutants::{self as mutants, Mutant};
 
-/// A lost cluster has granted fewer tokens than this since its last backup.
-pub const NUMBERS_SKIPPED: u64 = 1 << 40;
-/// How many clusters [`Origin::predecessors`] names. The oldest is forgotten first.
+/// How many clusters [`Origin::predecessors`] names. The first one stays, because sidecars recognize related clusters by it.
 const PREDECESSORS_MAX: usize = 16;
 /// The prefix of all lock names.
 pub(crate) const ALL_LOCKS: &str = "";
@@ -29,6 +27,8 @@ pub struct RestorePoint {
     pub predecessor: Arc<str>,
     /// All tokens, revisions and log indexes of the new cluster are greater.
     pub floor: u64,
+    /// See [`Origin::clock_lead`].
+    pub clock_lead: u64,
     /// How long nobody is granted a lock, in milliseconds.
     pub quarantine_ms: u32,
 }
@@ -42,7 +42,8 @@ impl Table {
         let predecessors = &mut self.origin.predecessors;
         predecessors.push(point.predecessor.clone());
         let surplus = predecessors.len().saturating_sub(PREDECESSORS_MAX);
-        predecessors.drain(..surplus);
+        predecessors.drain(1..1 + surplus);
+        self.origin.clock_lead = point.clock_lead;
         self.start_quarantine(point.quarantine_ms);
         self.end_all_sessions(point.floor);
         while self.has_deferred_queues() {

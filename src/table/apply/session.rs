@@ -22,7 +22,7 @@ pub const COMMAND_ENDS_MAX: usize = 1_024;
 /// How many locks these claims can have in total.
 const COMMAND_UNLOCKS_MAX: usize = 4_096;
 /// How many replies one command drops. If a sidecar acknowledges more at once, its next operations drop the rest.
-const DROPPED_REPLIES_MAX: u64 = 4_096;
+const DROPPED_REPLIES_MAX: usize = 4_096;
 
 impl Table {
     /// Opens a session, or finds the one that was opened with the same key.
@@ -251,7 +251,18 @@ impl Table {
             Operation::Delegate {
                 acquire,
                 block_size,
-            } => self.acquire(context, claim_ref(operation.seq), acquire, *block_size),
+            } => self.request_delegation(context, claim_ref(operation.seq), acquire, *block_size),
+            Operation::AcquireReserved {
+                acquire,
+                request,
+                waited_ms,
+            } => self.acquire_reserved(
+                context,
+                claim_ref(operation.seq),
+                acquire,
+                claim_ref(*request),
+                *waited_ms,
+            ),
             Operation::ReturnDelegation(request) => {
                 self.return_delegation(context, operation.session, operation.seq, request)
             }
@@ -289,7 +300,7 @@ impl Table {
         // The number of kept replies must not exceed [`REPLIES_MAX`], even if this takes more than
         // [`DROPPED_REPLIES_MAX`] steps.
         let overflow = session.last_seq.0.saturating_sub(REPLIES_MAX);
-        let limit = Seq((from.0 + DROPPED_REPLIES_MAX).max(overflow));
+        let limit = Seq((from.0 + self.rules.bound(DROPPED_REPLIES_MAX) as u64).max(overflow));
         let acked = acked.min(session.last_seq).min(limit);
         if acked <= from {
             return 0;
@@ -330,10 +341,11 @@ impl Table {
         self.drop_replies(id, Seq(u64::MAX));
         let (mut claims, mut locks) = (0, 0);
         while claims < COMMAND_ENDS_MAX
-            && locks < COMMAND_UNLOCKS_MAX
+            && locks < self.rules.bound(COMMAND_UNLOCKS_MAX)
             && let Some((claim, requests)) = self.next_ending_claim(id)
         {
-            claims += 1;
+            let is_exempt = self.rules.are_first() && self.waiting_claims.contains(&claim);
+            claims += usize::from(!is_exempt);
             locks += requests;
             self.end_silently(context, claim, cause);
         }

@@ -86,7 +86,8 @@ impl Table {
         if !self.needs_search(context, owner) {
             return DetectionResult::NoDeadlock;
         }
-        for limit in SEARCH_STEPS_MAX {
+        let graph_steps_max = self.rules.bound(GRAPH_STEPS_MAX);
+        for limit in SEARCH_STEPS_MAX.map(|limit| self.rules.bound(limit)) {
             let directions: [OwnerSearch; 2] =
                 [Self::transitive_blockers, Self::transitive_waiters];
             for search in directions {
@@ -97,7 +98,7 @@ impl Table {
                 let owners = search(self, owner, &mut budget);
                 context.budget.spend(budget.used());
                 let result =
-                    owners.and_then(|owners| self.check_owners(context, &owners, GRAPH_STEPS_MAX));
+                    owners.and_then(|owners| self.check_owners(context, &owners, graph_steps_max));
                 if let Some(result) = result {
                     return result;
                 }

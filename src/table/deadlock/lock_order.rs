@@ -78,13 +78,13 @@ impl Table {
             others.map(move |taken| (held, taken))
         });
         let seen: Vec<_> = pairs
-            .take(GRANT_EDGES_MAX)
+            .take(self.rules.bound(GRANT_EDGES_MAX))
             .map(|((before, held), (after, taken))| {
                 let edge = (before.clone(), after.clone());
                 (edge, sample(held, taken))
             })
             .collect();
-        let mut search = WorkBudget::with_limit(CYCLE_SEARCH_MAX);
+        let mut search = WorkBudget::with_limit(self.rules.bound(CYCLE_SEARCH_MAX));
         for (edge, sample) in seen {
             self.record_order_edge(context, &mut search, edge, sample);
         }

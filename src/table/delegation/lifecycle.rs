@@ -174,7 +174,7 @@ impl Table {
         };
         // A policy may have changed since the request.
         let requested_size = self.allowed_block_size(locks, *block);
-        let block = if requested_size > 0 {
+        let block = if requested_size > 0 && !self.would_pass_waiters(grant.claim, locks) {
             self.counters.reserve_tokens(requested_size.into())
         } else {
             None
@@ -188,6 +188,7 @@ impl Table {
             recall: Recall::None,
         };
         self.set_delegation_state(grant.claim, delegation_state);
+        self.add_details(grant.revision, |record| record.is_delegation = true);
         Some(DelegationGrant {
             grant: grant.clone(),
             block,
@@ -203,13 +204,14 @@ impl Table {
         if lock.queue.is_empty() || !lock.holders.any_needs_recall(asks_for_usage) {
             return;
         }
+        let recalls_max = self.rules.bound(COMMAND_RECALLS_MAX);
         let recalled = lock.holders.entries();
         let recalled = recalled.filter(|holder| holder.needs_recall(asks_for_usage));
         let mut recalled: Vec<ClaimRef> = recalled
             .map(|holder| holder.claim)
-            .take(COMMAND_RECALLS_MAX + 1)
+            .take(recalls_max + 1)
             .collect();
-        if recalled.len() > COMMAND_RECALLS_MAX {
+        if recalled.len() > recalls_max {
             recalled.pop();
             self.defer_queue(name, QueuePosition::LAST);
         }
@@ -272,7 +274,10 @@ impl Table {
             session,
             seq: Seq(u64::MAX),
         };
-        let room = ENTRY_RECALLS_MAX.saturating_sub(context.budget.used());
+        let room = self
+            .rules
+            .bound(ENTRY_RECALLS_MAX)
+            .saturating_sub(context.budget.used());
         let recalled: Vec<ClaimRef> = self
             .recalled_delegations
             .range(from..=to)

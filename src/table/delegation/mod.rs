@@ -1,4 +1,5 @@
 pub mod lifecycle;
 pub mod pending_tries;
+mod reserved_places;
 pub mod returns;
 pub mod token_blocks;

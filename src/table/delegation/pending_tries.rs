@@ -150,6 +150,9 @@ impl Table {
                 revision,
                 refusal,
             });
+            if self.rules.are_first() {
+                return; // the end of the claim has scheduled the next check of this lock
+            }
             // A waiter that this refusal made grantable must not be refused.
             self.serve_scheduled_queues(context);
         }

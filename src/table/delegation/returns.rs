@@ -19,6 +19,7 @@ use crate::state::lock_table::{CLAIM_IS_LIVE, owner_claim};
 use crate::state::lock_table::{
     ClaimRecord, ClaimStage, HistoryEvent, NewestTokens, StoredKey, Table,
 };
+use crate::state::record_details::saturate;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// The tokens and the mode of a delegation. The returned claims must match them. A sidecar that returns other claims is
@@ -133,6 +134,7 @@ impl Table {
             };
             let is_recorded = claim.info.claim_id != first_claim;
             revision = self.retain_claim(context, claim_ref, &locks[0], claim, is_recorded);
+            self.backdate(revision, returned, claim.granted_at_ms, claim.waited_ms);
         }
         if let Some(scope) = scope {
             self.record_reported_tokens(&locks[0], scope, returned);
@@ -176,7 +178,31 @@ impl Table {
             is_returned: true,
             ..EndDetails::new(EndCause::Released)
         };
-        self.end_claim(context, delegation, details);
+        let revision = self.end_claim(context, delegation, details);
+        let listed = returned.ended.len().min(ENDED_CLAIMS_MAX) + retained.len();
+        // The cluster has made the first grant, so the sidecar does not count it.
+        let unlisted = returned
+            .grant_count
+            .saturating_add(1)
+            .saturating_sub(listed as u64);
+        self.add_details(revision, |record| {
+            record.unlisted_grants = saturate(unlisted)
+        });
+    }
+
+    /// Gives the record of a local claim the time of its event, which is `at_ms` by the sidecar's clock.
+    fn backdate(
+        &mut self,
+        revision: Revision,
+        returned: &DelegationReturn,
+        at_ms: u64,
+        waited_ms: u64,
+    ) {
+        let age_ms = (returned.sent_at_ms > 0).then(|| returned.sent_at_ms.saturating_sub(at_ms));
+        self.add_details(revision, |record| {
+            record.time = record.time.earlier_by(age_ms);
+            record.waited_ms = saturate(waited_ms);
+        });
     }
 
     /// Records the newest tokens that the sidecar granted.
@@ -256,7 +282,9 @@ impl Table {
                     tokens: tokens.clone(),
                 };
                 let info = claim.info.clone();
-                self.append_record(context, delegation, info, locks.clone(), granted);
+                let revision =
+                    self.append_record(context, delegation, info, locks.clone(), granted);
+                self.backdate(revision, returned, claim.granted_at_ms, claim.waited_ms);
             }
             let is_last = index + 1 == returned.ended.len();
             let ended = HistoryEvent::Ended {
@@ -266,7 +294,10 @@ impl Table {
                 held_ms: Some(claim.held_ms),
                 note: if is_last { note.clone() } else { Arc::from("") },
             };
-            self.append_record(context, delegation, claim.info.clone(), locks, ended);
+            let revision =
+                self.append_record(context, delegation, claim.info.clone(), locks, ended);
+            let ended_at_ms = claim.granted_at_ms.saturating_add(claim.held_ms);
+            self.backdate(revision, returned, ended_at_ms, 0);
         }
     }
 
@@ -290,6 +321,7 @@ impl Table {
             value: None,
             // Locks whose policy limits claims are never delegated.
             quotas: Vec::new(),
+            reserved_arrivals: 0..0,
             stage: ClaimStage::Holding {
                 tokens: Arc::new([retained.token]),
                 granted_at: self.counters.revision,

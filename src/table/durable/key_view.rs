@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use crate::id::{ClaimId, LockName, Revision, Token};
 
-/// How many keys the commands of a client can use at once. The client can watch as many others.
-pub const KEYS_MAX: usize = 64;
+/// How many keys the commands of a client can use at once. The client can watch as many others. Redisson renews
+/// 100 locks with one script.
+pub const KEYS_MAX: usize = 128;
 
 /// Stands for the longest lease that the policies of a key allow.
 pub const LONGEST_TTL_MS: u32 = u32::MAX;
@@ -17,6 +18,10 @@ pub struct KeyView {
     /// Changes with the holder, the value and each renewal. 0 if nobody holds the lock.
     pub version: Revision,
     pub holder: Option<KeyHolder>,
+    /// The token of the last grant. 0 if the table does not remember the lock.
+    pub newest_token: u64,
+    /// Whether an operator has closed the lock.
+    pub is_closed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +41,10 @@ pub struct KeyHolder {
     pub is_value_reused: bool,
     /// Whether the lock is delegated to a sidecar, which may not use it.
     pub is_delegated: bool,
+    /// Whether the cluster knows [`crate::command::Change::Replace`].
+    pub is_replaceable: bool,
+    /// How much is left until a policy ends the hold, in milliseconds. The node fills it in.
+    pub hold_left_ms: Option<u32>,
 }
 
 /// The result of a transaction.

@@ -5,26 +5,53 @@
 //! to change, as a Lua script does in Redis.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::ended_ids::checksum;
 use super::key_view::{KeyHolder, KeyView, KeysReply};
 use super::lease::LeaseState;
 use crate::claim::{EndCause, LockRequest, Mode};
+use crate::collections::holders::Holder;
 use crate::command::{Change, Compare, LeaseRenewal, Take, Transaction};
 use crate::fleet::hash_slot::HashSlot;
 use crate::id::{ClaimId, ClaimRef, LockName, RenewalNumber, Revision};
 use crate::reply::{DurableReply, Refusal};
 use crate::state::apply_context::ApplyContext;
-use crate::state::lock_table::{ClaimStage, Table};
+use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimStage, HistoryEvent, Table};
+use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
+
+/// Compares or changes of a transaction that nodes of table version 1 can decode.
+const FIRST_TRANSACTION_ITEMS: usize = 128;
+
+impl Transaction {
+    /// The newest feature that a cluster needs to apply this.
+    pub fn needed_feature(&self) -> Feature {
+        let mut changes = self.changes.iter();
+        if changes.any(|change| matches!(change, Change::Replace { .. })) {
+            Feature::ReplacedValues
+        } else if self.compares.len().max(self.changes.len()) > FIRST_TRANSACTION_ITEMS {
+            Feature::LongTransactions
+        } else {
+            Feature::Transactions
+        }
+    }
+}
 
 impl Table {
     pub fn key_view(&self, name: &LockName) -> KeyView {
         let holder = self.key_holder(name);
+        let newest = self.lock(name).and_then(|lock| lock.newest_tokens.any);
+        let request = LockRequest {
+            name: name.clone(),
+            mode: Mode::Exclusive,
+        };
         KeyView {
             lock: name.clone(),
             version: holder.as_ref().map_or(Revision(0), |(version, _)| *version),
             holder: holder.map(|(_, holder)| holder),
+            newest_token: newest.map_or(0, |token| token.get()),
+            is_closed: self.closure_refusal(&[request]).is_some(),
         }
     }
 
@@ -66,6 +93,8 @@ impl Table {
             is_renewable: lease.is_some_and(|lease| lease.state == LeaseState::Renewable),
             is_value_reused: is_key && newest == before && !ignores_reused_values(),
             is_delegated: self.is_delegated(claim_ref),
+            is_replaceable: self.has(Feature::ReplacedValues),
+            hold_left_ms: None,
         };
         Some((lease.map_or(*granted_at, |it| it.changed_at), holder))
     }
@@ -112,13 +141,21 @@ impl Table {
                 let ended = self.ended_ids.get(id);
                 ended.is_some_and(|ended| ended.attempt == transaction.attempt)
             }
+            Change::Replace { id, .. } => {
+                let claim = self.durable_view(id);
+                claim.is_some_and(|claim| claim.attempt == transaction.attempt)
+            }
             Change::Renew { .. } => false,
         })
     }
 
     fn is_current(&self, compare: &Compare) -> bool {
-        let version = self.key_view(&compare.lock).version;
-        version == compare.version || (compare.version.0 == 0 && ignores_absent_keys())
+        let key = self.key_view(&compare.lock);
+        let was_taken = compare.newest_token.is_some_and(|it| key.newest_token > it);
+        if was_taken && self.has(Feature::ComparedTokens) {
+            return false;
+        }
+        key.version == compare.version || (compare.version.0 == 0 && ignores_absent_keys())
     }
 
     /// Why the changes are not possible. Checks all of them, because none may be applied alone.
@@ -135,6 +172,12 @@ impl Table {
                         released.push(claim);
                     }
                 }
+                Change::Replace { id, .. } => {
+                    if !self.is_replaceable(transaction, id) {
+                        let text = "the value of this claim cannot be replaced";
+                        return Some(Refusal::Invalid(text.into()));
+                    }
+                }
                 Change::Take(take) => {
                     let refusal = self.take_refusal(transaction, take, &released);
                     if refusal.is_some() {
@@ -145,6 +188,14 @@ impl Table {
         }
         self.pending_refusal(transaction)
             .or_else(|| self.joint_refusal(transaction))
+    }
+
+    fn is_replaceable(&self, transaction: &Transaction, id: &ClaimId) -> bool {
+        let claim = self.key_claim(transaction, id);
+        let lease = claim.and_then(|claim| self.leases.get(claim));
+        self.has(Feature::ReplacedValues)
+            && self.has_tokens(transaction.changes.len())
+            && lease.is_some_and(|lease| lease.state == LeaseState::Renewable)
     }
 
     /// A claim that awaits consent keeps its id, because it may still get its lock.
@@ -216,17 +267,26 @@ impl Table {
             match change {
                 Change::Take(take) => self.take_key(context, take),
                 Change::Renew { id, ttl_ms } => {
-                    let claim = self.key_claim(transaction, id);
-                    let renewal = claim.and_then(|claim| {
-                        Some(LeaseRenewal {
-                            claim,
-                            ttl_ms: *ttl_ms,
-                            based_on: self.leases.get(claim)?.number,
-                            value: None,
-                            is_last: false,
-                        })
-                    });
-                    renewal.and_then(|renewal| self.renew_lease(context, &renewal));
+                    if let Some(claim) = self.key_claim(transaction, id) {
+                        self.renew_key(context, claim, *ttl_ms, None);
+                    }
+                }
+                Change::Replace {
+                    id,
+                    value,
+                    ttl_ms,
+                    keeps_token,
+                } => {
+                    if let Some(claim) = self.key_claim(transaction, id)
+                        && let Some(lease) = self.leases.get_mut(claim)
+                    {
+                        // A resend finds the number.
+                        lease.attempt = transaction.attempt;
+                        if !keeps_token {
+                            self.replace_token(context, claim, value);
+                        }
+                        self.renew_key(context, claim, *ttl_ms, Some(value.clone()));
+                    }
                 }
                 Change::Release { id } => {
                     if let Some(claim) = self.key_claim(transaction, id)
@@ -241,6 +301,59 @@ impl Table {
         }
     }
 
+    fn renew_key(
+        &mut self,
+        context: &mut ApplyContext,
+        claim: ClaimRef,
+        ttl_ms: u32,
+        value: Option<Arc<str>>,
+    ) {
+        if let Some(lease) = self.leases.get(claim) {
+            let renewal = LeaseRenewal {
+                claim,
+                ttl_ms,
+                based_on: lease.number,
+                value,
+                is_last: false,
+            };
+            self.renew_lease(context, &renewal);
+        }
+    }
+
+    /// Another value may stand for another client, whose token must be greater.
+    fn replace_token(&mut self, context: &mut ApplyContext, claim_ref: ClaimRef, value: &str) {
+        let claim = self.claims.get_mut(&claim_ref).expect(CLAIM_IS_LIVE);
+        let ClaimStage::Holding { tokens, .. } = &mut claim.stage else {
+            return;
+        };
+        let Some(token) = self
+            .counters
+            .reserve_tokens(1)
+            .and_then(|block| block.first())
+        else {
+            return; // it was checked before
+        };
+        let ended = HistoryEvent::Ended {
+            tokens: std::mem::replace(tokens, [token].into()),
+            cause: EndCause::Released,
+            waited_ms: None,
+            held_ms: None,
+            note: "its value was replaced".into(),
+        };
+        let granted = HistoryEvent::Granted {
+            tokens: tokens.clone(),
+        };
+        let name = claim.locks[0].name.clone();
+        self.record_event(context, claim_ref, ended);
+        self.record_event(context, claim_ref, granted);
+        let lock = self.lock_or_insert(&name);
+        if let Some(holder) = lock.holders.remove(&claim_ref) {
+            lock.holders.insert(Holder { token, ..holder });
+        }
+        lock.newest_tokens.record_grant(Mode::Exclusive, token);
+        self.record_value(&name, value);
+    }
+
     fn take_key(&mut self, context: &mut ApplyContext, take: &Take) {
         let revision = self.next_revision();
         let claim = ClaimRef::durable(take.session, revision);
@@ -252,9 +365,13 @@ impl Table {
             lease.is_key = true;
         }
         let value = take.acquire.value.as_deref().unwrap_or_default();
+        self.record_value(&take.acquire.locks[0].name, value);
+    }
+
+    fn record_value(&mut self, name: &LockName, value: &str) {
         // 0 means that there is no value.
         let checksum = checksum(value).max(1);
-        let lock = self.lock_or_insert(&take.acquire.locks[0].name);
+        let lock = self.lock_or_insert(name);
         lock.value_checksums = [checksum, lock.value_checksums[0]];
     }
 

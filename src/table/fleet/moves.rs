@@ -6,6 +6,7 @@ use super::command::{FleetError, Handover, OpenSlot};
 use super::hash_slot::HashSlot;
 use super::placement::{Fleet, GivenAway, Slot, SlotReview, SlotState};
 use crate::claim::{EndCause, LockRequest};
+use crate::collections::lock_queue::QueuePosition;
 use crate::command::Closure;
 use crate::effect::Effect;
 use crate::id::{ClaimRef, LockName, Revision, Token};
@@ -15,7 +16,7 @@ use crate::state::lock_table::{NewestTokens, StoredKey, Table};
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many locks one command reviews.
-const REVIEWED_LOCKS_MAX: usize = 1_024;
+pub(super) const REVIEWED_LOCKS_MAX: usize = 1_024;
 
 impl Table {
     /// Why a claim over these locks is refused, if this cluster does not serve all of them. Counts the refusal if a slot is
@@ -133,9 +134,9 @@ impl Table {
             // It was removed meanwhile.
             return Err(FleetError::UnknownCluster(to.clone()));
         }
-        let is_in_use = self.placement.is_in_use(number)
-            || *review != SlotReview::Complete
-            || !self.closures.is_empty();
+        let is_in_use = *review != SlotReview::Complete
+            || !self.closures.is_empty()
+            || !self.clear_unused_slot(context, number);
         if is_in_use && !mutants::is_active(Mutant::UsedSlotGivenAway) {
             return Err(FleetError::InUse(number));
         }
@@ -293,12 +294,35 @@ impl Table {
         context.effects.push(Effect::ClosingSlotChanged(number));
     }
 
-    /// Refuses the waiting claims of a lock that is about to move, recalls its delegations, and asks its holders to leave.
+    /// Recalls the delegations of a lock that is about to move, and asks its holders to leave.
     /// Returns false if the budget of the command does not suffice.
     fn review_leaving_lock(&mut self, context: &mut ApplyContext, name: &LockName) -> bool {
         if self.delegation_count > 0 {
             self.recall_forbidden_delegations(context, name);
         }
+        if self.is_evicted(name) {
+            if !self.evict_lock(context, name) {
+                return false;
+            }
+        } else if self.contended_locks.contains(name) {
+            // The slot may have closed under the earlier table version, which did not serve the queue.
+            context.schedule_queue(name, QueuePosition::FIRST);
+            context.tries_to_check.insert(name.clone());
+        }
+        let Some(lock) = self.locks.get(name) else {
+            return true;
+        };
+        let holders: Vec<ClaimRef> = lock.holders.claims().copied().take(64).collect();
+        if let Some(notice) = self.move_notice(name) {
+            for holder in holders {
+                self.ask_to_leave(context, holder, &notice);
+            }
+        }
+        true
+    }
+
+    /// Refuses the waiting claims of a lock, and forgets it if it is free. Returns false if the budget does not suffice.
+    fn evict_lock(&mut self, context: &mut ApplyContext, name: &LockName) -> bool {
         while let Some(waiter) = self.locks.get(name).and_then(|lock| lock.queue.first()) {
             let waiter = waiter.claim;
             if !context.budget.has_remaining() {
@@ -312,15 +336,6 @@ impl Table {
             self.end_refused_waiter(context, waiter, refusal);
         }
         self.forget_if_idle(context, name);
-        let Some(lock) = self.locks.get(name) else {
-            return true;
-        };
-        let holders: Vec<ClaimRef> = lock.holders.claims().copied().take(64).collect();
-        if let Some(notice) = self.move_notice(name) {
-            for holder in holders {
-                self.ask_to_leave(context, holder, &notice);
-            }
-        }
         true
     }
 
@@ -352,7 +367,7 @@ impl Table {
 
     /// Removes a lock of a slot that leaves or arrives, if nobody uses it. If the command has changed the lock, the end of the
     /// command does this.
-    fn forget_if_idle(&mut self, context: &mut ApplyContext, name: &LockName) {
+    pub(super) fn forget_if_idle(&mut self, context: &mut ApplyContext, name: &LockName) {
         let lock = self.locks.get(name).filter(|lock| lock.is_idle());
         if let Some(lock) = lock
             && !context.changed_locks.contains(name)

@@ -96,7 +96,7 @@ pub struct MovedSlot {
     pub to: Option<Arc<str>>,
 }
 
-/// How far the locks of a closing slot were reviewed: waiting claims refused, delegations recalled, holders notified.
+/// How far the locks of a closing slot were reviewed: delegations recalled, holders notified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SlotReview {
     /// Continues after this lock. `None`: from the first lock on.
@@ -209,6 +209,12 @@ impl Placement {
         })
     }
 
+    /// Whether another cluster serves a lock, or will open its slot.
+    pub fn is_away(&self, lock: &LockName) -> bool {
+        let slot = self.slots.get(&HashSlot::of(lock.as_str()));
+        slot.is_some_and(|slot| matches!(slot.state, SlotState::Away { .. }))
+    }
+
     /// Whether no slot was ever closed or moved.
     pub(crate) fn serves_all_slots(&self) -> bool {
         self.slots.is_empty()
@@ -252,7 +258,7 @@ impl Placement {
         is_drained.then_some(slot)
     }
 
-    /// Whether the table has a lock of a closing slot. Such locks are removed when nobody uses them any more.
+    /// Whether the table has a lock of a closing slot. Free ones are removed before the slot leaves.
     pub(crate) fn is_in_use(&self, slot: HashSlot) -> bool {
         self.locks_of(slot, None).next().is_some()
     }

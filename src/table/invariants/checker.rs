@@ -365,6 +365,8 @@ fn counters_bound_all_numbers(table: &Table) -> Result<(), String> {
         })
     };
     for claim in table.claims.values() {
+        let last_reserved = claim.reserved_arrivals.end.saturating_sub(1);
+        bound("reserved arrival", last_reserved, counters.last_arrival)?;
         match &claim.stage {
             ClaimStage::Waiting { position, .. } => {
                 bound("arrival", position.arrival, counters.last_arrival)?

@@ -29,7 +29,8 @@ pub(crate) fn locks_of_other_clusters_are_unused(table: &Table) -> Result<(), St
     Ok(())
 }
 
-/// The index by slot has all locks, so that a slot with a lock in use is not given away. A closed slot has no waiting claims.
+/// The index by slot has all locks, so that a slot with a lock in use is not given away. A closed slot that does not
+/// drain has no waiting claims.
 pub(crate) fn closing_slots_are_reviewed(table: &Table) -> Result<(), String> {
     if table.placement().fleet().is_none() || !table.policy_reviews.is_empty() {
         return Ok(());
@@ -42,7 +43,11 @@ pub(crate) fn closing_slots_are_reviewed(table: &Table) -> Result<(), String> {
     })?;
     for (name, claim) in &table.claims {
         let is_waiting = matches!(claim.stage, ClaimStage::Waiting { .. });
-        for request in claim.locks.iter().filter(|_| is_waiting) {
+        for request in claim
+            .locks
+            .iter()
+            .filter(|it| is_waiting && table.is_evicted(&it.name))
+        {
             let slot = table.placement().slot(HashSlot::of(request.name.as_str()));
             let is_reviewed = matches!(
                 slot.state,

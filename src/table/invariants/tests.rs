@@ -80,6 +80,7 @@ fn claim_info(name: &str) -> ClaimInfo {
 
 fn claim(owner: &str, requests: &[(&str, Mode)], stage: ClaimStage) -> ClaimRecord {
     ClaimRecord {
+        reserved_arrivals: 0..0,
         info: claim_info(owner),
         locks: requests
             .iter()
@@ -279,6 +280,7 @@ fn history_record(event: HistoryEvent) -> HistoryRecord {
         claim: claim_ref(1, 1),
         info: claim_info("ann"),
         identity: "pod".into(),
+        details: Default::default(),
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn no_waiter_could_be_granted(table: &Table) -> Result<(), String> {
         let remaining = locks.any(|request| {
             // The waiting claims of a closed lock are refused, perhaps in a later command.
             is_closed(request.name.as_str())
-                || table.placement().is_closing(&request.name)
+                || table.placement().is_closing(&request.name) && table.next_slot_review().is_some()
                 || table.deferred_queues.get(&request.name).is_some()
         });
         ensure(!is_waiting || remaining || blocked.contains(name), || {

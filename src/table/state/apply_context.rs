@@ -1,6 +1,7 @@
 //! The state of the command that is being applied: its effects, its budget and its pending work.
 
 use super::lock_table::OwnerKey;
+use super::record_details::RecordTime;
 use crate::collections::lock_queue::QueuePosition;
 use crate::collections::small_set::SmallSet;
 use crate::collections::work_budget::WorkBudget;
@@ -10,6 +11,8 @@ use crate::id::{ClaimRef, LockName, Revision};
 pub(crate) struct ApplyContext {
     /// The log index of the command's entry.
     pub(crate) log_index: u64,
+    /// When the leader proposed the entry. Only for history.
+    pub(crate) time: RecordTime,
     pub(crate) effects: Vec<Effect>,
     /// Queues to serve, each from a position on, because a part of their lock became free.
     pub(crate) scheduled_queues: SmallSet<(LockName, QueuePosition)>,
@@ -36,6 +39,7 @@ impl ApplyContext {
     pub(crate) fn new(log_index: u64, budget: WorkBudget) -> Self {
         Self {
             log_index,
+            time: RecordTime::Unlogged,
             effects: Vec::new(),
             scheduled_queues: SmallSet::default(),
             changed_locks: SmallSet::default(),

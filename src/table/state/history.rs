@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use super::lock_table::{HistoryEvent, HistoryRecord, Table};
+use super::record_details::RecordDetails;
 use crate::claim::{ClaimInfo, EndCause, LockRequest, WaitEdge};
 use crate::id::{ClaimRef, Revision};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::CLAIM_IS_LIVE;
+use crate::version::Feature;
 
 /// How many records are kept unless an operator chose another number. The leader also drops old records, with
 /// [`crate::command::Command::TrimHistory`].
@@ -89,9 +91,13 @@ impl Table {
         let record = HistoryRecord {
             log_index: context.log_index,
             event,
+            details: RecordDetails {
+                time: context.time,
+                ..RecordDetails::default()
+            },
             locks,
             claim: claim_ref,
-            info,
+            info: self.rules.recorded_info(info),
             identity: self.identity_of(claim_ref),
         };
         if record.event.cycle().is_some() {
@@ -109,6 +115,15 @@ impl Table {
         revision
     }
 
+    /// Adds details to a record of the current command. Earlier records are stored already, and must not change.
+    pub(crate) fn add_details(&mut self, revision: Revision, add: impl FnOnce(&mut RecordDetails)) {
+        if self.has(Feature::RecordDetails)
+            && let Some(record) = self.history.get_mut(&revision)
+        {
+            add(&mut record.details);
+        }
+    }
+
     /// Sets how many records are kept, and drops those up to and including `up_to`.
     pub(crate) fn limit_history(
         &mut self,
@@ -122,7 +137,7 @@ impl Table {
 
     /// Drops the records up to and including `up_to` and those beyond the limit, [`COMMAND_TRIMS_MAX`] at most.
     pub(crate) fn trim_history(&mut self, context: &mut ApplyContext, up_to: Revision) {
-        for _ in 0..COMMAND_TRIMS_MAX {
+        for _ in 0..self.rules.bound(COMMAND_TRIMS_MAX) {
             let has_excess = self.has_excess_history();
             let oldest = self.history.first_entry();
             let Some(oldest) = oldest.filter(|oldest| has_excess || *oldest.key() <= up_to) else {

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::deferred_queues::{DeferredQueue, DeferredQueues};
@@ -25,7 +26,9 @@ use crate::id::{
 };
 use crate::lock_class::{LockClass, LockOrderEdge};
 use crate::reply::OperationReply;
+use crate::rules::Rules;
 use crate::state::delegation_state::DelegationState;
+use crate::state::record_details::RecordDetails;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// The replicated lock table. Equal logs give equal tables, byte for byte.
@@ -80,6 +83,8 @@ pub struct Table {
     pub(crate) abandoned_searches: u64,
     /// Not replicated: the steps of the current log entry.
     pub(crate) entry_budget: EntryBudget,
+    /// Not replicated: the rules of the command that is being applied.
+    pub(crate) rules: Rules,
     /// Not replicated: all changed objects except history records since the last [`Table::take_changes`].
     pub(crate) dirty_keys: BTreeSet<StoredKey>,
     /// Not replicated: the newest history record that [`Table::take_changes`] has returned.
@@ -169,6 +174,8 @@ pub struct Origin {
     pub predecessors: Vec<Arc<str>>,
     /// The revision of the last restore. Durable claims that were not renewed since are in jeopardy.
     pub restored_at: Revision,
+    /// How far the last restore was ahead of the [token clock](crate::token_floor).
+    pub clock_lead: u64,
 }
 
 /// The session of a sidecar, and its lease.
@@ -206,6 +213,8 @@ pub struct ClaimRecord {
     pub value: Option<Arc<str>>,
     /// The limits of claims for which this claim counts. Usually there are none.
     pub quotas: Vec<QuotaKey>,
+    /// Unused arrival numbers for the claims that wait at the sidecar. `0..0` unless a delegation was requested.
+    pub reserved_arrivals: Range<u64>,
     pub stage: ClaimStage,
 }
 
@@ -278,6 +287,7 @@ pub struct HistoryRecord {
     /// The log index of the entry.
     pub log_index: u64,
     pub event: HistoryEvent,
+    pub details: RecordDetails,
     /// The locks of the claim, with the mode of each.
     pub locks: Arc<[LockRequest]>,
     pub claim: ClaimRef,
@@ -429,6 +439,7 @@ impl PartialEq for Table {
             placement,
             abandoned_searches: _,
             entry_budget: _,
+            rules: _,
             dirty_keys: _,
             reported_revision: _,
             history_dropped: _,

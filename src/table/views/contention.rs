@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::claim::{ClaimInfo, LockRequest};
 use crate::id::LockName;
 
 /// How many locks one reply lists.
@@ -51,6 +52,8 @@ pub struct ContentionTotals {
     pub waits: u64,
     /// The number of claims that held a lock and ended.
     pub holds: u64,
+    /// The number of claims that did not want to wait, and found their lock in use.
+    pub refused_tries: u64,
     /// How often a lock was recalled from a sidecar.
     pub recalls: u64,
 }
@@ -73,6 +76,7 @@ pub struct ContendedLock {
     pub holds: u64,
     /// The total time for which claims held the lock.
     pub hold_time: Duration,
+    pub refused_tries: u64,
     /// How often the lock was recalled from a sidecar.
     pub recalls: u64,
     /// Some of the waits, newest first.
@@ -92,5 +96,21 @@ pub struct WaitSample {
     /// May be empty.
     pub trace_id: Arc<str>,
     /// How long ago the wait ended.
+    pub ended_ago: Duration,
+}
+
+/// Contention that changes nothing in the table: a series of refused tries, or a wait at a sidecar that ended without a
+/// grant. It is not replicated, because clients that poll would push everything else out of the history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailedAttempts {
+    pub lock: LockRequest,
+    /// The claim that waited, or the last try.
+    pub info: ClaimInfo,
+    /// Equal for the tries of one caller that one holder has blocked.
+    pub series: u64,
+    /// 0 for a wait.
+    pub refused_tries: u32,
+    /// The wait, or the time from the first try to the last.
+    pub duration: Duration,
     pub ended_ago: Duration,
 }

@@ -92,8 +92,8 @@ pub struct HistoryView {
     pub record: HistoryRecord,
     /// How many more locks of the claim are not listed, because the reader has no right to them.
     pub hidden_lock_count: u32,
-    /// When the node that answers applied the record, in milliseconds since 1970 by its wall clock, for people. `None`
-    /// if the node does not know it. The table itself knows no time.
+    /// When the event happened, in milliseconds since 1970, for people: the time in the record, or else when the node that
+    /// answers applied it. `None` if that is unknown.
     pub unix_ms: Option<u64>,
 }
 
@@ -102,9 +102,9 @@ impl HistoryView {
     pub fn new(revision: Revision, record: HistoryRecord) -> Self {
         Self {
             revision,
+            unix_ms: record.details.time.unix_ms(),
             record,
             hidden_lock_count: 0,
-            unix_ms: None,
         }
     }
 
@@ -136,9 +136,20 @@ pub struct TokenStatus {
     pub newest_token: Option<Token>,
 }
 
+/// Where records come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum HistorySource {
+    /// The replicated history.
+    #[default]
+    Table,
+    /// The [`super::contention::FailedAttempts`] in the memory of a node. They have numbers of their own as revisions.
+    Attempts,
+}
+
 /// Selects history records of all locks, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HistoryQuery {
+    pub source: HistorySource,
     /// Selects records with a lock whose name starts with this text, which may be empty.
     pub prefix: String,
     /// Selects newer records.
@@ -264,6 +275,9 @@ impl Table {
             up_to: query.after.max(self.counters().revision),
             has_more: false,
         };
+        if query.source != HistorySource::Table {
+            return page;
+        }
         let mut compared = 0; // a record can name 64 locks
         let newer = (Bound::Excluded(query.after), Bound::Unbounded);
         for (walked, (revision, record)) in self.history.range(newer).enumerate() {
@@ -315,7 +329,7 @@ impl Table {
         Some(HolderView {
             claim: claim_ref,
             info: claim.info.clone(),
-            identity: self.claim_identity(claim_ref),
+            identity: self.identity_of(claim_ref),
             mode: self.mode_of(claim_ref, lock)?,
             token: self.token_of(claim_ref, lock)?,
             metadata: claim.metadata.clone(),
@@ -329,7 +343,7 @@ impl Table {
         Some(WaiterView {
             claim: claim_ref,
             info: claim.info.clone(),
-            identity: self.claim_identity(claim_ref),
+            identity: self.identity_of(claim_ref),
             mode: self.mode_of(claim_ref, lock)?,
         })
     }
@@ -345,11 +359,6 @@ impl Table {
             .iter()
             .position(|request| request.name == *lock)?;
         tokens.get(index).copied()
-    }
-
-    fn claim_identity(&self, claim: ClaimRef) -> Arc<str> {
-        self.session(claim.session)
-            .map_or_else(|| Arc::from(""), |session| session.identity.clone())
     }
 }
 

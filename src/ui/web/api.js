@@ -39,5 +39,6 @@ async function send(path, options) {
   if (response.type === 'opaqueredirect') throw new NotLeaderError();
   const body = await response.json().catch(() => undefined);
   if (response.ok) return body;
-  throw new ApiError(body?.title ?? `HTTP status ${response.status}`, body?.detail);
+  const error = new ApiError(body?.title ?? `HTTP status ${response.status}`, body?.detail);
+  throw Object.assign(error, { status: response.status });
 }

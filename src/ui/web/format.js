@@ -5,11 +5,11 @@ import { el } from './dom.js';
 
 const integerFormat = new Intl.NumberFormat('en');
 
-/** `90 ms`, `1.2 s`, `3 min 4 s`, `2 h 5 min`, `3 d 4 h`. */
+/** `90 ms`, `1.2 s`, `3 min 4 s`, `2 h 5 min`, `3 d 4 h`. Rounds down, as the command line does. */
 export function formatDuration(ms) {
-  if (ms < 1_000) return `${Math.round(ms)} ms`;
-  if (ms < 59_950) return `${(ms / 1_000).toFixed(1)} s`;
-  const seconds = Math.round(ms / 1_000);
+  if (ms < 1_000) return `${Math.floor(ms)} ms`;
+  if (ms < 60_000) return `${(Math.floor(ms / 100) / 10).toFixed(1)} s`;
+  const seconds = Math.floor(ms / 1_000);
   if (seconds < 3_600) return inTwoUnits(seconds, 60, 'min', 's');
   const minutes = Math.floor(seconds / 60);
   return minutes < 1_440 ? inTwoUnits(minutes, 60, 'h', 'min') : inTwoUnits(Math.floor(minutes / 60), 24, 'd', 'h');
@@ -18,6 +18,15 @@ export function formatDuration(ms) {
 function inTwoUnits(value, factor, largeUnit, smallUnit) {
   const rest = value % factor;
   return `${Math.floor(value / factor)} ${largeUnit}` + (rest ? ` ${rest} ${smallUnit}` : '');
+}
+
+/** `2026-02-03 03:12:07.250`, in UTC like the logs and the command line. */
+export function formatTime(time) {
+  return new Date(time).toISOString().replace('T', ' ').slice(0, -1);
+}
+
+export function triesText(count) {
+  return `${formatInteger(count)} refused ${count === 1 ? 'try' : 'tries'}`;
 }
 
 export function formatInteger(number) {

@@ -1,5 +1,6 @@
 // Entry point: creates the panels and passes each overview from the server to all of them.
 
+import { setTraceUrl } from './claim-names.js';
 import { subscribeToOverviews } from './overview-stream.js';
 import { createClusterPanel } from './panels/cluster.js';
 import { createConsentsPanel } from './panels/consents.js';
@@ -13,6 +14,8 @@ import { createReplayBar } from './panels/replay.js';
 import { createSearch } from './panels/search.js';
 import { createSessionsPanel } from './panels/sessions.js';
 import { createSidecarPanel } from './panels/sidecar.js';
+import { setForbidden } from './panels/status-line.js';
+import { TimelinePanel } from './panels/timeline.js';
 import { createWaitGraphPanel } from './panels/wait-graph.js';
 
 const header = createHeader();
@@ -21,6 +24,7 @@ const panels = [
   header,
   createReplayBar(),
   createDrainDialog(header.showDrainStarted),
+  new TimelinePanel(),
   createLockPanel(),
   createConsentsPanel(),
   createClusterPanel(),
@@ -34,6 +38,8 @@ const panels = [
 
 function updatePanels(overview) {
   if (header.isPaused()) return;
+  setTraceUrl(overview.trace_url);
+  setForbidden(overview.forbidden === true);
   for (const panel of panels) {
     try {
       panel.update(overview);

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use crate::table::Table;
-use crate::table::fleet::command::{FleetCluster, SlotOwner};
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::fleet::placement::Placement;
+use sidelock_table::Table;
+use sidelock_table::fleet::command::{FleetCluster, SlotOwner};
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::Placement;
 
 /// The body of `GET /v1/fleet`: what one cluster knows.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Fleet)]
 pub struct FleetBody {
-    /// The name of the cluster in its fleet. Absent if it belongs to none.
+    /// The name of the cluster in its fleet. Null if it belongs to none.
     pub name: Option<String>,
     pub cluster_id: String,
     pub region: String,
@@ -34,6 +36,8 @@ pub struct FleetBody {
     /// Slots that are open here because an operator has moved them.
     pub slots_pinned: Vec<u16>,
     pub last_token: u64,
+    /// How far the last restore has put the tokens ahead of the clock. Earlier releases do not report it.
+    pub clock_lead: Option<u64>,
     pub revision: u64,
     pub locks_in_use: u64,
     pub claims_per_second: f64,
@@ -41,8 +45,9 @@ pub struct FleetBody {
 }
 
 /// A cluster of the fleet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = FleetCluster)]
 pub struct ClusterBody {
     pub id: String,
     #[serde(default)]
@@ -54,7 +59,7 @@ pub struct ClusterBody {
 }
 
 /// Consecutive slots with the same owner and epoch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SlotRange {
     pub first: u16,
@@ -64,7 +69,8 @@ pub struct SlotRange {
 }
 
 /// Claims combine locks of two slots, which can therefore not be in different clusters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = JointClaim)]
 pub struct JointClaimBody {
     pub slots: [u16; 2],
     /// An example.
@@ -105,6 +111,7 @@ impl FleetBody {
             slots_given_away: slot_numbers(is_given_away),
             slots_pinned: slot_numbers(is_pinned),
             last_token: counters.last_token,
+            clock_lead: Some(table.origin().clock_lead),
             revision: counters.revision.0,
             locks_in_use: (sizes.locks - sizes.free_locks) as u64,
             claims_per_second: 0.0,

@@ -1,26 +1,29 @@
 //! Parts that several messages about claims share.
 
+use std::sync::Arc;
+
 use super::error::{
     ConvertError, ConvertResult, FieldProblem, encode_tokens, invalid, parse_claim_id,
     parse_lock_name, parse_owner_id, parse_priority, parse_tokens, require,
 };
-use crate::table::claim::{ClaimInfo, ClaimSummary, EndCause, LockRequest, Mode};
-use crate::table::id::{ClaimRef, OwnerId, Revision, Seq, SessionId};
-use crate::table::reply::Grant;
-use crate::wire::v1;
+use crate::v1;
+use sidelock_table::claim::{AppInfo, ClaimInfo, ClaimSummary, EndCause, LockRequest, Mode};
+use sidelock_table::id::{ClaimRef, OwnerId, Revision, Seq, SessionId};
+use sidelock_table::reply::Grant;
 
 impl From<&ClaimInfo> for v1::ClaimInfo {
     fn from(info: &ClaimInfo) -> Self {
-        let is_own_owner = info.owner.as_str() == info.claim_id.as_str();
+        let is_own_owner = info.owner.stored() == info.claim_id.as_str();
         Self {
             claim_id: info.claim_id.to_string(),
             owner: if is_own_owner {
                 String::new()
             } else {
-                info.owner.to_string()
+                info.owner.stored().to_owned()
             },
             priority: info.priority.into(),
             trace_id: info.trace_id.to_string(),
+            app: info.app.as_deref().map(|app| Box::new(encode_app(app))),
         }
     }
 }
@@ -41,7 +44,28 @@ impl TryFrom<v1::ClaimInfo> for ClaimInfo {
             claim_id,
             priority: parse_priority("ClaimInfo.priority", info.priority)?,
             trace_id: info.trace_id.into(),
+            app: info.app.map(|app| Arc::new(decode_app(&app))),
         })
+    }
+}
+
+fn encode_app(app: &AppInfo) -> v1::AppInfo {
+    v1::AppInfo {
+        service: app.service.to_string(),
+        program: app.program.to_string(),
+        pid: app.pid,
+        thread: app.thread.to_string(),
+        call_site: app.call_site.to_string(),
+    }
+}
+
+fn decode_app(app: &v1::AppInfo) -> AppInfo {
+    AppInfo {
+        service: AppInfo::text(&app.service),
+        program: AppInfo::text(&app.program),
+        pid: app.pid,
+        thread: AppInfo::text(&app.thread),
+        call_site: AppInfo::text(&app.call_site),
     }
 }
 

@@ -2,11 +2,11 @@
 
 use super::claim::claim_ref;
 use super::error::{ConvertError, ConvertResult, FieldProblem, invalid, parse_claim_id, require};
-use crate::table::command::{ConsentRule, ConsentVote};
-use crate::table::durable::pending_consent::PendingConsent;
-use crate::table::id::{Revision, SessionId};
-use crate::table::reply::VoteReply;
-use crate::wire::v1;
+use crate::v1;
+use sidelock_table::command::{ConsentRule, ConsentVote};
+use sidelock_table::durable::pending_consent::PendingConsent;
+use sidelock_table::id::{Revision, SessionId};
+use sidelock_table::reply::VoteReply;
 
 impl From<&ConsentRule> for v1::ConsentRule {
     fn from(rule: &ConsentRule) -> Self {

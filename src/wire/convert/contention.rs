@@ -6,10 +6,10 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
     require,
 };
-use crate::table::views::contention::{
-    ContendedLock, ContentionTotals, ContentionView, TimeWindow, WaitSample,
+use crate::v1;
+use sidelock_table::views::contention::{
+    ContendedLock, ContentionTotals, ContentionView, FailedAttempts, TimeWindow, WaitSample,
 };
-use crate::wire::v1;
 
 pub(super) fn parse_window(word: &str) -> ConvertResult<TimeWindow> {
     match TimeWindow::parse(word) {
@@ -27,6 +27,7 @@ impl From<&ContentionView> for v1::Contention {
                 waits: view.totals.waits,
                 holds: view.totals.holds,
                 recalls: view.totals.recalls,
+                refused_tries: view.totals.refused_tries,
             }),
             locks: encode_all(&view.locks),
         }
@@ -45,6 +46,7 @@ impl TryFrom<v1::Contention> for ContentionView {
                 waits: total.waits,
                 holds: total.holds,
                 recalls: total.recalls,
+                refused_tries: total.refused_tries,
             },
             locks: decode_all(message.locks)?,
         })
@@ -64,6 +66,7 @@ impl From<&ContendedLock> for v1::ContendedLock {
             holds: lock.holds,
             held_us: to_micros(lock.hold_time),
             recalls: lock.recalls,
+            refused_tries: lock.refused_tries,
             samples: encode_all(&lock.samples),
         }
     }
@@ -84,6 +87,7 @@ impl TryFrom<v1::ContendedLock> for ContendedLock {
             holds: lock.holds,
             hold_time: Duration::from_micros(lock.held_us),
             recalls: lock.recalls,
+            refused_tries: lock.refused_tries,
             samples: lock.samples.into_iter().map(WaitSample::from).collect(),
         })
     }
@@ -114,6 +118,34 @@ impl From<v1::WaitSample> for WaitSample {
             trace_id: sample.trace_id.into(),
             ended_ago: Duration::from_micros(sample.ago_us),
         }
+    }
+}
+
+impl From<&FailedAttempts> for v1::FailedAttempts {
+    fn from(attempts: &FailedAttempts) -> Self {
+        Self {
+            lock: Some((&attempts.lock).into()),
+            info: Some((&attempts.info).into()),
+            series: attempts.series,
+            refused_tries: attempts.refused_tries,
+            duration_us: to_micros(attempts.duration),
+            ago_us: to_micros(attempts.ended_ago),
+        }
+    }
+}
+
+impl TryFrom<v1::FailedAttempts> for FailedAttempts {
+    type Error = ConvertError;
+
+    fn try_from(attempts: v1::FailedAttempts) -> ConvertResult<Self> {
+        Ok(Self {
+            lock: require("FailedAttempts.lock", attempts.lock)?.try_into()?,
+            info: require("FailedAttempts.info", attempts.info)?.try_into()?,
+            series: attempts.series,
+            refused_tries: attempts.refused_tries,
+            duration: Duration::from_micros(attempts.duration_us),
+            ended_ago: Duration::from_micros(attempts.ago_us),
+        })
     }
 }
 

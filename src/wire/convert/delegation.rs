@@ -5,12 +5,12 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_token,
     require,
 };
-use crate::table::command::{DelegationReturn, EndedClaim, Operation, RetainedClaim};
-use crate::table::id::{Revision, Seq, SessionId, Token, TokenBlock};
-use crate::table::reply::{DelegationGrant, OperationReply};
-use crate::table::state::delegation_state::{DelegationState, Recall, WaitReason};
-use crate::table::views::session_snapshot::DelegationSnapshot;
-use crate::wire::{disk, v1};
+use crate::{disk, v1};
+use sidelock_table::command::{DelegationReturn, EndedClaim, Operation, RetainedClaim};
+use sidelock_table::id::{Revision, Seq, SessionId, Token, TokenBlock};
+use sidelock_table::reply::{DelegationGrant, OperationReply};
+use sidelock_table::state::delegation_state::{DelegationState, Recall, WaitReason};
+use sidelock_table::views::session_snapshot::DelegationSnapshot;
 
 impl From<TokenBlock> for v1::TokenBlock {
     fn from(block: TokenBlock) -> Self {
@@ -45,6 +45,8 @@ impl From<&RetainedClaim> for v1::RetainedClaim {
             limit,
             token: retained.token.get(),
             metadata: retained.metadata.clone(),
+            waited_ms: retained.waited_ms,
+            granted_at_ms: retained.granted_at_ms,
             held_ms: retained.held_ms,
         }
     }
@@ -64,6 +66,8 @@ impl TryFrom<v1::RetainedClaim> for RetainedClaim {
             )?,
             token: parse_token("RetainedClaim.token", retained.token)?,
             metadata: retained.metadata,
+            waited_ms: retained.waited_ms,
+            granted_at_ms: retained.granted_at_ms,
             held_ms: retained.held_ms,
         })
     }
@@ -80,6 +84,7 @@ impl From<&EndedClaim> for v1::EndedClaim {
             token: end.token.get(),
             cause: v1::EndCause::from(end.cause).into(),
             waited_ms: end.waited_ms,
+            granted_at_ms: end.granted_at_ms,
             held_ms: end.held_ms,
         }
     }
@@ -95,6 +100,7 @@ impl TryFrom<v1::EndedClaim> for EndedClaim {
             token: parse_token("EndedClaim.token", end.token)?,
             cause: decode_end_cause("EndedClaim.cause", end.cause)?,
             waited_ms: end.waited_ms,
+            granted_at_ms: end.granted_at_ms,
             held_ms: end.held_ms,
         })
     }
@@ -107,6 +113,7 @@ impl From<&DelegationReturn> for v1::DelegationReturn {
             newest_token: returned.newest_token.map_or(0, Token::get),
             newest_exclusive_token: returned.newest_exclusive_token.map_or(0, Token::get),
             grant_count: returned.grant_count,
+            sent_at_ms: returned.sent_at_ms,
             retained: encode_all(&returned.retained),
             ended: encode_all(&returned.ended),
             more: returned.has_more,
@@ -130,6 +137,7 @@ impl TryFrom<v1::DelegationReturn> for DelegationReturn {
                 returned.newest_exclusive_token,
             )?,
             grant_count: returned.grant_count,
+            sent_at_ms: returned.sent_at_ms,
             retained: decode_all(returned.retained)?,
             ended: decode_all(returned.ended)?,
             has_more: returned.more,
@@ -165,6 +173,7 @@ pub(super) fn encode_operation(operation: &Operation) -> Option<v1::operation::O
             info: Some(info.into()),
         }),
         Operation::Acquire(_)
+        | Operation::AcquireReserved { .. }
         | Operation::Release(_)
         | Operation::SetValue { .. }
         | Operation::CloseSession

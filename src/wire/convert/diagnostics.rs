@@ -6,15 +6,15 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_claim_id,
     parse_lock_name, parse_owner_id, require,
 };
-use crate::table::claim::ClaimSummary;
-use crate::table::id::{ClaimId, LockName, Revision, SessionId};
-use crate::table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
-use crate::table::views::diagnostics::{
+use crate::v1;
+use sidelock_table::claim::ClaimSummary;
+use sidelock_table::id::{ClaimId, LockName, Revision, SessionId};
+use sidelock_table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
+use sidelock_table::views::diagnostics::{
     DeadlockView, DeclaredOrder, DiagnosticQuery, DiagnosticResult, HolderDetails, LockExplanation,
     LockOrderView, SessionSummary, SessionsView, WaitGraphView, WaiterDetails,
 };
-use crate::table::views::locks::{HolderView, LockView, WaiterView};
-use crate::wire::v1;
+use sidelock_table::views::locks::{HolderView, LockView, WaiterView};
 
 impl From<&DiagnosticQuery> for v1::DiagnosticQuery {
     fn from(query: &DiagnosticQuery) -> Self {
@@ -198,7 +198,7 @@ pub(super) fn encode_order_edge(
             held: sample.held.to_string(),
             taken: sample.taken.to_string(),
             claim_id: sample.claim_id.to_string(),
-            owner: sample.owner.to_string(),
+            owner: sample.owner.stored().to_owned(),
             identity: sample.identity.to_string(),
             revision: sample.revision.0,
         }),

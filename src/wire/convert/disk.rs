@@ -11,27 +11,28 @@ use super::error::{
     parse_lock_name, parse_session_key, parse_token, parse_tokens, require,
 };
 use super::fleet::{decode_fleet, encode_fleet};
+use super::policy::{decode_policies, encode_policies};
 use super::read::encode_history_record;
 use super::reply::{NodeAnswer, decode_operation_reply, encode_applied_reply};
-use crate::table::collections::lock_queue::QueuePosition;
-use crate::table::command::{BreakLock, Command};
-use crate::table::id::{
+use crate::{disk, v1};
+use sidelock_table::collections::lock_queue::QueuePosition;
+use sidelock_table::command::{BreakLock, Command};
+use sidelock_table::id::{
     ClaimRef, DelayNumber, Generation, RenewalNumber, Revision, Seq, SessionId, Token,
 };
-use crate::table::reply::{OperationReply, SequencedReply};
-use crate::table::state::deferred_queues::DeferredQueue;
-use crate::table::state::lock_table::{
+use sidelock_table::reply::{OperationReply, SequencedReply};
+use sidelock_table::state::deferred_queues::DeferredQueue;
+use sidelock_table::state::lock_table::{
     ClaimRecord, ClaimStage, Counters, LockDelay, NewestTokens, Origin, QuotaKey, Session,
     StoredKey, StoredObject,
 };
-use crate::table::version;
-use crate::table::views::locks::HistoryView;
-use crate::wire::{disk, v1};
+use sidelock_table::version;
+use sidelock_table::views::locks::HistoryView;
 
 /// The format of most log entries.
 const ENTRY_FORMAT: u32 = 1;
-/// The format of entries with [`Command::SetTableVersion`], and the newest that this version reads. It differs from
-/// format 1 only by its number, which makes release 0.1.0 refuse the entry.
+/// The format of entries with [`Command::SetTableVersion`] or migrated commands, and the newest that this version reads. It
+/// differs from format 1 only by its number, which makes release 0.1.0 refuse the entry.
 pub const NEWEST_ENTRY_FORMAT: u32 = 2;
 
 /// Stored bytes that this version cannot read.
@@ -45,16 +46,14 @@ pub enum StoredDataError {
     Malformed(#[from] ConvertError),
 }
 
-impl StoredDataError {
-    /// Whether a newer version of Sidelock has written the bytes.
-    pub fn is_newer(&self) -> bool {
-        matches!(self, Self::Malformed(error) if error.problem == FieldProblem::Newer)
-    }
-}
-
 /// The format of a log entry with these commands.
 pub fn entry_format(commands: &[Command]) -> u32 {
-    let needs_newest = |command: &Command| matches!(command, Command::SetTableVersion(_));
+    let needs_newest = |command: &Command| {
+        matches!(
+            command,
+            Command::SetTableVersion(_) | Command::FirstFormat(_)
+        )
+    };
     match commands.iter().any(needs_newest) {
         true => NEWEST_ENTRY_FORMAT,
         false => ENTRY_FORMAT,
@@ -65,6 +64,7 @@ pub fn entry_format(commands: &[Command]) -> u32 {
 pub fn encode_batch(commands: &[Command]) -> disk::Batch {
     disk::Batch {
         commands: encode_all(commands),
+        unix_ms: 0,
     }
 }
 
@@ -258,6 +258,7 @@ impl From<&Command> for disk::Command {
     fn from(command: &Command) -> Self {
         use disk::command::Command as Wire;
         let command = match command {
+            Command::FirstFormat(command) => Wire::FirstFormat(Box::new(command.as_ref().into())),
             Command::OpenSession(open) => Wire::OpenSession(open.into()),
             Command::Renew(renewals) => Wire::Renew(disk::Renewals {
                 renewals: encode_all(renewals),
@@ -287,6 +288,9 @@ impl From<&Command> for disk::Command {
                 prefix: prefix.to_string(),
                 policy: policy.as_ref().map(Into::into),
             }),
+            Command::ReplacePolicies(policies) => {
+                Wire::ReplacePolicies(encode_policies(policies.iter()))
+            }
             Command::Vote(vote) => Wire::Vote(vote.into()),
             Command::Transact(transaction) => Wire::Transact(transaction.as_ref().into()),
             Command::EndConsent { claim } => Wire::EndConsent(disk::EndConsent {
@@ -344,6 +348,7 @@ impl TryFrom<disk::Command> for Command {
             return invalid("Command.command", FieldProblem::Newer);
         };
         Ok(match command {
+            Wire::FirstFormat(command) => Self::FirstFormat(Box::new((*command).try_into()?)),
             Wire::OpenSession(open) => Self::OpenSession(open.try_into()?),
             Wire::Renew(renewals) => {
                 Self::Renew(renewals.renewals.into_iter().map(Into::into).collect())
@@ -367,6 +372,7 @@ impl TryFrom<disk::Command> for Command {
                 prefix: set.prefix.into(),
                 policy: set.policy.map(Into::into),
             },
+            Wire::ReplacePolicies(policies) => Self::ReplacePolicies(decode_policies(policies)?),
             Wire::Vote(vote) => Self::Vote(vote.try_into()?),
             Wire::Transact(transaction) => Self::Transact(Box::new(transaction.try_into()?)),
             Wire::EndConsent(end) => Self::EndConsent {
@@ -433,6 +439,7 @@ impl From<&Origin> for disk::Origin {
                 .map(ToString::to_string)
                 .collect(),
             restored_at: origin.restored_at.0,
+            clock_lead: origin.clock_lead,
         }
     }
 }
@@ -442,6 +449,7 @@ impl From<disk::Origin> for Origin {
         Self {
             predecessors: origin.predecessors.into_iter().map(Into::into).collect(),
             restored_at: Revision(origin.restored_at),
+            clock_lead: origin.clock_lead,
         }
     }
 }
@@ -534,6 +542,8 @@ impl From<&ClaimRecord> for disk::Claim {
             value: claim.value.as_deref().map(str::to_owned),
             stage: Some((&claim.stage).into()),
             quotas: claim.quotas.iter().map(encode_quota).collect(),
+            reserved_arrivals_start: claim.reserved_arrivals.start,
+            reserved_arrivals_end: claim.reserved_arrivals.end,
         }
     }
 }
@@ -560,6 +570,7 @@ impl TryFrom<disk::Claim> for ClaimRecord {
             value: claim.value.map(Arc::from),
             stage: require("Claim.stage", claim.stage)?.try_into()?,
             quotas: claim.quotas.into_iter().map(decode_quota).collect(),
+            reserved_arrivals: claim.reserved_arrivals_start..claim.reserved_arrivals_end,
         })
     }
 }

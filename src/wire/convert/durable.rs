@@ -10,14 +10,14 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, encode_tokens, invalid,
     parse_claim_id, parse_tokens, require,
 };
-use crate::table::claim::{ClaimSummary, EndCause};
-use crate::table::command::{ConsentVote, DurableRelease, LeaseRenewal, Take, Transaction};
-use crate::table::durable::ended_ids::EndedId;
-use crate::table::durable::lease::{Lease, LeaseState};
-use crate::table::durable::view::{DurableStage, DurableView, LeaveRequest};
-use crate::table::id::{ClaimId, ClaimRef, RenewalNumber, Revision, SessionId};
-use crate::table::reply::{DurableReply, Refusal};
-use crate::wire::{disk, v1};
+use crate::{disk, v1};
+use sidelock_table::claim::{ClaimSummary, EndCause};
+use sidelock_table::command::{ConsentVote, DurableRelease, LeaseRenewal, Take, Transaction};
+use sidelock_table::durable::ended_ids::EndedId;
+use sidelock_table::durable::lease::{Lease, LeaseState};
+use sidelock_table::durable::view::{DurableStage, DurableView, LeaveRequest};
+use sidelock_table::id::{ClaimId, ClaimRef, RenewalNumber, Revision, SessionId};
+use sidelock_table::reply::{DurableReply, Refusal};
 
 /// A request of a sidecar about a durable claim. The leader answers it with a [`DurableReply`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,14 +103,15 @@ impl TryFrom<v1::DurableRequest> for DurableRequest {
     }
 }
 
-/// A checksum by which the cluster recognises a repeated request. The trace, and whether the claim waits, are not part of what
-/// is claimed.
+/// A checksum by which the cluster recognises a repeated request. The trace, the app, and whether the claim waits, are not
+/// part of what is claimed.
 pub fn fingerprint(take: &Take) -> u64 {
     let mut take = v1::TakeDurable::from(take);
     if let Some(acquire) = &mut take.acquire {
         acquire.wait = false;
         acquire.info = acquire.info.take().map(|info| v1::ClaimInfo {
             trace_id: Default::default(),
+            app: None,
             ..info
         });
     }

@@ -1,6 +1,6 @@
 //! Conversion errors, and the checks that all conversions share.
 
-use crate::table::id::{
+use sidelock_table::id::{
     ClaimId, IdError, LockName, OwnerId, PRIORITY_MAX, SessionId, SessionKey, Token,
 };
 

@@ -6,11 +6,11 @@ use super::error::{
     ConvertError, ConvertResult, decode_all, encode_all, encode_tokens, parse_claim_id,
     parse_session_id, parse_tokens, require,
 };
-use crate::table::claim::ClaimSummary;
-use crate::table::effect::Effect;
-use crate::table::id::{ClaimRef, Generation, RenewalNumber, Revision, Seq, SessionId};
-use crate::table::views::session_snapshot::{ClaimSnapshot, SessionSnapshot};
-use crate::wire::v1;
+use crate::v1;
+use sidelock_table::claim::ClaimSummary;
+use sidelock_table::effect::Effect;
+use sidelock_table::id::{ClaimRef, Generation, RenewalNumber, Revision, Seq, SessionId};
+use sidelock_table::views::session_snapshot::{ClaimSnapshot, SessionSnapshot};
 
 /// The event for an effect, and the session that receives it. `None` for effects that no session receives, such as
 /// timers.

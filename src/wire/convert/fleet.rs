@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::error::{ConvertError, ConvertResult, FieldProblem, invalid, parse_lock_name, require};
-use crate::table::fleet::command::FleetCluster;
-use crate::table::fleet::command::{FleetCommand, FleetUpdate, OpenSlot, SlotOwner};
-use crate::table::fleet::hash_slot::HashSlot;
-use crate::table::fleet::placement::{
+use crate::{disk, v1};
+use sidelock_table::fleet::command::FleetCluster;
+use sidelock_table::fleet::command::{FleetCommand, FleetUpdate, OpenSlot, SlotOwner};
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::{
     Fleet, GivenAway, JointClaim, MovedSlot, Placement, Slot, SlotReview, SlotState,
 };
-use crate::table::id::Revision;
-use crate::wire::{disk, v1};
+use sidelock_table::id::Revision;
 
 /// What a cluster tells sidecars about its fleet. `None` if it belongs to none.
 pub fn encode_placement(placement: &Placement) -> Option<v1::Fleet> {

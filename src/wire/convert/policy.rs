@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::error::{ConvertResult, require};
-use crate::table::command::{Closure, Policy, PolicySet};
-use crate::table::id::Revision;
-use crate::wire::{disk, v1};
+use crate::{disk, v1};
+use sidelock_table::Table;
+use sidelock_table::command::{Closure, Policy, PolicySet};
+use sidelock_table::id::Revision;
 
 pub fn encode_policies<'a>(
     policies: impl Iterator<Item = (&'a Arc<str>, &'a Policy)>,
@@ -98,5 +99,17 @@ impl From<disk::Closure> for Closure {
             since: Revision(closure.since),
             is_revoking: closure.is_revoking,
         }
+    }
+}
+
+/// The locks whose holders are asked to leave.
+pub fn encode_closed_locks(table: &Table) -> v1::ClosedLocks {
+    let slots = table.placement().closing_slots();
+    v1::ClosedLocks {
+        prefixes: table
+            .closures()
+            .map(|(prefix, _)| prefix.to_string())
+            .collect(),
+        slots: slots.map(|(slot, _)| slot.number().into()).collect(),
     }
 }

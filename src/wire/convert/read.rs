@@ -5,15 +5,16 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, encode_tokens, invalid,
     parse_lock_name, parse_token, parse_tokens, require,
 };
-use crate::table::claim::{ClaimSummary, LockRequest, Mode};
-use crate::table::id::Revision;
-use crate::table::reply::BreakReply;
-use crate::table::state::lock_table::{HistoryEvent, HistoryRecord};
-use crate::table::views::locks::{
+use crate::v1;
+use sidelock_table::claim::{ClaimSummary, LockRequest, Mode};
+use sidelock_table::id::Revision;
+use sidelock_table::reply::BreakReply;
+use sidelock_table::state::lock_table::{HistoryEvent, HistoryRecord};
+use sidelock_table::state::record_details::{RecordDetails, RecordTime};
+use sidelock_table::views::locks::{
     HistoryView, HolderView, ListQuery, LockStateFilter, LockView, PAGE_MAX, TokenStatus,
     WaiterView,
 };
-use crate::wire::v1;
 
 /// The message value of a filter.
 pub fn encode_lock_state(filter: Option<LockStateFilter>) -> v1::LockState {
@@ -164,6 +165,8 @@ pub(super) fn encode_history_record(
         event: Some((&record.event).into()),
         hidden_lock_count: 0,
         unix_ms: 0,
+        // Without details, the bytes are those of earlier releases.
+        details: (record.details != RecordDetails::default()).then(|| record.details.into()),
     }
 }
 
@@ -179,12 +182,45 @@ impl TryFrom<v1::HistoryRecord> for HistoryView {
             record: HistoryRecord {
                 log_index: record.log_index,
                 event: require("HistoryRecord.event", record.event)?.try_into()?,
+                details: record.details.map(Into::into).unwrap_or_default(),
                 locks: decode_all(record.locks)?,
                 claim: claim.claim,
                 info: claim.info,
                 identity: claim.identity,
             },
         })
+    }
+}
+
+impl From<RecordDetails> for v1::RecordDetails {
+    fn from(details: RecordDetails) -> Self {
+        Self {
+            unix_ms: match details.time {
+                RecordTime::Unlogged => None,
+                RecordTime::Unknown => Some(0),
+                RecordTime::At(unix_ms) => Some(unix_ms),
+            },
+            waited_ms: details.waited_ms,
+            unlisted_grants: details.unlisted_grants,
+            refused_tries: details.refused_tries,
+            is_delegation: details.is_delegation,
+        }
+    }
+}
+
+impl From<v1::RecordDetails> for RecordDetails {
+    fn from(details: v1::RecordDetails) -> Self {
+        Self {
+            time: match details.unix_ms {
+                None => RecordTime::Unlogged,
+                Some(0) => RecordTime::Unknown,
+                Some(unix_ms) => RecordTime::At(unix_ms),
+            },
+            waited_ms: details.waited_ms,
+            unlisted_grants: details.unlisted_grants,
+            refused_tries: details.refused_tries,
+            is_delegation: details.is_delegation,
+        }
     }
 }
 

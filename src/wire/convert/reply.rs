@@ -6,10 +6,10 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
     require,
 };
-use crate::table::claim::{ClaimSummary, WaitEdge};
-use crate::table::id::{RenewalNumber, Revision, Seq, SessionId};
-use crate::table::reply::{OperationReply, PreviousState, Refusal, RenewalReply, SequencedReply};
-use crate::wire::v1;
+use crate::v1;
+use sidelock_table::claim::{ClaimSummary, WaitEdge};
+use sidelock_table::id::{RenewalNumber, Revision, Seq, SessionId};
+use sidelock_table::reply::{OperationReply, PreviousState, Refusal, RenewalReply, SequencedReply};
 
 /// The reply of a node to a renewal or an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]

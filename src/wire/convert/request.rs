@@ -6,11 +6,11 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
     parse_session_key, require,
 };
-use crate::table::command::{
+use crate::v1;
+use sidelock_table::command::{
     Acquire, OpenSession, Operation, Release, Renewal, SequencedOperation,
 };
-use crate::table::id::{Generation, RenewalNumber, Seq, SessionId};
-use crate::wire::v1;
+use sidelock_table::id::{Generation, RenewalNumber, Seq, SessionId};
 
 impl From<&OpenSession> for v1::OpenSession {
     fn from(open: &OpenSession) -> Self {
@@ -72,8 +72,21 @@ impl From<&SequencedOperation> for v1::Operation {
             seq: operate.seq.0,
             acked: operate.acked.0,
             traceparent: String::new(),
+            tracestate: String::new(),
+            reserved_by: if let Operation::AcquireReserved { request, .. } = &operate.operation {
+                request.0
+            } else {
+                0
+            },
+            waited_ms: if let Operation::AcquireReserved { waited_ms, .. } = &operate.operation {
+                *waited_ms
+            } else {
+                0
+            },
             operation: match &operate.operation {
-                Operation::Acquire(acquire) => Some(Wire::Acquire(acquire.into())),
+                Operation::Acquire(acquire) | Operation::AcquireReserved { acquire, .. } => {
+                    Some(Wire::Acquire(acquire.into()))
+                }
                 Operation::Release(release) => Some(Wire::Release(release.into())),
                 Operation::SetValue { claim, value } => Some(Wire::SetValue(v1::SetValue {
                     claim: claim.0,
@@ -104,6 +117,11 @@ impl TryFrom<v1::Operation> for SequencedOperation {
             seq: Seq(operation.seq),
             acked: Seq(operation.acked),
             operation: match require("Operation.operation", operation.operation)? {
+                Wire::Acquire(acquire) if operation.reserved_by > 0 => Operation::AcquireReserved {
+                    acquire: acquire.try_into()?,
+                    request: Seq(operation.reserved_by),
+                    waited_ms: operation.waited_ms,
+                },
                 Wire::Acquire(acquire) => Operation::Acquire(acquire.try_into()?),
                 Wire::Release(release) => Operation::Release(release.try_into()?),
                 Wire::SetValue(set) => Operation::SetValue {

@@ -4,10 +4,10 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_claim_id,
     parse_lock_name, parse_token, require,
 };
-use crate::table::command::{Change, Compare, Transaction};
-use crate::table::durable::key_view::{KEYS_MAX, KeyHolder, KeyView, KeysReply};
-use crate::table::id::{Revision, SessionId};
-use crate::wire::v1;
+use crate::v1;
+use sidelock_table::command::{Change, Compare, Transaction};
+use sidelock_table::durable::key_view::{KEYS_MAX, KeyHolder, KeyView, KeysReply};
+use sidelock_table::id::{Revision, SessionId};
 
 impl From<&Transaction> for v1::KeyTransaction {
     fn from(transaction: &Transaction) -> Self {
@@ -43,6 +43,7 @@ impl From<&Compare> for v1::KeyCompare {
         Self {
             lock: compare.lock.to_string(),
             version: compare.version.0,
+            newest_token: compare.newest_token,
         }
     }
 }
@@ -54,6 +55,7 @@ impl TryFrom<v1::KeyCompare> for Compare {
         Ok(Self {
             lock: parse_lock_name("KeyCompare.lock", &compare.lock)?,
             version: Revision(compare.version),
+            newest_token: compare.newest_token,
         })
     }
 }
@@ -66,6 +68,17 @@ impl From<&Change> for v1::KeyChange {
             Change::Renew { id, ttl_ms } => Wire::Renew(v1::RenewKey {
                 id: id.to_string(),
                 ttl_ms: *ttl_ms,
+            }),
+            Change::Replace {
+                id,
+                value,
+                ttl_ms,
+                keeps_token,
+            } => Wire::Replace(v1::ReplaceKey {
+                id: id.to_string(),
+                ttl_ms: *ttl_ms,
+                value: value.to_string(),
+                keeps_token: *keeps_token,
             }),
             Change::Release { id } => Wire::Release(id.to_string()),
         };
@@ -88,6 +101,15 @@ impl TryFrom<v1::KeyChange> for Change {
             Wire::Renew(renew) => Self::Renew {
                 id: parse_claim_id("RenewKey.id", &renew.id)?,
                 ttl_ms: renew.ttl_ms,
+            },
+            Wire::Replace(v1::ReplaceKey { ttl_ms: 0, .. }) => {
+                return invalid("ReplaceKey.ttl_ms", FieldProblem::Range);
+            }
+            Wire::Replace(replace) => Self::Replace {
+                id: parse_claim_id("ReplaceKey.id", &replace.id)?,
+                value: replace.value.into(),
+                ttl_ms: replace.ttl_ms,
+                keeps_token: replace.keeps_token,
             },
             Wire::Release(id) => Self::Release {
                 id: parse_claim_id("KeyChange.release", &id)?,
@@ -130,10 +152,14 @@ impl From<&KeyView> for v1::Key {
             renewable: holder.is_renewable,
             value_reused: holder.is_value_reused,
             delegated: holder.is_delegated,
+            replaceable: holder.is_replaceable,
+            hold_left_ms: holder.hold_left_ms,
         });
         Self {
             lock: key.lock.to_string(),
             version: key.version.0,
+            newest_token: key.newest_token,
+            closed: key.is_closed,
             holder,
         }
     }
@@ -157,11 +183,15 @@ impl TryFrom<v1::Key> for KeyView {
                 is_renewable: holder.renewable,
                 is_value_reused: holder.value_reused,
                 is_delegated: holder.delegated,
+                is_replaceable: holder.replaceable,
+                hold_left_ms: holder.hold_left_ms,
             })
         });
         Ok(Self {
             lock: parse_lock_name("Key.lock", &key.lock)?,
             version: Revision(key.version),
+            newest_token: key.newest_token,
+            is_closed: key.closed,
             holder: holder.transpose()?,
         })
     }

@@ -31,9 +31,9 @@ func main() {
 }
 
 func lead(address string, steps *int) error {
-	// Everybody can read the value: GET /v1/locks/leader%2Fexample
-	request := sidelock.Request{Lock: "leader/example", Wait: time.Hour, Value: address}
-	lock, err := sidelock.New("").Lock(context.Background(), request)
+	// Everybody can read the leader's address, with Leader or Observe.
+	election := sidelock.New("").Election("leader/example")
+	lock, err := election.Campaign(context.Background(), address)
 	if err != nil {
 		return err
 	}
@@ -42,5 +42,5 @@ func lead(address string, steps *int) error {
 		time.Sleep(100 * time.Millisecond) // one step of the work; send the token with all that it writes
 		*steps--
 	}
-	return lock.Release()
+	return election.Resign()
 }

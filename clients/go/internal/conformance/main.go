@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"time"
@@ -25,25 +26,39 @@ type step struct {
 	WaitMs    int64 `json:"wait_ms"`
 	TTLMs     int64 `json:"ttl_ms"`
 	Fields    json.RawMessage
+
+	Forever, Reentrant, Parallel bool
+	HolderInfo                   *bool `json:"holder_info"`
+	Traceparent, Inner, Value    string
+	Count                        int
+	FencingToken                 int64 `json:"fencing_token"`
 }
 
 type answer = map[string]any
 
 var (
-	locks = map[string]*sidelock.Lock{}
-	begun = map[string]chan func() (answer, error){}
+	locks   = map[string]*sidelock.Lock{}
+	cancels = map[string]func(){}
+	many    = map[string][]*sidelock.Lock{}
+	begun   = map[string]chan func() (answer, error){}
 )
 
 func (s step) client() *sidelock.Client {
 	client := sidelock.New(s.URL)
 	client.TokenFile = s.TokenFile
+	client.NoHolderInfo = s.HolderInfo != nil && !*s.HolderInfo
+	client.InjectTrace = func(_ context.Context, header http.Header) { header.Set("traceparent", s.Traceparent) }
 	return client
 }
 
 func (s step) ttl() time.Duration { return time.Duration(s.TTLMs) * time.Millisecond }
 
-func take(s step) func() (answer, error) {
+func (s step) request() sidelock.Request {
 	request := sidelock.Request{Lock: s.Lock, Wait: time.Duration(s.WaitMs) * time.Millisecond, TTL: s.ttl()}
+	request.Reentrant = s.Reentrant
+	if s.Forever {
+		request.Wait = sidelock.Forever
+	}
 	if s.Fields != nil {
 		if err := json.Unmarshal(s.Fields, &request); err != nil {
 			panic(err)
@@ -52,16 +67,30 @@ func take(s step) func() (answer, error) {
 	for _, name := range s.Locks {
 		request.Locks = append(request.Locks, sidelock.LockSpec{Name: name})
 	}
-	return hold(s, func() (*sidelock.Lock, error) { return s.client().Lock(context.Background(), request) })
+	return request
 }
 
-func hold(s step, take func() (*sidelock.Lock, error)) func() (answer, error) {
-	lock, err := take()
+func (s step) lock(ctx context.Context) (*sidelock.Lock, error) {
+	return s.client().Lock(ctx, s.request())
+}
+
+func begin(s step, take func(context.Context) (*sidelock.Lock, error)) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan func() (answer, error), 1)
+	begun[s.As], cancels[s.As] = done, cancel
+	go func() { done <- s.hold(take(ctx)) }()
+}
+
+func (s step) hold(lock *sidelock.Lock, err error) func() (answer, error) {
 	return func() (answer, error) {
 		if err != nil {
 			return nil, err
 		}
+		if lock == nil {
+			return answer{"ok": true, "none": true}, nil
+		}
 		locks[s.As] = lock
+		watch(s.As, lock)
 		names := []string{}
 		for name := range lock.Tokens {
 			names = append(names, name)
@@ -74,16 +103,45 @@ func play(s step) (answer, error) {
 	ok := answer{"ok": true}
 	switch s.Do {
 	case "lock":
-		return take(s)()
+		return s.hold(s.lock(context.Background()))()
+	case "try":
+		return s.hold(s.client().TryLock(context.Background(), s.request()))()
 	case "begin":
-		done := make(chan func() (answer, error), 1)
-		begun[s.As] = done
-		go func() { done <- take(s) }()
+		begin(s, s.lock)
+	case "cancel":
+		cancels[s.As]()
+		if _, err := (<-begun[s.As])(); err == nil {
+			return ok, locks[s.As].Release()
+		}
+	case "nest":
+		return nest(s)
+	case "go-on":
+		paused[s.As] <- struct{}{}
+	case "many":
+		for number := range s.Count {
+			request := s.request()
+			request.Lock = fmt.Sprintf("%s/%d", s.Lock, number)
+			lock, err := s.client().Lock(context.Background(), request)
+			if err != nil {
+				return nil, err
+			}
+			many[s.As] = append(many[s.As], lock)
+		}
+	case "release-many":
+		for _, lock := range many[s.As] {
+			if err := lock.Release(); err != nil {
+				return nil, err
+			}
+		}
 	case "join":
 		return (<-begun[s.As])()
 	case "check":
 		left := float64(time.Until(locks[s.As].Deadline()).Microseconds()) / 1000
-		return answer{"ok": true, "safe_for_ms": left}, locks[s.As].Check()
+		var token int64
+		for _, each := range locks[s.As].Tokens {
+			token = max(token, each)
+		}
+		return answer{"ok": true, "safe_for_ms": left, "token": token}, locks[s.As].Check()
 	case "release":
 		return ok, locks[s.As].Release()
 	case "lost":
@@ -92,7 +150,7 @@ func play(s step) (answer, error) {
 		return ok, locks[s.As].Renew(context.Background(), s.ttl())
 	case "take-over":
 		id := locks[s.Of].ClaimID
-		return hold(s, func() (*sidelock.Lock, error) { return s.client().Renew(context.Background(), id, s.ttl()) })()
+		return s.hold(s.client().Renew(context.Background(), id, s.ttl()))()
 	case "leave": // a lock has no end of its own
 	case "release-by-id":
 		return ok, s.client().Release(locks[s.As].ClaimID)
@@ -100,6 +158,8 @@ func play(s step) (answer, error) {
 		command := exec.Command("sleep", "600")
 		err := command.Start()
 		return answer{"pid": command.Process.Pid}, err
+	default:
+		return playLeaders(s)
 	}
 	return ok, nil
 }
@@ -126,12 +186,9 @@ func main() {
 			panic(err)
 		}
 		said, err := play(s)
-		if s.Do == "lock" && err == nil {
-			watch(s.As, locks[s.As])
-		}
 		var refused *sidelock.LockError
 		if errors.As(err, &refused) {
-			said = answer{"code": refused.Code, "retryable": refused.Retryable}
+			said = answer{"code": refused.Code, "retryable": refused.Retryable, "detail": err.Error()}
 		} else if err != nil {
 			said = answer{"code": err.Error()}
 		}

@@ -11,7 +11,8 @@ metadata:
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "core") | nindent 4 }}
 spec:
-  minAvailable: {{ include "sidelock.quorum" . }}
+  # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
+  minAvailable: 51%
   selector:
     matchLabels:
       {{- include "sidelock.selector" (dict "root" . "component" "core") | nindent 6 }}

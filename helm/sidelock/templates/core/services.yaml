@@ -14,13 +14,7 @@ spec:
   type: ClusterIP
   selector:
     {{- include "sidelock.selector" (dict "root" . "component" "core") | nindent 4 }}
-  ports:
-    - name: grpc
-      port: 5626
-      targetPort: grpc
-    - name: http
-      port: 5627
-      targetPort: http
+  {{- include "sidelock.servicePorts" . | nindent 2 }}
 ---
 apiVersion: v1
 kind: Service
@@ -37,10 +31,4 @@ spec:
   publishNotReadyAddresses: true
   selector:
     {{- include "sidelock.selector" (dict "root" . "component" "core") | nindent 4 }}
-  ports:
-    - name: grpc
-      port: 5626
-      targetPort: grpc
-    - name: http
-      port: 5627
-      targetPort: http
+  {{- include "sidelock.servicePorts" . | nindent 2 }}

@@ -3,6 +3,7 @@
 {{- $core := .Values.core -}}
 {{- $name := include "sidelock.core" . -}}
 {{- $scheme := include "sidelock.scheme" . -}}
+{{- $hasKeyFile := and .Values.tokens.enabled (ne .Values.tokens.source "discovery") -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -15,6 +16,7 @@ spec:
   serviceName: {{ include "sidelock.nodes" . }}
   # Start all nodes at once: the cluster forms only when all of them are there, and before that none is ready. Updates
   # still restart one node at a time and wait until it is ready, which means that it knows a leader and is not far behind.
+  # `updateStrategy` is left to the keeper, which pauses updates while a node is down.
   podManagementPolicy: Parallel
   minReadySeconds: 5
   # A node that returns gets its volume back. Kubernetes must not delete volumes, because it cannot know whether a node has
@@ -31,6 +33,9 @@ spec:
         {{- include "sidelock.podLabels" (dict "root" . "component" "core" "more" $core.podLabels) | nindent 8 }}
       annotations:
         kubectl.kubernetes.io/default-container: core
+        {{- with .Values.telemetry.ca }}
+        sidelock.dev/otlp-ca: {{ . | quote }}
+        {{- end }}
         {{- with $core.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -80,9 +85,13 @@ spec:
             {{- else }}
             - --insecure-plaintext
             {{- end }}
-            {{- if .Values.tokens.enabled }}
+            {{- if $hasKeyFile }}
             - --token-jwks=/etc/sidelock/tokens/jwks.json
             - --token-issuer=$(TOKEN_ISSUER)
+            {{- else if .Values.tokens.enabled }}
+            - {{ printf "--token-issuer=%s" .Values.tokens.issuer | quote }}
+            {{- end }}
+            {{- if .Values.tokens.enabled }}
             - --token-audience={{ .Values.tokens.audience }}
             {{- end }}
           # These variables also configure `sidelock cluster` when somebody runs it in this container.
@@ -101,7 +110,7 @@ spec:
             - name: SIDELOCK_TLS_CA
               value: /etc/sidelock/tls/ca.crt
             {{- end }}
-            {{- if .Values.tokens.enabled }}
+            {{- if $hasKeyFile }}
             - name: TOKEN_ISSUER
               valueFrom:
                 configMapKeyRef:
@@ -112,11 +121,8 @@ spec:
             - name: SIDELOCK_LOG
               value: {{ . | quote }}
             {{- end }}
-            {{- with .Values.telemetry.otlpEndpoint }}
-            - name: OTEL_EXPORTER_OTLP_ENDPOINT
-              value: {{ . | quote }}
-            - name: OTEL_EXPORTER_OTLP_PROTOCOL
-              value: {{ $.Values.telemetry.otlpProtocol }}
+            {{- with include "sidelock.telemetryEnv" . | trim }}
+            {{- . | nindent 12 }}
             {{- end }}
             {{- range $core.env }}
             - name: {{ .name }}
@@ -153,18 +159,17 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
-          # Hand over the leadership before the pod's address disappears. On nodes that do not lead, this command fails, and
-          # Kubernetes reports a FailedPreStopHook event. The event is harmless.
-          lifecycle:
-            preStop:
-              exec:
-                command: [/sidelock, cluster, transfer]
           {{- with $core.resources }}
           resources:
             {{- toYaml . | nindent 12 }}
           {{- end }}
           {{- include "sidelock.containerSecurity" . | nindent 10 }}
           volumeMounts:
+            {{- if .Values.telemetry.ca }}
+            - name: otlp
+              mountPath: /etc/sidelock/otlp
+              readOnly: true
+            {{- end }}
             - name: data
               mountPath: /data
             - name: nodes
@@ -180,12 +185,15 @@ spec:
               mountPath: /etc/sidelock/rules
               readOnly: true
             {{- end }}
-            {{- if .Values.tokens.enabled }}
+            {{- if $hasKeyFile }}
             - name: tokens
               mountPath: /etc/sidelock/tokens
               readOnly: true
             {{- end }}
       volumes:
+        {{- if .Values.telemetry.ca }}
+        {{- include "sidelock.otlpVolume" . | nindent 8 }}
+        {{- end }}
         - name: nodes
           configMap:
             name: {{ include "sidelock.nodes" . }}
@@ -201,7 +209,7 @@ spec:
           configMap:
             name: {{ include "sidelock.fullname" . }}-rules
         {{- end }}
-        {{- if .Values.tokens.enabled }}
+        {{- if $hasKeyFile }}
         - name: tokens
           configMap:
             name: {{ include "sidelock.tokensConfigMap" . }}

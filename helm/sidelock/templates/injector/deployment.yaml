@@ -18,9 +18,14 @@ spec:
     metadata:
       labels:
         {{- include "sidelock.podLabels" (dict "root" . "component" "injector" "more" $injector.podLabels) | nindent 8 }}
-      {{- with $injector.podAnnotations }}
+      {{- if or $injector.podAnnotations .Values.telemetry.ca }}
       annotations:
+        {{- with .Values.telemetry.ca }}
+        sidelock.dev/otlp-ca: {{ . | quote }}
+        {{- end }}
+        {{- with $injector.podAnnotations }}
         {{- toYaml . | nindent 8 }}
+        {{- end }}
       {{- end }}
     spec:
       serviceAccountName: {{ $name }}
@@ -43,7 +48,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - injector
-            - --listen={{ .Values.core.listen }}:8443
+            - --listen={{ .Values.core.listen }}:{{ include "sidelock.injectorPort" . }}
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
             - --image={{ include "sidelock.image" (dict "image" .Values.image "tag" .Chart.AppVersion) }}
@@ -60,6 +65,18 @@ spec:
             {{- with $injector.mesh.inbound }}
             - --mesh-inbound={{ . }}
             {{- end }}
+            {{- if not (include "sidelock.notFalse" $injector.mesh.linkerdPorts) }}
+            - --no-linkerd-ports
+            {{- end }}
+            {{- if not (include "sidelock.notFalse" $injector.seccompProfile) }}
+            - --no-seccomp-profile
+            {{- end }}
+            {{- with .Values.image.pullSecrets }}
+            - --pull-secrets={{ join "," . }}
+            {{- end }}
+            {{- with include "sidelock.telemetryArgs" . | trim }}
+            {{- . | nindent 12 }}
+            {{- end }}
           {{- with $injector.log }}
           env:
             - name: SIDELOCK_LOG
@@ -67,7 +84,7 @@ spec:
           {{- end }}
           ports:
             - name: https
-              containerPort: 8443
+              containerPort: {{ include "sidelock.injectorPort" . }}
           startupProbe:
             httpGet:
               path: /livez
@@ -95,6 +112,11 @@ spec:
           {{- end }}
           {{- include "sidelock.containerSecurity" . | nindent 10 }}
           volumeMounts:
+            {{- if .Values.telemetry.ca }}
+            - name: otlp
+              mountPath: /etc/sidelock/otlp
+              readOnly: true
+            {{- end }}
             - name: tls
               mountPath: /etc/sidelock/tls
               readOnly: true
@@ -104,6 +126,9 @@ spec:
               readOnly: true
             {{- end }}
       volumes:
+        {{- if .Values.telemetry.ca }}
+        {{- include "sidelock.otlpVolume" . | nindent 8 }}
+        {{- end }}
         - name: tls
           secret:
             secretName: {{ include "sidelock.injectorSecret" . }}

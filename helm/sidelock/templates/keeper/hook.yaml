@@ -2,6 +2,7 @@
 Runs before an install, an upgrade and a rollback. Fetches the token keys, without which no node starts. Then removes
 the nodes that the StatefulSet is about to stop. While they still run, the cluster has a quorum for each removal. After
 going from three nodes to one, it would have none. If the removal fails, Helm stops, and nothing has changed.
+Last, pauses the coming rollout if a node is down.
 */ -}}
 {{- if .Values.keeper.enabled }}
 {{- $name := include "sidelock.hook" . }}
@@ -44,6 +45,9 @@ subjects:
 {{- $commands = append $commands "sh /keeper/keeper.sh tokens" }}
 {{- end }}
 {{- $commands = append $commands (printf "sh /keeper/keeper.sh shrink %d" (int .Values.core.replicas)) }}
+{{- if include "sidelock.notFalse" .Values.keeper.guardRollouts }}
+{{- $commands = append $commands "sh /keeper/keeper.sh guard" }}
+{{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata:

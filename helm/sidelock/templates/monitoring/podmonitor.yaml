@@ -2,11 +2,14 @@
 Scrapes the injected sidecars. The port's name selects them, because a pod in a labelled namespace may have no label itself.
 */ -}}
 {{- if .Values.monitoring.podMonitor.enabled }}
+{{- range $namespace := include "sidelock.monitorNamespaces" . | fromJsonArray }}
+{{- with $ }}
+---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "sidelock.fullname" . }}-sidecars
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "sidecar") | nindent 4 }}
     {{- with .Values.monitoring.podMonitor.labels }}
@@ -15,9 +18,11 @@ metadata:
 spec:
   selector: {}
   namespaceSelector:
-    {{- with .Values.monitoring.podMonitor.namespaces }}
+    {{- if .Values.monitoring.podMonitor.perNamespace }}
+    matchNames: [{{ $namespace | quote }}]
+    {{- else if .Values.monitoring.podMonitor.namespaces }}
     matchNames:
-      {{- toYaml . | nindent 6 }}
+      {{- toYaml .Values.monitoring.podMonitor.namespaces | nindent 6 }}
     {{- else }}
     any: true
     {{- end }}
@@ -35,4 +40,8 @@ spec:
           replacement: sidelock-sidecar
         - targetLabel: cluster
           replacement: {{ include "sidelock.clusterLabel" . }}
+        - targetLabel: cell # deprecated name of `cluster`
+          replacement: {{ include "sidelock.clusterLabel" . }}
+{{- end }}
+{{- end }}
 {{- end }}

@@ -1,10 +1,13 @@
 {{- /* The alerts (files/rules.yaml) for the Prometheus operator. */ -}}
 {{- if .Values.monitoring.prometheusRule.enabled }}
+{{- range $namespace := include "sidelock.monitorNamespaces" . | fromJsonArray }}
+{{- with $ }}
+---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "sidelock.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "monitoring") | nindent 4 }}
     {{- with .Values.monitoring.prometheusRule.labels }}
@@ -12,7 +15,7 @@ metadata:
     {{- end }}
 spec:
   {{- .Files.Get "files/rules.yaml" | nindent 2 }}
-  {{- if or .Values.backup.enabled .Values.drill.enabled }}
+  {{- if and (eq $namespace .Release.Namespace) (or .Values.backup.enabled .Values.drill.enabled) }}
     # After how many seconds without a success the alerts about backups and drills fire.
     - name: sidelock-schedules
       rules:
@@ -26,4 +29,6 @@ spec:
         {{- end }}
         {{- end }}
   {{- end }}
+{{- end }}
+{{- end }}
 {{- end }}

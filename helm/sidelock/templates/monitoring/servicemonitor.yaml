@@ -36,6 +36,8 @@ spec:
           replacement: sidelock-core
         - targetLabel: cluster
           replacement: {{ include "sidelock.clusterLabel" . }}
+        - targetLabel: cell # deprecated name of `cluster`
+          replacement: {{ include "sidelock.clusterLabel" . }}
 {{- if .Values.injector.enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -67,6 +69,8 @@ spec:
         - targetLabel: job
           replacement: sidelock-injector
         - targetLabel: cluster
+          replacement: {{ include "sidelock.clusterLabel" . }}
+        - targetLabel: cell # deprecated name of `cluster`
           replacement: {{ include "sidelock.clusterLabel" . }}
 {{- end }}
 {{- end }}

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::clusters::{Cluster, ClusterClient, Clusters, ONLY_CLUSTER};
 use super::options::NamedCluster;
-use crate::cli::client::{REQUEST_TIMEOUT, encode_path_segment};
+use super::rules;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
-use crate::table::apply::restore::NUMBERS_SKIPPED;
+use crate::platform::clock::unix_nanos;
+use crate::table::token_floor::{UsedNumbers, rejoin_floor};
 use crate::views::fleet::body::{ClusterBody, FleetBody};
 use crate::views::fleet::owners::restored_slots;
 
@@ -39,12 +39,15 @@ pub async fn run(core: &CoreEndpoint, new: NamedCluster, own_name: &str) -> Comm
         list.insert(name.clone(), described);
     }
     let version = version.max(added.body.version) + 1;
+    let is_member = added.body.name.is_some();
+    let own_entry = added.body.clusters.get(&new.name);
+    let has_old_rules = is_restored && own_entry.is_some_and(|it| it.id != added.body.cluster_id);
+    // A cluster that has granted locks is refused below, and must keep its rules.
+    if has_old_rules || !is_member && added.body.last_token == 0 {
+        rules::copy(&others, &new.name, &added.client).await?;
+    }
     if is_restored {
         return bring_back(core, &new.name, &added, &others, (version, &list)).await;
-    }
-    let is_member = added.body.name.is_some();
-    if !is_member {
-        copy_policies(&others, &added.client).await?;
     }
     // The new cluster first, so that it never takes locks that others serve.
     let owners = others.owners();
@@ -60,7 +63,7 @@ pub async fn run(core: &CoreEndpoint, new: NamedCluster, own_name: &str) -> Comm
         "added {}, which serves no slots yet: run `sidelock fleet rebalance` or `sidelock fleet move`",
         new.name
     ))?;
-    print::note("make a new backup of each cluster: earlier ones do not know this fleet");
+    print::note("run `sidelock backup --all-clusters`: earlier backups do not know this fleet");
     Ok(exit::OK)
 }
 
@@ -116,10 +119,7 @@ async fn bring_back(
     client
         .put_fleet(name, (version, list), &owners, false)
         .await?;
-    let bodies = others.reached.values().map(|it| &it.body);
-    let newest = bodies.chain([&restored.body]).map(|it| it.last_token).max();
-    // Before its end, the lost cluster may have granted greater tokens than any other.
-    let last_token = newest.unwrap_or(0) + NUMBERS_SKIPPED;
+    let last_token = token_floor(&restored.body, &others);
     let mut opened = 0;
     for (slot, owner) in next {
         if owners.get(&slot).is_some_and(|it| it.cluster != name) {
@@ -143,17 +143,14 @@ async fn bring_back(
     ))
 }
 
-/// The same rules must hold for a lock wherever it is.
-async fn copy_policies(clusters: &Clusters, new: &ClusterClient) -> Result<(), Failure> {
-    let Some(first) = clusters.reached.values().next() else {
-        return Ok(());
+/// A number above all tokens that the lost cluster has granted.
+fn token_floor(restored: &FleetBody, others: &Clusters) -> u64 {
+    let unix_ms = unix_nanos() / 1_000_000;
+    let numbers = |body: &FleetBody| UsedNumbers {
+        greatest: body.last_token,
+        clock_lead: body.clock_lead.unwrap_or(0),
+        unix_ms,
     };
-    let policies: Value = first.client.get("/v1/policies").await?;
-    for policy in policies["items"].as_array().into_iter().flatten() {
-        let prefix = policy["prefix"].as_str().unwrap_or_default();
-        let path = format!("/v1/policies/{}", encode_path_segment(prefix));
-        new.request(Method::PUT, &path, Some(policy), REQUEST_TIMEOUT)
-            .await?;
-    }
-    Ok(())
+    let others = others.reached.values().map(|other| numbers(&other.body));
+    rejoin_floor(numbers(restored), &others.collect::<Vec<_>>())
 }

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT};
 use crate::cli::exit::{self, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
+use crate::cli::operator::routing::nodes::best_node;
 use crate::platform::clock::{BootClock, Clock};
+use crate::views::cluster::ClusterStatusBody;
 use crate::views::fleet::body::{ClusterBody, FleetBody};
 use crate::views::fleet::owners::{Owner, owners, slot_ranges};
 
@@ -86,17 +88,14 @@ impl ClusterClient {
 
     /// The addresses of all nodes, with the region of the leader.
     pub async fn describe(&self, fleet: &FleetBody) -> Result<ClusterBody, Failure> {
-        let status: Value = self.get("/v1/cluster").await?;
-        let members = status["members"].as_array().cloned().unwrap_or_default();
-        let addresses = |key: &str| {
-            let texts = members.iter().filter_map(|member| member[key].as_str());
-            texts.map(str::to_owned).collect()
-        };
+        let status: ClusterStatusBody = self.get("/v1/cluster").await?;
+        let members = status.members.into_iter();
+        let (grpc, http) = members.map(|member| (member.grpc, member.http)).unzip();
         Ok(ClusterBody {
             id: fleet.cluster_id.clone(),
             region: fleet.region.clone(),
-            grpc: addresses("grpc"),
-            http: addresses("http"),
+            grpc,
+            http,
         })
     }
 }
@@ -154,13 +153,20 @@ impl Clusters {
         let own: FleetBody = client.get("/v1/fleet").await?;
         if let Some(known) = own.name.as_ref().and_then(|name| own.clusters.get(name)) {
             // This node may fail meanwhile.
-            client = ClusterClient::new(core, &known.http)?;
+            client
+                .nodes
+                .extend(ClusterClient::new(core, &known.http)?.nodes);
         }
         let own_name = own.name.clone().unwrap_or_else(|| ONLY_CLUSTER.to_owned());
         let others = own.clusters.iter().filter(|(name, _)| **name != own_name);
         let others = others.map(async |(name, cluster)| {
             let reached = async {
-                let client = ClusterClient::new(core, &cluster.http)?;
+                let mut client = ClusterClient::new(core, &cluster.http)?;
+                if client.nodes.len() > 1 {
+                    // Otherwise each request would wait for a first node that hangs.
+                    let best = best_node(&client.nodes).await?;
+                    client.nodes.insert(0, best);
+                }
                 let body = client.get("/v1/fleet").await?;
                 Ok(Cluster { client, body })
             };

@@ -7,7 +7,7 @@ use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::config::duration;
 use crate::table::fleet::placement::FIRST_CLUSTER;
 
-/// Let several clusters share the namespace, and move locks between them
+/// Share locks among several clusters, and move them
 ///
 /// One cluster is enough for most. Locks move in 1,024 hash slots: that of the {tag} in their names, else of the whole name.
 #[derive(Debug, clap::Args)]

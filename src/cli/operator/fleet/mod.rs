@@ -7,6 +7,8 @@ mod command;
 mod moves;
 mod options;
 mod plan;
+mod progress;
+mod rules;
 mod status;
 
 pub use command::{Args, run};

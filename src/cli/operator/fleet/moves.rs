@@ -1,32 +1,26 @@
 //! `sidelock fleet move`, `rebalance` and `remove`: moves slots one after the other, and reports what each move cost.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use serde_json::{Value, json};
+use futures::future::join_all;
+use serde_json::json;
 
 use super::clusters::{Clusters, restored_hint};
 use super::options::MoveOptions;
 use super::plan::{Move, parse_slot, rebalance as plan_moves, split_claims};
+use super::progress::MoveProgress;
+use super::rules;
+use crate::cli::answers;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
-use crate::config::duration::HumanDuration;
 use crate::platform::clock::{BootClock, Clock};
 use crate::views::fleet::body::JointClaimBody;
+use crate::views::fleet::moves::{GiveAwayResult, SlotHolderBody};
 use crate::views::fleet::owners::{Owner, refuses_slot};
 
 /// How many claims are named that kept a slot from moving.
 const HOLDERS_SHOWN_MAX: usize = 3;
-
-/// What the moves have cost.
-#[derive(Debug, Default)]
-struct MoveTotals {
-    moved: u64,
-    busy: u64,
-    longest_closed: Duration,
-    refused_claims: u64,
-}
 
 /// Moves one slot, and pins it.
 pub async fn move_slot(
@@ -89,6 +83,9 @@ pub async fn rebalance(
     let targets = active.map(|(name, _)| name.clone()).collect();
     let planned = plan_moves(&owners, &targets, &fixed);
     if dry_run {
+        if !options.allow_other_rules {
+            rules::check_moves(&clusters, &planned).await?;
+        }
         for it in &planned {
             print::line(&format!("slot {} from {} to {}", it.slot, it.from, it.to))?;
         }
@@ -177,8 +174,11 @@ async fn finish_move(
         from: source.clone(),
         to: owner.cluster.clone(),
     };
-    let mut totals = MoveTotals::default();
-    run_move(clusters, &interrupted, options, false, &mut totals).await
+    let mut progress = MoveProgress::new(1);
+    if let Some(owner) = run_move(clusters, &interrupted, options, false, &mut progress).await? {
+        announce(clusters, &BTreeMap::from([(slot, owner)])).await;
+    }
+    Ok(())
 }
 
 async fn run_moves(
@@ -194,50 +194,65 @@ async fn run_moves(
     if !split.is_empty() && !options.split_claims {
         return Err(split_failure(&split));
     }
-    let mut totals = MoveTotals::default();
+    if !options.allow_other_rules {
+        rules::check_moves(clusters, planned).await?;
+    }
+    let mut progress = MoveProgress::new(planned.len());
+    let (mut opened, mut failure) = (BTreeMap::new(), None);
     for it in planned {
-        run_move(clusters, it, options, is_pinned, &mut totals).await?;
+        match run_move(clusters, it, options, is_pinned, &mut progress).await {
+            Ok(owner) => opened.extend(owner.map(|owner| (it.slot, owner))),
+            Err(error) => {
+                failure = Some(error);
+                break;
+            }
+        }
     }
-    let closed = HumanDuration(totals.longest_closed);
-    print::line(&format!(
-        "{} slots moved, {} were busy; closed for at most {closed}, {} claims refused or sent on",
-        totals.moved, totals.busy, totals.refused_claims
-    ))?;
-    match totals.busy {
-        0 => Ok(exit::OK),
-        _ => Err(Failure::new(
-            exit::FAILED,
-            "some slots stay where they are: run the command again, perhaps with a longer --max-closed",
-        )),
-    }
+    let result = progress.finish(failure);
+    announce(clusters, &opened).await;
+    result
 }
 
-/// The three steps of a move. Each can be repeated.
+/// Tells all clusters, and so their sidecars, where slots have opened. Otherwise they would ask the old cluster first, and
+/// depend on it. The moves are complete without this.
+async fn announce(clusters: &Clusters, opened: &BTreeMap<u16, Owner>) {
+    let (version, list) = clusters.newest_list();
+    let list = (version, &list);
+    let members = clusters.reached.iter().filter(|(_, it)| !it.body.removed);
+    let updates = members.map(|(name, it)| async move {
+        if let Err(failure) = it.client.put_fleet(name, list, opened, false).await {
+            print::note(&format!(
+                "cluster {name} was not told of the moves: {}",
+                failure.message
+            ));
+        }
+    });
+    join_all(updates).await;
+}
+
+/// The three steps of a move. Each can be repeated. Returns the new owner, unless the slot was busy.
 async fn run_move(
     clusters: &Clusters,
     planned: &Move,
     options: &MoveOptions,
     is_pinned: bool,
-    totals: &mut MoveTotals,
-) -> Result<(), Failure> {
+    progress: &mut MoveProgress,
+) -> Result<Option<Owner>, Failure> {
     let Move { slot, from, to } = planned;
     let max_closed_ms = u64::try_from(options.max_closed.as_millis()).unwrap_or(u64::MAX);
     let started = BootClock.now();
     let request = json!({ "to": to, "max_closed_ms": max_closed_ms });
     let path = format!("/v1/fleet/slots/{slot}/give-away");
     let answer = clusters.get(from)?.client.post(&path, &request).await?;
-    if answer["outcome"] == json!("in-use") {
-        totals.busy += 1;
-        let closed = BootClock.now().since(started);
-        totals.longest_closed = totals.longest_closed.max(closed);
-        return print::line(&format!(
-            "slot {slot} stays at {from}: {} (closed for {})",
-            describe_holders(&answer["holders"]),
-            HumanDuration(closed)
-        ))
-        .map(drop);
-    }
-    let epoch = answer["epoch"].as_u64().unwrap_or(0);
+    let handover = match answers::parse(&answer)? {
+        GiveAwayResult::GivenAway(handover) => handover,
+        GiveAwayResult::InUse { holders } => {
+            let closed = BootClock.now().since(started);
+            progress.record_busy(planned, closed, &describe_holders(&holders))?;
+            return Ok(None);
+        }
+    };
+    let epoch = handover.epoch;
     // If the other cluster will never open the slot, it comes back.
     let next = clusters.reached.get(to);
     let is_refused = next.is_some_and(|next| refuses_slot(&next.body, *slot, epoch));
@@ -245,38 +260,32 @@ async fn run_move(
     let destination = if is_returned { from } else { to };
     let epoch = epoch + u64::from(is_returned);
     let next = clusters.get(destination)?;
-    let mut open = answer.clone();
-    if let Some(fields) = open.as_object_mut() {
-        fields.remove("outcome");
-        fields.remove("refused_claims");
-        fields.insert("cluster".to_owned(), json!(destination));
-        fields.insert("epoch".to_owned(), json!(epoch));
-        fields.insert("pinned".to_owned(), json!(is_pinned));
-        fields.insert("cluster_id".to_owned(), json!(next.body.cluster_id));
-    }
+    let open = json!({
+        "cluster": destination,
+        "cluster_id": next.body.cluster_id,
+        "epoch": epoch,
+        "last_token": handover.last_token,
+        "revision": handover.revision,
+        "pinned": is_pinned,
+    });
     let path = format!("/v1/fleet/slots/{slot}/open");
     next.client.post(&path, &open).await?;
     let closed = BootClock.now().since(started);
-    let refused = answer["refused_claims"].as_u64().unwrap_or(0);
-    totals.moved += 1;
-    totals.longest_closed = totals.longest_closed.max(closed);
-    totals.refused_claims += refused;
-    print::line(&format!(
-        "slot {slot} moved from {from} to {destination}: closed for {}, {refused} claims refused or sent on",
-        HumanDuration(closed)
-    ))?;
-    Ok(())
+    let done = Move {
+        to: destination.clone(),
+        ..planned.clone()
+    };
+    progress.record_moved(&done, closed, handover.refused_claims)?;
+    Ok(Some(Owner {
+        cluster: done.to,
+        epoch,
+        is_open: true,
+    }))
 }
 
-fn describe_holders(holders: &Value) -> String {
-    let holders = holders.as_array().cloned().unwrap_or_default();
-    let shown = holders.iter().take(HOLDERS_SHOWN_MAX).map(|holder| {
-        format!(
-            "{} holds {}",
-            print::field_text(&holder["identity"]),
-            print::field_text(&holder["lock"])
-        )
-    });
+fn describe_holders(holders: &[SlotHolderBody]) -> String {
+    let shown = holders.iter().take(HOLDERS_SHOWN_MAX);
+    let shown = shown.map(|holder| format!("{} holds {}", holder.identity, holder.lock));
     let shown: Vec<String> = shown.collect();
     match shown.is_empty() {
         true => "a lock-delay is in force".to_owned(),

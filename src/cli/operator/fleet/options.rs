@@ -12,6 +12,9 @@ pub struct MoveOptions {
     /// Also move slots whose locks are claimed together with locks that stay. Such claims are then refused
     #[arg(long)]
     pub split_claims: bool,
+    /// Also move slots to a cluster with other policies or closures, which then apply to their locks
+    #[arg(long)]
+    pub allow_other_rules: bool,
 }
 
 /// The value of `fleet add`.
@@ -25,11 +28,8 @@ pub fn parse_cluster(text: &str) -> Result<NamedCluster, String> {
     let (name, addresses) = text
         .split_once('=')
         .ok_or("expected NAME=HOST:PORT,... such as eu-1=10.0.1.1:5627")?;
-    let addresses = addresses.split(',');
-    let addresses =
-        addresses.map(|it| address::parse_host_port(it).map_err(|error| error.to_string()));
     Ok(NamedCluster {
         name: name.to_owned(),
-        addresses: addresses.collect::<Result<_, _>>()?,
+        addresses: address::parse_host_ports(addresses).map_err(|error| error.to_string())?,
     })
 }

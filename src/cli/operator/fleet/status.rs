@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::clusters::{Cluster, Clusters, ONLY_CLUSTER, restored_hint};
+use super::rules::{self, RuleDifference};
 use crate::cli::exit::{self, CommandResult};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
@@ -15,7 +16,8 @@ use crate::views::fleet::owners::{Owner, owners};
 const EXAMPLES_MAX: usize = 5;
 
 pub async fn run(core: &CoreEndpoint, as_json: bool) -> CommandResult {
-    let clusters = Clusters::load(core).await?;
+    let mut clusters = Clusters::load(core).await?;
+    let differences = compare_rules(&mut clusters).await;
     let bodies = clusters.reached.iter();
     let bodies: BTreeMap<String, &FleetBody> =
         bodies.map(|(name, it)| (name.clone(), &it.body)).collect();
@@ -25,7 +27,8 @@ pub async fn run(core: &CoreEndpoint, as_json: bool) -> CommandResult {
             .iter()
             .map(|(name, failure)| (name, &failure.message))
             .collect();
-        return print::json(&json!({ "clusters": bodies, "silent": silent }));
+        let status = json!({ "clusters": bodies, "silent": silent, "differences": differences });
+        return print::json(&status);
     }
     let reached = clusters.reached.iter();
     let restored = clusters.restored();
@@ -52,8 +55,39 @@ pub async fn run(core: &CoreEndpoint, as_json: bool) -> CommandResult {
         let unserved = owners(&bodies).into_values();
         print_unserved_slots(&bodies, unserved.filter(|owner| !owner.is_open).collect());
     }
+    print_differences(&differences);
     print_joint_claims(bodies.values().copied());
     Ok(exit::OK)
+}
+
+/// A cluster whose rules cannot be read counts as silent.
+async fn compare_rules(clusters: &mut Clusters) -> Vec<RuleDifference> {
+    let mut known = Vec::new();
+    for (name, result) in rules::load_all(clusters).await {
+        match result {
+            Ok(rules) => known.push((name, rules)),
+            Err(failure) => {
+                clusters.reached.remove(&name);
+                clusters.silent.insert(name, failure);
+            }
+        }
+    }
+    rules::differences(&known)
+}
+
+fn print_differences(differences: &[RuleDifference]) {
+    if !differences.is_empty() {
+        print::note(&format!(
+            "the rules of the clusters differ: {}",
+            rules::ADVICE
+        ));
+    }
+    for difference in differences.iter().take(EXAMPLES_MAX) {
+        print::note(&format!("  {difference}"));
+    }
+    if differences.len() > EXAMPLES_MAX {
+        print::note(&format!("  --json lists all {}", differences.len()));
+    }
 }
 
 fn cluster_row(name: &str, cluster: &Cluster, is_restored: bool) -> Vec<String> {

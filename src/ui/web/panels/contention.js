@@ -3,7 +3,7 @@
 import { get } from '../api.js';
 import { ContentionHistory } from '../contention-history.js';
 import { byId, el, setText, updateChildren } from '../dom.js';
-import { durationElement, formatDuration, formatInteger, integerElement, pluralize } from '../format.js';
+import { durationElement, formatDuration, formatInteger, integerElement, pluralize, triesText } from '../format.js';
 import { drawLineChart } from '../line-chart.js';
 import { lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
@@ -95,8 +95,8 @@ function updateLegend(series, formatValue) {
   });
 }
 
-function totalText({ waits, wait_ms: waited, holds, recalls }) {
-  const counts = [pluralize(waits, 'wait'), pluralize(holds, 'hold'), pluralize(recalls, 'recall')].join(', ');
+function totalText({ waits, wait_ms: waited, holds, recalls, refused_tries: refused }) {
+  const counts = [pluralize(waits, 'wait'), triesText(refused), pluralize(holds, 'hold'), pluralize(recalls, 'recall')].join(', ');
   return `All locks together: ${counts}; total waiting time ${formatDuration(waited)}.`;
 }
 
@@ -111,6 +111,7 @@ function createContentionTable() {
     { header: 'Holds', value: (item) => integerElement(item.holds), numeric: true },
     { header: 'Time held', value: (item) => durationElement(item.hold_ms), numeric: true },
     { header: 'Recalls', value: (item) => integerElement(item.recalls), numeric: true },
+    { header: 'Refused tries', value: (item) => integerElement(item.refused_tries), numeric: true },
   ], (item) => item.lock, 'No claim had to wait.');
 }
 

@@ -1,5 +1,6 @@
 // Recent deadlocks: the claims of each cycle, and the claim that was refused to resolve it.
 
+import { claimNodes, traceElement } from '../claim-names.js';
 import { byId, el, updateChildren } from '../dom.js';
 import { idElement, integerElement } from '../format.js';
 import { lockLink } from '../selected-lock.js';
@@ -20,16 +21,18 @@ export function createDeadlocksPanel() {
 }
 
 function createItem({ revision, victim, edges, truncated }) {
+  const refused = edges.find(({ waiter }) => waiter.claim_id === victim)?.waiter;
+  const who = refused ? claimNodes(refused) : [idElement(victim)];
   return el('li', { class: 'deadlock' },
-    el('p', {}, 'Claim ', idElement(victim), ' was refused (revision ', integerElement(revision), '):'),
+    el('p', {}, ...who, ' was refused (revision ', integerElement(revision), '):'),
     el('ul', {}, ...edges.map((edge) => createEdge(edge, victim))),
     truncated ? el('p', { class: 'muted' }, 'The cycle has more claims than are shown.') : undefined,
   );
 }
 
 function createEdge({ lock, waiter, blocker, held }, victim) {
-  const trace = waiter.trace_id ? el('small', {}, ' trace ', idElement(waiter.trace_id)) : undefined;
+  const trace = waiter.trace_id ? el('small', {}, ' trace ', traceElement(waiter.trace_id)) : undefined;
   return el('li', { class: waiter.claim_id === victim && 'victim' },
-    idElement(waiter.claim_id), ` (${waiter.identity}) waited for `, lockLink(lock),
-    held ? ', held by ' : ', in the queue behind ', idElement(blocker.claim_id), ` (${blocker.identity})`, trace);
+    ...claimNodes(waiter), ` (${waiter.identity}) waited for `, lockLink(lock),
+    held ? ', held by ' : ', in the queue behind ', ...claimNodes(blocker), ` (${blocker.identity})`, trace);
 }

@@ -1,8 +1,9 @@
 // The selected lock: who holds it, who waits and why, and what happened before.
 
 import { get, lockPath } from '../api.js';
-import { byId, setText } from '../dom.js';
-import { durationElement, idElement, integerElement, pluralize } from '../format.js';
+import { claimNodes, processText, traceElement } from '../claim-names.js';
+import { byId, el, setText } from '../dom.js';
+import { durationElement, formatTime, idElement, integerElement, pluralize } from '../format.js';
 import { clearSelectedLock, selectedLock } from '../selected-lock.js';
 import { createTable } from '../table.js';
 import { createBreakDialog } from './break-dialog.js';
@@ -26,6 +27,7 @@ export function createLockPanel() {
   });
   let lock; // the name of the lock in the panel
   let overview = {};
+  let records = []; // its history, which names the claims of recent waits
   let request; // the AbortController of the request in progress
   let previousFocus; // gets the focus back when the panel closes
 
@@ -42,7 +44,8 @@ export function createLockPanel() {
       if (request !== current) return;
       statusLine.update(state);
       showState(state, tables);
-      tables.history.update(history.items);
+      records = history.items;
+      tables.history.update(records);
     } catch (error) {
       if (request === current) statusLine.showError(error);
     } finally {
@@ -52,10 +55,11 @@ export function createLockPanel() {
 
   const open = () => {
     clear(lock, tables);
+    records = [];
     statusLine.clear();
-    showRecentWaits(overview, lock, tables.waits);
-    byId('lock-title').focus();
-    panel.scrollIntoView({ block: 'start' });
+    showRecentWaits(overview, lock, records, tables.waits);
+    byId('lock-title').focus({ preventScroll: true });
+    byId('timeline').scrollIntoView({ block: 'start' });
     refresh();
   };
   const close = () => {
@@ -83,7 +87,7 @@ export function createLockPanel() {
     update(newOverview) {
       overview = newOverview;
       byId('lock-break').hidden = overview.replay !== undefined;
-      showRecentWaits(overview, lock, tables.waits);
+      showRecentWaits(overview, lock, records, tables.waits);
       refresh();
     },
   };
@@ -105,18 +109,21 @@ function showState({ state, why, holders, queue, queue_length: length }, tables)
   setText(byId('lock-queue-length'), `(${pluralize(length, 'claim')}${shown})`);
 }
 
-function showRecentWaits({ contention }, lock, table) {
+function showRecentWaits({ contention }, lock, records, table) {
   const waits = contention?.items.find((item) => item.lock === lock)?.samples ?? [];
   byId('lock-waits-section').hidden = waits.length === 0;
-  table.update(waits);
+  table.update(waits.map((wait) => ({
+    ...wait,
+    app: records.find((record) => claimKey(record) === claimKey(wait))?.app,
+    blocker: records.find((record) => record.claim_id === wait.behind),
+  })));
 }
 
 const claimKey = ({ identity, claim_id }) => `${identity} ${claim_id}`;
 const claimColumns = [
-  { header: 'Claim', value: (claim) => idElement(claim.claim_id) },
+  { header: 'Who', value: (claim) => el('span', {}, ...claimNodes(claim)) },
   { header: 'Sidecar', value: (claim) => claim.identity },
-  // By default a claim is its own owner. Then the column stays empty and hidden.
-  { header: 'Owner', value: (claim) => (claim.owner === claim.claim_id ? '' : idElement(claim.owner)) },
+  { header: 'Process', value: processText },
 ];
 
 function createHoldersTable() {
@@ -144,23 +151,29 @@ function createWaitsTable() {
   return createTable('Recent waits', [
     ...claimColumns,
     { header: 'Waited', value: (wait) => durationElement(wait.waited_ms), numeric: true },
-    { header: 'Blocked by', value: (wait) => idElement(wait.behind) },
-    { header: 'Trace', value: (wait) => idElement(wait.trace_id) },
+    { header: 'Blocked by', value: ({ blocker, behind }) => (blocker ? el('span', {}, ...claimNodes(blocker)) : idElement(behind)) },
+    { header: 'Trace', value: (wait) => traceElement(wait.trace_id) },
     { header: 'Time since grant', value: (wait) => durationElement(wait.ago_ms), numeric: true },
   ], (wait) => `${claimKey(wait)} ${wait.waited_ms}`);
 }
 
 function createHistoryTable() {
   return createTable('History, newest first', [
-    { header: 'Revision', value: (entry) => integerElement(entry.revision), numeric: true },
+    { header: 'Time (UTC) and revision', value: timeElement },
     { header: 'Event', value: ({ event, cause }) => (cause ? `${event}: ${cause}` : event) },
-    ...claimColumns,
+    ...claimColumns.slice(0, -1),
+    { header: 'Call site', value: (entry) => entry.app?.call_site },
     { header: 'Fencing token', value: (entry) => integerElement(tokenOf(entry)), numeric: true },
     { header: 'Waited', value: (entry) => durationElement(entry.waited_ms), numeric: true },
     { header: 'Held', value: (entry) => durationElement(entry.held_ms), numeric: true },
     { header: 'Note', value: (entry) => entry.note },
-    { header: 'Trace', value: (entry) => idElement(entry.trace_id) },
+    { header: 'Trace', value: (entry) => traceElement(entry.trace_id) },
   ], (entry) => entry.revision, 'No history is recorded for this lock.');
+}
+
+function timeElement({ time, revision }) {
+  const when = time === undefined ? 'unknown' : el('time', { datetime: time }, formatTime(time));
+  return el('span', {}, when, ' ', el('small', {}, '#', integerElement(revision)));
 }
 
 /** `exclusive`, `shared`, or `semaphore 1 of 2`: the claim's permits and the limit. */

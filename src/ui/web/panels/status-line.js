@@ -6,21 +6,33 @@ import { formatDuration } from '../format.js';
 /** The server has not heard from a leader since it started. */
 const UNKNOWN_AGE_MS = 2 ** 32 - 1;
 
+const FORBIDDEN = 'This panel needs the right to read all locks. The access rules do not give it to this identity.';
+
+let isForbidden = false;
+
+/** Whether the overview lacks the data about all locks because of the access rules. */
+export function setForbidden(forbidden) {
+  isForbidden = forbidden;
+}
+
 export function createStatusLine(panelId) {
   const panel = byId(panelId);
   const line = panel.querySelector('.status-line');
-  const show = (text, stale) => {
+  const show = (text, stale, forbidden = false) => {
     setText(line, text);
     line.hidden = text === '';
     panel.classList.toggle('stale', stale);
+    panel.classList.toggle('forbidden', forbidden);
   };
   return {
     /** Shows how fresh `data` is; `undefined` means that the server could not read it. Shows `hint` if all is well. */
     update(data, hint = '') {
+      if (data === undefined && isForbidden) return show(FORBIDDEN, false, true);
+      const missing = (data?.missing_clusters ?? []).map((name) => `Not shown: the locks of cluster ${name}.`);
       const warning = freshnessWarning(data);
-      show(warning || hint, warning !== '');
+      show([...missing, warning || hint].join(' ').trim(), warning !== '');
     },
-    showError: (error) => show(error.message, true),
+    showError: (error) => show(error.message, true, error.status === 403),
     clear: () => show('', false),
   };
 }

@@ -1,7 +1,8 @@
 // The wait-for graph: which claim waits for which lock, and which claim holds it.
 
-import { byId, setText } from '../dom.js';
-import { idElement, pluralize, shorten } from '../format.js';
+import { claimNodes, partyName, processText } from '../claim-names.js';
+import { byId, el, setText } from '../dom.js';
+import { pluralize, shorten } from '../format.js';
 import { drawGraph } from '../graph.js';
 import { lockHref, lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
@@ -65,13 +66,13 @@ function createLockNode(name) {
 }
 
 function createClaimNode(claim) {
-  const { claim_id: claimId, owner, identity } = claim;
+  const { claim_id: claimId, identity } = claim;
   return {
     id: claimKey(claim),
     kind: 'claim',
-    label: shorten(claimId, 18),
+    label: shorten(partyName(claim) || claimId, 24),
     subLabel: shorten(identity, 20),
-    tooltip: `claim ${claimId} on ${identity}${owner === claimId ? '' : `, owner ${owner}`}`,
+    tooltip: [partyName(claim), processText(claim), `claim ${claimId} on ${identity}`].filter(Boolean).join(', '),
   };
 }
 
@@ -83,10 +84,10 @@ function claimKey({ identity, claim_id: claimId }) {
 function createEdgeTable() {
   const keyOf = ({ lock, waiter, blocker, held }) => [lock, claimKey(waiter), claimKey(blocker), held].join('\n');
   return createTable('Waiting claims', [
-    { header: 'Waiting claim', value: ({ waiter }) => idElement(waiter.claim_id) },
+    { header: 'Waiting claim', value: ({ waiter }) => el('span', {}, ...claimNodes(waiter)) },
     { header: 'Sidecar', value: ({ waiter }) => waiter.identity },
     { header: 'Lock', value: ({ lock }) => lockLink(lock) },
-    { header: 'Blocked by', value: ({ blocker }) => idElement(blocker.claim_id) },
+    { header: 'Blocked by', value: ({ blocker }) => el('span', {}, ...claimNodes(blocker)) },
     { header: 'Sidecar', value: ({ blocker }) => blocker.identity },
     { header: 'Because it', value: ({ held }) => (held ? 'holds the lock' : 'is earlier in the queue') },
   ], keyOf);

@@ -4,21 +4,30 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 
-/** A claim as the API shows it. */
-record Claim(String id, String state, String why, long safeForNanos, Map<String, Long> tokens) {
-    static Claim of(Map<String, Object> json) {
+/** A claim as the API shows it. Its times count from {@code sent}, when it was asked for: early is safe. */
+record Claim(String id, String state, String why, long sent, long safeForNanos, long leaseNanos, Map<String, Long> tokens) {
+    static Claim of(Map<String, Object> json, long sent) {
         var tokens = new LinkedHashMap<String, Long>();
         for (var each : (List<?>) json.get("locks"))
             if (each instanceof Map<?, ?> lock && lock.get("token") instanceof Long token)
                 tokens.put((String) lock.get("name"), token);
-        long safeForMs = json.get("safe_for_ms") instanceof Long ms ? ms : 0;
-        return new Claim((String) json.get("claim_id"), (String) json.get("state"), why(json), safeForMs * 1_000_000, tokens);
+        return new Claim((String) json.get("claim_id"), (String) json.get("state"), why(json), sent,
+            nanos(json.get("safe_for_ms")), nanos(json.get("expires_in_ms")), tokens);
+    }
+
+    /** Of a field in milliseconds; 0 if it is absent. */
+    static long nanos(Object field) { return field instanceof Long ms ? ms * 1_000_000 : 0; }
+
+    static boolean hasEnded(Map<String, Object> json) {
+        return json.get("state") instanceof String state && !List.of("queued", "granted", "jeopardy").contains(state);
     }
 
     /** Why a claim is in its state, or unknown. */
     static String why(Map<String, Object> json) {
         return (String) json.getOrDefault("reason", json.getOrDefault("state", json.get("code")));
     }
+
+    long deadline() { return sent + safeForNanos; }
 
     boolean isGranted() { return state.equals("granted"); }
 }

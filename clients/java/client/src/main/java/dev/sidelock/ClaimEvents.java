@@ -1,71 +1,47 @@
 package dev.sidelock;
 
-import java.io.Closeable;
-import java.io.IOException;
-import java.nio.channels.ClosedByInterruptException;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 
-/** The connection that keeps a claim alive, and reports what becomes of it. */
-final class ClaimEvents implements Closeable {
-    private final Sidecar sidecar;
-    private final Request request;
+/** The connection that keeps one claim alive at an old sidecar, which has no {@link ClientStream}. */
+final class ClaimEvents {
+    private final Keeper keeper;
+    private final String id;
+    private final CountDownLatch tried = new CountDownLatch(1);
     private volatile Connection connection;
     private volatile boolean closed;
-    /** Known once the first event has come. */
-    private String id;
-    /** The sidecar has restarted, and reported nothing since. */
-    private boolean restarted;
 
-    ClaimEvents(Sidecar sidecar, Request request) {
-        this.sidecar = sidecar;
-        this.request = request;
+    ClaimEvents(Keeper keeper, String id) {
+        this.keeper = keeper;
+        this.id = id;
     }
 
-    /** Waits for the next event. After a restart of the sidecar it connects again, for as long as the claim may live. */
-    Claim next() throws InterruptedException {
-        if (connection == null) connect("POST", "/v1/claims", request.json());
-        while (true) {
-            for (var claim = read(); claim != null; claim = read()) {
-                // After a restart, the new process has yet to hear from the cluster: the deadline decides.
-                if (restarted && claim.state().equals("jeopardy")) continue;
-                id = claim.id();
-                restarted = false;
-                return claim;
-            }
-            if (id == null) throw LockException.unreachable("the connection broke before the first event");
-            restarted = Sidecar.retry(request.lease(), () -> connect("GET", "/v1/claims/" + id + "/events?bind=true", ""));
-        }
-    }
-
-    /** Waits for as long as it takes: the sidecar takes a connection that is given up for the holder's death. */
-    private boolean connect(String method, String path, String body) throws InterruptedException {
-        if (connection != null) connection.close();
-        connection = sidecar.open();
-        if (closed) {
-            connection.close();
-            throw new LockException("sidecar-unreachable", "the connection was closed", false);
-        }
-        sidecar.send(connection, method, path, body, "text/event-stream");
-        return true;
-    }
-
-    /** The claim of the next event; null once the connection has ended. */
-    private Claim read() throws InterruptedException {
+    /** Binds the claim, also after each restart of the sidecar. */
+    void follow() {
         try {
-            for (var line = connection.line(); line != null; line = connection.line()) {
-                if (!line.startsWith("data:")) continue;
-                var event = Json.read(line.substring("data:".length()));
-                // `mode` events, and those that are unknown today, have no claim.
-                if (event.containsKey("claim_id")) return Claim.of(event);
-            }
-        } catch (ClosedByInterruptException interrupted) {
-            Thread.interrupted();
-            throw new InterruptedException();
-        } catch (IOException | RuntimeException broken) { /* perhaps within a line */ }
-        return null;
+            for (bind(); keeper.keeps(id); bind()) Thread.sleep(Sidecar.RETRY.toMillis());
+        } catch (InterruptedException interrupted) {
+            keeper.lose(id, "stream-closed");
+        }
     }
 
-    /** Also ends a wait of another thread for the next event. */
-    @Override public void close() {
+    private void bind() throws InterruptedException {
+        try (var next = keeper.sidecar.transport.open()) {
+            connection = next;
+            if (closed) return;
+            keeper.sidecar.transport.openEvents(next, Sidecar.claimPath(id) + "/events?bind=true");
+            tried.countDown();
+            Transport.readEvents(next, keeper::onEvent);
+        } catch (LockException error) {
+            if (error.isLoss()) keeper.lose(id, error.reason); // else the deadline decides
+        } finally {
+            tried.countDown();
+        }
+    }
+
+    void awaitFirstAttempt() { Threads.uninterruptibly(() -> tried.await(Sidecar.ANSWER_MAX.toNanos(), TimeUnit.NANOSECONDS)); }
+
+    void close() {
         closed = true;
         if (connection != null) connection.close();
     }

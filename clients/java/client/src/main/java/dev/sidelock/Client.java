@@ -2,12 +2,24 @@ package dev.sidelock;
 
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.TimeUnit;
+import java.util.Set;
+import java.util.function.Consumer;
 
-/** Takes locks from one sidecar. Many threads can use it at once. */
+/**
+ * Takes locks from one sidecar. Many threads can use it at once. Clients with the same address and token file share their
+ * connections, so a client is cheap and needs no closing.
+ */
 public final class Client {
-    private final Sidecar sidecar;
+    /** Codes that mean that others have the lock, or have died with it a moment ago. */
+    private static final Set<String> TAKEN = Set.of("lock-held", "lock-delay", "wait-timeout");
+
+    private final Keeper keeper;
+    private final boolean sendsHolderInfo;
+    private final Consumer<Map<String, String>> injectTrace;
 
     /** A client of the sidecar at {@code SIDELOCK_URL}, or else {@code http://127.0.0.1:5625}. */
     public Client() { this(variable("SIDELOCK_URL").orElse("http://127.0.0.1:5625")); }
@@ -22,44 +34,96 @@ public final class Client {
      * A client that shows the token in this file to the sidecar; null for none. The file is read for each request, so you can
      * replace the token at any time.
      */
-    public Client(String url, Path tokenFile) { sidecar = new Sidecar(url, tokenFile); }
+    public Client(String url, Path tokenFile) {
+        this(Keeper.shared(url, tokenFile), !"0".equals(System.getenv("SIDELOCK_HOLDER_INFO")), TraceContext.OPEN_TELEMETRY);
+    }
+
+    private Client(Keeper keeper, boolean sendsHolderInfo, Consumer<Map<String, String>> injectTrace) {
+        this.keeper = keeper;
+        this.sendsHolderInfo = sendsHolderInfo;
+        this.injectTrace = injectTrace;
+    }
+
+    /**
+     * Returns a client whose claims do or do not carry the program, process id, thread and call site. By default they do, unless
+     * {@code SIDELOCK_HOLDER_INFO} is 0.
+     */
+    public Client holderInfo(boolean isOn) { return new Client(keeper, isOn, injectTrace); }
+
+    /**
+     * Returns a client that calls the hook for each claim, to put {@code traceparent} and {@code tracestate} into the map. The
+     * default uses the current context of OpenTelemetry, if its API is on the class path.
+     */
+    public Client injectTrace(Consumer<Map<String, String>> hook) {
+        return new Client(keeper, sendsHolderInfo, Objects.requireNonNull(hook));
+    }
+
+    /** Work under a lock, with a result. */
+    @FunctionalInterface public interface Work<T, E extends Exception> {
+        /** Must stop if the lock is lost. */
+        T run(Lock lock) throws E, InterruptedException;
+    }
+
+    /** Work under a lock, without a result. */
+    @FunctionalInterface public interface Action<E extends Exception> {
+        /** Must stop if the lock is lost. */
+        void run(Lock lock) throws E, InterruptedException;
+    }
+
+    /**
+     * Takes the lock, returns the result of the work, and releases the lock in any case. Only a durable lock stays.
+     * <p>
+     * Nested calls on one thread share an owner. So if threads or processes wait for each other, one of them gets an exception with
+     * the code {@code deadlock}, which shows the cycle.
+     *
+     * @throws LockException if you do not get the lock, or it was lost during work that threw nothing
+     */
+    public <T, E extends Exception> T withLock(Request request, Work<T, E> work) throws E, InterruptedException {
+        return Blocks.run(this, request, work);
+    }
+
+    /** Like {@link #withLock}, for work without a result. */
+    public <E extends Exception> void runWithLock(Request request, Action<E> action) throws E, InterruptedException {
+        this.<Void, E>withLock(request, lock -> {
+            action.run(lock);
+            return null;
+        });
+    }
 
     /**
      * Claims one lock or several, and waits for them if the request says so. Release the lock, best by
-     * {@code try (var lock = client.lock(request))}.
+     * {@code try (var lock = client.lock(request))}. After an exception, no claim is left behind.
+     * <p>
+     * You may hand the lock to another thread. So deadlocks are found only if you state an owner, or use {@link #withLock}.
      *
      * @throws LockException if you do not get the lock
      * @throws InterruptedException if the thread was interrupted while it waited
      */
-    public Lock lock(Request request) throws InterruptedException {
-        if (request.isDurable()) return lockDurable(request);
-        var events = new ClaimEvents(sidecar, request);
-        var longest = request.patience().plus(Sidecar.ANSWER_MAX.multipliedBy(2));
-        var hangUp = Threads.TIMER.schedule(events::close, longest.toMillis(), TimeUnit.MILLISECONDS);
+    public Lock lock(Request request) throws InterruptedException { return lock(request, null); }
+
+    /** Like {@link #lock}, but returns nothing if others have the lock until the end of the wait. */
+    public Optional<Lock> tryLock(Request request) throws InterruptedException {
         try {
-            var granted = granted(events, request);
-            if (hangUp.cancel(false)) return new Lock(sidecar, events, granted);
-            throw silent();
-        } catch (InterruptedException | RuntimeException error) {
-            events.close();
-            if (!hangUp.cancel(false)) throw silent();
-            if (error instanceof LockException lost && lost.isLoss())
-                throw LockException.unreachable("the sidecar restarted during the wait: " + lost.reason);
+            return Optional.of(lock(request));
+        } catch (LockException error) {
+            if (TAKEN.contains(error.code)) return Optional.empty();
             throw error;
         }
     }
 
-    /** No connection has to stay open. */
-    private Lock lockDurable(Request request) throws InterruptedException {
-        var id = sidecar.claim(request).id();
-        try {
-            return renew(id, null); // the times of the answer count from the grant, and nobody knows when that was
-        } catch (InterruptedException | RuntimeException error) {
-            try {
-                release(id); // nobody else knows of it
-            } catch (LockException another) { /* the first one says more */ }
-            throw error;
+    Lock lock(Request request, String implicitOwner) throws InterruptedException {
+        Threads.throwIfInterrupted();
+        KeptClaim.ReentryKey reentry = null;
+        if (request.isReentrant()) {
+            if (request.isDurable()) throw new LockException("invalid-request", "a durable lock cannot be re-entrant", false);
+            reentry = new KeptClaim.ReentryKey(keeper, Thread.currentThread(), request.locksAndModes());
+            var lock = KeptClaim.reenter(reentry);
+            if (lock != null) return lock;
         }
+        var origin = new HashMap<String, Object>();
+        if (implicitOwner != null) origin.put("implicit_owner", implicitOwner);
+        if (sendsHolderInfo) origin.put("app", Caller.describe());
+        return new Acquisition(keeper, request, origin, TraceContext.headers(injectTrace)).run(reentry);
     }
 
     /**
@@ -70,44 +134,27 @@ public final class Client {
      * @throws InterruptedException if the thread was interrupted
      */
     public Lock renew(String claimId, Duration ttl) throws InterruptedException {
-        return new Lock(sidecar, null, Seen.renewed(sidecar, claimId, ttl));
+        return new KeptClaim(keeper, claimId, true, null).start(keeper.sidecar.renew(claimId, ttl), null);
     }
 
-    /** Gives a durable lock back, which any process may have taken. A repeat does nothing. */
-    public void release(String claimId) { sidecar.release(claimId); }
+    /** Gives a durable lock back, which any process may have taken. You can repeat it. */
+    public void release(String claimId) { keeper.sidecar.release(Sidecar.claimPath(claimId), Sidecar.ANSWER_MAX); }
 
-    private static LockException silent() { return LockException.unreachable("the sidecar does not answer"); }
-
-    private Seen granted(ClaimEvents events, Request request) throws InterruptedException {
-        long sent = System.nanoTime();
-        var claim = events.next();
-        boolean waited = claim.state().equals("queued");
-        while (claim.state().equals("queued")) claim = events.next();
-        // What ends a wait has the name of the error that a claim without a wait gets.
-        if (!claim.isGranted()) throw new LockException(claim.why(), "the wait ended", true);
-        if (!waited) return new Seen(sent, claim);
-        // The times of the event count from the grant, and nobody knows when that was.
-        var id = claim.id();
-        return Sidecar.retry(request.lease(), () -> Seen.now(sidecar, id));
+    /** {@return who holds a lock} The read is linearizable, so it fails while the cluster cannot be reached. */
+    public LockState read(String name) throws InterruptedException {
+        return LockState.of(keeper.sidecar.ask("GET", Sidecar.lockPath(name) + "?consistency=linearizable", ""));
     }
 
-    /** A claim, and when it was asked for: its times count from then. */
-    record Seen(long sent, Claim claim) {
-        static Seen now(Sidecar sidecar, String id) throws InterruptedException {
-            long sent = System.nanoTime();
-            return new Seen(sent, sidecar.show(id));
-        }
-
-        static Seen renewed(Sidecar sidecar, String id, Duration ttl) throws InterruptedException {
-            long sent = System.nanoTime();
-            return new Seen(sent, sidecar.renew(id, ttl));
-        }
-
-        /** Until when it is certain: early is safe. */
-        long deadline() { return sent + claim.safeForNanos(); }
+    /** {@return whether the claim with this fencing token holds the lock now} The answer is linearizable. */
+    public boolean verify(String name, long token) throws InterruptedException {
+        var status = keeper.sidecar.ask("POST", Sidecar.lockPath(name) + "/verify", Json.write(Map.of("token", token)));
+        return Boolean.TRUE.equals(status.get("current")) && Boolean.TRUE.equals(status.get("held"));
     }
 
-    private static Optional<String> variable(String name) {
+    /** {@return a new participant in the election on the lock with this name} */
+    public Election election(String name) { return new Election(this, keeper.sidecar.transport, name); }
+
+    static Optional<String> variable(String name) {
         return Optional.ofNullable(System.getenv(name)).filter(value -> !value.isEmpty());
     }
 }

@@ -1,50 +1,118 @@
 package dev.sidelock;
 
-import java.io.BufferedReader;
+import java.io.ByteArrayOutputStream;
 import java.io.Closeable;
+import java.io.EOFException;
 import java.io.IOException;
-import java.io.InputStreamReader;
 import java.net.SocketAddress;
 import java.net.StandardProtocolFamily;
+import java.net.StandardSocketOptions;
 import java.net.UnixDomainSocketAddress;
-import java.nio.channels.Channels;
+import java.nio.ByteBuffer;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
+import java.util.Locale;
 
 /**
- * One request and its answer, over TCP or a Unix socket, which the JDK's HTTP client cannot use. An interrupt or a close by
- * another thread ends whatever it waits for.
+ * An HTTP connection, over TCP or a Unix socket, which the JDK's HTTP client cannot use. An interrupt or a close by another
+ * thread ends whatever it waits for.
  */
 final class Connection implements Closeable {
+    /** Of a body or a line. A lock with many holders and a full queue is far below. */
+    private static final int BYTES_MAX = 16 << 20;
+
     private final SocketAddress address;
     private final SocketChannel socket;
-    private final BufferedReader lines;
+    private final ByteBuffer received = ByteBuffer.allocate(4096).flip();
+    /** Of the present answer; -1 if its head has none. */
+    private int length;
+    private boolean isChunked, isLast, wasConnected;
+    private long answeredAt;
 
     Connection(SocketAddress address) throws IOException {
         this.address = address;
         boolean isUnix = address instanceof UnixDomainSocketAddress;
         socket = isUnix ? SocketChannel.open(StandardProtocolFamily.UNIX) : SocketChannel.open();
-        lines = new BufferedReader(new InputStreamReader(Channels.newInputStream(socket), StandardCharsets.UTF_8));
+        if (!isUnix) socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
     }
 
     /** Sends a request, and returns the status of its answer. The body is still to be read. */
     int send(String head, String body) throws IOException {
-        socket.connect(address);
-        // HTTP/1.0: the answer ends with the connection, and has no chunks.
+        if (!wasConnected) wasConnected = socket.connect(address);
         var text = head + "Content-Length: " + body.getBytes(StandardCharsets.UTF_8).length + "\r\n\r\n" + body;
-        Channels.newOutputStream(socket).write(text.getBytes(StandardCharsets.UTF_8));
-        var status = line();
-        if (status == null || !status.matches("HTTP/1\\.\\d \\d{3}.*")) throw new IOException("it answered " + status);
-        for (var line = line(); line != null && !line.isEmpty();) line = line();
-        return Integer.parseInt(status.substring(9, 12));
+        for (var bytes = ByteBuffer.wrap(text.getBytes(StandardCharsets.UTF_8)); bytes.hasRemaining();) socket.write(bytes);
+        var first = line();
+        if (!first.startsWith("HTTP/1.") || first.length() < 12) throw new IOException("it answered " + first);
+        int status = Integer.parseInt(first.substring(9, 12));
+        length = status == 204 ? 0 : -1;
+        isChunked = false;
+        isLast = first.startsWith("HTTP/1.0");
+        for (var line = line(); !line.isEmpty(); line = line()) {
+            var header = line.toLowerCase(Locale.ROOT);
+            if (header.startsWith("content-length:")) length = Integer.parseInt(header.substring(header.indexOf(':') + 1).strip());
+            isChunked |= header.startsWith("transfer-encoding:");
+            isLast |= header.startsWith("connection:") && header.contains("close");
+        }
+        return status;
     }
 
-    /** The next line of the body; null at its end. */
-    String line() throws IOException { return lines.readLine(); }
+    /** The whole body of the answer. */
+    String body() throws IOException {
+        var body = new ByteArrayOutputStream();
+        if (isChunked) {
+            for (int size = -1; size != 0; line()) copy(size = Integer.parseInt(line(), 16), body);
+        } else if (length >= 0) {
+            copy(length, body);
+        } else {
+            isLast = true;
+            while (fill()) copy(received.remaining(), body);
+        }
+        answeredAt = System.nanoTime();
+        return body.toString(StandardCharsets.UTF_8);
+    }
+
+    /** The next line. Throws at the end of the connection. */
+    String line() throws IOException {
+        var line = new ByteArrayOutputStream();
+        while (fill()) {
+            int end = received.position();
+            while (end < received.limit() && received.get(end) != '\n') end++;
+            copy(end - received.position(), line);
+            if (!received.hasRemaining()) continue;
+            received.get();
+            return line.toString(StandardCharsets.UTF_8).stripTrailing();
+        }
+        throw new EOFException("the connection was closed");
+    }
+
+    private void copy(int count, ByteArrayOutputStream to) throws IOException {
+        if (count > BYTES_MAX - to.size()) throw new IOException("the answer has more than " + BYTES_MAX + " bytes");
+        for (int left = count, part; left > 0; left -= part) {
+            if (!fill()) throw new EOFException("the answer is incomplete");
+            part = Math.min(left, received.remaining());
+            to.write(received.array(), received.position(), part);
+            received.position(received.position() + part);
+        }
+    }
+
+    private boolean fill() throws IOException {
+        if (!received.hasRemaining()) {
+            socket.read(received.clear());
+            received.flip();
+        }
+        return received.hasRemaining();
+    }
+
+    /** If not, no request has reached the sidecar. */
+    boolean wasConnected() { return wasConnected; }
+
+    boolean isReusable() { return !isLast && socket.isOpen(); }
+
+    long idleNanos() { return System.nanoTime() - answeredAt; }
 
     @Override public void close() {
         try {
-            socket.close(); // not through the reader, which would wait for a read that is under way
+            socket.close();
         } catch (IOException closed) { /* as it should be */ }
     }
 }

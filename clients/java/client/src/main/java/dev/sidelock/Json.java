@@ -4,10 +4,13 @@ import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 
 /** As much JSON as the sidecar's objects need, since the JDK has none: integers are Long, other numbers Double. */
 final class Json {
+    private static final Pattern INTEGER = Pattern.compile("-?\\d+");
+
     private final String text;
     private int at;
 
@@ -16,6 +19,10 @@ final class Json {
     /** The object that this text is. */
     @SuppressWarnings("unchecked")
     static Map<String, Object> read(String text) { return (Map<String, Object>) new Json(text).value(); }
+
+    /** A value that was read, as an object: an empty one if it is absent. */
+    @SuppressWarnings("unchecked")
+    static Map<String, Object> object(Object value) { return value == null ? Map.of() : (Map<String, Object>) value; }
 
     static String write(Object value) {
         if (value instanceof Map<?, ?> map) return map.entrySet().stream()
@@ -26,8 +33,12 @@ final class Json {
     }
 
     private static String quote(String string) {
-        return string.chars().mapToObj(c -> c >= ' ' && c != '"' && c != '\\' ? String.valueOf((char) c)
-            : String.format("\\u%04x", c)).collect(Collectors.joining("", "\"", "\""));
+        var out = new StringBuilder("\"");
+        for (char c : string.toCharArray()) {
+            if (c >= ' ' && c != '"' && c != '\\') out.append(c);
+            else out.append(String.format("\\u%04x", (int) c));
+        }
+        return out.append('"').toString();
     }
 
     private Object value() {
@@ -58,7 +69,7 @@ final class Json {
                     case "true" -> Boolean.TRUE;
                     case "false" -> Boolean.FALSE;
                     case "null" -> null;
-                    default -> word.matches("-?\\d+") ? (Object) Long.valueOf(word) : Double.valueOf(word);
+                    default -> INTEGER.matcher(word).matches() ? (Object) Long.valueOf(word) : Double.valueOf(word);
                 };
             }
         }

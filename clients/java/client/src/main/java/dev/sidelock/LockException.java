@@ -36,6 +36,8 @@ public final class LockException extends RuntimeException {
 
     static LockException unreachable(String detail) { return new LockException("sidecar-unreachable", detail, true); }
 
+    static LockException silent() { return unreachable("the sidecar does not answer"); }
+
     /** The sidecar's answer to a request about a claim, if it is a refusal. */
     static LockException of(Map<String, Object> problem) {
         var code = (String) problem.get("code");
@@ -46,4 +48,9 @@ public final class LockException extends RuntimeException {
     }
 
     boolean isLoss() { return reason != null; }
+
+    boolean isNotFound() { return "not-found".equals(reason); }
+
+    /** With the stack trace of this thread. */
+    LockException copy() { return new LockException(code, detail, retryable, retryAfter, reason); }
 }

@@ -3,28 +3,42 @@ package dev.sidelock;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.stream.Collectors;
 
 /** A claim on one lock, or on several: all or nothing. A request never changes: each method returns a new one. */
 public final class Request {
-    private final Map<String, Object> body;
+    /** States nothing, so that the defaults of a policy apply. */
+    static final Request DEFAULTS = new Request(Map.of(), false);
+    /** The longest {@code wait_ms} of the API. The client times longer waits itself. */
+    static final long WAIT_MS_MAX = 3_600_000;
 
-    private Request(Map<String, Object> body) { this.body = body; }
+    private final Map<String, Object> body;
+    private final boolean isReentrant;
+
+    private Request(Map<String, Object> body, boolean isReentrant) {
+        this.body = body;
+        this.isReentrant = isReentrant;
+    }
 
     /** A request for the locks of these names, which tries once. */
     public static Request of(String... names) {
         if (names.length == 0) throw new IllegalArgumentException("a request needs the name of a lock");
-        var request = new Request(Map.of("wait_ms", 0L, "ttl_ms", 10_000L));
-        return names.length == 1 ? request.with("lock", names[0])
-            : request.with("locks", Arrays.stream(names).map(name -> Map.of("name", name)).toList());
+        return names.length == 1 ? DEFAULTS.with("lock", names[0])
+            : DEFAULTS.with("locks", Arrays.stream(names).map(name -> Map.of("name", name)).toList());
     }
 
     /** How long to wait for the lock. ({@code wait} is a method of every object in Java.) */
     public Request waitFor(Duration time) { return with("wait_ms", millis(time)); }
 
+    /** Waits without a time limit, and keeps its place. Only an interrupt, or a policy's {@code max_wait_ms}, ends the wait. */
+    public Request waitForever() { return with("wait_ms", Long.MAX_VALUE); }
+
     /**
-     * How long the lock outlives a broken connection, such as a restart of the sidecar. The default is 10 s. A durable lock ends
-     * so long after its last renewal.
+     * How long the lock outlives a broken connection, such as a restart of the sidecar. The default is that of the lock's policy,
+     * or else 10 s. A durable lock ends so long after its last renewal.
      */
     public Request ttl(Duration time) { return with("ttl_ms", millis(time)); }
 
@@ -55,18 +69,38 @@ public final class Request {
     /** The lock outlives this process and its sidecar. It ends with {@link Lock#release}, or if nobody renews it in time. */
     public Request durable() { return with("durable", true); }
 
+    /**
+     * Lets a thread take locks again that it took with this option, in the same modes. It gets the same claim, which ends with the
+     * last release. A durable lock belongs to no thread, and cannot be re-entrant.
+     */
+    public Request reentrant() { return new Request(body, true); }
+
     /** Any other field of the API, by its name there. The value is a string, number, boolean, list or map. */
     public Request with(String field, Object value) {
         var changed = new LinkedHashMap<>(body);
         changed.put(field, value);
-        return new Request(changed);
+        return new Request(changed, isReentrant);
     }
 
-    String json() { return Json.write(body); }
+    Map<String, Object> fields() { return new LinkedHashMap<>(body); }
     boolean isDurable() { return Boolean.TRUE.equals(body.get("durable")); }
-    Duration patience() { return Duration.ofMillis(((Number) body.get("wait_ms")).longValue()); }
-    Duration lease() { return Duration.ofMillis(((Number) body.get("ttl_ms")).longValue()); }
+    boolean isReentrant() { return isReentrant; }
+    long number(String field, long absent) { return body.get(field) instanceof Number number ? number.longValue() : absent; }
+    long waitMs() { return number("wait_ms", Boolean.TRUE.equals(body.get("queue")) ? WAIT_MS_MAX : 0); }
+
+    /** Equal for requests of the same locks in the same modes. */
+    Set<?> locksAndModes() {
+        if (!(body.get("locks") instanceof List<?> locks)) return Set.of(withMode(body.get("lock"), body));
+        return locks.stream().map(Json::object).map(lock -> withMode(lock.get("name"), lock)).collect(Collectors.toSet());
+    }
+
+    private static List<Object> withMode(Object name, Map<String, Object> lock) {
+        if (lock.containsKey("limit")) return Arrays.asList(name, lock.getOrDefault("permits", 1) + "/" + lock.get("limit"));
+        return Arrays.asList(name, lock.getOrDefault("mode", "exclusive"));
+    }
 
     /** A fraction of a millisecond is one: a wait of 0 would try once. */
-    static long millis(Duration time) { return time.plusNanos(999_999).toMillis(); }
+    static long millis(Duration time) {
+        return time.getSeconds() >= Long.MAX_VALUE / 1000 ? Long.MAX_VALUE : time.plusNanos(999_999).toMillis();
+    }
 }

@@ -1,10 +1,10 @@
 /**
  * Distributed locks from the Sidelock sidecar on this host.
  * <pre>{@code
- * try (var lock = new Client().lock(Request.of("orders/42").waitFor(Duration.ofSeconds(5)))) {
+ * new Client().runWithLock(Request.of("orders/42").waitFor(Duration.ofSeconds(5)), lock -> {
  *     save(order, lock.token()); // the database refuses smaller tokens
  *     lock.check();              // throws once the lock is not certain
- * }
+ * });
  * }</pre>
  * You hold the lock until you release it, and never renew it.
  * <p>

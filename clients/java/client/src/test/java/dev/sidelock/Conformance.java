@@ -4,38 +4,120 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
 
 /** Drives the client by steps: a line of JSON in, a line out (clients/conformance). */
 final class Conformance {
     private static final Map<String, Lock> LOCKS = new HashMap<>();
-    private static final Map<String, CompletableFuture<Lock>> BEGUN = new HashMap<>();
+    private static final Map<String, Task> BEGUN = new HashMap<>();
+    private static final Map<String, Semaphore> PAUSED = new HashMap<>();
+    private static final Map<String, List<Lock>> MANY = new HashMap<>();
+    private static final Map<String, Election> ELECTIONS = new HashMap<>();
+    private static final Map<String, BlockingQueue<Optional<Holder>>> OBSERVED = new HashMap<>();
     private static final Map<String, CompletableFuture<Map<String, Object>>> LOSSES = new HashMap<>();
+
+    /** A call on a thread of its own. */
+    private record Task(Thread thread, CompletableFuture<Lock> result) {
+        static Task start(Callable<Lock> call) {
+            var result = new CompletableFuture<Lock>();
+            var thread = new Thread(() -> {
+                try {
+                    result.complete(call.call());
+                } catch (Exception error) {
+                    result.completeExceptionally(error);
+                }
+            });
+            thread.setDaemon(true);
+            thread.start();
+            return new Task(thread, result);
+        }
+    }
 
     private static Client client(Map<String, Object> step) {
         var tokenFile = step.get("token_file") instanceof String file ? Path.of(file) : null;
-        return new Client((String) step.get("url"), tokenFile);
+        return new Client((String) step.get("url"), tokenFile).holderInfo(step.get("holder_info") != Boolean.FALSE)
+            .injectTrace(headers -> headers.put("traceparent", (String) step.get("traceparent")));
     }
 
-    private static Duration ttl(Map<String, Object> step) { return Duration.ofMillis((Long) step.get("ttl_ms")); }
+    private static Duration ttl(Map<String, Object> step) { return step.get("ttl_ms") instanceof Long ms ? Duration.ofMillis(ms) : null; }
 
     @SuppressWarnings("unchecked")
-    private static Lock take(Map<String, Object> step) {
+    private static Request request(Map<String, Object> step) {
         var names = (List<String>) step.getOrDefault("locks", List.of(String.valueOf(step.get("lock"))));
         var request = Request.of(names.toArray(String[]::new));
         if (step.get("wait_ms") instanceof Long wait) request = request.waitFor(Duration.ofMillis(wait));
         if (step.get("ttl_ms") instanceof Long ttl) request = request.ttl(Duration.ofMillis(ttl));
         for (var field : ((Map<String, Object>) step.getOrDefault("fields", Map.of())).entrySet())
             request = request.with(field.getKey(), field.getValue());
-        try {
-            return client(step).lock(request);
-        } catch (InterruptedException never) {
-            throw new IllegalStateException(never);
+        if (step.get("forever") == Boolean.TRUE) request = request.waitForever();
+        return step.get("reentrant") == Boolean.TRUE ? request.reentrant() : request;
+    }
+
+    /** Answers from inside the outer block. The result of the task is the inner lock. */
+    private static Map<String, Object> nest(String name, Map<String, Object> step) {
+        var goOn = new Semaphore(0);
+        var entered = new CompletableFuture<Lock>();
+        Callable<Lock> inner = () -> client(step).withLock(request(step).with("lock", step.get("inner")), lock -> lock);
+        var task = Task.start(() -> client(step).withLock(request(step), lock -> {
+            entered.complete(lock);
+            goOn.acquire();
+            if (step.get("parallel") != Boolean.TRUE) return CompletableFuture.completedFuture(inner.call());
+            var child = Task.start(inner);
+            goOn.acquire();
+            return child.result();
+        }).join());
+        PAUSED.put(name, goOn);
+        BEGUN.put(name, task);
+        return Map.of("ok", true, "token", entered.applyToEither(task.result(), Lock::token).join());
+    }
+
+    private static Map<String, Object> describe(Optional<Holder> holder) {
+        var answer = new HashMap<String, Object>(Map.of("ok", true));
+        holder.ifPresent(it -> answer.putAll(Map.of("token", it.token(), "value", it.value())));
+        return answer;
+    }
+
+    /** The steps that read locks or elect leaders. */
+    private static Map<String, Object> playLeaders(String name, Map<String, Object> step) throws InterruptedException {
+        var lock = (String) step.get("lock");
+        switch ((String) step.get("do")) {
+            case "read" -> {
+                var state = client(step).read(lock);
+                var answer = describe(state.holders().stream().findFirst());
+                answer.putAll(Map.of("state", state.state(), "queue_length", state.queueLength()));
+                return answer;
+            }
+            case "verify" -> { return Map.of("ok", true, "valid", client(step).verify(lock, (Long) step.get("fencing_token"))); }
+            case "campaign" -> {
+                var election = client(step).election(lock);
+                ELECTIONS.put(name, election);
+                BEGUN.put(name, Task.start(() -> election.campaign((String) step.get("value"))));
+            }
+            case "resign" -> ELECTIONS.get(name).resign();
+            case "leader" -> { return describe(client(step).election(lock).leader()); }
+            case "observe" -> {
+                var changes = new LinkedBlockingQueue<Optional<Holder>>();
+                OBSERVED.put(name, changes);
+                Task.start(() -> {
+                    client(step).election(lock).observe(changes::add);
+                    return null;
+                });
+            }
+            case "observed" -> { return describe(OBSERVED.get(name).take()); }
+            default -> throw new IllegalArgumentException("unknown step " + step.get("do"));
         }
+        return Map.of("ok", true);
     }
 
     private static Map<String, Object> hold(String name, Lock lock) {
@@ -48,12 +130,30 @@ final class Conformance {
     private static Map<String, Object> play(Map<String, Object> step) throws Exception {
         var name = (String) step.get("as");
         switch ((String) step.get("do")) {
-            case "lock" -> { return hold(name, take(step)); }
-            case "begin" -> BEGUN.put(name, CompletableFuture.supplyAsync(() -> take(step)));
-            case "join" -> { return hold(name, BEGUN.get(name).join()); }
+            case "lock" -> { return hold(name, client(step).lock(request(step))); }
+            case "try" -> {
+                return client(step).tryLock(request(step)).map(lock -> hold(name, lock)).orElse(Map.of("ok", true, "none", true));
+            }
+            case "begin" -> BEGUN.put(name, Task.start(() -> client(step).lock(request(step))));
+            case "join" -> { return hold(name, BEGUN.get(name).result().join()); }
+            case "cancel" -> {
+                BEGUN.get(name).thread().interrupt();
+                var lock = BEGUN.get(name).result().exceptionally(interrupted -> null).join();
+                if (lock != null) lock.release();
+            }
+            case "nest" -> { return nest(name, step); }
+            case "go-on" -> PAUSED.get(name).release();
+            case "many" -> {
+                MANY.put(name, new ArrayList<>());
+                for (int number = 0; number < (Long) step.get("count"); number++)
+                    MANY.get(name).add(client(step).lock(request(step).with("lock", step.get("lock") + "/" + number)));
+            }
+            case "release-many" -> MANY.get(name).forEach(Lock::release);
             case "check" -> {
-                LOCKS.get(name).check();
-                return Map.of("ok", true, "safe_for_ms", (LOCKS.get(name).deadline() - System.nanoTime()) / 1e6);
+                var lock = LOCKS.get(name);
+                lock.check();
+                return Map.of("ok", true, "safe_for_ms", (lock.deadline() - System.nanoTime()) / 1e6,
+                    "token", Collections.max(lock.tokens().values()));
             }
             case "release" -> LOCKS.get(name).release();
             case "renew" -> LOCKS.get(name).renew(ttl(step));
@@ -61,7 +161,8 @@ final class Conformance {
             case "leave" -> LOCKS.get(name).close();
             case "release-by-id" -> client(step).release(LOCKS.get(name).claimId());
             case "spawn" -> { return Map.of("pid", new ProcessBuilder("sleep", "600").start().pid()); }
-            default -> { return LOSSES.get(name).join(); }
+            case "lost" -> { return LOSSES.get(name).join(); }
+            default -> { return playLeaders(name, step); }
         }
         return Map.of("ok", true);
     }
@@ -74,7 +175,7 @@ final class Conformance {
                 answer = play(Json.read(line));
             } catch (LockException | CompletionException error) {
                 var refused = (LockException) (error.getCause() == null ? error : error.getCause());
-                answer = Map.of("code", refused.code, "retryable", refused.retryable);
+                answer = Map.of("code", refused.code, "retryable", refused.retryable, "detail", refused.getMessage());
             }
             System.out.println(Json.write(answer));
         }

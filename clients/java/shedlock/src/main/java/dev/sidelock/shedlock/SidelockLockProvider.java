@@ -6,11 +6,7 @@ import dev.sidelock.LockException;
 import dev.sidelock.Request;
 import java.time.Duration;
 import java.util.Optional;
-import java.util.Set;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
@@ -20,21 +16,13 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  * Runs the scheduled tasks of ShedLock under Sidelock locks of the same names.
  * <p>
  * If the process of a running task dies, its lock is free within a second. So {@code lockAtMostFor} matters only for tasks that
- * hang, and can be generous. {@code lockAtLeastFor} holds as long as the process lives, or has ended after the task.
+ * hang, and can be generous.
+ * <p>
+ * With {@code lockAtLeastFor}, at most 31 days, the lock is durable: it stays closed for that time, even if the process and its
+ * sidecar end. If the process dies later, the lock is free after its lease: 10 s, unless a policy has another default. If only an
+ * extension has a {@code lockAtLeastFor}, that holds as long as the process lives.
  */
 public final class SidelockLockProvider implements ExtensibleLockProvider {
-    /** Codes that mean that somebody else has the lock, or has died with it a moment ago. */
-    private static final Set<String> TAKEN = Set.of("lock-held", "lock-delay");
-    private static final ScheduledThreadPoolExecutor TIMER = new ScheduledThreadPoolExecutor(1, work -> {
-        var thread = new Thread(work, "sidelock-shedlock");
-        thread.setDaemon(true);
-        return thread;
-    });
-
-    static {
-        TIMER.setRemoveOnCancelPolicy(true); // else each lock stays in memory for its lockAtMostFor
-    }
-
     private final Client client;
 
     /** Takes its locks with this client. */
@@ -42,12 +30,11 @@ public final class SidelockLockProvider implements ExtensibleLockProvider {
 
     /** Tries once. Throws a {@link LockException} if it cannot find out whether the lock is free. */
     @Override public Optional<SimpleLock> lock(LockConfiguration configuration) {
+        boolean isDurable = !configuration.getLockAtLeastFor().isZero();
+        var request = Request.of(configuration.getName());
         try {
-            var lock = client.lock(Request.of(configuration.getName()).minHold(configuration.getLockAtLeastFor()));
-            return Optional.of(new HeldLock(configuration, lock, Duration.ZERO));
-        } catch (LockException error) {
-            if (TAKEN.contains(error.code)) return Optional.empty();
-            throw error;
+            return client.tryLock(isDurable ? request.durable().minHold(configuration.getLockAtLeastFor()) : request)
+                .map(lock -> new HeldLock(configuration, lock, isDurable ? new Renewer(lock) : null, Duration.ZERO));
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
             return Optional.empty();
@@ -55,20 +42,26 @@ public final class SidelockLockProvider implements ExtensibleLockProvider {
     }
 
     private static Future<?> releaseAfter(Duration time, Lock lock) {
-        // A release may wait for the sidecar; the timer does not.
-        return TIMER.schedule(() -> CompletableFuture.runAsync(lock::release), time.toNanos(), TimeUnit.NANOSECONDS);
+        return Timers.after(time, () -> {
+            try {
+                lock.release();
+            } catch (LockException error) { /* it is lost, or ends with its lease */ }
+        });
     }
 
     private static final class HeldLock extends AbstractSimpleLock {
         private final Lock lock;
+        /** Null unless the lock is durable. */
+        private final Renewer renewer;
         private final long since = System.nanoTime();
-        /** How long {@link #unlock} leaves the lock closed. For the first lockAtLeastFor, the sidecar does that. */
+        /** How long {@link #unlock} leaves the lock closed. For the first lockAtLeastFor, the cluster does that. */
         private final Duration atLeast;
         private final Future<?> expiry;
 
-        HeldLock(LockConfiguration configuration, Lock lock, Duration atLeast) {
+        HeldLock(LockConfiguration configuration, Lock lock, Renewer renewer, Duration atLeast) {
             super(configuration);
             this.lock = lock;
+            this.renewer = renewer;
             this.atLeast = atLeast;
             expiry = releaseAfter(configuration.getLockAtMostFor(), lock);
         }
@@ -77,8 +70,13 @@ public final class SidelockLockProvider implements ExtensibleLockProvider {
 
         @Override protected void doUnlock() {
             expiry.cancel(false);
-            if (age().compareTo(atLeast) < 0) releaseAfter(atLeast.minus(age()), lock);
-            else lock.release();
+            var left = atLeast.minus(age());
+            if (left.isNegative() || left.isZero()) {
+                lock.release();
+            } else {
+                if (renewer != null) renewer.renewLast(left);
+                releaseAfter(left, lock);
+            }
         }
 
         @Override protected Optional<SimpleLock> doExtend(LockConfiguration next) {
@@ -87,7 +85,7 @@ public final class SidelockLockProvider implements ExtensibleLockProvider {
                 lock.release();
                 return Optional.empty();
             }
-            return Optional.of(new HeldLock(next, lock, next.getLockAtLeastFor()));
+            return Optional.of(new HeldLock(next, lock, renewer, next.getLockAtLeastFor()));
         }
     }
 }

@@ -5,7 +5,6 @@ import dev.sidelock.LockException;
 import dev.sidelock.Request;
 import java.time.Duration;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
@@ -23,10 +22,10 @@ import org.springframework.integration.support.locks.LockRegistry;
 @SuppressWarnings("rawtypes") // LockRegistry has a type parameter since version 7 only
 public final class SidelockLockRegistry implements LockRegistry {
     private static final Duration FOREVER = Duration.ofNanos(Long.MAX_VALUE);
-    /** The sidecar lets nobody wait for longer. */
-    private static final Duration WAIT_MAX = Duration.ofHours(1);
-    /** Codes that mean that others have the lock. */
-    private static final Set<String> TAKEN = Set.of("lock-held", "wait-timeout", "lock-delay");
+    /** The client times longer waits itself, so a policy shortens them instead of refusing them. */
+    private static final Duration STATED_WAIT_MAX = Duration.ofHours(1);
+    /** After a wait that a policy has ended early. */
+    private static final Duration PAUSE = Duration.ofMillis(50);
 
     private final Client client;
     /** The locks that threads of this process hold or wait for. */
@@ -90,7 +89,7 @@ public final class SidelockLockRegistry implements LockRegistry {
         }
 
         @Override public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-            return lockWithin(Duration.ofNanos(unit.toNanos(time)));
+            return lockWithin(Duration.ofNanos(unit.toNanos(Math.max(time, 0))));
         }
 
         private boolean lockWithin(Duration patience) throws InterruptedException {
@@ -105,7 +104,7 @@ public final class SidelockLockRegistry implements LockRegistry {
                 if (!lock.local.tryLock(patience.toNanos(), TimeUnit.NANOSECONDS)) return false;
                 try {
                     if (lock.local.getHoldCount() > 1) lock.held.check();
-                    else lock.held = claim(Duration.ofNanos(Math.max(end - System.nanoTime(), 0)));
+                    else lock.held = claim(end);
                     locked = lock.held != null;
                 } finally {
                     if (!locked) lock.local.unlock();
@@ -116,14 +115,19 @@ public final class SidelockLockRegistry implements LockRegistry {
             return locked;
         }
 
-        /** Null if others have the lock. */
-        private dev.sidelock.Lock claim(Duration patience) throws InterruptedException {
-            try {
-                return client.lock(Request.of(name).waitFor(patience.compareTo(WAIT_MAX) < 0 ? patience : WAIT_MAX));
-            } catch (LockException error) {
-                if (TAKEN.contains(error.code)) return null;
-                throw error;
+        /** Null if others have the lock until the end, as {@link System#nanoTime} has it. */
+        private dev.sidelock.Lock claim(long end) throws InterruptedException {
+            long began = System.nanoTime();
+            var lock = client.tryLock(Request.of(name).waitFor(Duration.ofNanos(Math.max(end - began, 0))));
+            // Time is left only if a policy has ended the wait. It would refuse a stated wait that is as long.
+            long allowed = Duration.ofNanos((System.nanoTime() - began) / 2).withNanos(0).toNanos();
+            while (lock.isEmpty() && end - System.nanoTime() > PAUSE.toNanos()) {
+                Thread.sleep(PAUSE.toMillis());
+                long left = Math.max(end - System.nanoTime(), 0);
+                long wait = left > STATED_WAIT_MAX.toNanos() ? left : Math.min(left, allowed);
+                lock = client.tryLock(Request.of(name).waitFor(Duration.ofNanos(wait)));
             }
+            return lock.orElse(null);
         }
 
         private void forget() { shared.computeIfPresent(name, (key, lock) -> --lock.uses == 0 ? null : lock); }

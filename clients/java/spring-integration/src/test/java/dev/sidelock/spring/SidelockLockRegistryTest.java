@@ -18,6 +18,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
@@ -89,6 +90,19 @@ class SidelockLockRegistryTest {
         other.interrupt();
         one.obtain(name).unlock();
         assertEquals("locked, and interrupted: true", results.take());
+    }
+
+    @Test void a_try_can_wait_for_more_than_an_hour() throws Exception {
+        one.obtain(name).lock();
+        var waiter = new FutureTask<>(() -> {
+            boolean locked = two.obtain(name).tryLock(2, TimeUnit.DAYS);
+            two.obtain(name).unlock();
+            return locked;
+        });
+        new Thread(waiter).start();
+        while (!waiter.isDone() && new Client().read(name).queueLength() == 0) Thread.sleep(10);
+        one.obtain(name).unlock();
+        assertTrue(waiter.get());
     }
 
     @Test void a_lost_lock_is_reported() throws Exception {

@@ -1,0 +1,61 @@
+"""The process that drives one client package. It reads one step a line, and answers each with one line of JSON.
+
+A step names its lock object in `as`, and the sidecar in `url` and `token_file`. The answer is {"ok": true} unless the list
+says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}.
+
+    lock       claims `lock` or `locks` with `wait_ms` or `forever`, `ttl_ms`, `fields`, `holder_info` and `traceparent`,
+               if they are there: {"ok": true, "token": 7, "names": ["orders/42"]}
+    try        the same, or {"ok": true, "none": true}
+    begin      starts a `lock`; `join` waits for it and answers as `lock` does; `cancel` interrupts it
+    check      {"ok": true, "safe_for_ms": 9650, "token": 7}: the time left until the deadline
+    release    releases; `leave` ends the block or the object that has the lock
+    renew      renews a durable lock for `ttl_ms`; `take-over` does so by the claim id of `of`, and answers as `lock` does
+    release-by-id  releases the claim of a durable lock
+    lost       waits for the loss: {"code": "claim-lost", "reason": "broken", "late_ms": 0.3}: so long after the deadline
+    nest       enters the block form for `lock` in a new thread or task, perhaps `reentrant`, and answers with its token.
+               After `go-on` it runs a block for `inner`, and `join` answers with that token. With `parallel`, a child runs
+               the inner block, and the outer one ends at a second `go-on`.
+    many       takes `count` locks below `lock`; `release-many` releases them
+    read       {"ok": true, "state": "held", "token": 7, "value": "a", "queue_length": 0}
+    verify     checks `fencing_token`: {"ok": true, "valid": true}
+    campaign   as `begin`, with `value`; `resign` ends the term; `leader` answers {"ok": true, "value": "a"}
+    observe    follows the leader; `observed` waits for the next one, and answers as `leader` does
+    spawn      starts a child process that lives on: {"pid": 4711}
+"""
+
+import json
+import os
+import select
+import shlex
+import subprocess
+from typing import Any
+
+STEP_MAX = 30  # seconds
+
+
+class Driver:
+    def __init__(self, language: str, command: str) -> None:
+        self.language = language
+        self.tokens: dict[str, int] = {}  # the last one of each lock object
+        self.late_ms: list[float] = []
+        self.process = subprocess.Popen(shlex.split(command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+    def send(self, step: dict[str, Any]) -> None:
+        print(json.dumps(step), file=self.process.stdin, flush=True)
+
+    def answer(self) -> dict[str, Any]:
+        assert self.process.stdout
+        if not select.select([self.process.stdout], [], [], STEP_MAX)[0]:
+            raise TimeoutError(f"no answer within {STEP_MAX} s")
+        return dict(json.loads(self.process.stdout.readline() or "{}"))
+
+    def ask(self, step: dict[str, Any]) -> dict[str, Any]:
+        self.send(step)
+        return self.answer()
+
+    def threads(self) -> int:
+        return len(os.listdir(f"/proc/{self.process.pid}/task"))
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()

@@ -1,0 +1,75 @@
+package sidelock
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+)
+
+// blockStacks has a *blockStack for each goroutineID that is inside WithLock. A value in the context would not do: child
+// goroutines inherit it, and their parent need not wait for them.
+var blockStacks sync.Map
+
+// blockStack is the nested blocks of one goroutine. None of their locks is released while the innermost block waits, so
+// they can share an owner without causing false deadlocks.
+type blockStack struct {
+	owner string
+	locks []*Lock
+}
+
+// WithLock takes the lock, runs work, and releases the lock, also after a panic. Only a durable lock stays. The context of
+// work ends if the lock is lost. WithLock returns the error of work, or else that of Release; if work merely returns the
+// error of its context after a loss, it returns the loss.
+//
+// Nested calls on one goroutine share an owner. So if goroutines or processes wait for each other, one of them gets an error
+// with the code deadlock, which shows the cycle.
+func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx context.Context, lock *Lock) error) (err error) {
+	caller := currentGoroutine()
+	found, isNested := blockStacks.LoadOrStore(caller, &blockStack{})
+	if !isNested {
+		defer blockStacks.Delete(caller)
+	}
+	stack := found.(*blockStack)
+	// A claim that ends by itself, such as a lost one, must not look as if it depended on this wait.
+	if stack.owner == "" || slices.ContainsFunc(stack.locks, (*Lock).endsByItself) {
+		stack.owner = newID()
+	}
+	lock, err := c.lock(ctx, request, caller, stack.owner)
+	if err != nil {
+		if ctx.Err() != nil || CodeOf(err) == "sidecar-unreachable" {
+			stack.owner = ""
+		}
+		return err
+	}
+	stack.locks = append(stack.locks, lock)
+	defer func() {
+		stack.locks = stack.locks[:len(stack.locks)-1]
+		ended := lock.endBlock()
+		if ended != nil {
+			stack.owner = ""
+		}
+		if err == context.Canceled && CodeOf(ended) == "claim-lost" {
+			err = nil
+		}
+		err = cmp.Or(err, ended)
+	}()
+	return work(lock.Context(), lock)
+}
+
+// endsByItself reports whether the lock is lost, or its release has failed.
+func (l *Lock) endsByItself() bool {
+	l.release.Lock()
+	defer l.release.Unlock()
+	return l.released != nil || CodeOf(l.Check()) == "claim-lost"
+}
+
+func (l *Lock) endBlock() error {
+	if !l.claim.durable {
+		return l.Release()
+	}
+	if err := l.Check(); err != ErrReleased {
+		return err
+	}
+	return nil
+}

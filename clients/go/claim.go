@@ -1,0 +1,193 @@
+package sidelock
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// lostReleaseMax limits the release of a lost claim, whose sidecar may hang. The claim ends with its lease anyway.
+const lostReleaseMax = time.Second
+
+// claim is the client's state of one claim, from its request to its release. The keeper's mutex guards it: callers hold
+// the mutex, except those of start, renew, release and forget.
+type claim struct {
+	keeper  *keeper
+	id      string
+	durable bool
+	reentry reentryKey // zero unless the claim is re-entrant
+	renewal sync.Mutex // makes the last answer that of the last renewal
+
+	locks          []*Lock // that are not released; several after a re-entry
+	loss           error
+	lease          time.Duration
+	deadline       time.Time
+	alarm          *time.Timer // at the deadline; nil until the grant
+	due, halfDue   time.Time   // for an extension of the deadline
+	stream         *stream
+	needsStream    bool   // counts in keeper.unreleased
+	closeOwnStream func() // only at an old sidecar
+}
+
+func (c *claim) isGranted() bool { return c.alarm != nil }
+
+func (c *claim) isBoundTo(s *stream) bool { return c.stream == s || c.closeOwnStream != nil }
+
+// start returns the lock of a claim that was granted under the stream s.
+func (c *claim) start(ctx context.Context, granted claimState, s *stream) (*Lock, error) {
+	k := c.keeper
+	k.mutex.Lock()
+	if c.loss != nil {
+		defer k.mutex.Unlock()
+		return nil, c.loss
+	}
+	c.stream, c.lease = s, time.Duration(granted.ExpiresInMs)*time.Millisecond
+	c.setDeadline(granted.deadline())
+	lock := c.newLock(ctx)
+	lock.setTokens(granted)
+	if c.reentry != (reentryKey{}) {
+		k.reentrant[c.reentry] = c
+	}
+	var bound <-chan struct{}
+	switch {
+	case c.durable:
+		c.leaveStream()
+	case s.isOld:
+		bound = c.openOwnStream()
+	case s != k.stream:
+		k.wakeBy(time.Now())
+	}
+	k.mutex.Unlock()
+	if bound != nil {
+		select {
+		case <-bound:
+		case <-lock.ctx.Done():
+		}
+	}
+	return lock, nil
+}
+
+func (c *claim) newLock(ctx context.Context) *Lock {
+	lock := &Lock{ClaimID: c.id, claim: c}
+	lock.ctx, lock.cancel = context.WithCancelCause(ctx)
+	c.locks = append(c.locks, lock)
+	return lock
+}
+
+func (c *claim) setDeadline(deadline time.Time) {
+	c.deadline = deadline
+	if c.alarm != nil {
+		c.alarm.Reset(time.Until(deadline))
+	} else {
+		c.alarm = time.AfterFunc(time.Until(deadline), func() {
+			c.keeper.mutex.Lock()
+			defer c.keeper.mutex.Unlock()
+			c.check()
+		})
+	}
+	if !c.durable {
+		c.planExtension()
+	}
+}
+
+func (c *claim) planExtension() {
+	now := time.Now()
+	third := max(c.deadline.Sub(now)/3, retryEvery)
+	c.due, c.halfDue = now.Add(third), now.Add(third/2)
+	c.keeper.wakeBy(c.due)
+}
+
+// check returns the loss, if there is one. It reads the clock, because the alarm is late after a pause of the process.
+func (c *claim) check() error {
+	if c.loss == nil && len(c.locks) > 0 && !time.Now().Before(c.deadline) {
+		c.lose(lost("deadline-passed"))
+		c.keeper.abandon(c)
+	}
+	return c.loss
+}
+
+// lose is final: the client no longer keeps the claim alive.
+func (c *claim) lose(loss error) {
+	if c.loss != nil {
+		return
+	}
+	c.loss = loss
+	c.stopKeeping()
+	for _, lock := range c.locks {
+		lock.end(loss)
+	}
+	if c.closeOwnStream != nil {
+		time.AfterFunc(c.lease, c.closeOwnStream)
+	}
+}
+
+func (c *claim) stopKeeping() {
+	if !c.durable {
+		delete(c.keeper.claims, c.id)
+	}
+	if c.alarm != nil {
+		c.alarm.Stop()
+	}
+}
+
+func (c *claim) leaveStream() {
+	if c.needsStream {
+		c.needsStream = false
+		c.keeper.unreleased--
+	}
+}
+
+func (c *claim) renew(ctx context.Context, ttl time.Duration) error {
+	c.renewal.Lock()
+	defer c.renewal.Unlock()
+	now, err := c.keeper.sidecar.renew(ctx, c.id, ttl)
+	c.keeper.mutex.Lock()
+	defer c.keeper.mutex.Unlock()
+	switch {
+	case len(c.locks) == 0:
+		return ErrReleased
+	case CodeOf(err) == "claim-lost":
+		c.lose(err)
+	case err != nil:
+		return err
+	case c.check() == nil:
+		c.setDeadline(now.deadline())
+		for _, lock := range c.locks {
+			lock.setTokens(now)
+		}
+	}
+	return c.loss
+}
+
+// release ends the claim at the sidecar, and returns the sidecar's answer.
+func (c *claim) release(isLost bool) (err error) {
+	path := claimPath(c.id)
+	if s := c.stream; !c.durable && !s.isOld { // final, since the claim is no longer kept
+		path += "?client=" + s.clientID // saves the event of this release
+	}
+	if isLost {
+		ctx, cancel := context.WithTimeout(context.Background(), lostReleaseMax)
+		defer cancel()
+		err = claimError(c.keeper.sidecar.ask(ctx, "DELETE", path, nil, nil))
+	} else {
+		err = c.keeper.sidecar.release(path)
+	}
+	c.forget(hasEnded(err))
+	return err
+}
+
+// hasEnded reports whether the claim is gone after a release with this result.
+func hasEnded(err error) bool { return err == nil || CodeOf(err) == "claim-lost" }
+
+// forget is the last step of each claim. If the claim may not have ended at the sidecar, it ends with its lease.
+func (c *claim) forget(ended bool) {
+	c.keeper.mutex.Lock()
+	defer c.keeper.mutex.Unlock()
+	c.stopKeeping()
+	c.leaveStream()
+	if c.closeOwnStream != nil {
+		c.closeOwnStream() // only now: the sidecar takes a closed connection for the holder's death
+	} else if !ended {
+		c.keeper.abandon(c)
+	}
+}

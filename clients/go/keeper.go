@@ -1,0 +1,211 @@
+package sidelock
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+)
+
+// batchMax is the API's limit of ids in one renewal.
+const batchMax = 1000
+
+// keepers has a *keeper for each endpoint: many programs make a Client for each lock.
+var keepers sync.Map
+
+// keeper keeps the claims of this process at one sidecar bound to a stream, and extends their deadlines in rounds.
+type keeper struct {
+	sidecar *sidecar
+
+	mutex      sync.Mutex // also guards the claims and their locks; never held during I/O
+	stream     *stream
+	claims     map[string]*claim // requested or held, and not durable
+	reentrant  map[reentryKey]*claim
+	abandoned  []string // ids that the sidecar has yet to unbind
+	unreleased int      // claims that need the stream, including lost ones: their work may still be winding down
+	timer      *time.Timer
+	wakeAt     time.Time // of the next round; zero if none is planned
+	inRound    bool
+}
+
+func sharedKeeper(at endpoint) *keeper {
+	found, ok := keepers.Load(at)
+	if !ok {
+		fresh := &keeper{sidecar: newSidecar(at), claims: map[string]*claim{}, reentrant: map[reentryKey]*claim{}}
+		found, _ = keepers.LoadOrStore(at, fresh)
+	}
+	return found.(*keeper)
+}
+
+// newClaim registers a claim before it is sent, because the event of its loss can overtake its grant.
+func (k *keeper) newClaim(durable bool, reentry reentryKey) *claim {
+	c := &claim{keeper: k, id: newID(), durable: durable, reentry: reentry, needsStream: true}
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	k.unreleased++
+	if !durable {
+		k.claims[c.id] = c
+	}
+	return c
+}
+
+func (k *keeper) keeps(c *claim) bool {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	return k.claims[c.id] == c
+}
+
+// report ends a claim if err is a loss. After other errors, the deadline decides.
+func (k *keeper) report(id string, err error) {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	if c := k.claims[id]; c != nil && CodeOf(err) == "claim-lost" {
+		c.lose(err)
+	}
+}
+
+// abandon lets a claim end with its lease. The caller holds the mutex.
+func (k *keeper) abandon(c *claim) {
+	if !c.durable && k.stream != nil {
+		k.abandoned = append(k.abandoned, c.id)
+		k.wakeBy(time.Now())
+	}
+}
+
+// wakeBy plans a round, unless one comes earlier. The caller holds the mutex.
+func (k *keeper) wakeBy(at time.Time) {
+	if k.inRound || !k.wakeAt.IsZero() && !at.Before(k.wakeAt) {
+		return
+	}
+	k.wakeAt = at
+	if k.timer == nil {
+		k.timer = time.AfterFunc(time.Until(at), k.round)
+	} else {
+		k.timer.Reset(time.Until(at))
+	}
+}
+
+func (k *keeper) round() {
+	if !k.beginRound() {
+		return
+	}
+	defer k.endRound()
+	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
+	defer cancel()
+	s, err := k.connect(ctx)
+	if err != nil {
+		return
+	}
+	batched, single, abandoned := k.takeDue(s)
+	for len(batched)+len(abandoned) > 0 {
+		renew := min(len(batched), batchMax)
+		abandon := min(len(abandoned), batchMax-renew)
+		if k.renewBatch(s, batched[:renew], abandoned[:abandon]) != nil {
+			return
+		}
+		batched, abandoned = batched[renew:], abandoned[abandon:]
+	}
+	for _, id := range single {
+		now, err := k.sidecar.show(context.Background(), id)
+		if k.report(id, err); err == nil {
+			k.extend(id, s, now.deadline())
+		}
+	}
+}
+
+func (k *keeper) beginRound() bool {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	k.wakeAt = time.Time{}
+	if k.inRound || len(k.claims)+len(k.abandoned) == 0 {
+		return false
+	}
+	k.inRound = true
+	return true
+}
+
+func (k *keeper) endRound() {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	k.inRound = false
+	soon := time.Now().Add(retryEvery)
+	if len(k.abandoned) > 0 {
+		k.wakeBy(soon)
+	}
+	for _, c := range k.claims {
+		switch {
+		case !c.isGranted():
+		case !c.isBoundTo(k.stream) || c.due.Before(soon):
+			k.wakeBy(soon)
+		default:
+			k.wakeBy(c.due)
+		}
+	}
+}
+
+// takeDue also takes the claims that are half way to being due, so that batches form.
+func (k *keeper) takeDue(s *stream) (batched, single, abandoned []string) {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	now := time.Now()
+	for id, c := range k.claims {
+		if !c.isGranted() || c.isBoundTo(s) && now.Before(c.halfDue) || c.check() != nil {
+			continue
+		}
+		if s.isOld && c.closeOwnStream == nil { // the sidecar was rolled back
+			c.openOwnStream()
+		}
+		if c.closeOwnStream == nil {
+			batched = append(batched, id)
+		} else {
+			single = append(single, id)
+		}
+		c.planExtension() // in case this one fails
+	}
+	if s.isOld {
+		k.abandoned = nil
+	}
+	return batched, single, k.abandoned
+}
+
+// renewBatch expects that abandon is the start of k.abandoned.
+func (k *keeper) renewBatch(s *stream, claims, abandon []string) error {
+	body, _ := json.Marshal(struct {
+		Claims  []string `json:"claims,omitempty"`
+		Abandon []string `json:"abandon,omitempty"`
+	}{claims, abandon})
+	var answer struct {
+		SafeForMs map[string]int64  `json:"safe_for_ms"`
+		Ended     map[string]string `json:"ended"`
+	}
+	sent := time.Now()
+	if err := k.sidecar.ask(context.Background(), "POST", "/v1/clients/"+s.clientID+"/renew", body, &answer); err != nil {
+		if CodeOf(err) == "not-found" {
+			k.disconnect(s)
+		}
+		return err
+	}
+	for id, reason := range answer.Ended {
+		k.report(id, lost(reason))
+	}
+	for id, ms := range answer.SafeForMs {
+		k.extend(id, s, sent.Add(time.Duration(ms)*time.Millisecond))
+	}
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	if k.stream == s {
+		k.abandoned = k.abandoned[len(abandon):]
+	}
+	return nil
+}
+
+func (k *keeper) extend(id string, s *stream, deadline time.Time) {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	if c := k.claims[id]; c != nil && c.check() == nil {
+		c.stream = s
+		if deadline.After(c.deadline) {
+			c.setDeadline(deadline)
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package sidelock
+
+import (
+	"encoding/json"
+	"math"
+	"time"
+)
+
+// Forever is a Wait without a time limit. The claim keeps its place in the queue. Only the context, or the max_wait_ms of a
+// policy, ends the wait.
+const Forever time.Duration = math.MaxInt64
+
+// waitMax is the longest wait_ms of the API. The client times longer waits itself.
+const waitMax = time.Hour
+
+// Request is a claim on one lock (Lock), or on several (Locks): all or nothing.
+type Request struct {
+	Lock  string        `json:"lock,omitempty"`
+	Locks []LockSpec    `json:"locks,omitempty"`
+	Wait  time.Duration `json:"-"` // how long to wait for the lock; 0 tries once, and Forever has no limit
+	TTL   time.Duration `json:"-"` // how long the lock outlives a broken connection, such as a restart of the sidecar, or the last renewal if it is durable; 0 means the default of the lock's policy, or else 10 s
+
+	Mode    string `json:"mode,omitempty"`    // exclusive (default), shared, or semaphore
+	Limit   int    `json:"limit,omitempty"`   // how many permits the semaphore has
+	Permits int    `json:"permits,omitempty"` // how many of them this claim takes; 0 means 1
+
+	Owner    string            `json:"owner,omitempty"`    // the sequential party that this claim belongs to; deadlocks are found between owners. WithLock has a default
+	Metadata map[string]string `json:"metadata,omitempty"` // text for people who look at the lock
+	Value    string            `json:"value,omitempty"`    // what others can read while you hold the lock, such as the address of a leader
+	Priority int               `json:"priority,omitempty"` // 0 to 9; higher goes first
+	MinHold  time.Duration     `json:"-"`                  // how long the lock stays closed, even if you release it earlier
+
+	// Durable locks outlive this process and its sidecar. They end with Release, or if nobody calls Renew in time.
+	Durable bool `json:"durable,omitempty"`
+
+	// Reentrant lets a goroutine take locks again that it took with Reentrant, in the same modes. It gets the same claim,
+	// which ends with the last Release. A durable lock belongs to no goroutine, and cannot be re-entrant.
+	Reentrant bool `json:"-"`
+
+	// Fields has further fields, by their names in the API. A typed field that is set takes precedence.
+	//
+	// Deprecated: Use the typed fields.
+	Fields map[string]any `json:"-"`
+}
+
+// LockSpec is one lock of a claim on several.
+type LockSpec struct {
+	Name    string `json:"name"`
+	Mode    string `json:"mode,omitempty"`
+	Limit   int    `json:"limit,omitempty"`
+	Permits int    `json:"permits,omitempty"`
+}
+
+// origin is what the client adds to a request about the code that makes it.
+type origin struct {
+	ImplicitOwner string `json:"implicit_owner,omitempty"`
+	App           *App   `json:"app,omitempty"`
+}
+
+// body has no defaults, so that those of a policy apply.
+func (r Request) body(from origin) []byte {
+	forever := r.Wait > waitMax
+	if forever {
+		r.Wait = 0
+	}
+	body, _ := json.Marshal(struct { // nothing in it can fail
+		Request
+		origin
+		WaitForever bool  `json:"wait_forever,omitempty"`
+		WaitMs      int64 `json:"wait_ms,omitempty"`
+		TTLMs       int64 `json:"ttl_ms,omitempty"`
+		MinHoldMs   int64 `json:"min_hold_ms,omitempty"`
+	}{r, from, forever, millis(r.Wait), millis(r.TTL), millis(r.MinHold)})
+	return r.addFields(body)
+}
+
+// millis counts a fraction of a millisecond as one: a wait of 0 would try once.
+func millis(time time.Duration) int64 { return (min(time, Forever-999_999) + 999_999).Milliseconds() }

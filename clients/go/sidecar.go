@@ -1,0 +1,230 @@
+package sidelock
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+)
+
+const (
+	answerMax          = 5 * time.Second       // for a request that waits for no lock; the sidecar holds none back for longer than 3 s
+	retryEvery         = 50 * time.Millisecond // between two requests about one claim, at least
+	idleMax            = 150 * time.Second     // the sidecar closes a connection that is idle for 180 s
+	idleConnectionsMax = 64                    // those in use have no limit, because each waiting claim needs one
+	lineBytesMax       = 16 << 20              // an event of a lock with many holders and a full queue is far below
+)
+
+// endpoint is a sidecar as the user names it.
+type endpoint struct{ address, tokenFile string }
+
+// sidecar sends HTTP requests over a pool of connections.
+type sidecar struct {
+	endpoint
+	url       string // empty if the address is invalid
+	transport *http.Transport
+}
+
+func newSidecar(at endpoint) *sidecar {
+	// No proxy on the way to this host.
+	transport := &http.Transport{MaxIdleConnsPerHost: idleConnectionsMax, IdleConnTimeout: idleMax, DisableCompression: true}
+	s := &sidecar{endpoint: at, transport: transport}
+	if path, isUnix := strings.CutPrefix(at.address, "unix:"); isUnix {
+		s.url = "http://localhost"
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, "unix", path)
+		}
+	} else if place, err := url.Parse(at.address); err == nil && place.Scheme == "http" && place.Host != "" {
+		s.url = strings.TrimRight(at.address, "/")
+	}
+	return s
+}
+
+func (s *sidecar) newRequest(ctx context.Context, method, path string, body []byte) (*http.Request, error) {
+	if s.url == "" {
+		detail := fmt.Sprintf("the sidecar's address must be http://HOST:PORT or unix:PATH, not %q", s.address)
+		return nil, &LockError{Code: "invalid-request", Detail: detail}
+	}
+	request, err := http.NewRequestWithContext(ctx, method, s.url+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	request.Header["Accept"] = []string{"application/json"}
+	if body != nil {
+		request.Header["Content-Type"] = []string{"application/json"}
+	}
+	if s.tokenFile != "" {
+		token, err := os.ReadFile(s.tokenFile)
+		if err != nil {
+			return nil, &LockError{Code: "unauthorized", Detail: "cannot read the token file: " + err.Error()}
+		}
+		request.Header.Set("Authorization", "Bearer "+string(bytes.TrimSpace(token)))
+	}
+	return request, nil
+}
+
+// What exchange returns in place of an HTTP status.
+const (
+	notSent  = -1
+	noAnswer = 0
+)
+
+// exchange sends a request, and decodes a good answer unless into is nil.
+func (s *sidecar) exchange(request *http.Request, into any) (status int, err error) {
+	answer, err := s.transport.RoundTrip(request)
+	if err != nil {
+		if failed := (*net.OpError)(nil); errors.As(err, &failed) && failed.Op == "dial" {
+			return notSent, s.unreachable(err)
+		}
+		return noAnswer, s.unreachable(err)
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode >= 300 {
+		defer io.Copy(io.Discard, answer.Body) // else the connection is not used again
+		return answer.StatusCode, refusal(answer)
+	}
+	body, err := io.ReadAll(answer.Body)
+	if err == nil && into != nil {
+		err = json.Unmarshal(body, into)
+	}
+	if err != nil {
+		return noAnswer, s.unreachable(err)
+	}
+	return answer.StatusCode, nil
+}
+
+func (s *sidecar) unreachable(why error) error {
+	return unreachable(fmt.Sprintf("no answer from a sidecar at %s (%v): start it, or set SIDELOCK_URL", s.address, why))
+}
+
+// ask is for requests that wait for no lock, and can be repeated.
+func (s *sidecar) ask(ctx context.Context, method, path string, body []byte, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, answerMax)
+	defer cancel()
+	request, err := s.newRequest(ctx, method, path, body)
+	if err != nil {
+		return err
+	}
+	request.Header["Idempotency-Key"] = nil // not sent; lets net/http repeat the request if a pooled connection was dead
+	_, err = s.exchange(request, into)
+	return err
+}
+
+// openEvents returns as soon as a stream of Server-Sent Events begins. The end of ctx closes it.
+func (s *sidecar) openEvents(ctx context.Context, path string) (io.ReadCloser, error) {
+	request, err := s.newRequest(ctx, "GET", path, nil)
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Accept", "text/event-stream")
+	answer, err := s.transport.RoundTrip(request)
+	if err != nil {
+		return nil, s.unreachable(err)
+	}
+	if answer.StatusCode >= 300 {
+		defer answer.Body.Close()
+		return nil, refusal(answer)
+	}
+	return answer.Body, nil
+}
+
+// readEvents handles the data of each event that decodes as a T, until the stream ends.
+func readEvents[T any](events io.ReadCloser, handle func(T)) {
+	defer events.Close()
+	lines := bufio.NewScanner(events)
+	for lines.Buffer(nil, lineBytesMax); lines.Scan(); {
+		var event T
+		if data, isData := bytes.CutPrefix(lines.Bytes(), []byte("data:")); isData && json.Unmarshal(data, &event) == nil {
+			handle(event)
+		}
+	}
+}
+
+// claimState is a claim as the API shows it.
+type claimState struct {
+	ClaimID     string `json:"claim_id"`
+	State       string `json:"state"`
+	Reason      string `json:"reason"`
+	SafeForMs   int64  `json:"safe_for_ms"`
+	ExpiresInMs int64  `json:"expires_in_ms"`
+	Token       int64  `json:"token"`
+	Locks       []struct {
+		Name  string `json:"name"`
+		Token int64  `json:"token"`
+	} `json:"locks"`
+
+	sent time.Time // before the request was sent. The times count from then: early is safe
+}
+
+func (c claimState) safeFor() time.Duration { return time.Duration(c.SafeForMs) * time.Millisecond }
+
+func (c claimState) deadline() time.Time { return c.sent.Add(c.safeFor()) }
+
+// loss is nil unless the claim has ended.
+func (c claimState) loss() error {
+	switch c.State {
+	case "", "queued", "granted", "jeopardy":
+		return nil
+	}
+	return lost(cmp.Or(c.Reason, c.State))
+}
+
+func claimPath(id string) string { return "/v1/claims/" + url.PathEscape(id) }
+
+// askGranted returns a claim that holds its lock, and otherwise an error.
+func (s *sidecar) askGranted(ctx context.Context, method, path string, body []byte) (claimState, error) {
+	now := claimState{sent: time.Now()}
+	err := claimError(s.ask(ctx, method, path, body, &now))
+	if err == nil && now.State != "granted" {
+		jeopardy := &LockError{Code: "jeopardy", Detail: "the sidecar cannot reach the cluster", Retryable: true}
+		err = cmp.Or(now.loss(), error(jeopardy))
+	}
+	return now, err
+}
+
+func (s *sidecar) show(ctx context.Context, id string) (claimState, error) {
+	return s.askGranted(ctx, "GET", claimPath(id), nil)
+}
+
+func (s *sidecar) renew(ctx context.Context, id string, ttl time.Duration) (claimState, error) {
+	body := "{}"
+	if ttl > 0 {
+		body = fmt.Sprintf(`{"ttl_ms": %d}`, millis(ttl))
+	}
+	return s.askGranted(ctx, "POST", claimPath(id)+"/renew", []byte(body))
+}
+
+func (s *sidecar) release(path string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
+	defer cancel()
+	return claimError(retry(ctx, func() error { return s.ask(ctx, "DELETE", path, nil, nil) }))
+}
+
+// retry repeats a request while a sidecar that restarts cannot answer it, until ctx ends.
+func retry(ctx context.Context, request func() error) error {
+	for began := time.Now(); ; {
+		if err := request(); !isRetryable(err) || !pause(ctx, max(retryEvery, time.Since(began)/20)) {
+			return err
+		}
+	}
+}
+
+// pause returns false if ctx ends first.
+func pause(ctx context.Context, length time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(length):
+		return true
+	}
+}

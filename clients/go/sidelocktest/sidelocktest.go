@@ -1,0 +1,75 @@
+// Package sidelocktest gives a test a real Sidelock of its own.
+//
+//	func TestOrders(t *testing.T) {
+//		client := sidelocktest.Start(t).Client
+//		...
+//	}
+package sidelocktest
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	sidelock "sidelock.dev/go"
+)
+
+const (
+	startMax = time.Minute
+	stopMax  = 10 * time.Second // then the process is killed
+)
+
+// Server is a running `sidelock dev`.
+type Server struct {
+	URL    string // for sidelock.New or SIDELOCK_URL
+	Client *sidelock.Client
+}
+
+// Start runs `sidelock dev` on a free port until the test and its subtests have ended. The program is SIDELOCK_BIN, or else
+// sidelock in PATH. If it does not start, the test fails. Parallel tests can each have their own.
+func Start(t testing.TB) *Server {
+	t.Helper()
+	ctx, stop := context.WithCancel(context.Background())
+	t.Cleanup(stop)
+	program := cmp.Or(os.Getenv("SIDELOCK_BIN"), "sidelock")
+	command := exec.CommandContext(ctx, program, "dev", "--http", "127.0.0.1:0")
+	command.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "SIDELOCK_") })
+	command.Cancel = func() error { return command.Process.Signal(os.Interrupt) } // SIGTERM would wait for holders
+	command.WaitDelay = stopMax
+	var log strings.Builder
+	command.Stderr = &log
+	output, err := command.StdoutPipe()
+	if err == nil {
+		err = command.Start()
+	}
+	if err != nil {
+		t.Fatalf("cannot start `sidelock dev`: %v. Put sidelock into PATH, or set SIDELOCK_BIN", err)
+	}
+
+	tooLate := time.AfterFunc(startMax, stop)
+	line, _ := bufio.NewReader(output).ReadString('\n')
+	tooLate.Stop()
+	url, isReady := strings.CutPrefix(strings.TrimSpace(line), "Sidelock is ready on ")
+	if !isReady {
+		stop()
+		err := command.Wait()
+		t.Fatalf("`%s dev` did not get ready (%v):\n%s%s", program, err, line, log.String())
+	}
+	go io.Copy(io.Discard, output)
+
+	client := sidelock.New(url)
+	client.TokenFile = ""
+	t.Cleanup(func() {
+		client.CloseIdleConnections()
+		stop()
+		command.Wait()
+	})
+	return &Server{URL: url, Client: client}
+}

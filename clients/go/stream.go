@@ -1,0 +1,104 @@
+package sidelock
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"time"
+)
+
+// probeEvery is how often the client checks whether an old sidecar was upgraded.
+const probeEvery = 10 * time.Second
+
+// stream is the connection to which the claims of this process are bound. The sidecar reports losses on it, and takes its
+// end for the death of the process.
+type stream struct {
+	clientID string
+	hangUp   func()
+	opened   chan struct{} // closed once the fields below are set
+	err      error
+	isOld    bool // the sidecar has no such streams, so each claim needs its own
+}
+
+// newID returns an id that nobody can guess.
+func newID() string {
+	var id [16]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		panic("sidelock: the system has no random numbers: " + err.Error())
+	}
+	return hex.EncodeToString(id[:])
+}
+
+// connect returns the stream, and opens one if there is none. The stream outlives ctx.
+func (k *keeper) connect(ctx context.Context) (*stream, error) {
+	k.mutex.Lock()
+	if k.stream == nil {
+		connection, hangUp := context.WithCancel(context.Background())
+		k.stream = &stream{clientID: newID(), hangUp: hangUp, opened: make(chan struct{})}
+		go k.follow(connection, k.stream)
+	}
+	s := k.stream
+	k.mutex.Unlock()
+	select {
+	case <-s.opened:
+		return s, s.err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+func (k *keeper) follow(connection context.Context, s *stream) {
+	events, err := k.sidecar.openEvents(connection, "/v1/clients/"+s.clientID+"/events")
+	if CodeOf(err) == "not-found" {
+		s.isOld = true
+		time.AfterFunc(probeEvery, func() { k.disconnect(s) })
+	} else if err != nil {
+		s.err = err
+		k.disconnect(s)
+	}
+	close(s.opened)
+	if err == nil {
+		readEvents(events, func(event claimState) { k.report(event.ClaimID, event.loss()) })
+		k.disconnect(s)
+	}
+}
+
+// disconnect discards a stream that has broken. That is not a loss: the next round binds the claims to a new one.
+func (k *keeper) disconnect(s *stream) {
+	s.hangUp()
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	if k.stream == s {
+		k.stream, k.abandoned = nil, nil
+		k.wakeBy(time.Now().Add(retryEvery / 10)) // soon: a sidecar that still runs has ended the claims
+	}
+}
+
+func (k *keeper) closeUnusedStream() {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	if k.stream != nil && k.unreleased == 0 {
+		k.stream.hangUp()
+		k.stream, k.abandoned = nil, nil
+	}
+}
+
+// openOwnStream binds a claim at an old sidecar, also after each restart. The channel closes after the first attempt.
+// The caller holds the keeper's mutex.
+func (c *claim) openOwnStream() <-chan struct{} {
+	connection, hangUp := context.WithCancel(context.Background())
+	c.closeOwnStream = hangUp
+	tried := make(chan struct{})
+	go func() {
+		for first := true; first || pause(connection, retryEvery) && c.keeper.keeps(c); first = false {
+			events, err := c.keeper.sidecar.openEvents(connection, claimPath(c.id)+"/events?bind=true")
+			if first {
+				close(tried)
+			}
+			if c.keeper.report(c.id, claimError(err)); err == nil {
+				readEvents(events, func(event claimState) { c.keeper.report(event.ClaimID, event.loss()) })
+			}
+		}
+	}()
+	return tried
+}

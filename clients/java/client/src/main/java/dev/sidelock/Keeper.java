@@ -1,0 +1,172 @@
+package dev.sidelock;
+
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * Keeps the claims of this process at one sidecar bound to a stream, and extends their deadlines in rounds. Its monitor also
+ * guards the claims, and is never held during a request.
+ */
+final class Keeper {
+    /** The API's limit of ids in one renewal. */
+    private static final int BATCH_MAX = 1000;
+    /** Many programs make a client for each lock. */
+    private static final Map<Endpoint, Keeper> SHARED = new ConcurrentHashMap<>();
+
+    private record Endpoint(String url, Path tokenFile) {}
+
+    final Sidecar sidecar;
+    /** Requested or held, and not durable. */
+    private final Map<String, KeptClaim> claims = new HashMap<>();
+    /** Ids that the sidecar has yet to unbind. */
+    private final Set<String> abandoned = new HashSet<>();
+    private ClientStream stream;
+    /** The next round; null if none is planned. */
+    private Future<?> wake;
+    private long wakeAt;
+    private boolean inRound;
+
+    private Keeper(Endpoint at) { sidecar = new Sidecar(new Transport(at.url(), at.tokenFile())); }
+
+    static Keeper shared(String url, Path tokenFile) { return SHARED.computeIfAbsent(new Endpoint(url, tokenFile), Keeper::new); }
+
+    /** Returns the stream, and opens one if there is none. */
+    ClientStream connect(long patienceNanos) throws InterruptedException {
+        ClientStream current;
+        synchronized (this) {
+            current = stream;
+        }
+        if (current == null) current = adopt(new ClientStream(this)); // outside the monitor: it may resolve a name
+        current.awaitOpen(patienceNanos);
+        return current;
+    }
+
+    private synchronized ClientStream adopt(ClientStream fresh) {
+        if (stream == null) {
+            Threads.POOL.execute(fresh::follow);
+            stream = fresh;
+        } else {
+            fresh.close();
+        }
+        return stream;
+    }
+
+    /** Discards a stream that has broken. That is not a loss: the next round binds the claims to a new one. */
+    synchronized void disconnect(ClientStream broken) {
+        broken.close();
+        if (stream != broken) return;
+        stream = null;
+        abandoned.clear();
+        sidecar.transport.closeIdle();
+        wakeBy(System.nanoTime() + Sidecar.RETRY.toNanos() / 10); // soon: a sidecar that still runs has ended the claims
+    }
+
+    synchronized boolean isCurrent(ClientStream other) { return stream == other; }
+
+    /** Call it before the claim is sent, because the event of its loss can overtake its grant. */
+    synchronized void add(KeptClaim claim) { claims.put(claim.id, claim); }
+
+    synchronized void remove(KeptClaim claim) { claims.remove(claim.id, claim); }
+
+    synchronized boolean keeps(String id) { return claims.containsKey(id); }
+
+    void onEvent(Map<String, Object> event) {
+        if (event.get("claim_id") instanceof String id && Claim.hasEnded(event)) lose(id, Claim.why(event));
+    }
+
+    synchronized void lose(String id, String reason) {
+        if (keeps(id)) claims.get(id).lose(reason);
+    }
+
+    private synchronized void extend(String id, ClientStream boundTo, long deadline) {
+        if (keeps(id)) claims.get(id).extend(boundTo, deadline);
+    }
+
+    /** Lets a claim end with its lease. */
+    synchronized void abandon(KeptClaim claim) {
+        if (claim.isDurable || stream == null) return;
+        abandoned.add(claim.id);
+        wakeBy(System.nanoTime());
+    }
+
+    /** Plans a round, unless one comes earlier. */
+    synchronized void wakeBy(long at) {
+        if (inRound || wake != null && at - wakeAt >= 0) return;
+        if (wake != null) wake.cancel(false);
+        wakeAt = at;
+        wake = Threads.TIMER.schedule(this::beginRound, at - System.nanoTime(), TimeUnit.NANOSECONDS);
+    }
+
+    private synchronized void beginRound() {
+        wake = null;
+        if (inRound || claims.isEmpty() && abandoned.isEmpty()) return;
+        Threads.POOL.execute(this::round);
+        inRound = true;
+    }
+
+    private void round() {
+        try {
+            var current = connect(Sidecar.ANSWER_MAX.toNanos());
+            var due = takeDue(current);
+            sendBatches(current, "claims", due.batched());
+            sendBatches(current, "abandon", due.abandoned());
+            synchronized (this) {
+                due.abandoned().forEach(abandoned::remove);
+            }
+            for (var id : due.single()) extendSingle(current, id);
+        } catch (InterruptedException | LockException failed) {
+            // The deadlines stand until the next round.
+        } finally {
+            endRound();
+        }
+    }
+
+    private synchronized void endRound() {
+        inRound = false;
+        long now = System.nanoTime(), pause = abandoned.isEmpty() ? Long.MAX_VALUE : 0;
+        for (var claim : claims.values()) pause = Math.min(pause, claim.nanosUntilDue(stream, now));
+        if (pause != Long.MAX_VALUE) wakeBy(now + Math.max(pause, Sidecar.RETRY.toNanos()));
+    }
+
+    private record Due(List<String> batched, List<String> single, List<String> abandoned) {}
+
+    private synchronized Due takeDue(ClientStream current) {
+        List<String> batched = new ArrayList<>(), single = new ArrayList<>();
+        long now = System.nanoTime();
+        for (var claim : List.copyOf(claims.values()))
+            if (claim.joinRound(current, now)) (claim.hasOwnStream() ? single : batched).add(claim.id);
+        if (current.isOld()) abandoned.clear();
+        return new Due(batched, single, List.copyOf(abandoned));
+    }
+
+    private void sendBatches(ClientStream current, String field, List<String> ids) throws InterruptedException {
+        for (int from = 0; from < ids.size(); from += BATCH_MAX) {
+            var body = Json.write(Map.of(field, ids.subList(from, Math.min(from + BATCH_MAX, ids.size()))));
+            long sent = System.nanoTime();
+            try {
+                var answer = sidecar.ask("POST", "/v1/clients/" + current.clientId + "/renew", body);
+                Json.object(answer.get("ended")).forEach((id, reason) -> lose(id, (String) reason));
+                Json.object(answer.get("safe_for_ms")).forEach((id, ms) -> extend(id, current, sent + Claim.nanos(ms)));
+            } catch (LockException error) {
+                if (error.isNotFound()) disconnect(current);
+                throw error;
+            }
+        }
+    }
+
+    private void extendSingle(ClientStream current, String id) throws InterruptedException {
+        try {
+            extend(id, current, sidecar.show(id).deadline());
+        } catch (LockException error) {
+            if (error.isLoss()) lose(id, error.reason);
+        }
+    }
+}

@@ -1,0 +1,200 @@
+package dev.sidelock;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+
+/** The client's state of one claim, from its request to its release. The monitor of its {@link Keeper} guards it. */
+final class KeptClaim {
+    /** For the release of a lost claim, whose sidecar may hang. The claim ends with its lease anyway. */
+    private static final Duration LOST_RELEASE_MAX = Duration.ofSeconds(1);
+    private static final Map<ReentryKey, KeptClaim> REENTRANT = new ConcurrentHashMap<>();
+
+    /** Equal for the requests that share a re-entrant claim. */
+    record ReentryKey(Keeper keeper, Thread thread, Set<?> locksAndModes) {}
+
+    final String id;
+    final boolean isDurable;
+    private final Keeper keeper;
+    /** Null unless the claim is re-entrant. */
+    private final ReentryKey reentry;
+    /** The locks that are not released; several after a re-entry. Each has null until the app asks for its future. */
+    private final Map<Lock, CompletableFuture<LockException>> locks = new HashMap<>();
+    /** The answer to the request or to the last renewal; null until the grant. */
+    private volatile Claim granted;
+    private volatile long deadline;
+    private long due, halfDue;
+    private String lossReason;
+    private Future<?> alarm;
+    private ClientStream stream;
+    /** Only at an old sidecar. */
+    private volatile ClaimEvents ownStream;
+
+    KeptClaim(Keeper keeper, String id, boolean isDurable, ReentryKey reentry) {
+        this.keeper = keeper;
+        this.id = id;
+        this.isDurable = isDurable;
+        this.reentry = reentry;
+    }
+
+    /** Returns the lock of a claim that was granted under this stream. */
+    Lock start(Claim answer, ClientStream boundTo) {
+        Lock lock;
+        synchronized (keeper) {
+            lock = newLock();
+            granted = answer;
+            stream = boundTo;
+            setDeadline(answer.deadline());
+            if (isDurable) return lock;
+            if (reentry != null) REENTRANT.put(reentry, this);
+            if (boundTo.isOld()) openOwnStream();
+            else if (!keeper.isCurrent(boundTo)) keeper.wakeBy(System.nanoTime());
+        }
+        if (ownStream != null) ownStream.awaitFirstAttempt();
+        return lock;
+    }
+
+    /** A further lock of the claim with this key; null if there is no such claim. Throws if it is lost. */
+    static Lock reenter(ReentryKey key) {
+        synchronized (key.keeper()) {
+            var claim = REENTRANT.get(key);
+            return claim == null ? null : claim.newLock();
+        }
+    }
+
+    private Lock newLock() {
+        throwIfLost();
+        var lock = new Lock(this);
+        locks.put(lock, null);
+        return lock;
+    }
+
+    Map<String, Long> tokens() { return granted.tokens(); }
+
+    long deadline() { return deadline; }
+
+    /** Completes the future if the claim is lost before the release of this lock. */
+    void reportLossTo(Lock lock, CompletableFuture<LockException> future) {
+        synchronized (keeper) {
+            if (lossReason != null) future.complete(LockException.lost(lossReason));
+            else locks.replace(lock, future);
+        }
+    }
+
+    /** Reads the clock, because the alarm is late after a pause of the process. */
+    boolean isLost() {
+        synchronized (keeper) {
+            if (lossReason == null && !locks.isEmpty() && System.nanoTime() - deadline >= 0) {
+                lose("deadline-passed");
+                keeper.abandon(this);
+            }
+            return lossReason != null;
+        }
+    }
+
+    void throwIfLost() {
+        if (isLost()) throw LockException.lost(lossReason);
+    }
+
+    /** A loss is final: the client no longer keeps the claim alive. */
+    void lose(String reason) {
+        synchronized (keeper) {
+            if (lossReason != null || granted != null && locks.isEmpty()) return;
+            lossReason = reason;
+            stopKeeping();
+            // The app's callbacks may block.
+            for (var future : locks.values())
+                if (future != null) Threads.POOL.execute(() -> future.complete(LockException.lost(reason)));
+            if (ownStream != null) Threads.TIMER.schedule(ownStream::close, granted.leaseNanos(), TimeUnit.NANOSECONDS);
+        }
+    }
+
+    void renew(Duration ttl) throws InterruptedException {
+        try {
+            var answer = keeper.sidecar.renew(id, ttl);
+            synchronized (keeper) {
+                throwIfLost();
+                if (locks.isEmpty() || answer.sent() - granted.sent() < 0) return; // overtaken by another thread
+                granted = answer;
+                setDeadline(answer.deadline());
+            }
+        } catch (LockException error) {
+            if (error.isLoss()) lose(error.reason);
+            throw error;
+        }
+    }
+
+    /** Ends the hold of one lock, and with the last one the claim. Throws what the sidecar answers. Can be repeated. */
+    void release(Lock lock) {
+        var path = Sidecar.claimPath(id);
+        boolean wasLost, hasEnded = false;
+        synchronized (keeper) {
+            wasLost = isLost();
+            locks.remove(lock);
+            if (!locks.isEmpty()) return;
+            stopKeeping();
+            if (reentry != null) REENTRANT.remove(reentry, this);
+            if (!isDurable && !stream.isOld()) path += "?client=" + stream.clientId; // saves the event of this release
+        }
+        try {
+            keeper.sidecar.release(path, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
+            hasEnded = true;
+        } finally {
+            if (ownStream != null) ownStream.close(); // only now: the sidecar takes a closed connection for the holder's death
+            else if (!hasEnded) keeper.abandon(this);
+        }
+    }
+
+    // The callers of the methods below hold the keeper's monitor.
+
+    boolean hasOwnStream() { return ownStream != null; }
+
+    long nanosUntilDue(ClientStream current, long now) {
+        if (granted == null) return Long.MAX_VALUE;
+        return isBoundTo(current) ? due - now : 0;
+    }
+
+    /** Whether this round extends the claim. It does from half way to being due, so that batches form. */
+    boolean joinRound(ClientStream current, long now) {
+        if (granted == null || isBoundTo(current) && now - halfDue < 0 || isLost()) return false;
+        if (current.isOld() && ownStream == null) openOwnStream(); // the sidecar was rolled back
+        planExtension(); // in case this one fails
+        return true;
+    }
+
+    void extend(ClientStream boundTo, long promised) {
+        stream = boundTo;
+        if (!isLost() && promised - deadline > 0) setDeadline(promised);
+    }
+
+    private boolean isBoundTo(ClientStream current) { return stream == current || ownStream != null; }
+
+    private void openOwnStream() {
+        ownStream = new ClaimEvents(keeper, id);
+        Threads.POOL.execute(ownStream::follow);
+    }
+
+    private void setDeadline(long next) {
+        deadline = next;
+        if (alarm != null) alarm.cancel(false);
+        alarm = Threads.TIMER.schedule(this::isLost, next - System.nanoTime(), TimeUnit.NANOSECONDS);
+        if (!isDurable) planExtension();
+    }
+
+    private void planExtension() {
+        long now = System.nanoTime(), third = Math.max((deadline - now) / 3, Sidecar.RETRY.toNanos());
+        due = now + third;
+        halfDue = now + third / 2;
+        keeper.wakeBy(due);
+    }
+
+    private void stopKeeping() {
+        keeper.remove(this);
+        if (alarm != null) alarm.cancel(false);
+    }
+}

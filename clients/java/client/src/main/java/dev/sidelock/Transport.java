@@ -1,0 +1,144 @@
+package dev.sidelock;
+
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.SocketAddress;
+import java.net.UnixDomainSocketAddress;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Map;
+import java.util.concurrent.LinkedBlockingDeque;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
+import java.util.regex.Pattern;
+
+/** Sends HTTP requests to one sidecar, over a pool of connections. */
+final class Transport {
+    /** What an {@link Answer} has in place of an HTTP status. */
+    static final int NOT_SENT = -1, NO_ANSWER = 0;
+
+    /** The sidecar closes a connection that is idle for 180 s. */
+    private static final Duration IDLE_MAX = Duration.ofSeconds(150);
+    /** Those in use have no limit, because each waiting claim needs one. */
+    private static final int IDLE_CONNECTIONS_MAX = 64;
+    private static final String UNIX = "unix:";
+    private static final Pattern HTTP = Pattern.compile("http://([^/:]+|\\[[^]/]+])(?::(\\d{1,5}))?/?");
+
+    private final String url, host;
+    private final Path tokenFile;
+    private final LinkedBlockingDeque<Connection> idle = new LinkedBlockingDeque<>(IDLE_CONNECTIONS_MAX);
+
+    /** Has either a body or an error. */
+    record Answer(int status, Map<String, Object> body, LockException error) {
+        Map<String, Object> orThrow() {
+            if (error != null) throw error;
+            return body;
+        }
+    }
+
+    Transport(String url, Path tokenFile) {
+        this.url = url;
+        this.tokenFile = tokenFile;
+        host = url.startsWith(UNIX) ? "localhost" : url.replaceAll("^http://|/$", "");
+        if (url.startsWith(UNIX) || HTTP.matcher(url).matches()) return;
+        var detail = "the sidecar's address must be http://HOST:PORT or unix:PATH, not '" + url + "'";
+        throw new LockException("invalid-request", detail, false);
+    }
+
+    private SocketAddress address() {
+        if (url.startsWith(UNIX)) return UnixDomainSocketAddress.of(url.substring(UNIX.length()));
+        var http = HTTP.matcher(url);
+        http.matches();
+        return new InetSocketAddress(http.group(1), http.group(2) == null ? 80 : Integer.parseInt(http.group(2)));
+    }
+
+    /** A connection outside the pool, not yet connected. Close it in any case. */
+    Connection open() {
+        try {
+            return new Connection(address());
+        } catch (IOException | IllegalArgumentException error) {
+            throw unreachable(error);
+        }
+    }
+
+    private Connection take() {
+        for (Connection connection; (connection = idle.pollFirst()) != null; connection.close())
+            if (connection.idleNanos() < IDLE_MAX.toNanos()) return connection;
+        return open();
+    }
+
+    /** If one connection has broken, the sidecar has probably closed all. */
+    void closeIdle() {
+        for (Connection connection; (connection = idle.pollFirst()) != null;) connection.close();
+    }
+
+    /** Sends a request once. Each of the headers ends with CRLF. */
+    Answer exchange(String method, String path, String headers, String body, long patienceNanos) throws InterruptedException {
+        var head = method + " " + path + " HTTP/1.1\r\n" + commonHeaders("application/json") + headers;
+        var connection = take();
+        var hangUp = Threads.TIMER.schedule(connection::close, patienceNanos, TimeUnit.NANOSECONDS);
+        Answer answer = null;
+        try {
+            answer = readAnswer(connection, connection.send(head, body));
+            return answer;
+        } catch (IOException | RuntimeException error) { // an unknown host and bad JSON are RuntimeExceptions
+            Threads.throwIfInterrupted();
+            closeIdle();
+            return new Answer(connection.wasConnected() ? NO_ANSWER : NOT_SENT, null, unreachable(error));
+        } finally {
+            boolean isKept = hangUp.cancel(false) && answer != null && connection.isReusable() && idle.offerFirst(connection);
+            if (!isKept) connection.close();
+        }
+    }
+
+    private Answer readAnswer(Connection connection, int status) throws IOException {
+        var text = connection.body();
+        if (status < 300) return new Answer(status, text.isEmpty() ? Map.of() : Json.read(text), null);
+        var problem = text.startsWith("{") ? Json.read(text) : Map.<String, Object>of();
+        if (problem.get("code") instanceof String) return new Answer(status, null, LockException.of(problem));
+        return new Answer(status, null, unreachable("it answered with status " + status + ", but without a problem"));
+    }
+
+    /** Returns as soon as a stream of Server-Sent Events begins. Has no time limit: a close would end the bound claims. */
+    void openEvents(Connection connection, String path) throws InterruptedException {
+        // HTTP/1.0: the answer has no chunks.
+        var head = "GET " + path + " HTTP/1.0\r\n" + commonHeaders("text/event-stream");
+        try {
+            int status = connection.send(head, "");
+            if (status >= 300) throw readAnswer(connection, status).error();
+        } catch (IOException | RuntimeException error) {
+            Threads.throwIfInterrupted();
+            throw error instanceof LockException refusal ? refusal : unreachable(error);
+        }
+    }
+
+    /** Handles the data of each event that is an object, until the stream ends. */
+    static void readEvents(Connection connection, Consumer<Map<String, Object>> handle) throws InterruptedException {
+        try {
+            while (true) {
+                var line = connection.line();
+                var data = line.startsWith("data:") ? line.substring("data:".length()).strip() : "";
+                if (data.startsWith("{")) handle.accept(Json.read(data));
+            }
+        } catch (IOException ended) {
+            Threads.throwIfInterrupted();
+        }
+    }
+
+    private String commonHeaders(String accept) {
+        var headers = "Host: " + host + "\r\nAccept: " + accept + "\r\nContent-Type: application/json\r\n";
+        if (tokenFile == null) return headers;
+        try {
+            var token = Files.readString(tokenFile).strip();
+            if (token.chars().anyMatch(Character::isISOControl)) throw new IOException("it must have one line of text");
+            return headers + "Authorization: Bearer " + token + "\r\n";
+        } catch (IOException error) {
+            throw new LockException("unauthorized", "cannot read the token file: " + error, false);
+        }
+    }
+
+    private LockException unreachable(Object why) {
+        return LockException.unreachable("no answer from a sidecar at " + url + " (" + why + "): start it, or set SIDELOCK_URL");
+    }
+}

@@ -1,0 +1,43 @@
+"""What the process knows about one claim."""
+
+import math
+import time
+from collections.abc import Callable
+
+from ._connection import Json
+from ._durations import RETRY
+from ._errors import LockError, LockLost, end_reason
+
+
+class Claim:
+    """Several lock objects share a claim if they are reentrant. Times are those of `time.monotonic()`."""
+
+    def __init__(self, claim_id: str, durable: bool) -> None:
+        self.id, self.durable = claim_id, durable
+        self.tokens: dict[str, int] = {}
+        self.deadline = 0.0
+        self.lease = 0.0  # seconds
+        # The deadline must be extended at `due`. From `ripe` on, the claim joins the request for another one.
+        self.ripe = self.due = math.inf
+        self.lost: LockLost | None = None
+        self.released = False
+        self.listeners: list[Callable[[LockLost], None]] = []
+
+    def accept(self, asked: float, answer: Json) -> None:
+        """Takes over the answer to a request that was sent at `asked`. Raises LockError unless the claim is granted."""
+        if reason := end_reason(answer):
+            raise LockLost(reason)
+        if answer["state"] != "granted":
+            raise LockError("jeopardy", "the sidecar cannot reach the cluster", True, {"status": 503})
+        self.tokens = {lock["name"]: lock["token"] for lock in answer["locks"]}
+        self.lease = answer.get("expires_in_ms", 0) / 1000
+        self.deadline = asked + answer["safe_for_ms"] / 1000  # counted from before the request: early is safe
+
+    def extend(self, asked: float, safe_for_ms: int) -> None:
+        if safe_for_ms and not self.lost:
+            self.deadline = max(self.deadline, asked + safe_for_ms / 1000)
+
+    def schedule(self) -> None:
+        now = time.monotonic()
+        pause = max((self.deadline - now) / 3, RETRY)
+        self.ripe, self.due = now + pause / 2, now + pause

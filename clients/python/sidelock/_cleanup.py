@@ -1,0 +1,55 @@
+"""Deletes claims for which no caller waits any more."""
+
+import math
+import time
+
+from ._durations import ANSWER_MAX, RETRY
+from ._errors import LockError
+from ._io import BLOCKING, IO, run
+from ._pool import Pool
+from ._threads import Alarm
+
+# Seconds.
+CALLER_WAIT = 0.25
+PATIENCE = 600.0
+PAUSE_MAX = 1.0
+
+
+class Cleanup:
+    def __init__(self, pool: Pool) -> None:
+        self._pool = pool
+        self._pending: dict[str, float] = {}  # since when, by path
+        self._alarm = Alarm("cleanup", self._retry)
+
+    async def delete(self, io: IO, path: str) -> None:
+        """Tries briefly, so that the caller usually finds the lock free afterwards, and goes on in the background."""
+        done = False
+        try:
+            done = await self._try(io, path, CALLER_WAIT)
+        finally:
+            if not done:
+                self.delete_later(path)
+
+    def delete_later(self, path: str) -> None:
+        self._pending[path] = time.monotonic()
+        self._alarm.set(0)
+
+    def flush(self) -> None:
+        """A last attempt, when the process exits."""
+        for path in self._pending.copy():
+            if not run(self._try(BLOCKING, path, PAUSE_MAX)):
+                return
+
+    def _retry(self) -> float:
+        for path, since in self._pending.copy().items():
+            if time.monotonic() - since > PATIENCE or run(self._try(BLOCKING, path, ANSWER_MAX)):
+                del self._pending[path]
+        now = time.monotonic()
+        return now + min((min(RETRY + now - since, PAUSE_MAX) for since in self._pending.copy().values()), default=math.inf)
+
+    async def _try(self, io: IO, path: str, timeout: float) -> bool:
+        try:
+            await self._pool.request(io, "DELETE", path, timeout=timeout)
+        except LockError as error:
+            return not error.retryable
+        return True

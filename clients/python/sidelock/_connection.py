@@ -1,0 +1,100 @@
+"""One HTTP connection: reads answers and Server-Sent Events."""
+
+import contextlib
+import json
+import re
+import socket
+import urllib.parse
+from typing import Any
+
+from . import _forks
+from ._durations import ANSWER_MAX
+from ._io import IO
+
+Json = dict[str, Any]
+
+BUFFER_BYTES_MAX = 16 << 20  # a lock with its longest lists of holders and waiters is far below
+_LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)")
+
+
+class Connection:
+    """The methods raise OSError, or ValueError if the peer is not a sidecar."""
+
+    def __init__(self, connected: socket.socket) -> None:
+        self._socket, self._buffer = connected, b""
+        self._length: int | None = None
+        self.reusable = False
+
+    async def ask(self, io: IO, request: bytes, timeout: float | None) -> int:
+        """Sends a request, reads the head of the answer, and returns its status."""
+        await io.send(self._socket, request, timeout)
+        head = (await self._until(io, b"\r\n\r\n", timeout)).lower()
+        status, length = int(head[9:12]), _LENGTH.search(head)
+        self._length = int(length[1]) if length else 0 if status == 204 else None
+        self.reusable = self._length is not None and b"\r\nconnection: close" not in head
+        return status
+
+    async def body(self, io: IO) -> bytes:
+        while self._length is None or len(self._buffer) < self._length:
+            if not await self._fill(io, ANSWER_MAX):
+                if self._length is not None:
+                    raise ConnectionResetError("the answer is incomplete")
+                break
+        body, self._buffer = self._buffer, b""
+        return body
+
+    async def event(self, io: IO, silence_max: float | None) -> Json:
+        """The data of the next event."""
+        while True:
+            line = await self._until(io, b"\n", silence_max)
+            if line.startswith(b"data:") and isinstance(data := json.loads(line[5:]), dict):
+                return data
+
+    def shutdown(self) -> None:
+        """Ends the connection, also while another thread reads from it."""
+        with contextlib.suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        self._socket.close()
+
+    __del__ = close  # a cancelled task does not collect the connection that a thread has opened for it
+
+    async def _until(self, io: IO, separator: bytes, timeout: float | None) -> bytes:
+        while separator not in self._buffer:
+            if not await self._fill(io, timeout):
+                raise ConnectionResetError("the connection was closed")
+        part, _, self._buffer = self._buffer.partition(separator)
+        return part
+
+    async def _fill(self, io: IO, timeout: float | None) -> bool:
+        if len(self._buffer) > BUFFER_BYTES_MAX:
+            raise ValueError("the answer is too long")
+        data = await io.receive(self._socket, timeout)
+        self._buffer += data
+        return bool(data)
+
+
+def connect(url: str) -> Connection:
+    """Blocks. Tries each address of the host."""
+    if url.startswith("unix:"):
+        return _connect_to(socket.AF_UNIX, url.removeprefix("unix:"))
+    place = urllib.parse.urlsplit(url)
+    *others, last = socket.getaddrinfo(place.hostname, place.port or 80, type=socket.SOCK_STREAM)
+    for family, *_, address in others:
+        with contextlib.suppress(OSError):
+            return _connect_to(family, address)
+    return _connect_to(last[0], last[4])
+
+
+def _connect_to(family: int, address: str | tuple[Any, ...]) -> Connection:
+    made = _forks.new_socket(family)
+    try:
+        made.settimeout(ANSWER_MAX)
+        made.connect(address)
+        if not isinstance(address, str):
+            made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return Connection(made)
+    except BaseException:
+        made.close()
+        raise

@@ -1,0 +1,96 @@
+"""The two ways to wait.
+
+The protocol is written once, as coroutines that wait only through an `IO`. With `BLOCKING` they never suspend, so `run`
+completes them in the calling thread, without an event loop.
+"""
+
+import asyncio
+import concurrent.futures
+import socket
+import time
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol, TypeVar, cast
+
+from ._threads import spawn
+
+T = TypeVar("T")
+
+READ_BYTES = 16384
+
+
+class IO(Protocol):
+    async def send(self, to: socket.socket, data: bytes, timeout: float | None) -> None: ...
+
+    async def receive(self, source: socket.socket, timeout: float | None) -> bytes: ...
+
+    async def sleep(self, seconds: float) -> None: ...
+
+    async def call(self, blocking: Callable[[], T]) -> T: ...
+
+
+def _set_timeout(of: socket.socket, timeout: float | None) -> None:
+    if of.gettimeout() != timeout:  # saves a system call
+        of.settimeout(timeout)
+
+
+class _Blocking:
+    async def send(self, to: socket.socket, data: bytes, timeout: float | None) -> None:
+        _set_timeout(to, timeout)
+        to.sendall(data)
+
+    async def receive(self, source: socket.socket, timeout: float | None) -> bytes:
+        _set_timeout(source, timeout)
+        return source.recv(READ_BYTES)
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    async def call(self, blocking: Callable[[], T]) -> T:
+        return blocking()
+
+
+class _Asyncio:
+    """Uses bare sockets, because a transport could not outlive its event loop in the pool."""
+
+    async def send(self, to: socket.socket, data: bytes, timeout: float | None) -> None:
+        _set_timeout(to, 0)
+        # Only idle connections send, so the buffer has room, and usually for everything.
+        if rest := data[to.send(data) :]:
+            async with asyncio.timeout(timeout):
+                await asyncio.get_running_loop().sock_sendall(to, rest)
+
+    async def receive(self, source: socket.socket, timeout: float | None) -> bytes:
+        _set_timeout(source, 0)
+        async with asyncio.timeout(timeout):
+            # Else a loop of locks whose answers are there at once would starve other tasks.
+            await asyncio.sleep(0)
+            return await asyncio.get_running_loop().sock_recv(source, READ_BYTES)
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def call(self, blocking: Callable[[], T]) -> T:
+        """Uses a thread of its own, because the loop's executor may be busy or shut down."""
+        result: concurrent.futures.Future[T] = concurrent.futures.Future()
+
+        def work() -> None:
+            if result.set_running_or_notify_cancel():
+                try:
+                    result.set_result(blocking())
+                except Exception as error:
+                    result.set_exception(error)
+
+        return await asyncio.wrap_future(result) if spawn("connect", work) else blocking()
+
+
+BLOCKING: IO = _Blocking()
+ASYNCIO: IO = _Asyncio()
+
+
+def run(work: Coroutine[Any, Any, T]) -> T:
+    """Completes a coroutine that waits through `BLOCKING`."""
+    try:
+        work.send(None)
+    except StopIteration as done:
+        return cast(T, done.value)
+    raise AssertionError("a blocking call was suspended")

@@ -1,0 +1,157 @@
+"""Keeps the claims of a process: extends their deadlines, binds them again after a restart, and reports losses."""
+
+import math
+import threading
+import time
+
+from ._claim import Claim
+from ._durations import RETRY
+from ._errors import LockError, LockLost, end_reason
+from ._io import BLOCKING, run
+from ._pool import Pool
+from ._streams import Streams
+from ._threads import Alarm, spawn
+
+BATCH_MAX = 1000  # claim ids in one request
+
+
+class Keeper:
+    def __init__(self, pool: Pool) -> None:
+        self._pool = pool
+        self.streams = Streams(pool, self._ended, self.rebind)
+        self._mutex = threading.RLock()  # reentrant, because a signal handler may release a lock
+        self._bound: dict[str, Claim] = {}
+        self._timed: set[Claim] = set()
+        self._abandoned: list[str] = []
+        # Two threads, so that a sidecar that hangs cannot delay the report of a loss.
+        self._renewals = Alarm("renewals", self._renew_due)
+        self._deadlines = Alarm("deadlines", self._expire_due)
+
+    def expect(self, claim: Claim) -> None:
+        """Call this before the request: the event of a loss can overtake the grant."""
+        if not claim.durable:
+            self._bound[claim.id] = claim
+
+    def keep(self, claim: Claim) -> None:
+        """Watches the deadline, and extends it unless the claim is durable."""
+        with self._mutex:
+            if claim.lost or claim.released:
+                return
+            self._timed.add(claim)
+        self._deadlines.set(claim.deadline)
+        if not claim.durable:
+            claim.schedule()
+            self._renewals.set(claim.due)
+
+    def forget(self, claim: Claim) -> None:
+        with self._mutex:
+            if not claim.durable:
+                self._bound.pop(claim.id, None)
+            self._timed.discard(claim)
+
+    def abandon(self, claim: Claim) -> None:
+        """Lets a claim end with its lease. Until then, its work has time to stop."""
+
+        def close_later() -> None:
+            time.sleep(claim.lease)
+            self.streams.close(claim.id)
+
+        if self.streams.is_open(claim.id):
+            spawn("abandon", close_later)
+        elif not claim.durable:
+            self._abandoned.append(claim.id)
+            self._renewals.set(0)
+
+    def lose(self, claim: Claim, reason: str) -> None:
+        with self._mutex:
+            if claim.lost or claim.released:
+                return
+            lost = claim.lost = LockLost(reason)
+            self.forget(claim)
+        for listener in claim.listeners.copy():
+            listener(lost)
+        if reason == "deadline-passed":
+            self.abandon(claim)
+
+    def check(self, claim: Claim) -> None:
+        """Notices a passed deadline without waiting for the threads."""
+        self._renewals.catch_up()
+        if claim.tokens and time.monotonic() >= claim.deadline:
+            self.lose(claim, "deadline-passed")
+
+    def rebind(self) -> None:
+        """Makes all granted claims due, because their stream has broken."""
+        for claim in self._bound.copy().values():
+            if claim.due < math.inf:
+                claim.ripe = claim.due = 0.0
+        self._renewals.set(0)
+
+    def _ended(self, claim_id: str, reason: str) -> None:
+        if claim := self._bound.get(claim_id):
+            self.lose(claim, reason)
+
+    def _expire_due(self) -> float:
+        now = time.monotonic()
+        for claim in self._timed.copy():
+            if claim.deadline <= now:
+                self.lose(claim, "deadline-passed")
+        return min((claim.deadline for claim in self._timed.copy()), default=math.inf)
+
+    def _renew_due(self) -> float:
+        now = time.monotonic()
+        ripe = [claim for claim in self._bound.copy().values() if claim.ripe <= now]
+        for claim in ripe:
+            claim.schedule()  # before the request, so that a `rebind` during it is not overwritten
+        try:
+            self._renew(ripe)
+        except LockError:  # the deadlines stand
+            for claim in ripe:
+                claim.ripe = 0.0
+            return time.monotonic() + RETRY
+        return min((claim.due for claim in self._bound.copy().values()), default=math.inf)
+
+    def _renew(self, claims: list[Claim]) -> None:
+        if not self.streams.client_query():
+            self._abandoned.clear()  # nothing keeps them alive
+        if not claims and not self._abandoned:
+            return
+        client_id = run(self.streams.client_id(BLOCKING))
+        if client_id is None:
+            for claim in claims:
+                self._renew_alone(claim)
+            return
+        for start in range(0, len(claims), BATCH_MAX):
+            self._send(client_id, "claims", [claim.id for claim in claims[start : start + BATCH_MAX] if claim.id in self._bound])
+        while batch := self._abandoned[:BATCH_MAX]:
+            self._send(client_id, "abandon", batch)
+            del self._abandoned[: len(batch)]
+
+    def _send(self, client_id: str, field: str, claim_ids: list[str]) -> None:
+        asked = time.monotonic()
+        try:
+            answer = run(self._pool.request(BLOCKING, "POST", f"/v1/clients/{client_id}/renew", {field: claim_ids}))
+        except LockLost:  # 404
+            self.streams.broke(client_id)
+            raise
+        for claim_id, safe_for_ms in answer.get("safe_for_ms", {}).items():
+            if claim := self._bound.get(claim_id):
+                claim.extend(asked, safe_for_ms)
+        for claim_id, reason in answer.get("ended", {}).items():
+            self._ended(claim_id, reason)
+
+    def _renew_alone(self, claim: Claim) -> None:
+        """At a sidecar of an earlier release."""
+        try:
+            if not self.streams.is_open(claim.id):
+                # No timeout: once the sidecar has read the request, it takes a closed connection for our death.
+                run(self.streams.open_for_claim(BLOCKING, claim.id, None))
+                if claim.id not in self._bound:
+                    self.abandon(claim)
+            asked = time.monotonic()
+            answer = run(self._pool.request(BLOCKING, "GET", f"/v1/claims/{claim.id}"))
+            if reason := end_reason(answer):
+                raise LockLost(reason)
+            claim.extend(asked, answer.get("safe_for_ms", 0))
+        except LockLost as lost:
+            if not self._pool.inherited:
+                self.lose(claim, lost.reason)

@@ -1,0 +1,41 @@
+"""Everything that the clients of one process share for one sidecar."""
+
+import atexit
+import os
+
+from ._claim import Claim
+from ._cleanup import Cleanup
+from ._keeper import Keeper
+from ._pool import Pool
+from ._sidecar import Sidecar
+
+
+class Link:
+    def __init__(self, sidecar: Sidecar) -> None:
+        self.pool = Pool(sidecar)
+        self.keeper = Keeper(self.pool)
+        self.cleanup = Cleanup(self.pool)
+        self.reentrant: dict[object, Claim] = {}  # by thread or task, and locks
+
+
+_links: dict[Sidecar, Link] = {}
+
+
+def link_to(sidecar: Sidecar) -> Link:
+    link = _links.get(sidecar)
+    if link and link.pool.inherited:  # a server in C may fork without running Python's hooks
+        _links.pop(sidecar, None)
+        link = None
+    return link or _links.setdefault(sidecar, Link(sidecar))
+
+
+@atexit.register
+def _at_exit() -> None:
+    """Leaves the streams open: later exit handlers may still work under a lock."""
+    for link in _links.copy().values():
+        link.cleanup.flush()
+        link.pool.close_idle()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_links.clear)

@@ -1,0 +1,82 @@
+"""The event streams to which claims are bound. When a stream closes, the sidecar ends its claims."""
+
+import contextlib
+import secrets
+import threading
+import time
+from collections.abc import Callable
+
+from ._connection import Connection
+from ._durations import ANSWER_MAX
+from ._errors import LockLost, end_reason
+from ._io import BLOCKING, IO, run
+from ._pool import Pool
+from ._threads import spawn
+
+ASK_AGAIN = 10.0  # seconds for which a sidecar without client streams is not asked for one
+
+
+class Streams:
+    """One stream for the whole process; or, at a sidecar of an earlier release, one for each claim."""
+
+    def __init__(self, pool: Pool, on_end: Callable[[str, str], None], on_break: Callable[[], None]) -> None:
+        """`on_end` gets the id of a claim that has ended, and the reason."""
+        self._pool, self._on_end, self._on_break = pool, on_end, on_break
+        self._opening = threading.RLock()
+        self._open: dict[str, Connection] = {}  # by the id of the client or the claim
+        self._client_id = ""
+        self._unsupported_until = 0.0
+
+    async def client_id(self, io: IO) -> str | None:
+        """The id of the process's stream, which is opened if necessary. None if the sidecar has no such streams."""
+        if (current := self._client_id) in self._open:
+            return current
+        return None if time.monotonic() < self._unsupported_until else await io.call(self._open_for_client)
+
+    def client_query(self) -> str:
+        """Names the process's stream in a request. Empty if that is not open."""
+        return f"?client={current}" if (current := self._client_id) in self._open else ""
+
+    def is_open(self, stream_id: str) -> bool:
+        return stream_id in self._open
+
+    async def open_for_claim(self, io: IO, claim_id: str, timeout: float | None) -> None:
+        self._follow(claim_id, await self._pool.open_stream(io, f"/v1/claims/{claim_id}/events?bind=true", timeout))
+
+    def close(self, stream_id: str) -> None:
+        if connection := self._open.pop(stream_id, None):
+            connection.shutdown()
+
+    def broke(self, stream_id: str) -> None:
+        if self.is_open(stream_id) and not self._pool.inherited:
+            self.close(stream_id)
+            self._unsupported_until = 0.0
+            self._pool.close_idle()
+            self._on_break()
+
+    def _open_for_client(self) -> str | None:
+        until = time.monotonic() + ANSWER_MAX  # at a sidecar that hangs, the callers' waits must not add up
+        with self._opening:
+            if self._client_id not in self._open:
+                self._client_id = secrets.token_hex(16)
+                path, timeout = f"/v1/clients/{self._client_id}/events", max(until - time.monotonic(), 0.01)
+                try:
+                    self._follow(self._client_id, run(self._pool.open_stream(BLOCKING, path, timeout)))
+                except LockLost:  # 404
+                    self._unsupported_until = time.monotonic() + ASK_AGAIN
+                    return None
+            return self._client_id
+
+    def _follow(self, stream_id: str, connection: Connection) -> None:
+        self._open[stream_id] = connection
+        spawn("events", lambda: self._read(stream_id, connection))
+
+    def _read(self, stream_id: str, connection: Connection) -> None:
+        with contextlib.suppress(OSError, ValueError):
+            while True:
+                event = run(connection.event(BLOCKING, None))
+                if "claim_id" in event and "state" in event and (reason := end_reason(event)):
+                    self._on_end(event["claim_id"], reason)
+                    self.close(event["claim_id"])
+        self.broke(stream_id)
+        connection.close()

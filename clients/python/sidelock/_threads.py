@@ -1,0 +1,69 @@
+"""Background threads. Under gevent they are greenlets."""
+
+import _thread
+import math
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable
+
+
+def spawn(name: str, work: Callable[[], object]) -> bool:
+    """Starts a daemon thread. Returns False if none can start, as during interpreter shutdown."""
+    if sys.is_finalizing():
+        return False
+    try:
+        if "gevent.monkey" in sys.modules:
+            _thread.start_new_thread(work, ())  # a greenlet lives on in a fork, where a Thread would end with a KeyError
+        else:
+            threading.Thread(target=work, name=f"sidelock-{name}", daemon=True).start()
+    except RuntimeError:
+        return False
+    return True
+
+
+class Alarm:
+    """Calls `work` at a time of `time.monotonic()`. `work` returns its next time, or infinity, which ends the thread."""
+
+    def __init__(self, name: str, work: Callable[[], float]) -> None:
+        self._name, self._work, self._process = name, work, os.getpid()
+        self._changed = threading.Condition()
+        self._due = math.inf
+        self._thread: object | None = None
+
+    def set(self, due: float) -> None:
+        """Makes the next call happen by `due`."""
+        with self._changed:
+            if due < self._due:
+                self._due = due
+                self._changed.notify()
+            if self._thread:
+                return
+            # If a signal interrupts the start, the thread may or may not exist. It runs only if it finds its ticket.
+            ticket = object()
+            if spawn(self._name, lambda: self._run(ticket)):
+                self._thread = ticket
+
+    def catch_up(self) -> None:
+        """Does overdue work in the caller if no thread could start."""
+        if (not self._thread or sys.is_finalizing()) and self._due <= time.monotonic():
+            self._due = self._work()
+
+    def _run(self, ticket: object) -> None:
+        due = math.inf
+        while self._wait(ticket, due):
+            due = self._work()
+
+    def _wait(self, ticket: object, due: float) -> bool:
+        with self._changed:
+            if self._thread is not ticket:
+                return False
+            self._due = min(self._due, due)
+            if self._due == math.inf:
+                self._thread = None
+                return False
+            while (left := self._due - time.monotonic()) > 0:
+                self._changed.wait(left)
+            self._due = math.inf
+            return self._process == os.getpid()  # greenlets live on in a fork

@@ -1,0 +1,154 @@
+//! Takes a lock. However the call ends, the caller has the lock or nobody has.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde_json::{Map, Value};
+use tokio::time::{sleep, timeout};
+
+use crate::hold::{duration, Hold};
+use crate::request::millis;
+use crate::session::{random_id, Session};
+use crate::sidecar::RETRY;
+use crate::{Lock, LockError, Request, FOREVER};
+
+/// The sidecar's limit for `wait_ms`.
+const WAIT_MAX: Duration = Duration::from_secs(3_600);
+/// How long a restart of the sidecar may take, and how late an answer may be.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// A request that breaks after this time had reached a working sidecar, so the patience starts anew.
+const SETTLED: Duration = Duration::from_secs(1);
+
+/// One claim id, which may need several requests.
+pub(crate) struct Acquisition {
+    session: Arc<Session>,
+    hold: Arc<Hold>,
+    /// Without the wait.
+    body: Map<String, Value>,
+    headers: String,
+    wait: Duration,
+    began: Instant,
+    /// Whether the sidecar may have a claim that the app does not know of.
+    is_in_doubt: bool,
+    is_granted: bool,
+}
+
+struct Grant {
+    claim: Value,
+    asked: Instant,
+    client_id: Option<String>,
+}
+
+impl Acquisition {
+    pub(crate) fn new(session: Arc<Session>, request: Request, headers: String) -> Self {
+        let mut body = request.body;
+        let mut has = |flag: &str| body.remove(flag) == Some(Value::Bool(true));
+        let is_endless = has("queue") | has("wait_forever");
+        let wait = match body.get("wait_ms").map(duration).unwrap_or_default() {
+            Duration::ZERO if is_endless => FOREVER,
+            wait => wait,
+        };
+        if !wait.is_zero() {
+            body.remove("wait_ms");
+        }
+        let hold = Arc::new(Hold::new(random_id()));
+        session.register(&hold);
+        Self { session, hold, body, headers, wait, began: Instant::now(), is_in_doubt: false, is_granted: false }
+    }
+
+    pub(crate) async fn run(mut self) -> Result<Lock, LockError> {
+        let mut grant = self.request_until_decided().await?;
+        // The safe time counts from the grant. After a wait, nobody knows when that was.
+        if grant.asked.elapsed() > duration(&grant.claim["safe_for_ms"]) / 10 {
+            grant = self.request_until_decided().await?;
+        }
+        if grant.claim["state"] != "granted" {
+            return Err(LockError::unreachable("the answer has no grant: is this a sidecar?"));
+        }
+        self.hold.extend(grant.asked, &grant.claim["safe_for_ms"]);
+        match grant.claim["durable"] == true {
+            true => self.session.unregister(&self.hold.claim_id),
+            false => self.session.keep(&self.hold, grant.client_id.as_deref(), duration(&grant.claim["expires_in_ms"])),
+        }
+        self.is_granted = true;
+        Ok(Lock::new(self.session.clone(), self.hold.clone(), &grant.claim, grant.claim["durable"] == true))
+    }
+
+    /// Repeats the request while the sidecar restarts.
+    async fn request_until_decided(&mut self) -> Result<Grant, LockError> {
+        let mut broke_at = None;
+        loop {
+            let error = match self.request(&mut broke_at).await {
+                Ok(Some(grant)) => return Ok(grant),
+                Ok(None) => continue,
+                Err(error) => error,
+            };
+            let is_restarting = error.is_not_found() || self.is_in_doubt && error.is_outage();
+            if !is_restarting || broke_at.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
+                return Err(error);
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// `None` if the wait continues with another request.
+    async fn request(&mut self, broke_at: &mut Option<Instant>) -> Result<Option<Grant>, LockError> {
+        let client_id = self.session.client_id().await?;
+        let connection = self.session.pool.connection().await?;
+        let query = client_id.as_ref().map(|id| format!("?client={id}")).unwrap_or_default();
+        let target = format!("PUT /v1/claims/{}{query}", self.hold.claim_id);
+        let left = self.wait.saturating_sub(self.began.elapsed());
+        let (body, is_long) = (self.body(left, client_id.is_some()), left > WAIT_MAX);
+        let (was_in_doubt, asked) = (std::mem::replace(&mut self.is_in_doubt, true), Instant::now());
+        let answer = self.session.pool.send(connection, &target, &self.headers, Some(&body));
+        let error = match timeout(if is_long { left } else { left + PATIENCE }, answer).await {
+            Ok(Ok(claim)) => return Ok(Some(Grant { claim, asked, client_id })),
+            Ok(Err(error)) => error,
+            Err(_) if is_long => return Err(LockError::new("wait-timeout", "the wait is over", true)),
+            Err(_) => {
+                *broke_at = Some(asked);
+                return Err(LockError::unreachable(format!("its answer is more than {PATIENCE:?} late")));
+            }
+        };
+        self.is_in_doubt = was_in_doubt || error.is_unreachable();
+        match (&*error.code, client_id) {
+            ("sidecar-unreachable", _) if asked.elapsed() > SETTLED => *broke_at = None,
+            ("wait-timeout", None) if is_long => return Ok(None),
+            // A sidecar without a state directory has restarted, and the durable claim is that of its last session.
+            ("claim-conflict", _) if was_in_doubt => {
+                self.session.discard(&self.hold.claim_id, true);
+                (self.hold, self.is_in_doubt) = (Arc::new(Hold::new(random_id())), false);
+                self.session.register(&self.hold);
+                return Ok(None);
+            }
+            (_, Some(client_id)) if error.is_not_found() => self.session.forget_stream(&client_id),
+            _ => {}
+        }
+        Err(error)
+    }
+
+    /// A sidecar without client streams refuses the fields that came with them.
+    fn body(&self, wait_left: Duration, has_stream: bool) -> Value {
+        let mut body = self.body.clone();
+        if !has_stream {
+            body.retain(|field, _| field != "app" && field != "implicit_owner");
+        }
+        if wait_left > WAIT_MAX && has_stream {
+            body.insert("wait_forever".into(), true.into());
+        } else if !self.wait.is_zero() {
+            let rounded_up = wait_left.min(WAIT_MAX) + Duration::from_nanos(999_999);
+            body.insert("wait_ms".into(), millis(rounded_up).max(1).into());
+        }
+        body.into()
+    }
+}
+
+impl Drop for Acquisition {
+    fn drop(&mut self) {
+        match (self.is_granted, self.is_in_doubt) {
+            (true, _) => {}
+            (false, true) => self.session.discard(&self.hold.claim_id, true),
+            (false, false) => self.session.unregister(&self.hold.claim_id),
+        }
+    }
+}

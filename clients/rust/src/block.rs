@@ -1,0 +1,77 @@
+//! Blocks of code under a lock. Nested blocks share an owner, so that the cluster finds their deadlocks.
+
+use std::future::Future;
+use std::panic::Location;
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use crate::hold::race;
+use crate::session::random_id;
+use crate::{Client, Lock, LockError, Request};
+
+tokio::task_local! {
+    /// The innermost block. A spawned task does not inherit it.
+    static BLOCK: Arc<Block>;
+}
+
+struct Block {
+    outer: Option<Arc<Block>>,
+    lock: Arc<Lock>,
+    /// Set if the block is re-entrant.
+    locks: Option<Vec<String>>,
+    /// One nested block at a time has the owner. Futures that run beside that block do not wait for it.
+    owner: Arc<Mutex<String>>,
+}
+
+impl Block {
+    fn lend_owner(&self) -> Option<OwnedMutexGuard<String>> {
+        self.owner.clone().try_lock_owned().ok()
+    }
+
+    fn reenter(&self, client: &Client, locks: &[String]) -> Option<Arc<Lock>> {
+        match self.locks.as_deref() == Some(locks) && self.lock.session.pool.sidecar == client.sidecar {
+            true => Some(self.lock.clone()),
+            false => self.outer.as_ref()?.reenter(client, locks),
+        }
+    }
+}
+
+pub(crate) async fn run<F: Future>(
+    client: &Client,
+    request: Request,
+    call_site: &Location<'_>,
+    work: impl FnOnce(Arc<Lock>) -> F,
+) -> Result<F::Output, LockError> {
+    let outer = BLOCK.try_with(Arc::clone).ok();
+    let locks = request.is_reentrant.then(|| request.locks());
+    if let Some(lock) = outer.as_ref().and_then(|outer| outer.reenter(client, locks.as_ref()?)) {
+        return while_held(&lock, work).await;
+    }
+    let mut loan = outer.as_ref().and_then(|outer| outer.lend_owner());
+    // If this block fails or is dropped, its claim can outlive it. Later blocks then get the new owner.
+    let owner = loan.as_deref_mut().map_or_else(random_id, |owner| std::mem::replace(owner, random_id()));
+    let is_durable = request.is_durable();
+    let mut give_back = || loan.iter_mut().for_each(|loan| owner.clone_into(loan));
+    let lock = client.acquire(request.field("implicit_owner", owner.as_str()), call_site).await;
+    let lock = Arc::new(lock.inspect_err(|error| {
+        if error.is_contention() || error.code == "deadlock" {
+            give_back();
+        }
+    })?);
+    let block = Arc::new(Block { outer, lock: lock.clone(), locks, owner: Arc::new(Mutex::new(owner.clone())) });
+    let output = BLOCK.scope(block.clone(), while_held(&lock, work)).await;
+    match is_durable {
+        true => lock.hold.loss().map_or(Ok(()), Err)?,
+        false => lock.try_release().await?,
+    }
+    if block.lend_owner().is_some_and(|last| *last == owner) {
+        give_back();
+    }
+    output
+}
+
+async fn while_held<F: Future>(lock: &Arc<Lock>, work: impl FnOnce(Arc<Lock>) -> F) -> Result<F::Output, LockError> {
+    lock.check()?;
+    race(async { Err(lock.hold.lost().await) }, async { Ok(work(lock.clone()).await) }).await
+}

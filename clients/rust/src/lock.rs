@@ -1,0 +1,136 @@
+//! A lock that the app holds.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use serde_json::{json, Value};
+
+use crate::hold::Hold;
+use crate::request::millis;
+use crate::session::Session;
+use crate::sidecar::segment;
+use crate::LockError;
+
+/// A lock that you hold. If you only drop it, it is released in the background, and you learn of no loss. A durable lock stays
+/// if you drop it.
+#[derive(Debug)]
+pub struct Lock {
+    pub(crate) session: Arc<Session>,
+    pub(crate) hold: Arc<Hold>,
+    tokens: Tokens,
+    is_durable: bool,
+}
+
+/// A restore of the cluster gives a durable lock new tokens. The old ones stay, because the app may have borrowed them.
+#[derive(Debug)]
+struct Tokens {
+    by_name: BTreeMap<String, u64>,
+    newer: OnceLock<Box<Tokens>>,
+}
+
+impl Tokens {
+    fn of(claim: &Value) -> Self {
+        let locks = claim["locks"].as_array().into_iter().flatten();
+        let by_name = locks.filter_map(|lock| Some((lock["name"].as_str()?.into(), lock["token"].as_u64()?))).collect();
+        Self { by_name, newer: OnceLock::new() }
+    }
+
+    fn newest(&self) -> &Self {
+        self.newer.get().map_or(self, |newer| newer.newest())
+    }
+}
+
+impl Lock {
+    pub(crate) fn new(session: Arc<Session>, hold: Arc<Hold>, claim: &Value, is_durable: bool) -> Self {
+        Self { session, hold, tokens: Tokens::of(claim), is_durable }
+    }
+
+    /// Identifies the holder.
+    pub fn claim_id(&self) -> &str {
+        &self.hold.claim_id
+    }
+
+    /// The fencing token. Send it with every access: the resource refuses smaller ones.
+    ///
+    /// # Panics
+    ///
+    /// If the claim has several locks: use [`Self::tokens`].
+    pub fn token(&self) -> u64 {
+        assert_eq!(self.tokens().len(), 1, "use tokens(): this claim has several locks");
+        self.tokens().values().sum()
+    }
+
+    /// The fencing token of each lock, by name.
+    pub fn tokens(&self) -> &BTreeMap<String, u64> {
+        &self.tokens.newest().by_name
+    }
+
+    /// The lock is certain until then.
+    pub fn deadline(&self) -> Instant {
+        self.hold.deadline()
+    }
+
+    /// Completes when the lock is lost, within 50 ms of the deadline. Never completes after a release.
+    pub fn lost(&self) -> impl Future<Output = LockError> + Send + 'static {
+        let (hold, runtime) = (self.hold.clone(), self.session.runtime.clone());
+        let mut lost = Box::pin(async move { hold.lost().await });
+        // The timer needs a runtime, and the app may wait outside of one.
+        std::future::poll_fn(move |context| {
+            let _entered = tokio::runtime::Handle::try_current().is_err().then(|| runtime.enter());
+            lost.as_mut().poll(context)
+        })
+    }
+
+    /// An error unless you are certain to hold the lock now.
+    pub fn check(&self) -> Result<(), LockError> {
+        self.hold.check()
+    }
+
+    /// Renews a durable lock for `ttl` from now, or for as long as before. All other locks need no renewal. After a restore of
+    /// the cluster, the lock has new tokens.
+    pub async fn renew(&self, ttl: Option<Duration>) -> Result<(), LockError> {
+        self.check()?;
+        let asked = Instant::now();
+        let claim = renew_claim(&self.session, self.claim_id(), ttl).await.inspect_err(|error| {
+            error.reason.iter().for_each(|reason| self.hold.lose(reason));
+        })?;
+        let (known, answered) = (self.tokens.newest(), Tokens::of(&claim));
+        if answered.by_name > known.by_name {
+            known.newer.get_or_init(|| Box::new(answered));
+        }
+        self.hold.extend(asked, &claim["safe_for_ms"]);
+        self.check()
+    }
+
+    /// Gives the lock back. An error with a reason if you had lost the lock before.
+    pub async fn release(self) -> Result<(), LockError> {
+        self.try_release().await
+    }
+
+    /// As [`Self::release`], but you can call it again if it fails.
+    pub async fn try_release(&self) -> Result<(), LockError> {
+        self.session.release(&self.hold).await
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.hold.leave();
+        if !self.is_durable && !self.hold.is_released() {
+            self.session.discard(&self.hold.claim_id, false);
+        }
+    }
+}
+
+/// Returns the claim, which holds its locks.
+pub(crate) async fn renew_claim(session: &Session, claim_id: &str, ttl: Option<Duration>) -> Result<Value, LockError> {
+    let body = ttl.map_or(json!({}), |ttl| json!({ "ttl_ms": millis(ttl) }));
+    let claim = session.pool.request(&format!("POST /v1/claims/{}/renew", segment(claim_id)), Some(&body)).await?;
+    match claim["state"].as_str().unwrap_or_default() {
+        "granted" => Ok(claim),
+        "jeopardy" => Err(LockError::new("jeopardy", "the sidecar cannot reach the cluster", true)),
+        state => Err(LockError::lost(claim["reason"].as_str().unwrap_or(state))),
+    }
+}

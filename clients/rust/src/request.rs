@@ -1,0 +1,123 @@
+//! What to claim.
+
+use std::time::Duration;
+
+use serde_json::{json, Map, Value};
+
+/// For [`Request::wait`]: no time limit, unless a policy sets one.
+pub const FOREVER: Duration = Duration::MAX;
+
+/// How a lock is shared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// One holder.
+    Exclusive,
+    /// Any number of holders, but none that is exclusive.
+    Shared,
+    /// Holders share `limit` permits, and this one takes `permits` of them.
+    #[allow(missing_docs)]
+    Semaphore { permits: u32, limit: u32 },
+}
+
+/// What to claim, and how. The name of a lock becomes a request for it.
+#[derive(Debug, Clone)]
+pub struct Request {
+    pub(crate) body: Map<String, Value>,
+    pub(crate) is_reentrant: bool,
+}
+
+impl Request {
+    pub(crate) fn empty() -> Self {
+        Self { body: Map::new(), is_reentrant: false }
+    }
+
+    /// One lock.
+    pub fn new(lock: impl Into<String>) -> Self {
+        Self::empty().field("lock", lock.into())
+    }
+
+    /// Several locks: all or nothing.
+    pub fn all<'a>(locks: impl IntoIterator<Item = &'a str>) -> Self {
+        let locks: Value = locks.into_iter().map(|name| json!({ "name": name })).collect();
+        Self::empty().field("locks", locks)
+    }
+
+    /// How long to wait for the lock, or [`FOREVER`]. Without it, the client tries once.
+    pub fn wait(self, time: Duration) -> Self {
+        self.field("wait_ms", millis(time))
+    }
+
+    /// For how long the lock outlives a broken connection, such as a restart of the sidecar. A durable lock ends so long
+    /// after its last renewal. Without it: the default of the lock's policy, or 10 s.
+    pub fn ttl(self, time: Duration) -> Self {
+        self.field("ttl_ms", millis(time))
+    }
+
+    /// Exclusive without it.
+    pub fn mode(self, mode: Mode) -> Self {
+        match mode {
+            Mode::Exclusive => self.field("mode", "exclusive"),
+            Mode::Shared => self.field("mode", "shared"),
+            Mode::Semaphore { permits, limit } => self.field("permits", permits).field("limit", limit),
+        }
+    }
+
+    /// The sequential party that this claim belongs to. Deadlocks are found between owners.
+    pub fn owner(self, owner: &str) -> Self {
+        self.field("owner", owner)
+    }
+
+    /// What others can read while you hold the lock, such as the address of a leader.
+    pub fn value(self, value: &str) -> Self {
+        self.field("value", value)
+    }
+
+    /// For how long the lock stays closed, even if you release it earlier.
+    pub fn min_hold(self, time: Duration) -> Self {
+        self.field("min_hold_ms", millis(time))
+    }
+
+    /// The lock outlives this process and its sidecar. It ends with [`crate::Lock::release`], or if nobody renews it in time.
+    pub fn durable(self) -> Self {
+        self.field("durable", true)
+    }
+
+    /// For [`crate::Client::with_lock`]: inside a re-entrant block for the same locks and modes, use the claim of that block.
+    pub fn reentrant(self) -> Self {
+        Self { is_reentrant: true, ..self }
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        self.body.get("durable") == Some(&Value::Bool(true))
+    }
+
+    /// The locks with their modes, in a form that does not depend on how they were stated.
+    pub(crate) fn locks(&self) -> Vec<String> {
+        let describe = |name: &Value, lock: &Value| {
+            json!([name, lock["mode"] == "shared", lock["limit"], lock["permits"].as_u64().unwrap_or(1)]).to_string()
+        };
+        let body = Value::from(self.body.clone());
+        let mut locks = match body["locks"].as_array() {
+            Some(locks) => locks.iter().map(|lock| describe(&lock["name"], lock)).collect(),
+            None => vec![describe(&body["lock"], &body)],
+        };
+        locks.sort();
+        locks
+    }
+
+    /// Any other field of the API, by its name there: `metadata`, `priority`, or `locks` with a mode for each.
+    pub fn field(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.body.insert(name.into(), value.into());
+        self
+    }
+}
+
+impl<T: Into<String>> From<T> for Request {
+    fn from(lock: T) -> Self {
+        Self::new(lock)
+    }
+}
+
+pub(crate) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

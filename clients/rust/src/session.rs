@@ -1,0 +1,424 @@
+//! Keeps all claims of a runtime at one sidecar: one stream binds them, and one task extends their deadlines.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use serde_json::{json, Value};
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex as AsyncMutex, Notify};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout, timeout_at};
+
+use crate::error::end_reason;
+use crate::hold::{race, Hold};
+use crate::sidecar::{in_time, locked, segment, Events, Pool, Sidecar, ANSWER_MAX, RETRY};
+use crate::LockError;
+
+/// Apps make a `Client` for each lock, so sessions are shared.
+static SESSIONS: Mutex<Vec<Weak<Session>>> = Mutex::new(Vec::new());
+
+/// A session that nobody has used for so long closes its connections.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+/// The keeper wakes at least this often, so a lock with a common lease need not wake it.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// When to look again whether a sidecar without client streams was upgraded.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a release is repeated that nobody waits for.
+const CLEANUP_MAX: Duration = Duration::from_secs(60);
+/// How long the release of a lost lock waits for the sidecar, which has often caused the loss.
+const LOST_RELEASE_MAX: Duration = Duration::from_millis(500);
+/// The sidecar's limit.
+const RENEWAL_IDS_MAX: usize = 1_000;
+
+pub(crate) struct Session {
+    pub(crate) pool: Pool,
+    pub(crate) runtime: Handle,
+    state: Mutex<State>,
+    /// The tasks that read streams. Locked while a stream is opened.
+    readers: AsyncMutex<JoinSet<()>>,
+    wake: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    stream: Stream,
+    claims: HashMap<String, KeptClaim>,
+    /// Claims that the stream must stop keeping alive.
+    abandoned: Vec<String>,
+    wakes_at: Instant,
+    used_at: Instant,
+}
+
+#[derive(Debug)]
+enum Stream {
+    Closed,
+    Open {
+        client_id: String,
+    },
+    /// The sidecar is of an earlier release.
+    Missing {
+        probed_at: Instant,
+    },
+}
+
+#[derive(Debug)]
+struct KeptClaim {
+    hold: Arc<Hold>,
+    lease: Duration,
+    /// From when the claim joins the renewal of others, and when it needs one. `None` before the grant.
+    renewal: Option<(Instant, Instant)>,
+    has_own_stream: bool,
+}
+
+/// A printed lock must not show the ids of other claims.
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.pool.sidecar.fmt(f)
+    }
+}
+
+impl Session {
+    pub(crate) fn of(sidecar: &Sidecar) -> Arc<Self> {
+        let (mut sessions, now) = (locked(&SESSIONS), Instant::now());
+        let mut live = sessions.iter().filter_map(Weak::upgrade);
+        if let Some(session) = live.find(|it| it.pool.sidecar == *sidecar && it.pool.is_of_this_runtime()) {
+            locked(&session.state).used_at = now;
+            return session;
+        }
+        let state = State {
+            stream: Stream::Closed,
+            claims: HashMap::new(),
+            abandoned: Vec::new(),
+            wakes_at: now,
+            used_at: now,
+        };
+        let session = Arc::new(Self {
+            pool: Pool::new(sidecar.clone()),
+            runtime: Handle::current(),
+            state: Mutex::new(state),
+            readers: AsyncMutex::default(),
+            wake: Notify::new(),
+        });
+        sessions.retain(|it| it.strong_count() > 0);
+        sessions.push(Arc::downgrade(&session));
+        tokio::spawn(session.clone().run_keeper());
+        session
+    }
+
+    /// The id of the stream, which is opened if needed. `None` if the sidecar has no client streams.
+    pub(crate) async fn client_id(self: &Arc<Self>) -> Result<Option<String>, LockError> {
+        in_time(async {
+            let mut readers = self.readers.lock().await;
+            match &locked(&self.state).stream {
+                Stream::Open { client_id } => return Ok(Some(client_id.clone())),
+                Stream::Missing { probed_at } if probed_at.elapsed() < PROBE_INTERVAL => return Ok(None),
+                Stream::Missing { .. } | Stream::Closed => {}
+            }
+            let id = random_id();
+            match self.pool.sidecar.events(&format!("/v1/clients/{id}/events")).await {
+                Ok(events) => {
+                    locked(&self.state).stream = Stream::Open { client_id: id.clone() };
+                    while readers.try_join_next().is_some() {}
+                    readers.spawn(read_stream(Arc::downgrade(self), id.clone(), events));
+                    Ok(Some(id))
+                }
+                Err(error) if error.is_not_found() => {
+                    locked(&self.state).stream = Stream::Missing { probed_at: Instant::now() };
+                    Ok(None)
+                }
+                Err(error) => Err(error),
+            }
+        })
+        .await
+    }
+
+    /// A stream has broken. The next renewal binds all claims to a new one.
+    pub(crate) fn forget_stream(&self, client_id: &str) {
+        let (mut state, soon) = (locked(&self.state), Instant::now() + RETRY);
+        if state.client_id() == Some(client_id) {
+            state.stream = Stream::Closed;
+            state.abandoned.clear();
+            for claim in state.claims.values_mut() {
+                claim.renewal = claim.renewal.and(Some((soon, soon)));
+            }
+            self.wake.notify_one();
+        }
+    }
+
+    /// Listens for the end of a claim, which can overtake the answer with its grant.
+    pub(crate) fn register(&self, hold: &Arc<Hold>) {
+        let claim = KeptClaim { hold: hold.clone(), lease: Duration::ZERO, renewal: None, has_own_stream: false };
+        locked(&self.state).claims.insert(hold.claim_id.clone(), claim);
+    }
+
+    pub(crate) fn unregister(&self, claim_id: &str) {
+        locked(&self.state).claims.remove(claim_id);
+    }
+
+    /// Starts to extend the deadline of a claim that was granted under `client_id`.
+    pub(crate) fn keep(&self, hold: &Hold, client_id: Option<&str>, lease: Duration) {
+        let mut state = locked(&self.state);
+        let is_bound = client_id == state.client_id();
+        let Some(claim) = state.claims.get_mut(&hold.claim_id) else { return };
+        let renewal = if is_bound { next_renewal(hold) } else { (Instant::now(), Instant::now()) };
+        (claim.lease, claim.renewal) = (lease, Some(renewal));
+        if client_id.is_none() {
+            claim.open_own_stream(&self.pool.sidecar);
+        }
+        if renewal.1 < state.wakes_at {
+            state.wakes_at = renewal.1;
+            self.wake.notify_one();
+        }
+    }
+
+    /// Can be repeated after a failure.
+    pub(crate) async fn release(&self, hold: &Hold) -> Result<(), LockError> {
+        let loss = hold.leave();
+        if hold.is_released() {
+            return loss.map_or(Ok(()), Err);
+        }
+        self.unregister(&hold.claim_id);
+        let patience = if loss.is_some() { LOST_RELEASE_MAX } else { ANSWER_MAX };
+        let answer = self.delete(&hold.claim_id, false, patience).await;
+        if is_gone(&answer) {
+            hold.set_released();
+        }
+        loss.map_or(answer, Err)
+    }
+
+    /// Releases in the background. `is_unused` means that the app never got the lock.
+    pub(crate) fn discard(self: &Arc<Self>, claim_id: &str, is_unused: bool) {
+        self.unregister(claim_id);
+        let (session, claim_id) = (self.clone(), claim_id.to_owned());
+        self.runtime.spawn(async move { session.delete(&claim_id, is_unused, CLEANUP_MAX).await });
+    }
+
+    /// Tries for some time, because the sidecar may be restarting. After a failure, the claim ends with its lease.
+    async fn delete(&self, claim_id: &str, is_unused: bool, patience: Duration) -> Result<(), LockError> {
+        let mut query = match locked(&self.state).client_id() {
+            _ if is_unused => "?unused=true".to_owned(),
+            Some(client_id) => format!("?client={client_id}"),
+            None => String::new(),
+        };
+        let mut failure = None;
+        let attempts = async {
+            loop {
+                match self.pool.request(&format!("DELETE /v1/claims/{}{query}", segment(claim_id)), None).await {
+                    // A sidecar of an earlier release.
+                    Err(error) if error.code == "invalid-request" && !query.is_empty() => query.clear(),
+                    Err(error) if error.retryable => {
+                        failure = Some(error);
+                        sleep(RETRY).await;
+                    }
+                    answer => return answer.map(drop),
+                }
+            }
+        };
+        let answer = timeout(patience, attempts).await;
+        let silent = || LockError::unreachable(format!("the sidecar has not answered within {patience:?}"));
+        let answer = answer.unwrap_or_else(|_| Err(failure.unwrap_or_else(silent)));
+        if !is_gone(&answer) {
+            locked(&self.state).abandoned.push(claim_id.to_owned());
+        }
+        answer
+    }
+
+    /// Releases any claim, without the stream: if a `Lock` of this process has the claim, it must learn of the loss.
+    pub(crate) async fn release_by_id(&self, claim_id: &str) -> Result<(), LockError> {
+        let (target, began) = (format!("DELETE /v1/claims/{}", segment(claim_id)), Instant::now());
+        loop {
+            match self.pool.request(&target, None).await {
+                Err(error) if error.retryable && began.elapsed() < ANSWER_MAX => sleep(RETRY).await,
+                answer => return answer.map(drop),
+            }
+        }
+    }
+
+    async fn run_keeper(self: Arc<Self>) {
+        while !self.close_if_idle() {
+            let due = locked(&self.state).take_due();
+            let abandoned = self.abandon().await;
+            if self.renew(due).await.and(abandoned).is_err() {
+                sleep(RETRY).await; // the deadlines decide
+            }
+            let wakes_at = locked(&self.state).plan_wake();
+            timeout_at(wakes_at.into(), self.wake.notified()).await.ok();
+        }
+    }
+
+    fn close_if_idle(self: &Arc<Self>) -> bool {
+        let mut sessions = locked(&SESSIONS);
+        let is_idle = Arc::strong_count(self) == 1 && locked(&self.state).used_at.elapsed() > IDLE_MAX;
+        sessions.retain(|it| !is_idle || it.as_ptr() != Arc::as_ptr(self));
+        is_idle
+    }
+
+    async fn abandon(&self) -> Result<(), LockError> {
+        let (client_id, ids) = {
+            let mut state = locked(&self.state);
+            (state.client_id().map(str::to_owned), std::mem::take(&mut state.abandoned))
+        };
+        let Some(client_id) = client_id else { return Ok(()) };
+        for batch in ids.chunks(RENEWAL_IDS_MAX) {
+            if let Err(error) = self.send_renewal(&client_id, &json!({ "abandon": batch })).await {
+                locked(&self.state).abandoned.extend_from_slice(&ids);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    async fn renew(self: &Arc<Self>, due: Vec<Arc<Hold>>) -> Result<(), LockError> {
+        for batch in due.chunks(RENEWAL_IDS_MAX) {
+            match self.client_id().await? {
+                Some(client_id) => self.renew_together(&client_id, batch).await?,
+                None => self.renew_each(batch).await?,
+            }
+            let mut state = locked(&self.state);
+            // If the stream has broken meanwhile, the claims stay due.
+            if !matches!(state.stream, Stream::Closed) {
+                state.reschedule(batch);
+            }
+        }
+        Ok(())
+    }
+
+    async fn renew_together(&self, client_id: &str, holds: &[Arc<Hold>]) -> Result<(), LockError> {
+        let ids: Vec<&str> = holds.iter().map(|hold| &*hold.claim_id).collect();
+        let asked = Instant::now();
+        let answer = self.send_renewal(client_id, &json!({ "claims": ids })).await?;
+        for hold in holds {
+            match answer["ended"][&hold.claim_id].as_str() {
+                Some(reason) => hold.lose(reason),
+                None => hold.extend(asked, &answer["safe_for_ms"][&hold.claim_id]),
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_renewal(&self, client_id: &str, body: &Value) -> Result<Value, LockError> {
+        let answer = self.pool.request(&format!("POST /v1/clients/{client_id}/renew"), Some(body)).await;
+        if answer.as_ref().is_err_and(LockError::is_not_found) {
+            self.forget_stream(client_id);
+        }
+        answer
+    }
+
+    /// For a sidecar without client streams. The stream of each claim reports its end.
+    async fn renew_each(&self, holds: &[Arc<Hold>]) -> Result<(), LockError> {
+        for hold in holds {
+            if let Some(claim) = locked(&self.state).claims.get_mut(&hold.claim_id) {
+                claim.open_own_stream(&self.pool.sidecar);
+            }
+            let asked = Instant::now();
+            match self.pool.request(&format!("GET /v1/claims/{}", hold.claim_id), None).await {
+                Err(LockError { reason: Some(reason), .. }) => hold.lose(&reason),
+                claim => hold.extend(asked, &claim?["safe_for_ms"]),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    fn client_id(&self) -> Option<&str> {
+        match &self.stream {
+            Stream::Open { client_id } => Some(client_id),
+            Stream::Closed | Stream::Missing { .. } => None,
+        }
+    }
+
+    /// Abandons the claims that are lost, and returns those to renew, the most urgent first.
+    fn take_due(&mut self) -> Vec<Arc<Hold>> {
+        let (now, mut due) = (Instant::now(), Vec::new());
+        self.claims.retain(|id, claim| {
+            let is_lost = claim.hold.loss().is_some();
+            if is_lost {
+                self.abandoned.push(id.clone());
+            } else if claim.renewal.is_some_and(|(from, _)| from <= now) {
+                due.push(claim.hold.clone());
+            }
+            !is_lost
+        });
+        due.sort_by_cached_key(|hold| hold.deadline());
+        due
+    }
+
+    fn reschedule(&mut self, holds: &[Arc<Hold>]) {
+        for hold in holds {
+            if let Some(claim) = self.claims.get_mut(&hold.claim_id) {
+                claim.renewal = Some(next_renewal(hold));
+            }
+        }
+    }
+
+    fn plan_wake(&mut self) -> Instant {
+        let due = self.claims.values().filter_map(|claim| Some(claim.renewal?.1));
+        self.wakes_at = due.fold(Instant::now() + SLEEP_MAX, Instant::min);
+        self.wakes_at
+    }
+}
+
+impl KeptClaim {
+    /// Closing the stream frees the lock at once, so after a loss it stays open for a lease.
+    fn open_own_stream(&mut self, sidecar: &Sidecar) {
+        if !std::mem::replace(&mut self.has_own_stream, true) {
+            let (hold, lease) = (self.hold.clone(), self.lease);
+            tokio::spawn(race(read_own_stream(sidecar.clone(), hold.clone()), async move {
+                hold.over().await;
+                sleep(lease).await;
+            }));
+        }
+    }
+}
+
+async fn read_stream(session: Weak<Session>, client_id: String, mut events: Events) {
+    while let Some(event) = events.next().await {
+        if let (Some(session), Some(id), Some(reason)) =
+            (session.upgrade(), event["claim_id"].as_str(), end_reason(&event))
+        {
+            let claim = locked(&session.state).claims.remove(id);
+            claim.inspect(|claim| claim.hold.lose(reason));
+        }
+    }
+    if let Some(session) = session.upgrade() {
+        session.forget_stream(&client_id);
+    }
+}
+
+async fn read_own_stream(sidecar: Sidecar, hold: Arc<Hold>) {
+    while hold.check().is_ok() {
+        match sidecar.events(&format!("/v1/claims/{}/events?bind=true", hold.claim_id)).await {
+            Ok(mut events) => {
+                while let Some(event) = events.next().await {
+                    if let Some(reason) = end_reason(&event) {
+                        return hold.lose(reason);
+                    }
+                }
+            }
+            Err(LockError { reason: Some(reason), .. }) => return hold.lose(&reason),
+            Err(_) => {}
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// After a third of the remaining time, so that two more attempts fit in.
+fn next_renewal(hold: &Hold) -> (Instant, Instant) {
+    let now = Instant::now();
+    let pause = (hold.deadline().saturating_duration_since(now) / 3).max(RETRY);
+    (now + pause / 2, now + pause)
+}
+
+fn is_gone(release: &Result<(), LockError>) -> bool {
+    !release.as_ref().is_err_and(|error| error.reason.is_none())
+}
+
+/// The id of a durable claim is a secret, so the bits come from the operating system.
+pub(crate) fn random_id() -> String {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).expect("the operating system has random numbers");
+    format!("{:032x}", u128::from_ne_bytes(bytes))
+}

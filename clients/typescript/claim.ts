@@ -1,0 +1,80 @@
+/** What the process knows about one claim. */
+import { randomUUID } from "node:crypto";
+import { LockError, LockLost } from "./errors.js";
+import { RETRY_MS } from "./sidecar.js";
+
+/** A claim as the API shows it. */
+export interface ClaimAnswer {
+  claim_id: string;
+  state: string;
+  reason?: string;
+  safe_for_ms?: number;
+  expires_in_ms?: number;
+  locks: { name: string; token?: number }[];
+}
+
+export const newId = (): string => randomUUID().replaceAll("-", "");
+
+/** Why a claim has ended, if it has. */
+export function endReason({ state, reason }: Partial<ClaimAnswer>): string | undefined {
+  return !state || state === "queued" || state === "granted" || state === "jeopardy" ? undefined : (reason ?? state);
+}
+
+/** Times are those of `performance.now()`. */
+export class Claim {
+  readonly id: string;
+  readonly durable: boolean;
+  readonly tokens = new Map<string, number>();
+  deadline = 0;
+  leaseMs = 0;
+  /** The deadline must be extended at `due`. From `ripe` on, the claim joins the request for another one. */
+  due = Infinity;
+  ripe = Infinity;
+  timer: NodeJS.Timeout | undefined;
+  /** Reentrant locks share a claim. */
+  users = 0;
+  released = false;
+  lost: LockLost | undefined;
+  #loss: AbortController | undefined;
+
+  constructor(id: string, durable: boolean) {
+    this.id = id;
+    this.durable = durable;
+  }
+
+  /** Made on demand, because signals are slow to make. */
+  get signal(): AbortSignal {
+    this.#loss ??= new AbortController();
+    if (this.lost) this.#loss.abort(this.lost);
+    return this.#loss.signal;
+  }
+
+  /** Takes over the answer to a request that was sent at `asked`. Throws LockError unless the claim is granted. */
+  accept(asked: number, answer: ClaimAnswer): void {
+    const reason = endReason(answer);
+    if (this.lost) throw this.lost;
+    if (reason) throw new LockLost(reason);
+    if (answer.state !== "granted") {
+      throw new LockError("jeopardy", "the sidecar cannot reach the cluster", true, undefined, { status: 503 });
+    }
+    for (const lock of answer.locks) this.tokens.set(lock.name, lock.token ?? 0);
+    this.leaseMs = answer.expires_in_ms ?? 0;
+    this.deadline = asked + (answer.safe_for_ms ?? 0); // counted from before the request: early is safe
+  }
+
+  extend(asked: number, safeForMs = 0): void {
+    if (safeForMs && !this.lost) this.deadline = Math.max(this.deadline, asked + safeForMs);
+  }
+
+  schedule(): void {
+    const now = performance.now();
+    const pause = Math.max((this.deadline - now) / 3, RETRY_MS);
+    this.ripe = now + pause / 2;
+    this.due = now + pause;
+  }
+
+  report(lost: LockLost): void {
+    this.lost = lost;
+    this.#loss?.abort(lost);
+  }
+}

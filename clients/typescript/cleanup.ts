@@ -1,0 +1,28 @@
+/** Deletes claims for which no caller waits any more. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { isRetryable } from "./errors.js";
+import { ANSWER_MAX_MS, RETRY_MS, type Sidecar } from "./sidecar.js";
+
+const CALLER_WAIT_MS = 250;
+const PATIENCE_MS = 600_000;
+const PAUSE_MAX_MS = 1000;
+
+/** Waits briefly, so that the caller usually finds the lock free afterwards, and goes on in the background. */
+export async function cleanUp(sidecar: Sidecar, path: string): Promise<void> {
+  if (!(await tryDelete(sidecar, path, CALLER_WAIT_MS))) void retry(sidecar, path);
+}
+
+async function retry(sidecar: Sidecar, path: string): Promise<void> {
+  const until = performance.now() + PATIENCE_MS;
+  for (let pause = RETRY_MS; performance.now() < until; pause = Math.min(2 * pause, PAUSE_MAX_MS)) {
+    if (await tryDelete(sidecar, path, ANSWER_MAX_MS)) return;
+    await sleep(pause, undefined, { ref: false });
+  }
+}
+
+function tryDelete(sidecar: Sidecar, path: string, timeoutMs: number): Promise<boolean> {
+  return sidecar.request("DELETE", path, { timeoutMs }).then(
+    () => true,
+    (error) => !isRetryable(error),
+  );
+}

@@ -1,0 +1,184 @@
+//! The streams of clients. Each binds many claims to one connection, and reports the end of those claims.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+
+use crate::responses::claim_events::ClaimBinding;
+use crate::responses::claims::has_ended;
+use sidelock_config::limits;
+use sidelock_http::server::ClientConnection;
+use sidelock_sidecar::service::{ClaimError, ClaimView, Sidecar};
+use sidelock_table::id::ClaimId;
+use sidelock_views::problem::{Problem, ProblemCode};
+
+/// A claim is watched only after this time, which delays the report of a very early loss by as much. Short holds then cost the
+/// lock manager no watcher.
+const WATCH_DELAY: Duration = Duration::from_millis(10);
+
+/// The clients with an open stream, by id. The limit of connections bounds their number.
+#[derive(Clone, Default)]
+pub(crate) struct ClientStreams(Arc<Mutex<HashMap<String, Arc<StreamClient>>>>);
+
+pub(crate) struct StreamClient {
+    sidecar: Arc<dyn Sidecar>,
+    connection: Arc<ClientConnection>,
+    ended: mpsc::Sender<Box<ClaimView>>,
+    /// `None` once the stream has ended.
+    claims: Mutex<Option<HashMap<ClaimId, ClientClaim>>>,
+}
+
+/// A live claim of a client.
+struct ClientClaim {
+    /// `None` if the client has abandoned the claim. The entry stays, so that a late renewal does not bind it again.
+    binding: Option<ClaimBinding>,
+    /// Dropping this stops the task that waits for the end of the claim.
+    _watch: oneshot::Sender<()>,
+}
+
+/// The receiving end of a stream. Dropping it unbinds all claims of the client.
+pub(crate) struct OpenStream {
+    streams: ClientStreams,
+    id: String,
+    ended: mpsc::Receiver<Box<ClaimView>>,
+}
+
+impl ClientStreams {
+    pub(crate) fn open(
+        &self,
+        id: &str,
+        sidecar: Arc<dyn Sidecar>,
+        connection: Arc<ClientConnection>,
+    ) -> Result<OpenStream, Problem> {
+        let mut clients = lock(&self.0);
+        let Entry::Vacant(entry) = clients.entry(id.to_owned()) else {
+            let detail = "this client id already has a stream; use a new id for each connection";
+            return Err(Problem::new(ProblemCode::ClaimConflict, detail));
+        };
+        let (sender, ended) = mpsc::channel(limits::CLIENT_EVENTS_MAX);
+        entry.insert(Arc::new(StreamClient {
+            sidecar,
+            connection,
+            ended: sender,
+            claims: Mutex::new(Some(HashMap::new())),
+        }));
+        Ok(OpenStream {
+            streams: self.clone(),
+            id: id.to_owned(),
+            ended,
+        })
+    }
+
+    pub(crate) fn get(&self, id: &str) -> Result<Arc<StreamClient>, Problem> {
+        lock(&self.0).get(id).cloned().ok_or_else(|| {
+            let detail = "this client id has no stream; open one with GET /v1/clients/ID/events, and send the request again";
+            Problem::new(ProblemCode::NotFound, detail)
+        })
+    }
+}
+
+impl StreamClient {
+    /// Binds a claim, unless the client has it already. The claim is known to be live at `revision`.
+    pub(crate) fn bind(self: &Arc<Self>, id: &ClaimId, revision: u64) -> Result<(), ClaimError> {
+        let mut claims = lock(&self.claims);
+        if claims
+            .as_ref()
+            .is_some_and(|claims| claims.contains_key(id))
+        {
+            return Ok(());
+        }
+        let binding = ClaimBinding::existing(&self.sidecar, id, self.connection.clone())?;
+        // If the stream has ended meanwhile, the binding is dropped like all the others.
+        if let Some(claims) = claims.as_mut() {
+            let (watch, stopped) = oneshot::channel();
+            let claim = ClientClaim {
+                binding: Some(binding),
+                _watch: watch,
+            };
+            claims.insert(id.clone(), claim);
+            tokio::spawn(self.clone().report_end(id.clone(), revision, stopped));
+        }
+        Ok(())
+    }
+
+    /// Lets a claim end with its lease. The app may still be stopping its work, so the locks are not free at once.
+    pub(crate) fn abandon(&self, id: &ClaimId) {
+        if let Some(claim) = lock(&self.claims)
+            .as_mut()
+            .and_then(|claims| claims.get_mut(id))
+        {
+            drop(claim.binding.take());
+        }
+    }
+
+    /// Reports nothing more about a claim. It stays bound until the result is dropped.
+    pub(crate) fn remove(&self, id: &ClaimId) -> Option<ClaimBinding> {
+        self.remove_entry(id)?.binding
+    }
+
+    fn remove_entry(&self, id: &ClaimId) -> Option<ClientClaim> {
+        lock(&self.claims).as_mut()?.remove(id)
+    }
+
+    async fn report_end(
+        self: Arc<Self>,
+        id: ClaimId,
+        revision: u64,
+        stopped: oneshot::Receiver<()>,
+    ) {
+        let end = tokio::select! {
+            biased;
+            _ = stopped => return,
+            end = self.wait_for_end(&id, revision) => end,
+        };
+        if self.remove_entry(&id).is_some()
+            && let Some(view) = end
+        {
+            self.ended
+                .send_timeout(view, limits::CLIENT_EVENT_TIMEOUT)
+                .await
+                .ok();
+        }
+    }
+
+    /// `None` if the sidecar no longer remembers the claim.
+    async fn wait_for_end(&self, id: &ClaimId, mut revision: u64) -> Option<Box<ClaimView>> {
+        tokio::time::sleep(WATCH_DELAY).await;
+        let wait = Duration::from_millis(limits::WAIT_MS_MAX);
+        loop {
+            let view = self
+                .sidecar
+                .claim_view(id, Some(revision), wait)
+                .await
+                .ok()?;
+            if has_ended(view.state) {
+                return Some(Box::new(view));
+            }
+            revision = view.revision;
+        }
+    }
+}
+
+impl OpenStream {
+    /// The next claim that has ended.
+    pub(crate) async fn next_end(&mut self) -> Option<Box<ClaimView>> {
+        self.ended.recv().await
+    }
+}
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        let client = lock(&self.streams.0).remove(&self.id);
+        if let Some(client) = client {
+            let claims = lock(&client.claims).take();
+            drop(claims);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,104 @@
+//! The operations below `/v1/clients`, with which a client library keeps many claims over one connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use futures::stream::{StreamExt, iter, unfold};
+use serde_json::json;
+
+use crate::context::AppState;
+use crate::openapi_params::ClientIdPath;
+use crate::requests::action_bodies::{ClientRenewRequestBody, parse_client_renew};
+use crate::requests::query::{QueryParams, client_id};
+use crate::responses::claims::ClaimBody;
+use crate::responses::clients::ClientRenewalBody;
+use crate::responses::event_stream::event_stream_response;
+use sidelock_http::event_stream::json_event;
+use sidelock_http::json::{OK, json_response};
+use sidelock_http::server::ClientConnection;
+use sidelock_sidecar::service::ClaimError;
+use sidelock_views::problem::Problem;
+use sidelock_views::query::path_name;
+use sidelock_views::request_body::read_body;
+
+/// Open the stream of a client
+///
+/// Claims that are taken with `client` need no renewal while this stream is open. If the app ends or closes the stream,
+/// they expire at once. If the connection from another machine breaks, or the sidecar restarts, they keep their `ttl_ms`:
+/// open a stream with a new id, and bind them with `renewClient`.
+///
+/// The first event is `open`. When a bound claim ends, an event with the name of its state follows: `lost`, `expired`,
+/// `revoked`, `released` or `cancelled`. Its data is a `Claim`. The stream has a comment every 5 s.
+#[utoipa::path(
+    get, path = "/v1/clients/{client_id}/events", operation_id = "streamClientEvents", tag = "claims",
+    params(ClientIdPath),
+    responses(
+        (status = 200, description = "The events", content_type = "text/event-stream", body = String),
+        (status = 409, description = "claim-conflict: a stream with this id is open"),
+    ),
+)]
+pub(crate) async fn stream_client_events(
+    State(state): State<Arc<AppState>>,
+    request: Request,
+) -> Result<Response, Problem> {
+    let id = path_name(request.uri())?;
+    QueryParams::parse(request.uri(), &[])?;
+    let connection = ClientConnection::of(&request);
+    let shutdown = connection.shutdown_token();
+    let stream = state
+        .clients
+        .open(client_id(&id)?, state.sidecar.clone(), connection)?;
+    let ends = unfold(stream, |mut stream| async move {
+        let view = stream.next_end().await?;
+        let event = json_event(view.state.as_str(), &ClaimBody::from(&*view));
+        Some((event, stream))
+    });
+    let events = iter([json_event("open", &json!({ "client_id": id }))]).chain(ends);
+    Ok(event_stream_response(
+        state.sidecar.clone(),
+        events,
+        shutdown,
+    ))
+}
+
+/// Get later deadlines for the claims of a client
+///
+/// A holder must stop when `safe_for_ms` has passed, so ask again after a third of it. The sidecar answers alone. The
+/// request also binds claims to a new stream, and unbinds those that the client has given up.
+#[utoipa::path(
+    post, path = "/v1/clients/{client_id}/renew", operation_id = "renewClient", tag = "claims",
+    params(ClientIdPath),
+    request_body = ClientRenewRequestBody,
+    responses(
+        (status = 200, description = "The state of the claims", body = ClientRenewalBody),
+        (status = 404, description = "not-found: no stream with this id is open"),
+    ),
+)]
+pub(crate) async fn renew_client(
+    State(state): State<Arc<AppState>>,
+    request: Request,
+) -> Result<Response, Problem> {
+    let id = path_name(request.uri())?;
+    QueryParams::parse(request.uri(), &[])?;
+    let (kept, abandoned) = parse_client_renew(&read_body(request).await?)?;
+    let client = state.clients.get(client_id(&id)?)?;
+    for claim in &abandoned {
+        client.abandon(claim);
+    }
+    let mut body = ClientRenewalBody::default();
+    for claim in &kept {
+        let view = match client.bind(claim, 0) {
+            Ok(()) => state.sidecar.claim_view(claim, None, Duration::ZERO).await,
+            Err(error) => Err(error),
+        };
+        match view {
+            Ok(view) => body.add(&view),
+            Err(ClaimError::Ended(view)) => body.add(&view),
+            Err(ClaimError::NotFound(_)) => body.add_unknown(claim),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(json_response(OK, &body))
+}

@@ -1,0 +1,201 @@
+//! Connects the handlers in `sidelock_http::locks` to the sidecar. The cluster checks rights, by the sidecar's identity.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::http::request::Parts;
+use axum::response::sse::Event;
+use futures::stream::{BoxStream, StreamExt};
+
+use super::context::AppState;
+use super::responses::event_stream::mode_changes;
+use super::responses::mode::freshness_of;
+use super::spans::RequestTrace;
+use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, Paged, ReadOutcome};
+use sidelock_sidecar::service::{BreakAnswer, HistoryRead, LockQuery, ReadResult, Sidecar};
+use sidelock_table::command::PolicySet;
+use sidelock_table::id::{LockName, Revision, Token};
+use sidelock_table::views::contention::{ContentionView, TimeWindow};
+use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
+use sidelock_table::views::locks::{
+    Consistency, HistoryPage, HistoryQuery, HistoryView, ListQuery, LockView, TokenStatus,
+};
+use sidelock_views::freshness::{Freshness, UNKNOWN_AGE_MS};
+use sidelock_views::problem::{Problem, ProblemCode};
+
+#[derive(Clone)]
+struct SidecarBackend {
+    sidecar: Arc<dyn Sidecar>,
+    allows_breaks: bool,
+    trace_id: Arc<str>,
+}
+
+impl LockServer for AppState {
+    fn backend(self: &Arc<Self>, request: &Parts) -> Arc<dyn LockBackend> {
+        let trace = request.extensions.get::<RequestTrace>();
+        Arc::new(SidecarBackend {
+            sidecar: self.sidecar.clone(),
+            allows_breaks: self.config.operator_routes,
+            trace_id: trace.map(|it| it.trace_id.clone()).unwrap_or_default(),
+        })
+    }
+}
+
+impl SidecarBackend {
+    fn with_freshness<T>(&self, read: ReadResult<T>) -> (T, Freshness) {
+        let freshness = freshness_of(&read, self.sidecar.current_mode());
+        (read.value, freshness)
+    }
+
+    /// The sidecar has no cache of the history: it always reads the most current one that it can get.
+    fn check_history<T>(&self, read: ReadResult<T>, consistency: Consistency) -> ReadOutcome<T> {
+        if consistency == Consistency::Linearizable && !read.linearizable {
+            let text = "the cluster cannot confirm that the history is complete; try again later";
+            let problem = Problem::new(ProblemCode::NoQuorum, text);
+            return Err(problem.with_retry_after(Duration::from_secs(1)));
+        }
+        Ok(self.with_freshness(read))
+    }
+}
+
+#[async_trait]
+impl LockBackend for SidecarBackend {
+    async fn lock(
+        &self,
+        name: &LockName,
+        consistency: Consistency,
+        after: Option<Revision>,
+        wait: Duration,
+    ) -> ReadOutcome<LockView> {
+        let read = self.sidecar.lock(name, consistency, after, wait).await?;
+        Ok(self.with_freshness(read))
+    }
+
+    async fn locks(
+        &self,
+        query: ListQuery,
+        consistency: Consistency,
+    ) -> ReadOutcome<Paged<LockView>> {
+        let query = LockQuery {
+            prefix: query.prefix,
+            state: query.state,
+            limit: query.limit,
+            cursor: query.after.as_ref().map(LockName::to_string),
+            consistency,
+        };
+        let read = self.sidecar.locks(query).await?;
+        Ok(self.with_freshness(read.map(|page| (page.items, page.next_cursor))))
+    }
+
+    async fn lock_history(
+        &self,
+        name: &LockName,
+        before: Option<Revision>,
+        limit: usize,
+        consistency: Consistency,
+    ) -> ReadOutcome<Paged<HistoryView>> {
+        let cursor = before.map(|before| before.to_string());
+        let read = self.sidecar.history(name, limit, cursor).await?;
+        self.check_history(read.map(|page| (page.items, page.next_cursor)), consistency)
+    }
+
+    async fn history(
+        &self,
+        query: HistoryQuery,
+        since: Option<Duration>,
+        wait: Duration,
+        consistency: Consistency,
+    ) -> ReadOutcome<HistoryPage> {
+        let after = query.after;
+        let read = HistoryRead { query, since, wait };
+        let read = self.sidecar.history_after(read).await?.map(|page| {
+            let next = page.next_cursor.and_then(|cursor| cursor.parse().ok());
+            let last = page.items.last().map(|record| record.revision);
+            HistoryPage {
+                up_to: next.map(Revision).max(last).unwrap_or(after),
+                has_more: next.is_some(),
+                records: page.items,
+            }
+        });
+        self.check_history(read, consistency)
+    }
+
+    async fn diagnose(
+        &self,
+        query: DiagnosticQuery,
+        consistency: Consistency,
+    ) -> ReadOutcome<DiagnosticResult> {
+        Ok(self.with_freshness(self.sidecar.diagnose(query, consistency).await?))
+    }
+
+    async fn policies(&self, consistency: Consistency) -> ReadOutcome<Arc<PolicySet>> {
+        if consistency == Consistency::Linearizable {
+            let text = "a sidecar has only a copy of the policies: send consistency=linearizable to a node";
+            return Err(Problem::invalid(text));
+        }
+        Ok(self.with_freshness(ReadResult {
+            value: self.sidecar.policies().await?,
+            linearizable: false,
+            age: Duration::from_millis(UNKNOWN_AGE_MS.into()),
+            missing_clusters: Vec::new(),
+        }))
+    }
+
+    async fn verify_token(&self, name: &LockName, token: Token) -> Result<TokenStatus, Problem> {
+        Ok(self.sidecar.verify_token(name, token).await?)
+    }
+
+    fn authorize_break(&self, _name: &LockName) -> Result<(), Problem> {
+        if self.allows_breaks {
+            return Ok(());
+        }
+        let detail = "this sidecar does not break locks; send the request to a node, or start the sidecar \
+             with --operator-routes";
+        Err(Problem::new(ProblemCode::Forbidden, detail))
+    }
+
+    async fn break_lock(
+        &self,
+        name: &LockName,
+        reason: Arc<str>,
+        force: bool,
+    ) -> Result<BreakOutcome, Problem> {
+        self.authorize_break(name)?;
+        Ok(match self.sidecar.break_lock(name, reason, force).await? {
+            BreakAnswer::NotHeld => BreakOutcome::NotHeld,
+            BreakAnswer::Freed => BreakOutcome::Freed,
+            BreakAnswer::Requested { lease_left } => BreakOutcome::Requested { lease_left },
+        })
+    }
+
+    fn of_cluster(&self, name: &str) -> Result<Arc<dyn LockBackend>, Problem> {
+        let text = "the parameter `cluster` must be the name of a cluster that `sidelock fleet status` shows";
+        let sidecar = self.sidecar.part_with_cluster(name);
+        if sidecar.is_none() && !self.sidecar.knows_clusters() {
+            let text = "this sidecar does not know the clusters yet; try again";
+            let problem = Problem::new(ProblemCode::CoreUnreachable, text);
+            return Err(problem.with_retry_after(Duration::from_secs(1)));
+        }
+        Ok(Arc::new(Self {
+            sidecar: sidecar.ok_or_else(|| Problem::invalid(text))?,
+            ..self.clone()
+        }))
+    }
+
+    fn mode(&self) -> &'static str {
+        self.sidecar.current_mode().as_str()
+    }
+
+    fn mode_events(&self) -> BoxStream<'static, Event> {
+        mode_changes(self.sidecar.clone()).boxed()
+    }
+
+    fn pod_contention(&self, window: TimeWindow, limit: usize) -> Option<ContentionView> {
+        Some(self.sidecar.contention(window, limit))
+    }
+
+    fn trace_id(&self) -> &str {
+        &self.trace_id
+    }
+}

@@ -1,0 +1,54 @@
+//! The part of a claim in which an app describes itself.
+
+use std::sync::Arc;
+
+use utoipa::ToSchema;
+
+use super::action_bodies::number_in;
+use sidelock_http::json_object;
+use sidelock_http::json_object::WholeNumber;
+use sidelock_table::claim::AppInfo;
+use sidelock_views::problem::Problem;
+
+/// The code that makes a claim. Locks, deadlocks and the history show it to people. Texts are cut after 128 bytes.
+#[derive(Debug, Default, ToSchema)]
+#[schema(as = AppRequest)]
+pub(crate) struct AppRequestBody {
+    /// The name of the service.
+    #[schema(nullable = false)]
+    service: Option<String>,
+    /// The name of the program.
+    #[schema(nullable = false)]
+    program: Option<String>,
+    /// The process id.
+    #[schema(nullable = false, value_type = Option<u64>, maximum = 4294967295_i64)]
+    pid: Option<WholeNumber>,
+    /// The thread or task.
+    #[schema(nullable = false)]
+    thread: Option<String>,
+    /// The place in the source code.
+    #[schema(nullable = false)]
+    call_site: Option<String>,
+}
+
+json_object!(AppRequestBody {
+    service,
+    program,
+    pid,
+    thread,
+    call_site
+});
+
+/// `None` if the body says nothing.
+pub(crate) fn parse_app(body: AppRequestBody) -> Result<Option<Arc<AppInfo>>, Problem> {
+    let text = |text: Option<String>| AppInfo::text(&text.unwrap_or_default());
+    let pid = number_in("app.pid", body.pid, (0, u32::MAX.into()))?;
+    let app = AppInfo {
+        service: text(body.service),
+        program: text(body.program),
+        pid: u32::try_from(pid.unwrap_or(0)).expect("checked to fit"),
+        thread: text(body.thread),
+        call_site: text(body.call_site),
+    };
+    Ok((app != AppInfo::default()).then(|| Arc::new(app)))
+}

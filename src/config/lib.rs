@@ -1,0 +1,11 @@
+//! Parses and checks options, config files and watched files.
+
+pub mod address;
+pub mod api_token;
+pub mod duration;
+pub mod file;
+pub mod limits;
+pub mod list;
+pub mod text_file;
+pub mod watched_file;
+pub mod yaml;

@@ -1,8 +1,0 @@
-//! Parses and checks options, config files and watched files.
-
-pub mod address;
-pub mod api_token;
-pub mod duration;
-pub mod file;
-pub mod limits;
-pub mod watched_file;

@@ -1,0 +1,118 @@
+//! A YAML file without the mistakes that a parser lets pass: blank list items, repeated keys and tags.
+
+use std::collections::BTreeSet;
+
+use serde::de::DeserializeOwned;
+
+use super::brackets;
+use super::tree::{self, Node, Value};
+
+/// All errors are messages for people. They name the line; the caller adds the file.
+#[derive(Debug)]
+pub struct Document<'a> {
+    text: &'a str,
+    root: Node,
+}
+
+impl<'a> Document<'a> {
+    /// Parses what [`crate::text_file`] has read. `expected` completes "a mapping with".
+    pub fn parse(bytes: &'a [u8], expected: &str) -> Result<Self, String> {
+        let text = std::str::from_utf8(bytes).map_err(|error| {
+            let line = bytes[..error.valid_up_to()]
+                .split(|byte| *byte == b'\n')
+                .count();
+            format!("invalid UTF-8 at line {line}: save the file as UTF-8")
+        })?;
+        brackets::check(text)?;
+        let root = tree::parse(text).map_err(|error| with_hint(text, &error))?;
+        let document = Self { text, root };
+        if matches!(document.root.value, Value::Text(_) | Value::List(_)) {
+            // Without the text: this may be the wrong file, with a key or a token.
+            return Err(document.error_at(
+                &document.root,
+                &format!("expected a mapping with {expected}"),
+            ));
+        }
+        document.check(&document.root)?;
+        Ok(document)
+    }
+
+    pub fn root(&self) -> &Node {
+        &self.root
+    }
+
+    /// The items of the list under a key of the top level.
+    pub fn items(&self, key: &str) -> &[Node] {
+        let entry = self
+            .root
+            .entries()
+            .iter()
+            .find(|(it, _)| it.text() == Some(key));
+        entry.map_or(&[], |(_, value)| value.items())
+    }
+
+    /// A field of type `String` gets the text as it was typed. A blank value is an empty list, or `None`.
+    pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, String> {
+        serde_yaml_ng::from_str(self.text).map_err(|error| with_line(&error))
+    }
+
+    /// Adds the path and the line of a node to a message. Parses the file again.
+    pub fn error_at(&self, node: &Node, problem: &str) -> String {
+        with_line(&tree::error_at(self.text, node, problem))
+    }
+
+    fn check(&self, node: &Node) -> Result<(), String> {
+        for item in node.items() {
+            if matches!(item.value, Value::Blank | Value::Null) {
+                return Err(self.error_at(item, "remove or fill in the blank or null list item"));
+            }
+            self.check(item)?;
+        }
+        let mut names = BTreeSet::new();
+        for (key, value) in node.entries() {
+            let name = key
+                .text()
+                .ok_or_else(|| self.error_at(key, "a key must be a text"))?;
+            if !names.insert(name) {
+                return Err(self.error_at(key, &format!("`{name}` appears twice")));
+            }
+            self.check(value)?;
+        }
+        Ok(())
+    }
+}
+
+/// The parser leaves out the position of the first character.
+fn with_line(error: &serde_yaml_ng::Error) -> String {
+    match error.location() {
+        Some(at) if at.index() == 0 && !error.to_string().contains(" at line ") => {
+            format!("{error} at line 1")
+        }
+        Some(_) | None => error.to_string(),
+    }
+}
+
+/// The parser describes a syntax error in the terms of its grammar.
+fn with_hint(text: &str, error: &serde_yaml_ng::Error) -> String {
+    let message = with_line(error);
+    let line = error
+        .location()
+        .and_then(|at| text.lines().nth(at.line() - 1));
+    let signs = [
+        "while scanning",
+        "while parsing",
+        "not allowed in this context",
+        "unknown anchor",
+    ];
+    if message.contains("more than one document") {
+        "the file has several YAML documents: remove the `---` between them".to_owned()
+    } else if !signs.iter().any(|sign| message.contains(sign)) {
+        message
+    } else if line.is_some_and(|line| line.contains('\t')) {
+        format!("{message}; this line has a tab: use spaces")
+    } else {
+        format!(
+            "{message}; check the indentation, and put quotes around a text that contains `: ` or starts with a sign such as * or ["
+        )
+    }
+}

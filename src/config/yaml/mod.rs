@@ -1,0 +1,8 @@
+//! Reads the YAML files that people write: options, access rules and policies.
+
+mod brackets;
+mod document;
+mod tree;
+
+pub use document::Document;
+pub use tree::{Node, Value};

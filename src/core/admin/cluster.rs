@@ -1,0 +1,112 @@
+//! Shows and changes the nodes of the cluster.
+
+use axum::Extension;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::{HeaderMap, Uri};
+use axum::response::Response;
+use axum::routing::{get, post};
+use utoipa::{OpenApi, ToSchema};
+
+use super::authorization::authorize_change;
+use super::cluster_status::cluster_status;
+use super::context::{AdminContext, AdminState, not_in_cluster};
+use crate::auth::rules::Right;
+use crate::membership::change::MembershipManager;
+use sidelock_http::json::{OK, json_response};
+use sidelock_http::json_object;
+use sidelock_http::json_object::parse_object;
+use sidelock_http::route::{ResponseFormat, Route};
+use sidelock_tls::connection::ConnectionInfo;
+use sidelock_views::cluster::ClusterStatusBody;
+use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_views::query::path_name;
+use sidelock_views::request_body::check_content_type;
+
+pub(super) fn routes() -> Vec<Route<AdminContext>> {
+    vec![
+        ("/v1/cluster", ResponseFormat::Json, get(get_cluster)),
+        (
+            "/v1/cluster/{verb}",
+            ResponseFormat::Json,
+            post(change_membership),
+        ),
+    ]
+}
+
+#[derive(OpenApi)]
+#[openapi(paths(get_cluster, change_membership))]
+pub(super) struct Operations;
+
+/// Show the nodes of the cluster
+///
+/// The response is the view of this node. Nodes that do not answer are listed without their progress.
+#[utoipa::path(
+    get, path = "/v1/cluster", operation_id = "getCluster", tag = "cluster",
+    responses((status = 200, description = "The cluster", body = ClusterStatusBody)),
+)]
+async fn get_cluster(State(admin): AdminState) -> Response {
+    json_response(OK, &cluster_status(&admin.local_node).await)
+}
+
+/// Names the node of a change.
+#[derive(Default, ToSchema)]
+#[schema(as = MembershipRequest, example = json!({"node": 4}))]
+struct ChangeBody {
+    /// The node id. For `transfer` and `finalize`, it may be absent or null.
+    #[schema(value_type = Option<u16>, minimum = 1, maximum = 65535)]
+    node: Option<Option<u16>>,
+}
+
+json_object!(ChangeBody { node });
+
+/// Change the nodes of the cluster
+///
+/// `add` admits an applicant as a learner, `promote` makes it a voter, `remove` removes a node, and `replace` admits
+/// one that has lost its disk. `transfer` moves the leadership. `finalize` ends an upgrade. Needs the right `admin`.
+#[utoipa::path(
+    post, path = "/v1/cluster/{verb}", operation_id = "changeCluster", tag = "cluster",
+    params(("verb" = String, Path, description = "The change", pattern = "^(add|promote|remove|replace|transfer|finalize)$")),
+    request_body = ChangeBody,
+    responses(
+        (status = 200, description = "The cluster after the change", body = ClusterStatusBody),
+        (status = 409, description = "membership-conflict"),
+    ),
+)]
+async fn change_membership(
+    State(admin): AdminState,
+    caller: Option<Extension<ConnectionInfo>>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Problem> {
+    authorize_change(&admin, caller.as_deref(), (Right::Admin, ""))?;
+    let verb = path_name(&uri)?;
+    let body: ChangeBody = if body.is_empty() {
+        ChangeBody::default()
+    } else {
+        check_content_type(&headers)?;
+        parse_object(&body)?
+    };
+    let membership = MembershipManager::new(&admin.local_node).ok_or_else(not_in_cluster)?;
+    let node_id = body.node.flatten().filter(|node_id| *node_id != 0);
+    let required = || {
+        let text = "`node` must be a node id from 1 to 65535";
+        node_id.ok_or_else(|| Problem::invalid(text))
+    };
+    match verb.as_str() {
+        "add" => membership.add(required()?).await?,
+        "promote" => membership.promote(required()?).await?,
+        "remove" => membership.remove(required()?).await?,
+        "replace" => membership.replace(required()?).await?,
+        "transfer" => membership.transfer_leadership(node_id).await?,
+        "finalize" => membership.finalize().await?,
+        other => {
+            let text = format!(
+                "`{other}` does not exist: use add, promote, remove, replace, transfer or finalize"
+            );
+            return Err(Problem::new(ProblemCode::NotFound, text));
+        }
+    }
+    Ok(json_response(OK, &cluster_status(&admin.local_node).await))
+}

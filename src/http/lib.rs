@@ -1,0 +1,10 @@
+//! What the HTTP servers of sidecars, nodes and the injector have in common.
+
+pub mod event_stream;
+pub mod json;
+pub mod json_object;
+pub mod locks;
+pub mod long_poll;
+pub mod openapi;
+pub mod route;
+pub mod server;

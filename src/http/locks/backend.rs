@@ -1,0 +1,138 @@
+//! What the shared handlers need from a server.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::response::sse::Event;
+use futures::stream::{self, BoxStream, StreamExt};
+
+use sidelock_table::command::PolicySet;
+use sidelock_table::id::{LockName, Revision, Token};
+use sidelock_table::views::contention::{ContentionView, TimeWindow};
+use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
+use sidelock_table::views::locks::{
+    Consistency, HistoryPage, HistoryQuery, HistoryView, ListQuery, LockView, TokenStatus,
+};
+use sidelock_views::freshness::Freshness;
+use sidelock_views::problem::Problem;
+
+/// A result, and how current it is.
+pub type ReadOutcome<T> = Result<(T, Freshness), Problem>;
+
+/// Items, and the cursor of the next page if there is one.
+pub type Paged<T> = (Vec<T>, Option<String>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BreakOutcome {
+    NotHeld,
+    Freed,
+    /// The holder was asked to leave. `lease_left` is that of a durable claim.
+    Requested {
+        lease_left: Option<Duration>,
+    },
+}
+
+/// The locks as the caller of one request may see them. Every call checks the caller's current rights, and leaves out the
+/// names that the caller may not read: handlers do neither.
+#[async_trait]
+pub trait LockBackend: Send + Sync {
+    /// Waits up to `wait` for a revision greater than `after`.
+    async fn lock(
+        &self,
+        name: &LockName,
+        consistency: Consistency,
+        after: Option<Revision>,
+        wait: Duration,
+    ) -> ReadOutcome<LockView>;
+
+    async fn locks(
+        &self,
+        query: ListQuery,
+        consistency: Consistency,
+    ) -> ReadOutcome<Paged<LockView>>;
+
+    /// Newest first.
+    async fn lock_history(
+        &self,
+        name: &LockName,
+        before: Option<Revision>,
+        limit: usize,
+        consistency: Consistency,
+    ) -> ReadOutcome<Paged<HistoryView>>;
+
+    /// The history of all locks, oldest first, and not older than `since`. Waits up to `wait` for the first record.
+    async fn history(
+        &self,
+        query: HistoryQuery,
+        since: Option<Duration>,
+        wait: Duration,
+        consistency: Consistency,
+    ) -> ReadOutcome<HistoryPage>;
+
+    async fn diagnose(
+        &self,
+        query: DiagnosticQuery,
+        consistency: Consistency,
+    ) -> ReadOutcome<DiagnosticResult>;
+
+    async fn policies(&self, consistency: Consistency) -> ReadOutcome<Arc<PolicySet>>;
+
+    /// The result is always linearizable.
+    async fn verify_token(&self, name: &LockName, token: Token) -> Result<TokenStatus, Problem>;
+
+    /// Lets the handler refuse a break before it looks at the body.
+    fn authorize_break(&self, name: &LockName) -> Result<(), Problem>;
+
+    async fn break_lock(
+        &self,
+        name: &LockName,
+        reason: Arc<str>,
+        force: bool,
+    ) -> Result<BreakOutcome, Problem>;
+
+    /// The same for one cluster of a fleet.
+    fn of_cluster(&self, name: &str) -> Result<Arc<dyn LockBackend>, Problem>;
+
+    /// The value of `sidelock_mode`.
+    fn mode(&self) -> &'static str;
+
+    /// An event for each change of the mode, if the server reports them.
+    fn mode_events(&self) -> BoxStream<'static, Event> {
+        stream::pending().boxed()
+    }
+
+    /// Fails if the server cannot learn of changes. Open streams end then.
+    fn check_streams(&self) -> Result<(), Problem> {
+        Ok(())
+    }
+
+    /// The waits of the server's own claims; `None` unless it is a sidecar.
+    fn pod_contention(&self, _window: TimeWindow, _limit: usize) -> Option<ContentionView> {
+        None
+    }
+
+    /// The W3C trace id of the request; empty if the server has no traces.
+    fn trace_id(&self) -> &str {
+        ""
+    }
+}
+
+/// The state of a server that has the shared routes.
+pub trait LockServer: Send + Sync + 'static {
+    fn backend(self: &Arc<Self>, request: &Parts) -> Arc<dyn LockBackend>;
+}
+
+/// Extracts the backend for the caller.
+pub(super) struct Backend(pub(super) Arc<dyn LockBackend>);
+
+impl<S: LockServer> FromRequestParts<Arc<S>> for Backend {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, server: &Arc<S>) -> Result<Self, Infallible> {
+        Ok(Self(server.backend(parts)))
+    }
+}

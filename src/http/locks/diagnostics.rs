@@ -1,0 +1,193 @@
+//! The operations that explain contention: why a lock is held, deadlocks, lock order, waits, sessions.
+
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::get;
+use utoipa::OpenApi;
+
+use super::backend::{Backend, LockBackend, LockServer};
+use super::openapi_params::{ConsistencyParam, LockNamePath, ScopeParam, WindowParam};
+use crate::json::read_response;
+use crate::route::{ResponseFormat, Route};
+use sidelock_config::limits;
+use sidelock_table::views::contention::TimeWindow;
+use sidelock_table::views::diagnostics::DiagnosticQuery;
+use sidelock_table::views::locks::Consistency;
+use sidelock_views::contention::{ContentionBody, ContentionScope};
+use sidelock_views::diagnostics::DiagnosticBody;
+use sidelock_views::explanation::LockExplanationBody;
+use sidelock_views::freshness::Freshness;
+use sidelock_views::lock_order::LockOrderBody;
+use sidelock_views::problem::Problem;
+use sidelock_views::query::{QueryParams, lock_name};
+use sidelock_views::sessions::SessionList;
+use sidelock_views::waits::{DeadlockList, WaitGraphBody};
+
+pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
+    vec![
+        (
+            "/v1/locks/{name}/why",
+            ResponseFormat::Json,
+            get(explain_lock),
+        ),
+        ("/v1/deadlocks", ResponseFormat::Json, get(list_deadlocks)),
+        ("/v1/lock-order", ResponseFormat::Json, get(get_lock_order)),
+        ("/v1/waits", ResponseFormat::Json, get(get_waits)),
+        ("/v1/sessions", ResponseFormat::Json, get(list_sessions)),
+        ("/v1/contention", ResponseFormat::Json, get(get_contention)),
+    ]
+}
+
+#[derive(OpenApi)]
+#[openapi(paths(
+    explain_lock,
+    list_deadlocks,
+    get_lock_order,
+    get_waits,
+    list_sessions,
+    get_contention
+))]
+pub(super) struct Operations;
+
+/// Explain a lock
+///
+/// The response lists the holders with their pods and times, the waiters with the claims that block them, and the last
+/// events.
+#[utoipa::path(
+    get, path = "/v1/locks/{name}/why", operation_id = "explainLock", tag = "locks",
+    params(
+        LockNamePath,
+        ("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent"),
+    ),
+    responses((status = 200, description = "The state of the lock and its reasons", body = LockExplanationBody)),
+)]
+async fn explain_lock(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    let name = lock_name(request.uri())?;
+    run_diagnostic(&*backend, request, DiagnosticQuery::LockExplanation(name)).await
+}
+
+/// List recent deadlocks
+///
+/// Each deadlock has its whole cycle and the claim that was ended to resolve it.
+#[utoipa::path(
+    get, path = "/v1/deadlocks", operation_id = "listDeadlocks", tag = "cluster",
+    params(
+        ("limit" = inline(Option<u64>), Query, description = "Maximum number of deadlocks; 20 if absent", minimum = 1, maximum = 100),
+        ("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent"),
+    ),
+    responses((status = 200, description = "The deadlocks, newest first", body = DeadlockList)),
+)]
+async fn list_deadlocks(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    let params = QueryParams::parse(request.uri(), &["limit", "consistency"])?;
+    let limit = params.limit(limits::DEADLOCKS_DEFAULT, limits::DEADLOCKS_MAX)?;
+    let consistency = params.consistency()?;
+    drop(request);
+    diagnose(&*backend, DiagnosticQuery::Deadlocks { limit }, consistency).await
+}
+
+/// Show the order in which locks are taken
+///
+/// The class of a lock is the first part of its name, up to the slash. The response lists which class was held while a
+/// lock of another class was taken. Orders that contradict each other are inversions: they can lead to a deadlock,
+/// even if there has been none so far. If the sidecar adds a prefix to lock names, the classes are those of the cluster,
+/// with the prefix.
+#[utoipa::path(
+    get, path = "/v1/lock-order", operation_id = "getLockOrder", tag = "cluster",
+    params(("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent")),
+    responses((status = 200, description = "The observed orders and their inversions", body = LockOrderBody)),
+)]
+async fn get_lock_order(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    run_diagnostic(&*backend, request, DiagnosticQuery::LockOrder).await
+}
+
+/// Show which claims wait for each other
+///
+/// The response is the current wait-for graph. A waiting claim has edges only to the claims directly before it.
+#[utoipa::path(
+    get, path = "/v1/waits", operation_id = "getWaits", tag = "cluster",
+    params(("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent")),
+    responses((status = 200, description = "The wait-for graph, with at most 1000 edges", body = WaitGraphBody)),
+)]
+async fn get_waits(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    run_diagnostic(&*backend, request, DiagnosticQuery::Waits).await
+}
+
+/// List the sidecars of the cluster
+///
+/// Each sidecar is listed with its session and the number of its claims.
+#[utoipa::path(
+    get, path = "/v1/sessions", operation_id = "listSessions", tag = "cluster",
+    params(("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent")),
+    responses((status = 200, description = "The sessions of the sidecars, at most 1000", body = SessionList)),
+)]
+async fn list_sessions(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    run_diagnostic(&*backend, request, DiagnosticQuery::Sessions).await
+}
+
+/// Show the most contended locks
+///
+/// The response lists the locks for which claims waited longest, in this sidecar or in the whole cluster. Metrics do not
+/// contain the names of locks; this operation does. A wait counts from its beginning. It no longer counts if the claim
+/// gives up.
+#[utoipa::path(
+    get, path = "/v1/contention", operation_id = "getContention", tag = "cluster",
+    params(
+        ("window" = inline(Option<WindowParam>), Query, description = "The length of the window, which ends now; `1m` if absent"),
+        ("scope" = inline(Option<ScopeParam>), Query, description = "Sidecars whose waits are counted; `pod` if absent. A node has only `cluster`"),
+        ("limit" = inline(Option<u64>), Query, description = "Maximum number of locks; 20 if absent", minimum = 1, maximum = 100),
+        ("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent"),
+    ),
+    responses((status = 200, description = "The most contended locks, the longest total wait first", body = ContentionBody)),
+)]
+async fn get_contention(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    let params = QueryParams::parse(request.uri(), &["window", "scope", "limit", "consistency"])?;
+    let limit = params.limit(limits::CONTENDED_DEFAULT, limits::CONTENDED_MAX)?;
+    let window = params.parse_with("window", "1m, 10m or 1h", TimeWindow::parse)?;
+    let window = window.unwrap_or(TimeWindow::Minute);
+    let scope = params.parse_with("scope", "pod or cluster", ContentionScope::parse)?;
+    drop(request);
+    let consistency = params.consistency()?;
+    let pod_view = match scope {
+        Some(ContentionScope::Cluster) => None,
+        Some(ContentionScope::Pod) | None => backend.pod_contention(window, limit as usize),
+    };
+    let Some(view) = pod_view else {
+        if scope == Some(ContentionScope::Pod) {
+            let text = "the parameter `scope` must be cluster, the only scope of a core node";
+            return Err(Problem::invalid(text));
+        }
+        let query = DiagnosticQuery::Contention { window, limit };
+        return diagnose(&*backend, query, consistency).await;
+    };
+    let freshness = Freshness {
+        linearizable: true,
+        age: Duration::ZERO,
+        mode: backend.mode(),
+        missing_clusters: Vec::new(),
+    };
+    let body = ContentionBody::new(freshness.clone(), ContentionScope::Pod, &view);
+    Ok(read_response(freshness, &body))
+}
+
+/// Runs a query whose only parameter is `consistency`.
+async fn run_diagnostic(
+    backend: &dyn LockBackend,
+    request: Request,
+    query: DiagnosticQuery,
+) -> Result<Response, Problem> {
+    let consistency = QueryParams::parse(request.uri(), &["consistency"])?.consistency()?;
+    drop(request);
+    diagnose(backend, query, consistency).await
+}
+
+async fn diagnose(
+    backend: &dyn LockBackend,
+    query: DiagnosticQuery,
+    consistency: Consistency,
+) -> Result<Response, Problem> {
+    let (result, freshness) = backend.diagnose(query, consistency).await?;
+    let body = DiagnosticBody::new(freshness.clone(), &result);
+    Ok(read_response(freshness, &body))
+}

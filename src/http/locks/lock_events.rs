@@ -1,0 +1,139 @@
+//! The event stream of a lock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::Response;
+use axum::response::sse::Event;
+use futures::stream::unfold;
+use tokio_util::sync::CancellationToken;
+
+use super::backend::{LockBackend, ReadOutcome};
+use crate::event_stream::{json_event, outage_event, stream_response};
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::views::locks::{Consistency, LockView};
+use sidelock_views::freshness::Freshness;
+use sidelock_views::locks::LockBody;
+use sidelock_views::problem::{Problem, ProblemCode};
+
+/// How long one read waits for a change.
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause before the next read if the last one could not wait.
+const POLL_PAUSE: Duration = Duration::from_millis(500);
+
+struct LockEvents {
+    backend: Arc<dyn LockBackend>,
+    name: LockName,
+    after: Option<Revision>,
+    /// The result of the first read, until it is sent.
+    first_read: Option<ReadOutcome<LockView>>,
+    last_sent: Option<LockView>,
+    /// Whether the current outage has been reported.
+    outage_reported: bool,
+    pause: Duration,
+}
+
+/// Streams the changes after revision `after`. With `None`, the first event is the current state.
+///
+/// # Errors
+/// If the caller may not read the lock, or if another cluster serves it.
+pub(crate) async fn lock_events_response(
+    backend: Arc<dyn LockBackend>,
+    name: LockName,
+    after: Option<u64>,
+    shutdown: CancellationToken,
+) -> Result<Response, Problem> {
+    let first_read = backend
+        .lock(&name, Consistency::Available, None, Duration::ZERO)
+        .await;
+    if let Err(problem) = &first_read
+        && ends_stream(problem)
+    {
+        return Err(problem.clone());
+    }
+    backend.check_streams()?;
+    let events = LockEvents {
+        backend: backend.clone(),
+        name,
+        after: after.map(Revision),
+        first_read: Some(first_read),
+        last_sent: None,
+        outage_reported: false,
+        pause: Duration::ZERO,
+    };
+    let events = unfold(events, |mut events| async move {
+        let next = events.next().await?;
+        Some((next, events))
+    });
+    Ok(stream_response(backend.mode_events(), events, shutdown))
+}
+
+/// Whether waiting for the next read would not help.
+fn ends_stream(problem: &Problem) -> bool {
+    [ProblemCode::Forbidden, ProblemCode::WrongCluster].contains(&problem.code())
+}
+
+impl LockEvents {
+    /// The next event. `None` once the caller may no longer read the lock: the stream ends, and a client that
+    /// reconnects gets the error.
+    async fn next(&mut self) -> Option<Event> {
+        loop {
+            tokio::time::sleep(std::mem::take(&mut self.pause)).await;
+            self.backend.check_streams().ok()?;
+            let read = match self.first_read.take() {
+                Some(read) => read,
+                None => self.read().await,
+            };
+            let event = match read {
+                Err(error) if ends_stream(&error) => return None,
+                Ok((lock, _)) if self.after.is_some_and(|after| lock.revision <= after) => None,
+                Ok((lock, freshness)) => self.convert_change(lock, freshness),
+                Err(error) => self.convert_outage(&error),
+            };
+            if event.is_some() {
+                return event;
+            }
+        }
+    }
+
+    async fn read(&self) -> ReadOutcome<LockView> {
+        let consistency = Consistency::Available;
+        let read = self
+            .backend
+            .lock(&self.name, consistency, self.after, POLL_TIMEOUT);
+        read.await
+    }
+
+    fn convert_change(&mut self, lock: LockView, freshness: Freshness) -> Option<Event> {
+        self.outage_reported = false;
+        self.after = Some(lock.revision);
+        // A lock that nobody uses has the revision of the whole table, which changes all the time.
+        let is_unchanged = self.last_sent.as_ref().is_some_and(|last| {
+            last.holders == lock.holders
+                && last.queue == lock.queue
+                && last.waiter_count == lock.waiter_count
+                && last.lock_delay_ms == lock.lock_delay_ms
+        });
+        if is_unchanged {
+            self.pause = POLL_PAUSE;
+            return None;
+        }
+        let body = LockBody::new(freshness, &lock);
+        let event = json_event(body.event_name(), &body).id(lock.revision.0.to_string());
+        self.last_sent = Some(lock);
+        Some(event)
+    }
+
+    fn convert_outage(&mut self, error: &Problem) -> Option<Event> {
+        self.pause = POLL_PAUSE;
+        let path = format!("/v1/locks/{}/events", self.name);
+        let is_reported = &mut self.outage_reported;
+        outage_event(
+            is_reported,
+            error,
+            &path,
+            self.backend.trace_id(),
+            self.after.unwrap_or_default(),
+        )
+    }
+}

@@ -1,0 +1,20 @@
+//! The operations that sidecars and nodes both serve: all reads of locks, the check of a token, and the break of a lock.
+//!
+//! Each file of handlers lists its routes and its OpenAPI operations. A server implements [`LockBackend`].
+
+mod action_bodies;
+mod actions;
+mod backend;
+mod diagnostics;
+mod history;
+mod history_events;
+mod lock_events;
+mod openapi_params;
+mod operations;
+mod policies;
+mod state;
+
+pub use backend::{BreakOutcome, LockBackend, LockServer, Paged, ReadOutcome};
+pub use openapi_params::ConsistencyParam;
+pub use operations::{openapi, routes};
+pub use policies::no_policy;

@@ -1,0 +1,77 @@
+//! Reads of policies. Operators change them at a node of the cluster.
+
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::get;
+use utoipa::OpenApi;
+
+use super::backend::{Backend, LockServer};
+use super::openapi_params::ConsistencyParam;
+use crate::json::read_response;
+use crate::route::{ResponseFormat, Route};
+use sidelock_views::policies::{PolicyBody, PolicyList};
+use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_views::query::{QueryParams, path_name};
+
+pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
+    vec![
+        ("/v1/policies", ResponseFormat::Json, get(list_policies)),
+        // The policy of all locks has the empty prefix.
+        ("/v1/policies/", ResponseFormat::Json, get(get_policy)),
+        (
+            "/v1/policies/{prefix}",
+            ResponseFormat::Json,
+            get(get_policy),
+        ),
+    ]
+}
+
+#[derive(OpenApi)]
+#[openapi(paths(list_policies, get_policy))]
+pub(super) struct Operations;
+
+/// List the policies
+///
+/// A policy sets rules for all locks whose names start with a prefix. The longest matching prefix applies.
+#[utoipa::path(
+    get, path = "/v1/policies", operation_id = "listPolicies", tag = "locks",
+    params(
+        ("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent. Only a node can read policies linearizably"),
+    ),
+    responses((status = 200, description = "The policies, by prefix", body = PolicyList)),
+)]
+async fn list_policies(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    let consistency = QueryParams::parse(request.uri(), &["consistency"])?.consistency()?;
+    drop(request);
+    let (policies, freshness) = backend.policies(consistency).await?;
+    Ok(read_response(freshness, &PolicyList::new(&policies)))
+}
+
+/// Show the policy of a prefix
+///
+/// The prefix must be exactly that of the policy. Operators change policies with `sidelock policies`.
+#[utoipa::path(
+    get, path = "/v1/policies/{prefix}", operation_id = "getPolicy", tag = "locks",
+    params(
+        ("prefix" = String, Path, description = "The prefix, percent-encoded"),
+        ("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent. Only a node can read policies linearizably"),
+    ),
+    responses(
+        (status = 200, description = "The policy", body = PolicyBody),
+        (status = 404, description = "not-found"),
+    ),
+)]
+async fn get_policy(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    let prefix = path_name(request.uri())?;
+    let consistency = QueryParams::parse(request.uri(), &["consistency"])?.consistency()?;
+    drop(request);
+    let (policies, freshness) = backend.policies(consistency).await?;
+    let policy = policies.get(prefix.as_str());
+    let policy = policy.ok_or_else(|| no_policy(&prefix))?;
+    Ok(read_response(freshness, &PolicyBody::new(&prefix, policy)))
+}
+
+pub fn no_policy(prefix: &str) -> Problem {
+    let text = format!("there is no policy for the prefix {prefix:?}");
+    Problem::new(ProblemCode::NotFound, text)
+}

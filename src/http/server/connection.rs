@@ -1,0 +1,142 @@
+//! The state of a client's connection, for handlers: whether the client closed it, and whether it read the response.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use axum::extract::Request;
+use tokio_util::sync::CancellationToken;
+
+use sidelock_config::limits;
+use sidelock_platform::clock::{BootClock, Clock, Instant};
+use sidelock_tls::connection::ConnectionInfo;
+
+/// The state of a connection, shared by its socket and the handlers of its requests.
+#[derive(Default)]
+pub struct ClientConnection {
+    peer: Option<ConnectionInfo>,
+    /// Whether a request is being answered.
+    request_active: AtomicBool,
+    /// The number of requests so far; wraps around.
+    request_count: AtomicU32,
+    /// Whether the client is a process on this machine.
+    is_local: bool,
+    closed_by_client: AtomicBool,
+    unread_responses: Mutex<Vec<UnreadResponse>>,
+    /// Stored here, because cloning the server's own token for each request would take a lock that all connections
+    /// share.
+    shutdown: CancellationToken,
+}
+
+/// A response that the client may not have read yet.
+struct UnreadResponse {
+    sent_at: Instant,
+    on_unread: Box<dyn FnOnce() + Send>,
+}
+
+impl ClientConnection {
+    pub(super) fn new(
+        shutdown: CancellationToken,
+        is_local: bool,
+        peer: Option<ConnectionInfo>,
+    ) -> Self {
+        Self {
+            peer,
+            shutdown,
+            is_local,
+            ..Self::default()
+        }
+    }
+
+    /// The connection of a request. A test without a socket gets a connection that never ends.
+    pub fn of(request: &Request) -> Arc<Self> {
+        let connection = request.extensions().get::<Arc<Self>>();
+        connection.cloned().unwrap_or_default()
+    }
+
+    /// The address and the identity of the client; `None` on a Unix socket.
+    pub fn peer(&self) -> Option<&ConnectionInfo> {
+        self.peer.as_ref()
+    }
+
+    /// Cancelled when the server stops. Event streams end then.
+    pub fn shutdown_token(&self) -> CancellationToken {
+        self.shutdown.clone()
+    }
+
+    /// Whether the client has closed the connection. False if the connection broke.
+    pub fn closed_by_client(&self) -> bool {
+        self.closed_by_client.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_closed_by_client(&self) {
+        self.closed_by_client.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_request_active(&self) -> bool {
+        self.request_active.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn request_count(&self) -> u32 {
+        self.request_count.load(Ordering::Relaxed)
+    }
+
+    /// Marks a request as active until the guard is dropped.
+    pub(super) fn begin_request(self: &Arc<Self>) -> ActiveRequest {
+        self.request_active.store(true, Ordering::Relaxed);
+        self.request_count.fetch_add(1, Ordering::Relaxed);
+        ActiveRequest(self.clone())
+    }
+
+    /// Calls `on_unread` if the client leaves without having read the response that is about to be sent.
+    pub fn on_unread(&self, on_unread: impl FnOnce() + Send + 'static) {
+        self.unread_responses().push(UnreadResponse {
+            sent_at: BootClock.now(),
+            on_unread: Box::new(on_unread),
+        });
+    }
+
+    pub(super) fn has_unread_responses(&self) -> bool {
+        !self.unread_responses().is_empty()
+    }
+
+    /// A client that sends the next request has read all earlier responses.
+    pub(super) fn mark_responses_read(&self) {
+        self.unread_responses().clear();
+    }
+
+    fn unread_responses(&self) -> MutexGuard<'_, Vec<UnreadResponse>> {
+        self.unread_responses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Decides whether the client caused an error of the socket.
+    ///
+    /// Connections within one machine do not break: the kernel resets one because the client closed it with unread
+    /// bytes. A client on another machine is known to have closed only if its FIN came first; it then rejects what is
+    /// sent later. A timeout means that our kernel gave up on a client that reads nothing.
+    pub(super) fn handle_socket_error(&self, error: &io::Error) {
+        let is_closed = self.is_local || self.closed_by_client();
+        if !is_closed || error.kind() == io::ErrorKind::TimedOut {
+            return;
+        }
+        self.set_closed_by_client();
+        let responses = std::mem::take(&mut *self.unread_responses());
+        let now = BootClock.now();
+        for response in responses {
+            if now.since(response.sent_at) < limits::UNREAD_GRANT_WINDOW {
+                (response.on_unread)();
+            }
+        }
+    }
+}
+
+/// Marks the request of a connection as active.
+pub(super) struct ActiveRequest(Arc<ClientConnection>);
+
+impl Drop for ActiveRequest {
+    fn drop(&mut self) {
+        self.0.request_active.store(false, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,167 @@
+//! Accepts connections and serves HTTP/1.1 on them until the shutdown.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tower::Service;
+use tracing::debug;
+
+use super::connection::ClientConnection;
+use super::monitored_socket::MonitoredSocket;
+use super::refusal::{refuse_unless_probe, render_rejection};
+use super::server_limits::ServerLimits;
+use super::socket::{AcceptedSocket, ClientSocket, Listener, enable_keepalive};
+use sidelock_config::limits;
+use sidelock_platform::accept_loop::accept_connections;
+use sidelock_platform::connection_limit::{ConnectionLimit, ConnectionSlot, PROBE_RESERVE};
+use sidelock_platform::guarded_body::GuardedBody;
+use sidelock_tls::connection::ConnectionInfo;
+use sidelock_tls::listener::{ServerConfigSource, accept_tls};
+
+pub struct Server {
+    /// Its middleware must call [`super::check_admitted`].
+    pub router: Router,
+    pub limits: &'static ServerLimits,
+    /// Connections of all listeners together, including those that are reserved for probes.
+    pub sockets_max: usize,
+    /// Applies to TCP listeners.
+    pub tls: Option<ServerTls>,
+    /// Starts the shutdown. Event streams end at once, and active requests have `limits.shutdown_grace` to finish.
+    pub closing: CancellationToken,
+}
+
+pub struct ServerTls {
+    pub config: ServerConfigSource,
+    pub handshake_timeout: Duration,
+}
+
+impl Server {
+    /// Returns when the shutdown is complete.
+    pub async fn serve(self, listeners: Vec<impl Into<Listener>>) {
+        let slots = ConnectionLimit::new(self.sockets_max, PROBE_RESERVE);
+        let server = Arc::new(self);
+        let mut accepting = JoinSet::new();
+        for listener in listeners {
+            let (listener, server): (Listener, _) = (listener.into(), Arc::clone(&server));
+            accepting.spawn(accept_connections(
+                listener,
+                slots.clone(),
+                server.limits.shutdown_grace,
+                server.closing.clone(),
+                move |socket, slot| Arc::clone(&server).serve_socket(socket, slot),
+            ));
+        }
+        while accepting.join_next().await.is_some() {}
+    }
+
+    async fn serve_socket(self: Arc<Self>, socket: AcceptedSocket, slot: Arc<ConnectionSlot>) {
+        let socket = match socket {
+            AcceptedSocket::Unix(socket) => {
+                return self.serve_connection(socket, None, &slot).await;
+            }
+            AcceptedSocket::Tcp(socket) => socket,
+        };
+        let Ok(address) = socket.peer_addr() else {
+            return debug!("client reset the connection before its first request");
+        };
+        let Some(tls) = &self.tls else {
+            let peer = ConnectionInfo {
+                address,
+                encrypted: false,
+                identity: None,
+            };
+            return self.serve_connection(socket, Some(peer), &slot).await;
+        };
+        // Boxed, so that connections without TLS need no memory for its state.
+        Box::pin(async {
+            let handshake = accept_tls(
+                (tls.config)(),
+                socket,
+                address,
+                &slot,
+                tls.handshake_timeout,
+            );
+            if let Some((stream, peer)) =
+                self.closing.run_until_cancelled(handshake).await.flatten()
+            {
+                self.serve_connection(stream, Some(peer), &slot).await;
+            }
+        })
+        .await;
+    }
+
+    async fn serve_connection(
+        &self,
+        socket: impl ClientSocket,
+        peer: Option<ConnectionInfo>,
+        slot: &ConnectionSlot,
+    ) {
+        let is_local = socket.is_local();
+        if self.limits.keepalive
+            && !is_local
+            && let Err(error) = enable_keepalive(&socket.descriptor())
+        {
+            debug!(%error, "cannot enable TCP keepalive");
+        }
+        let client = Arc::new(ClientConnection::new(self.closing.clone(), is_local, peer));
+        let socket = MonitoredSocket::new(socket, client.clone(), self.limits);
+        let service = service_fn(|request: hyper::Request<Incoming>| {
+            let guards = (client.begin_request(), slot.mark_busy());
+            let mut request = request.map(Body::new);
+            request.extensions_mut().insert(client.clone());
+            if slot.is_in_reserve() {
+                refuse_unless_probe(self.limits, &mut request);
+            }
+            // A router is always ready.
+            let response = Service::<Request>::call(&mut self.router.clone(), request);
+            // Boxed, because hyper returns the socket only if this future can be moved.
+            Box::pin(async move {
+                let response = response.await?;
+                Ok::<_, Infallible>(response.map(|body| GuardedBody::new(body, guards)))
+            })
+        });
+        let mut connection = http1::Builder::new()
+            .max_header_size(self.limits.head_bytes_max)
+            .header_read_timeout(None)
+            .serve_connection(TokioIo::new(socket), service);
+        let mut is_closing = false;
+        let result = loop {
+            tokio::select! {
+                biased;
+                result = std::future::poll_fn(|cx| connection.poll_without_shutdown(cx)) => break result,
+                () = slot.close_requested() => return debug!("closed an idle connection to make room"),
+                () = self.closing.cancelled(), if !is_closing => {
+                    is_closing = true;
+                    std::pin::Pin::new(&mut connection).graceful_shutdown();
+                }
+            }
+        };
+        if let Err(error) = result {
+            debug!(%error, "connection ended early");
+        }
+        let socket = connection.into_parts().io.into_inner();
+        let last_bytes = match socket.rejected_status() {
+            Some(status) => render_rejection(self.router.clone(), self.limits, status).await,
+            None => Vec::new(),
+        };
+        tokio::select! {
+            biased;
+            finished = tokio::time::timeout(limits::LINGER_TIMEOUT, socket.finish(&last_bytes)) => {
+                if let Ok(Err(error)) = finished {
+                    debug!(%error, "client closed the connection first");
+                }
+            }
+            () = slot.close_requested(), if !client.has_unread_responses() => {}
+        }
+    }
+}

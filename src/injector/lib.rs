@@ -1,0 +1,15 @@
+//! The Kubernetes admission webhook that adds sidecars to pods. The files here decide and do no I/O; `webhook` does the I/O.
+
+pub mod admission;
+mod annotations;
+pub mod decision;
+pub mod kubernetes_version;
+mod mesh;
+mod pod;
+mod pod_changes;
+mod quantity;
+pub mod settings;
+mod sidecar_spec;
+pub mod telemetry;
+mod warnings;
+pub mod webhook;

@@ -1,0 +1,15 @@
+//! Services of the operating system: clocks, storage, sockets and file descriptors. Simulations replace some of it.
+
+pub mod accept_loop;
+pub mod clock;
+pub mod connection_limit;
+pub mod directory_lock;
+pub mod file_descriptors;
+pub mod guarded_body;
+pub mod host;
+pub mod listener;
+pub mod private_files;
+pub mod storage_engine;
+
+/// The version of this program. In a release, the commit follows in parentheses.
+pub const VERSION: &str = env!("SIDELOCK_VERSION");

@@ -1,0 +1,211 @@
+//! Translates what the cluster reports about a durable claim into the fields and phases of a claim.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase};
+use super::lease::{ClaimLease, ClusterLease};
+use super::lifecycle::{EndOptions, end_event_kind};
+use super::store::Claims;
+use crate::ids::ClaimKey;
+use crate::name_prefix::NamePrefix;
+use crate::service::{
+    ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
+};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{EndCause, LockRequest};
+use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::id::{ClaimId, OwnerId, RenewalNumber, Token};
+use sidelock_table::reply::Refusal;
+
+impl Claims {
+    /// Changes the lease of a durable claim. `None` for other claims.
+    pub fn change_lease<R>(
+        &mut self,
+        key: ClaimKey,
+        change: impl FnOnce(&mut ClusterLease) -> R,
+    ) -> Option<R> {
+        self.touch(key, |claim| match &mut claim.lease {
+            ClaimLease::Session => None,
+            ClaimLease::Cluster(lease) => Some(change(lease)),
+        })?
+    }
+
+    /// The request for a durable claim is about to be sent.
+    pub fn start_attempt(&mut self, key: ClaimKey, attempt: u64) {
+        self.touch(key, |claim| claim.requested_queueing = claim.would_wait());
+        self.change_lease(key, |lease| lease.attempt = Some(attempt));
+    }
+
+    /// Takes over all of a report but the phase.
+    pub fn apply_report(&mut self, now: Instant, key: ClaimKey, report: &DurableView) {
+        self.set_shown_id(key, &report.claim.info.claim_id);
+        self.touch(key, |claim| copy_report(now, claim, report));
+    }
+
+    /// A transaction has set the lease of a key.
+    pub fn set_key_lease(&mut self, now: Instant, key: ClaimKey, ttl: Duration, token: Token) {
+        self.touch(key, |claim| {
+            claim.ttl = ttl;
+            if let ClaimPhase::Held { tokens, until, .. } = &mut claim.phase {
+                (*tokens, *until) = (vec![token], now + ttl);
+            }
+        });
+    }
+}
+
+/// A claim that has only what the cluster reports, whichever sidecar took it.
+pub fn reported_claim(
+    now: Instant,
+    id: &ClaimId,
+    report: &DurableView,
+    name_prefix: &NamePrefix,
+) -> Claim {
+    let locks = report.locks.iter().map(|lock| LockRequest {
+        name: name_prefix.strip(&lock.name),
+        mode: lock.mode,
+    });
+    let info = &report.claim.info;
+    let is_owner_named = info.owner != OwnerId::of(&info.claim_id);
+    let request = ClaimRequest {
+        locks: locks.collect(),
+        metadata: report.metadata.clone(),
+        is_durable: true,
+        ..ClaimRequest::from_claim_info(info.clone(), is_owner_named)
+    };
+    let mut claim = Claim::new(id.clone(), request, TraceContext::default(), now);
+    claim.waited = Some(Duration::from_millis(report.waited_ms));
+    claim.phase = reported_phase(now, report);
+    if let DurableStage::Waiting { ahead, blocked_by } = &report.stage {
+        claim.queue_entry = Some(Arc::new(QueueEntry {
+            queued_at: now,
+            claims_ahead: *ahead,
+            blocked_by: blocked_by.clone(),
+        }));
+    }
+    copy_report(now, &mut claim, report);
+    claim
+}
+
+fn reported_phase(now: Instant, report: &DurableView) -> ClaimPhase {
+    match &report.stage {
+        DurableStage::Holding { tokens, .. } if !is_unconfirmed(report) => ClaimPhase::Held {
+            tokens: tokens.clone(),
+            since: now,
+            until: now,
+        },
+        DurableStage::AwaitingConsent { .. }
+        | DurableStage::Waiting { .. }
+        | DurableStage::Holding { .. } => ClaimPhase::Requested,
+        DurableStage::Ended { cause, refusal } => {
+            let how = reported_end(*cause, refusal.as_ref());
+            ClaimPhase::Ended(ClaimOutcome {
+                state: how.state,
+                reason: how.reason,
+                tokens: Vec::new(),
+                id_used_up: how.id_used_up,
+                release_at: None,
+                forget_at: now,
+            })
+        }
+    }
+}
+
+fn copy_report(now: Instant, claim: &mut Claim, report: &DurableView) {
+    let ClaimLease::Cluster(lease) = &mut claim.lease else {
+        return;
+    };
+    // All sidecars must number the events of the claim alike.
+    claim.events = ClaimEventLog::after_revision(report.revision.0);
+    lease.is_taken = true;
+    lease.shown_id = Some(report.claim.info.claim_id.clone());
+    lease.number = report.number;
+    lease.consents = match &report.stage {
+        DurableStage::AwaitingConsent { needed, given } => Some((*needed, given.clone())),
+        _ => None,
+    };
+    let DurableStage::Holding {
+        tokens: reported_tokens,
+        ending,
+        leave_request,
+        is_restored,
+        ..
+    } = &report.stage
+    else {
+        return;
+    };
+    (lease.ending, lease.is_restored) = (*ending, *is_restored);
+    claim.ttl = Duration::from_millis(report.ttl_ms.into());
+    claim.waited = Some(Duration::from_millis(report.waited_ms));
+    claim.leave_notice = leave_request.as_ref().map(|request| LeaveNotice {
+        reason: request.reason.clone(),
+        deadline: now + Duration::from_millis(request.left_ms.into()),
+    });
+    if let ClaimPhase::Held { tokens, until, .. } = &mut claim.phase {
+        tokens.clone_from(reported_tokens);
+        *until = now + Duration::from_millis(report.left_ms.into());
+    }
+}
+
+/// Whether the claim was granted after a wait, and its sidecar, which may be dead, has not confirmed the grant.
+pub fn is_unconfirmed(report: &DurableView) -> bool {
+    matches!(report.stage, DurableStage::Holding { .. }) && report.number == RenewalNumber(0)
+}
+
+/// How a claim ends that the cluster has ended.
+pub fn reported_end(cause: EndCause, refusal: Option<&Refusal>) -> EndOptions {
+    let cancelled = |reason| (ClaimState::Cancelled, Some(reason));
+    let (state, reason) = match (refusal, cause) {
+        (Some(refusal), _) => cancelled(ClaimReason::of(refusal)),
+        (_, EndCause::Released) => (ClaimState::Released, None),
+        (_, EndCause::LeaseExpired) => (ClaimState::Expired, Some(ClaimReason::TtlExpired)),
+        (_, EndCause::StreamClosed) => (ClaimState::Expired, Some(ClaimReason::StreamClosed)),
+        (_, EndCause::Broken) => (ClaimState::Revoked, Some(ClaimReason::Broken)),
+        (_, EndCause::MaxHold) => (ClaimState::Revoked, Some(ClaimReason::MaxHold)),
+        (_, EndCause::Cancelled) => cancelled(ClaimReason::Deleted),
+        (_, EndCause::GrantTooLate) => cancelled(ClaimReason::CallerGone),
+        (_, EndCause::SessionExpired | EndCause::SessionClosed) => {
+            cancelled(ClaimReason::SessionLost)
+        }
+        (_, EndCause::ClusterRestored) => cancelled(ClaimReason::ClusterRestored),
+        (_, EndCause::Deadlock) => cancelled(ClaimReason::Deadlock),
+    };
+    EndOptions {
+        state,
+        reason,
+        cause: None,
+        id_used_up: state != ClaimState::Cancelled,
+        release_at: None,
+    }
+}
+
+/// The event that has led to `state`, for a client that knows the claim up to revision `after`. The cluster keeps no
+/// events, so changes that follow each other quickly become one.
+pub fn reported_event(
+    state: ClaimState,
+    report: Option<&DurableView>,
+    after: u64,
+) -> ClaimEventKind {
+    match state {
+        ClaimState::Queued => ClaimEventKind::Queued,
+        ClaimState::Jeopardy => ClaimEventKind::Jeopardy,
+        ClaimState::Granted => report.map_or(ClaimEventKind::Granted, |it| holder_event(it, after)),
+        ended => end_event_kind(ended),
+    }
+}
+
+fn holder_event(report: &DurableView, after: u64) -> ClaimEventKind {
+    match &report.stage {
+        DurableStage::Holding { granted_at, .. } if granted_at.0 > after => ClaimEventKind::Granted,
+        DurableStage::Holding {
+            ending: Some(_), ..
+        } => ClaimEventKind::RecallRequested,
+        DurableStage::Holding {
+            leave_request: Some(request),
+            ..
+        } if request.since.0 > after => ClaimEventKind::RecallRequested,
+        // The client has seen the claim between the grant and its confirmation.
+        _ if report.number == RenewalNumber(1) => ClaimEventKind::Granted,
+        _ => ClaimEventKind::Renewed,
+    }
+}

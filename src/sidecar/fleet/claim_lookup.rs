@@ -1,0 +1,180 @@
+//! Finds the one cluster that a claim id refers to. An id that fits claims of several clusters is refused.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use super::fan_out::Answers;
+use super::members::Member;
+use super::router::FleetSidecar;
+use crate::service::{ClaimError, ClaimReason, ClaimState, ClaimView, Sidecar};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::id::ClaimId;
+
+/// In a larger fleet, only the clusters in use are asked about a new id. Otherwise each sidecar would connect to all.
+const ID_CHECK_CLUSTERS_MAX: usize = 16;
+
+type ClaimRead = Result<ClaimView, ClaimError>;
+
+impl FleetSidecar {
+    /// The driver for requests about an existing claim. Any sidecar can use a durable claim, so the clusters are asked for it.
+    ///
+    /// # Errors
+    /// Several clusters have a live claim with this id. Or none has the claim, but one of them did not answer.
+    pub(super) async fn member_of_claim(&self, id: &ClaimId) -> Result<Arc<Member>, ClaimError> {
+        if let Some(member) = self.member_owning(id) {
+            return Ok(member);
+        }
+        if let Some(member) = self.member_named_by(id).await {
+            return Ok(member);
+        }
+        let members = self.all_members();
+        let is_enough = |answers: &Answers<ClaimRead>| {
+            answers.iter().any(
+                |(member, it)| matches!(it, Some(Ok(claim)) if self.is_conclusive(member, claim)),
+            )
+        };
+        let answers = self.fan_out(
+            members.clone(),
+            |member| read_claim(member, id),
+            is_enough,
+            self.lookup_grace(),
+        );
+        let (mut live, mut others, mut outage) = (Vec::new(), Vec::new(), None);
+        for (member, answer) in answers.await {
+            match answer {
+                None | Some(Err(ClaimError::NotFound(_))) => {}
+                Some(Ok(claim)) if !claim.is_durable => {}
+                Some(Err(ClaimError::Unavailable(error))) => outage = Some(error),
+                Some(Ok(claim)) if !claim.state.has_ended() => live.push(member),
+                Some(ended) => {
+                    others.push((ended.ok().map(|it| (uses_id(&it), it.revision)), member))
+                }
+            }
+        }
+        let last = others.into_iter().max_by_key(|(rank, _)| *rank);
+        if let Some(member) = self.at_most_one(live)?.or(last.map(|(_, member)| member)) {
+            return Ok(member);
+        }
+        match outage.filter(|_| !ignores_silent_clusters()) {
+            Some(error) => Err(error.into()),
+            None => {
+                // Only the driver that has refused a claim knows that its id is not mistyped.
+                let refused = members.iter().find(|it| it.driver.has_refused(id));
+                Ok(self
+                    .member_with(id)
+                    .unwrap_or_else(|| refused.unwrap_or(self.home()).clone()))
+            }
+        }
+    }
+
+    /// Whether a request about this claim can do without the other clusters.
+    fn is_conclusive(&self, member: &Arc<Member>, claim: &ClaimView) -> bool {
+        let slot = claim.locks.first().map(|lock| self.slot_of(&lock.name));
+        let owner = slot.and_then(|slot| self.member_for_slot(slot));
+        uses_id(claim) || claim.is_durable && owner.is_some_and(|owner| Arc::ptr_eq(&owner, member))
+    }
+
+    /// The cluster that must answer the request for a durable claim in the place of the one with its slot, because it has a live
+    /// claim with the id, or has used the id up. Clusters that do not answer soon are left out: their outage must not spread.
+    pub(super) async fn earlier_user_of_id(
+        &self,
+        id: &ClaimId,
+        slot: HashSlot,
+    ) -> Option<Arc<Member>> {
+        if slot_in_id(id) == Some(slot) || self.member_owning(id).is_some() {
+            return None;
+        }
+        let mut members = match self.cluster_names().len() <= ID_CHECK_CLUSTERS_MAX {
+            true => self.all_members(),
+            false => self.members_in_use(),
+        };
+        // The cluster that gets the request checks the id itself.
+        let next = self
+            .member_with(id)
+            .or_else(|| self.member_for_slot(slot))?;
+        members.retain(|member| !Arc::ptr_eq(member, &next) && !member.is_silent(self.now()));
+        let answers = self.fan_out(
+            members,
+            |member| read_claim(member, id),
+            |_: &Answers<ClaimRead>| true,
+            self.lookup_grace(),
+        );
+        let mut answers = answers.await.into_iter();
+        let (member, _) =
+            answers.find(|(_, it)| matches!(it, Some(Ok(claim)) if uses_id(claim)))?;
+        Some(member)
+    }
+
+    /// The driver for the slot in an id, if it has the claim. An app's own id, such as `deploy-1.2`, only seems to name one.
+    async fn member_named_by(&self, id: &ClaimId) -> Option<Arc<Member>> {
+        let slot = slot_in_id(id)?;
+        let member = self.member_for_slot(slot)?;
+        let read = timeout(self.lookup_grace().usual, read_claim(member.clone(), id));
+        let claim = read.await.ok()?.ok()?;
+        (self.slot_of(&claim.locks.first()?.name) == slot).then_some(member)
+    }
+
+    /// The drivers to try for a vote, in order. At most one of their clusters accepts it.
+    ///
+    /// # Errors
+    /// The id may refer to several claims.
+    pub(super) async fn members_for_vote(
+        &self,
+        id: &ClaimId,
+    ) -> Result<Vec<Arc<Member>>, ClaimError> {
+        let mut members = self.all_members();
+        if members.len() == 1 {
+            return Ok(members);
+        }
+        if let Some(slot) = slot_in_id(id) {
+            // The slot may have moved since the claim was made.
+            if let Some(owner) = self.member_for_slot(slot) {
+                members.sort_by_key(|member| !Arc::ptr_eq(member, &owner));
+            }
+            return Ok(members);
+        }
+        // Leaders of earlier releases list ids without a slot, and count a vote for any claim with the same revision.
+        let lists = join_all(members.iter().map(|member| member.driver.consents())).await;
+        let mut listing = Vec::new();
+        for (member, list) in members.iter().zip(lists) {
+            if list?.iter().any(|pending| pending.take.id() == id) {
+                listing.push(member.clone());
+            }
+        }
+        Ok(self.at_most_one(listing)?.into_iter().collect())
+    }
+
+    fn at_most_one(&self, mut found: Vec<Arc<Member>>) -> Result<Option<Arc<Member>>, ClaimError> {
+        if found.len() > 1 {
+            let names = found.iter().map(|member| self.cluster_name(member));
+            return Err(ClaimError::AmbiguousId(names.collect()));
+        }
+        Ok(found.pop())
+    }
+}
+
+async fn read_claim(member: Arc<Member>, id: &ClaimId) -> ClaimRead {
+    member.driver.claim_view(id, None, Duration::ZERO).await
+}
+
+/// Whether this is a durable claim whose id no other claim may have. One that was refused leaves its id free.
+fn uses_id(claim: &ClaimView) -> bool {
+    let is_refused = matches!(claim.state, ClaimState::Cancelled | ClaimState::Lost)
+        && claim.reason != Some(ClaimReason::Deleted);
+    claim.is_durable && !is_refused
+}
+
+/// The id of a claim that this program has made names its slot, as in `0123abcd.511`.
+fn slot_in_id(id: &ClaimId) -> Option<HashSlot> {
+    let (_, slot) = id.as_str().rsplit_once('.')?;
+    HashSlot::new(slot.parse().ok()?)
+}
+
+/// The claim may be at the cluster that does not answer.
+fn ignores_silent_clusters() -> bool {
+    mutants::is_active(Mutant::SilentClusterIgnored)
+}

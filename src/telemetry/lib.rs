@@ -1,0 +1,22 @@
+//! Logs, metrics and traces.
+
+pub mod names;
+
+pub mod contention;
+mod contention_window;
+pub mod core_metrics;
+pub mod exit_flush;
+mod log_rate_limit;
+pub mod logs;
+pub mod metrics_push;
+pub mod otlp_config;
+mod otlp_failure;
+pub mod otlp_sender;
+mod otlp_transport;
+pub mod panics;
+pub mod propagation;
+pub mod registry;
+mod resource;
+pub mod sidecar_metrics;
+pub mod traces;
+pub mod wait_budgets;

@@ -1,0 +1,303 @@
+//! Timers for sessions and lock-delays (rules L3, L4, L5 and L9 of `docs/internals/protocol.md`). Every node runs them; only the
+//! leader proposes the commands that are due.
+//!
+//! Why no session ends too early:
+//! - Every node starts a session's timer when it applies a renewal, so after the sidecar has sent it. When the timer
+//!   expires, the sidecar's own deadline has passed. Neither a change of the leader nor a paused process changes this,
+//!   because [`Instant`] counts all elapsed time.
+//! - A new leader, and a leader that has stalled, has not read the renewals that were sent meanwhile. It waits for another
+//!   third of the session's TTL. Every living sidecar renews within that time.
+//! - This grace period counts only time in which the node could read renewals. Further stalls and elections interrupt it,
+//!   but do not restart it. So a leader that stalls again and again still ends dead sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::grace_period::GracePeriod;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::command::Command;
+use sidelock_table::effect::Effect;
+use sidelock_table::id::{DelayNumber, LockName, RenewalNumber, SessionId};
+use sidelock_table::state::lock_table::Table;
+
+/// How often the caller should call [`ExpiryTimers::tick`]. An expiry is late by at most this time, besides its jitter.
+pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
+/// Expiries in one tick, or 1280 a second, so that other requests do not have to wait.
+pub const EXPIRIES_PER_TICK: usize = 64;
+/// Ending the next part of a session with very many claims costs as much as this number of usual expiries.
+const ENDING_SESSION_WEIGHT: usize = 16;
+/// Timers that one tick checks within some milliseconds.
+const TIMERS_PER_TICK: usize = 4_096;
+/// After this time, a command without effect is proposed again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Sessions end late by up to this fraction of their TTL, so that those that died together do not end together.
+const JITTER_DIVISOR: u64 = 16;
+/// Sidecars renew three times within a TTL.
+const RENEWALS_PER_TTL: u32 = 3;
+
+#[derive(Debug, Default)]
+pub struct ExpiryTimers {
+    sessions: BTreeMap<SessionId, SessionTimer>,
+    delays: BTreeMap<LockName, DelayTimer>,
+    queue: BTreeSet<(Instant, ExpiryItem)>,
+    /// Ended sessions that still have claims.
+    ending_sessions: BTreeSet<SessionId>,
+    /// When to propose that the table continues with its deferred queues; `None` if there are none.
+    backlog_due: Option<Instant>,
+    grace: GracePeriod,
+}
+
+#[derive(Debug)]
+struct SessionTimer {
+    renewal: RenewalNumber,
+    ttl_ms: u32,
+    due: Instant,
+    /// The serving time (see [`GracePeriod`]) at which the session may end. Set when the timer expires.
+    grace_end: Option<Duration>,
+}
+
+#[derive(Debug)]
+struct DelayTimer {
+    delay: DelayNumber,
+    due: Instant,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum ExpiryItem {
+    Session(SessionId),
+    Delay(LockName),
+}
+
+impl ExpiryTimers {
+    /// How often this process stalled.
+    pub fn stall_count(&self) -> u64 {
+        self.grace.stall_count()
+    }
+
+    pub fn grace_period(&self) -> &GracePeriod {
+        &self.grace
+    }
+
+    /// Starts and stops timers after an entry was applied. `now` must be read after that, so that no timer runs too short.
+    /// `table` is the state after the entry.
+    pub fn apply_effects(&mut self, now: Instant, table: &Table, effects: &[Effect]) {
+        self.backlog_due = table.has_deferred_queues().then_some(now);
+        let is_gone = |id: &SessionId| table.is_session_gone(*id);
+        let ending = self.ending_sessions.iter().copied();
+        let gone: Vec<SessionId> = ending.filter(is_gone).collect();
+        for session in gone {
+            self.drop_session_timer(session);
+        }
+        for effect in effects {
+            match effect {
+                Effect::StartSessionTimer {
+                    session,
+                    renewal,
+                    ttl_ms,
+                } => self.start_session_timer(now, *session, *renewal, *ttl_ms),
+                Effect::SessionEnded { session, .. } => self.drop_session_timer(*session),
+                Effect::StartDelayTimer {
+                    lock,
+                    number: delay,
+                    delay_ms,
+                } => self.start_delay_timer(now, lock, *delay, *delay_ms),
+                Effect::LockChanged { lock, .. } => self.drop_ended_delay(table, lock),
+                Effect::Granted(_)
+                | Effect::Delegated(_)
+                | Effect::Recalled { .. }
+                | Effect::Refused { .. }
+                | Effect::ResolveRequested { .. }
+                | Effect::ClaimEnded { .. }
+                | Effect::OrderInverted(_)
+                | Effect::UnmeasuredHold { .. }
+                | Effect::DurableChanged(_)
+                | Effect::PoliciesChanged
+                | Effect::ClosuresChanged
+                | Effect::ConsentsChanged
+                | Effect::SlotsChanged
+                | Effect::ClosingSlotChanged(_)
+                | Effect::FleetChanged
+                | Effect::LeaveRequested { .. }
+                | Effect::BreakRequested { .. } => {}
+            }
+        }
+    }
+
+    /// Replaces all timers after a restart or a snapshot. Every session and every lock-delay gets its full time, because
+    /// only the lost timers knew how much of it had passed.
+    pub fn reload(&mut self, now: Instant, table: &Table) {
+        if mutants::is_active(Mutant::TimersSurviveElection) {
+            return;
+        }
+        *self = Self {
+            grace: std::mem::take(&mut self.grace),
+            backlog_due: table.has_deferred_queues().then_some(now),
+            ..Self::default()
+        };
+        for (id, session) in table.sessions() {
+            let has_ended = session.end_cause.is_some();
+            let ttl_ms = if has_ended { 0 } else { session.ttl_ms };
+            self.start_session_timer(now, id, session.last_renewal, ttl_ms);
+        }
+        for (name, lock) in table.locks_after(None) {
+            if let Some(delay) = lock.delay {
+                self.start_delay_timer(now, name, delay.number, delay.duration_ms);
+            }
+        }
+    }
+
+    /// Returns the commands that are due. `serving_term` is the current term if this node leads and has committed an entry
+    /// in it.
+    pub fn tick(&mut self, now: Instant, serving_term: Option<u64>) -> Vec<Command> {
+        let resumes = self.grace.tick(now, serving_term);
+        if serving_term.is_none() {
+            return Vec::new();
+        }
+        let mut commands = Vec::new();
+        if self.backlog_due.is_some_and(|due| due <= now) {
+            self.backlog_due = Some(now + RETRY_INTERVAL);
+            commands.push(Command::ServeQueues);
+        }
+        // By the second tick, the node has read everything that arrived before the first one.
+        if !resumes {
+            self.collect_due(now, &mut commands);
+        }
+        commands
+    }
+
+    fn collect_due(&mut self, now: Instant, commands: &mut Vec<Command>) {
+        let mut weight = 0;
+        for _ in 0..TIMERS_PER_TICK {
+            let Some((due, item)) = self.queue.first().cloned() else {
+                break;
+            };
+            if due > now || weight >= EXPIRIES_PER_TICK {
+                break;
+            }
+            self.queue.pop_first();
+            let next = match &item {
+                ExpiryItem::Session(id) => self.expire_session(now, *id, commands, &mut weight),
+                ExpiryItem::Delay(lock) => {
+                    weight += 1;
+                    self.end_delay(now, lock, commands)
+                }
+            };
+            if let Some(next) = next {
+                self.queue.insert((next, item));
+            }
+        }
+    }
+
+    /// Expires the session if its grace period is over. Returns when to check it again.
+    fn expire_session(
+        &mut self,
+        now: Instant,
+        session: SessionId,
+        commands: &mut Vec<Command>,
+        weight: &mut usize,
+    ) -> Option<Instant> {
+        let timer = self.sessions.get_mut(&session)?;
+        let renewal_interval = Duration::from_millis(timer.ttl_ms.into()) / RENEWALS_PER_TTL;
+        let grace = self
+            .grace
+            .remaining(timer.due, renewal_interval, &mut timer.grace_end);
+        timer.due = if grace.is_zero() {
+            *weight += if timer.ttl_ms == 0 {
+                ENDING_SESSION_WEIGHT
+            } else {
+                1
+            };
+            commands.push(Command::Expire {
+                session,
+                renewal: timer.renewal,
+            });
+            now + RETRY_INTERVAL
+        } else {
+            now + grace
+        };
+        Some(timer.due)
+    }
+
+    /// Ends a lock-delay. Returns when to check it again.
+    fn end_delay(
+        &mut self,
+        now: Instant,
+        lock: &LockName,
+        commands: &mut Vec<Command>,
+    ) -> Option<Instant> {
+        let timer = self.delays.get_mut(lock)?;
+        timer.due = now + RETRY_INTERVAL;
+        commands.push(Command::EndLockDelay {
+            lock: lock.clone(),
+            number: timer.delay,
+        });
+        Some(timer.due)
+    }
+
+    fn start_session_timer(
+        &mut self,
+        now: Instant,
+        id: SessionId,
+        renewal: RenewalNumber,
+        ttl_ms: u32,
+    ) {
+        self.drop_session_timer(id);
+        if ttl_ms == 0 {
+            self.ending_sessions.insert(id);
+        }
+        let due = now + Duration::from_millis(ttl_ms.into()) + jitter(id, renewal, ttl_ms);
+        self.queue.insert((due, ExpiryItem::Session(id)));
+        let timer = SessionTimer {
+            renewal,
+            ttl_ms,
+            due,
+            grace_end: None,
+        };
+        self.sessions.insert(id, timer);
+    }
+
+    fn drop_session_timer(&mut self, id: SessionId) {
+        let Some(timer) = self.sessions.remove(&id) else {
+            return;
+        };
+        self.queue.remove(&(timer.due, ExpiryItem::Session(id)));
+        self.ending_sessions.remove(&id);
+    }
+
+    fn start_delay_timer(
+        &mut self,
+        now: Instant,
+        lock: &LockName,
+        delay: DelayNumber,
+        delay_ms: u32,
+    ) {
+        let due = now + Duration::from_millis(delay_ms.into());
+        let item = ExpiryItem::Delay(lock.clone());
+        if let Some(older) = self.delays.insert(lock.clone(), DelayTimer { delay, due }) {
+            self.queue.remove(&(older.due, item.clone()));
+        }
+        self.queue.insert((due, item));
+    }
+
+    /// Removes the timer of a lock-delay that the table has ended.
+    fn drop_ended_delay(&mut self, table: &Table, lock: &LockName) {
+        let Some(timer) = self.delays.get(lock) else {
+            return;
+        };
+        let current = table.lock(lock).and_then(|lock| lock.delay);
+        if current.is_none_or(|current| current.number != timer.delay) {
+            self.queue
+                .remove(&(timer.due, ExpiryItem::Delay(lock.clone())));
+            self.delays.remove(lock);
+        }
+    }
+}
+
+/// Up to a sixteenth of the TTL; the same on every node, and different for each renewal.
+fn jitter(id: SessionId, renewal: RenewalNumber, ttl_ms: u32) -> Duration {
+    // Fibonacci hashing spreads consecutive numbers evenly.
+    let hash = (id.0 ^ renewal.0.rotate_left(32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let jitter_max = u64::from(ttl_ms) / JITTER_DIVISOR;
+    Duration::from_millis(((hash >> 32) * jitter_max) >> 32)
+}

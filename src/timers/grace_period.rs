@@ -1,0 +1,77 @@
+//! The time that a leader leaves for renewals that it may not have read yet.
+
+use std::time::Duration;
+
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+
+/// A longer time between two ticks means that this process stalled. It has not read the renewals of that time yet.
+pub const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+
+/// Measures the time in which this node could read renewals.
+#[derive(Debug, Default)]
+pub struct GracePeriod {
+    /// The term in which this node serves; `None` if it does not.
+    term: Option<u64>,
+    last_tick: Option<Instant>,
+    /// Total time in which this node served without a stall.
+    serving_time: Duration,
+    /// The last start of a term or end of a stall, and `serving_time` at that moment.
+    resumed_at: (Instant, Duration),
+    stalls: u64,
+}
+
+impl GracePeriod {
+    /// How often this process stalled.
+    pub fn stall_count(&self) -> u64 {
+        self.stalls
+    }
+
+    /// Counts the time since the last tick. Returns true if the node has just begun to lead, or has just stalled.
+    pub fn tick(&mut self, now: Instant, serving_term: Option<u64>) -> bool {
+        let elapsed = self
+            .last_tick
+            .map_or(Duration::ZERO, |last| now.since(last));
+        let has_stalled = elapsed > STALL_THRESHOLD;
+        let is_new_leader = serving_term.is_some() && serving_term != self.term;
+        self.last_tick = Some(now);
+        self.term = serving_term;
+        self.stalls += u64::from(has_stalled);
+        let resumes = has_stalled && stall_needs_grace() || is_new_leader && new_term_needs_grace();
+        if resumes {
+            self.resumed_at = (now, self.serving_time);
+        } else if serving_term.is_some() {
+            self.serving_time += elapsed;
+        }
+        resumes
+    }
+
+    /// How much longer something lives although its timer has expired. A timer that ended at most `grace` after the last
+    /// election or stall waits until this node has served for `grace`. `grace_end` is set when the timer expires.
+    pub fn remaining(
+        &self,
+        due: Instant,
+        grace: Duration,
+        grace_end: &mut Option<Duration>,
+    ) -> Duration {
+        let (resumed_at, serving_time_then) = self.resumed_at;
+        let grace_end = *grace_end.get_or_insert_with(|| {
+            if resumed_at + grace > due {
+                serving_time_then + grace
+            } else {
+                Duration::ZERO
+            }
+        });
+        grace_end.saturating_sub(self.serving_time)
+    }
+}
+
+/// After a stall, sessions get a grace period.
+fn stall_needs_grace() -> bool {
+    !mutants::is_active(Mutant::StalledLeaderExpires)
+}
+
+/// A new leader gives sessions a grace period.
+fn new_term_needs_grace() -> bool {
+    !mutants::is_active(Mutant::NewLeaderExpires)
+}

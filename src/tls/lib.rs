@@ -1,0 +1,16 @@
+//! Mutual TLS between sidecars and nodes, and the identities in their certificates. `core::auth` decides what an identity
+//! may do.
+
+pub mod certificate_authority;
+pub mod connection;
+pub mod connector;
+pub mod credentials;
+pub mod http_client;
+pub mod identity;
+pub mod listener;
+pub mod pem;
+pub mod public_roots;
+mod resolver;
+mod rustls_config;
+
+pub use self::rustls_config::TlsError;

@@ -1,0 +1,231 @@
+// The timeline: who held a lock or the locks of a prefix, who waited, and who made others wait.
+
+import { setText } from '../dom.js';
+import { formatDuration, formatInteger, formatTime, pluralize } from '../format.js';
+import { drawAxis, drawGroups } from '../timeline/chart.js';
+import { createDetails, describeSpan } from '../timeline/details.js';
+import { HistoryFeed, RECORDS_MAX } from '../timeline/feed.js';
+import { followPointer } from '../timeline/gestures.js';
+import { counterparts, groupByLock, overlap, rankHolders } from '../timeline/lanes.js';
+import { drawRanking } from '../timeline/ranking.js';
+import { buildSpans, isBlocked, spanId } from '../timeline/spans.js';
+import { changeUrlState, readUrlState } from '../url-state.js';
+
+/**
+ * @typedef {import('../timeline/spans.js').Span} Span
+ * @typedef {import('../timeline/lanes.js').Range} Range
+ * @typedef {object} Overview
+ * @property {number} unix_ms
+ * @property {object} [mode] only at a sidecar
+ * @property {{node?: number, leader?: number}} [cluster]
+ * @property {{current: {revision: number, time?: string}}} [replay]
+ */
+
+const MINUTES_OF_PERIOD = new Map([['1m', 1], ['5m', 5], ['15m', 15], ['1h', 60], ['24h', 1_440]]);
+const LOCKS_MAX = 12;
+const RANGE_MIN_MS = 10;
+const RANGE_MAX_MS = 30 * 86_400_000;
+/** Records are loaded from this long before the range, for the claims that reach into it. */
+const MARGIN_MS = 300_000;
+
+/** @param {string} name */
+const part = (name) => /** @type {HTMLInputElement} */ (document.getElementById(`timeline-${name}`));
+
+export class TimelinePanel {
+  /** @type {Overview | undefined} */
+  #overview;
+  /** @type {HistoryFeed | undefined} */
+  #feed;
+  /** @type {{spans: Span[], undated: number}} */
+  #history = { spans: [], undated: 0 };
+  /** @type {import('../timeline/lanes.js').LockGroup[]} */
+  #groups = [];
+  /** @type {Span | undefined} */
+  #selected;
+  #range = { from: 0, to: 1 };
+  /** By the server's clock. In a replay, the time of its revision. */
+  #now = 0;
+  #showDetails = createDetails(part('details'));
+
+  constructor() {
+    this.#connectControls();
+    followPointer({ lanes: part('lanes'), axis: part('axis'), brush: part('brush') }, {
+      select: (span) => this.#select(span),
+      zoom: (left, right) => this.#zoom(left, right),
+      describe: (span) => describeSpan(span, this.#now),
+    });
+    addEventListener('hashchange', () => this.#followUrl());
+    // Drawing can add a scroll bar, which must not happen during the observer's call.
+    new ResizeObserver(() => requestAnimationFrame(() => this.#draw())).observe(part('axis'));
+    this.#followUrl();
+  }
+
+  /** @param {Overview} overview */
+  update(overview) {
+    const { replay } = overview;
+    const hasMoved = replay?.current.revision !== this.#overview?.replay?.current.revision;
+    this.#overview = overview;
+    this.#now = replay ? Date.parse(replay.current.time ?? '') || 0 : Math.max(this.#now, overview.unix_ms);
+    if (!replay || hasMoved || this.#feed?.isBehind || this.#feed?.problems.length) this.#load(hasMoved);
+  }
+
+  #connectControls() {
+    const live = { from: undefined, to: undefined, span: undefined };
+    part('filter').addEventListener('submit', (event) => {
+      event.preventDefault();
+      changeUrlState({ prefix: part('prefix').value, lock: undefined, span: undefined });
+    });
+    part('period').addEventListener('change', () => changeUrlState({ ...live, last: part('period').value }));
+    part('now').addEventListener('click', () => changeUrlState(live));
+    const zooms = { in: [0.25, 0.75], out: [-0.5, 1.5], earlier: [-0.5, 0.5], later: [0.5, 1.5] };
+    for (const [name, [left, right]] of Object.entries(zooms)) part(name).addEventListener('click', () => this.#zoom(left, right));
+    part('lanes').addEventListener('keydown', ({ key }) => {
+      if (key === 'Escape') this.#select(undefined);
+      if (key === 'ArrowLeft' || key === 'ArrowRight') this.#selectNextWait(key === 'ArrowLeft' ? -1 : 1);
+    });
+    part('ranking').addEventListener('click', ({ target }) => {
+      const key = target instanceof Element && target.closest('li')?.dataset.key;
+      const spans = rankHolders(this.#groups).find((holder) => holder.key === key)?.spans ?? [];
+      this.#select(spans.filter((span) => !isBlocked(span)).sort((a, b) => overlap(b, this.#range) - overlap(a, this.#range))[0]);
+    });
+  }
+
+  #followUrl() {
+    const { lock, prefix = '' } = readUrlState();
+    part('prefix').value = prefix;
+    setText(part('title'), `Timeline of ${lock ?? (prefix ? `${prefix}…` : 'all locks')}`);
+    this.#load(false);
+    this.#draw();
+  }
+
+  /** The range in the URL, or else the last minutes. */
+  #wantedRange() {
+    const state = readUrlState();
+    const [from, to] = [state.from, state.to].map((time) => Date.parse(time ?? ''));
+    if (from < to) return { from, to, period: '' };
+    const usual = this.#overview?.replay ? '24h' : '5m';
+    const period = state.last && MINUTES_OF_PERIOD.has(state.last) ? state.last : usual;
+    return { from: this.#now - (MINUTES_OF_PERIOD.get(period) ?? 0) * 60_000, to: this.#now, period };
+  }
+
+  /** @param {boolean} isOutdated whether the loaded records are no longer valid */
+  async #load(isOutdated) {
+    if (!this.#overview) return;
+    const state = readUrlState();
+    const prefix = state.lock ?? state.prefix ?? '';
+    const { from } = this.#wantedRange();
+    if (isOutdated || this.#feed?.prefix !== prefix || from < this.#feed.since) {
+      this.#feed?.close();
+      this.#feed = new HistoryFeed(prefix, from - MARGIN_MS);
+    }
+    const feed = this.#feed;
+    if (feed.isLoading) return;
+    await feed.load(this.#overview.mode !== undefined, this.#now);
+    if (feed !== this.#feed) return;
+    this.#history = buildSpans(feed);
+    // Records can be newer than the last overview, and the leader's clock can be ahead.
+    for (const { start, end } of this.#history.spans) this.#now = Math.max(this.#now, end === Infinity ? start : end);
+    this.#draw();
+  }
+
+  #draw() {
+    if (!this.#overview) return;
+    const { lock, prefix = '', span: id } = readUrlState();
+    const now = this.#now;
+    const spans = this.#history.spans.filter((span) => (lock ? span.lock === lock : span.lock.startsWith(prefix)));
+    const wanted = this.#wantedRange();
+    const range = this.#range = wanted.period ? withoutEmptyStart(wanted, spans) : wanted;
+    const groups = this.#groups = groupByLock(spans, { from: range.from, to: Math.min(range.to, now) });
+    const selected = this.#selected = id ? findSpan(spans, id) : undefined;
+    const others = selected ? counterparts(selected, spans, now) : [];
+    const { width } = part('axis').getBoundingClientRect();
+    const scene = { ...range, now, width, selected, related: new Set(others.map(({ span }) => span)) };
+    const shown = groups.filter((group, index) => index < LOCKS_MAX || group.lock === selected?.lock);
+    drawAxis(part('axis'), scene);
+    drawGroups(part('groups'), shown, scene);
+    drawRanking(part('ranking'), rankHolders(groups));
+    part('details').hidden = !selected;
+    if (selected) {
+      setText(part('sentence'), describeSpan(selected, now));
+      this.#showDetails(selected, others, now);
+    }
+    part('period').value = wanted.period;
+    part('now').disabled = wanted.period !== '';
+    setText(part('range'), now ? `${formatTime(range.from).slice(0, 10)} UTC, ${formatDuration(range.to - range.from)}` : '');
+    this.#showRemarks(groups.length - shown.length);
+  }
+
+  /** @param {number} hiddenLocks */
+  #showRemarks(hiddenLocks) {
+    const { problems = [], isLoaded, isBehind, isTruncated } = this.#feed ?? {};
+    const { cluster, replay } = this.#overview ?? {};
+    const { undated } = this.#history;
+    setText(part('status'), problems.join(' '));
+    part('status').hidden = problems.length === 0;
+    part('empty').hidden = this.#groups.length > 0 || problems.length > 0;
+    setText(part('empty'), isLoaded ? 'The history has no claims in this time.' : 'Loading the history…');
+    part('blameless').hidden = this.#groups.length === 0 || part('ranking').children.length > 0;
+    setText(part('remarks'), [
+      hiddenLocks > 0 && `Not drawn: ${pluralize(hiddenLocks, 'quieter lock')}. Enter a prefix to see them.`,
+      undated > 0 && `Not drawn: ${pluralize(undated, 'bar')} whose time is unknown.`,
+      isBehind && 'Newer records are still loading. Select a lock or a prefix to load fewer.',
+      isTruncated && `The page keeps only the newest records, up to ${formatInteger(RECORDS_MAX)}.`,
+      replay && 'A backup lacks refused tries, and waits that timed out within one sidecar.',
+      cluster && cluster.node !== cluster.leader && 'Only the leader and the sidecars show refused tries.',
+    ].filter(Boolean).join(' '));
+  }
+
+  /**
+   * A selection stops the time, so that the span stays in view, also for those who get the URL.
+   * @param {Span | undefined} span
+   */
+  #select(span) {
+    if (span) changeUrlState({ ...rangeInUrl(this.#range), span: `${Math.max(span.start, 0)} ${spanId(span)}` });
+    else if (this.#selected) changeUrlState({ span: undefined });
+    const bar = part('lanes').querySelector('.bar.selected');
+    for (const around of ['.lock-group', '.lane']) bar?.closest(around)?.scrollIntoView({ block: 'nearest' });
+  }
+
+  /** @param {number} step */
+  #selectNextWait(step) {
+    const waits = this.#groups.flatMap(({ lanes }) => lanes.flatMap(({ spans }) => spans.filter(isBlocked)));
+    const index = waits.findIndex((span) => span === this.#selected);
+    this.#select(waits.at(index < 0 ? Math.min(step, 0) : (index + step) % waits.length));
+  }
+
+  /**
+   * @param {number} left as a fraction of the current range
+   * @param {number} right
+   */
+  #zoom(left, right) {
+    const { from, to } = this.#range;
+    const length = Math.min(RANGE_MAX_MS, Math.max(RANGE_MIN_MS, (right - left) * (to - from)));
+    const end = Math.min(this.#now, from + ((left + right) / 2) * (to - from) + length / 2);
+    changeUrlState(rangeInUrl({ from: end - length, to: end }));
+  }
+}
+
+/** @param {Range} range */
+function rangeInUrl({ from, to }) {
+  return { from: new Date(from).toISOString(), to: new Date(to).toISOString() };
+}
+
+/**
+ * An id can be used again after a timeout, so the URL also has the start. That can shift a little when the claim ends.
+ * @param {Span[]} spans
+ * @param {string} startAndId
+ */
+function findSpan(spans, startAndId) {
+  const [start, id] = [parseInt(startAndId, 10), startAndId.slice(startAndId.indexOf(' ') + 1)];
+  return spans.filter((span) => spanId(span) === id).sort((a, b) => Math.abs(a.start - start) - Math.abs(b.start - start))[0];
+}
+
+/**
+ * A busy cluster keeps only seconds of history. An empty stretch before them would look like a free lock.
+ * @param {Range} range
+ * @param {Span[]} spans sorted by their start
+ */
+function withoutEmptyStart({ from, to }, spans) {
+  const first = spans.find(({ end }) => end >= from)?.start ?? from;
+  return { from: Math.max(from, Math.floor(to - Math.max(1_000, (to - first) * 1.02))), to };
+}

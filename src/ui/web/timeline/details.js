@@ -1,0 +1,93 @@
+// Says in words what the selected span is, and who blocked it or waited for it.
+
+import { processText, traceElement } from '../claim-names.js';
+import { el } from '../dom.js';
+import { formatDuration, formatTime, idElement, pluralize } from '../format.js';
+import { createTable } from '../table.js';
+import { partyOf } from './lanes.js';
+import { isBlocked, spanId } from './spans.js';
+
+/**
+ * @typedef {import('./spans.js').Span} Span
+ * @typedef {{role: string, span: Span, ms: number}} Row
+ */
+
+const COUNTERPARTS_MAX = 6;
+
+/** @type {Record<string, string | undefined>} */
+const ENDINGS = {
+  released: 'released it',
+  'lease-expired': 'its lease expired',
+  'session-expired': 'the session of its sidecar expired',
+  'session-closed': 'its sidecar stopped',
+  'stream-closed': 'its connection closed',
+  'cluster-restored': 'the cluster was restored',
+  'max-hold': 'a policy ended the hold',
+  broken: 'an operator broke the lock',
+  deadlock: 'was refused to end a deadlock',
+};
+
+/**
+ * @param {Span} span
+ * @param {number} now
+ */
+const durationOf = ({ duration, start, end }, now) => duration ?? Math.min(end, now) - start;
+
+/**
+ * @param {Span} span
+ * @param {number} now
+ */
+export function describeSpan(span, now) {
+  const { kind, lock, count = 0, cause, note } = span;
+  const { name } = partyOf(span);
+  const ms = durationOf(span, now);
+  const time = Number.isFinite(ms) ? formatDuration(ms) : 'longer than shown';
+  if (kind === 'tries') return `${name} was refused ${lock} ${count === 1 ? 'once' : `${pluralize(count, 'time')} in ${time}`}.`;
+  const known = kind === 'wait' && cause === 'released' ? undefined : ENDINGS[cause ?? ''];
+  const ending = `${known ?? 'timed out or gave up'}${note ? ` (${note})` : ''}`;
+  if (kind === 'counted') {
+    if (count) return `The sidecar ${name} granted ${lock} ${pluralize(count, 'time')} by itself. History has only this count.`;
+    return cause
+      ? `The sidecar ${name} granted ${lock} by itself, and had not reported to whom when ${ending}.`
+      : `The sidecar ${name} grants ${lock} by itself. It reports to whom when you select the lock in a running cluster.`;
+  }
+  if (span.end === Infinity) {
+    if (kind === 'wait') return `${name} has waited ${time} for ${lock}, and still waits.`;
+    return `${name} has held ${lock} for ${time}, and still holds it.${note ? ` A break was requested (${note}).` : ''}`;
+  }
+  if (kind === 'hold') return `${name} held ${lock} for ${time}, then ${ending}.`;
+  if (cause === 'deadlock' && ms === 0) return `${name} asked for ${lock}, and ${ending}.`;
+  return `${name} waited ${time} for ${lock}, then ${cause ? ending : 'got it'}.`;
+}
+
+/** @param {Element} parent */
+export function createDetails(parent) {
+  // The claim of a counted stretch is only the first of many.
+  const claimOf = (/** @type {Row} */ { span }) => (span.kind === 'counted' ? undefined : span.claim);
+  /** @type {{header: string, value: (row: Row) => Node | string | undefined, numeric?: boolean}[]} */
+  const columns = [
+    { header: 'Role', value: ({ role }) => role },
+    { header: 'Who', value: ({ span }) => el('strong', {}, partyOf(span).name) },
+    { header: 'For', value: ({ ms }) => (Number.isFinite(ms) ? el('data', { value: ms }, formatDuration(ms)) : ''), numeric: true },
+    { header: 'Since (UTC)', value: ({ span }) => (Number.isFinite(span.start) ? formatTime(span.start).slice(11) : '') },
+    { header: 'Sidecar', value: ({ span }) => span.claim.identity },
+    { header: 'Process', value: (row) => claimOf(row) && processText(row.span.claim) },
+    { header: 'Claim', value: (row) => (row.span.kind === 'tries' ? '' : idElement(claimOf(row)?.claim_id)) },
+    { header: 'Trace', value: (row) => traceElement(claimOf(row)?.trace_id, 'Open trace') },
+  ];
+  const table = createTable('The selected claim and its counterparts', columns, (/** @type {Row} */ row) => spanId(row.span));
+  const remark = el('p', { class: 'muted' });
+  parent.append(table.element, remark);
+
+  /** @type {(selected: Span, others: {span: Span, ms: number}[], now: number) => void} */
+  return (selected, others, now) => {
+    const [own, role] = isBlocked(selected) ? ['Waiter', 'Blocked by'] : ['Holder', 'Kept waiting'];
+    const shown = others.slice(0, COUNTERPARTS_MAX).map((other) => ({ ...other, role }));
+    table.update([{ role: own, span: selected, ms: durationOf(selected, now) }, ...shown]);
+    const alone = isBlocked(selected)
+      ? 'History has no holder for this time. A lock-delay, or another lock of the claim, may have blocked it.'
+      : 'Nobody waited.';
+    const more = others.length - shown.length;
+    remark.textContent = others.length === 0 ? alone : more > 0 ? `And ${pluralize(more, 'shorter one')}.` : '';
+  };
+}

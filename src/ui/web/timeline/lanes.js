@@ -1,0 +1,166 @@
+// Sorts the spans of a time range into lanes, one for each holder of a lock, and finds who made others wait.
+
+import { joinNames, namedOwner, partyName } from '../claim-names.js';
+import { isBlocked, markOf } from './spans.js';
+
+/**
+ * @typedef {import('./spans.js').Span} Span
+ * @typedef {{from: number, to: number}} Range
+ * @typedef {{key: string, name: string, place: string}} Party
+ * @typedef {{caused: number, refused: number}} Blame milliseconds that others waited, and their refused tries
+ * @typedef {Party & Blame & {spans: Span[]}} Lane
+ * @typedef {{lock: string, lanes: Lane[], waited: number, refused: number, marks: number}} LockGroup
+ */
+
+const LANES_MAX = 12;
+
+/** @param {number[]} numbers */
+const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
+
+/**
+ * @param {Span} span
+ * @param {Range} range
+ */
+export const overlap = ({ start, end }, { from, to }) => Math.min(end, to) - Math.max(start, from);
+
+/**
+ * The locks with spans in the range, the most contended first.
+ * @param {Span[]} spans sorted by their start
+ * @param {Range} range
+ * @returns {LockGroup[]}
+ */
+export function groupByLock(spans, range) {
+  const byLock = Map.groupBy(spans.filter((span) => overlap(span, range) >= 0), ({ lock }) => lock);
+  const groups = [...byLock].map(([lock, all]) => ({
+    lock,
+    lanes: lanesOf(all, blameHolders(all, range)),
+    waited: sum(all.filter(isBlocked).map((span) => overlap(span, range))),
+    refused: sum(all.map(refusedTries)),
+    marks: all.filter(markOf).length,
+  }));
+  return groups.sort((a, b) => b.waited - a.waited || b.refused - a.refused || b.marks - a.marks || a.lock.localeCompare(b.lock));
+}
+
+/**
+ * The holders that made others wait, the worst first.
+ * @param {LockGroup[]} groups
+ * @returns {Lane[]}
+ */
+export function rankHolders(groups) {
+  const guilty = groups.flatMap(({ lanes }) => lanes).filter(({ caused, refused }) => caused >= 1 || refused > 0);
+  return [...Map.groupBy(guilty, ({ key }) => key).values()].map(joinLanes).sort(byBlame);
+}
+
+/**
+ * The lanes to draw, in an order that updates do not change. Of too many, the least guilty share the last one.
+ * @param {Lane[]} lanes
+ */
+export function shownLanes(lanes) {
+  const shown = lanes.toSorted(byBlame);
+  const rest = shown.length > LANES_MAX ? shown.splice(LANES_MAX - 1) : [];
+  shown.sort((a, b) => a.key.localeCompare(b.key, 'en', { numeric: true }));
+  return rest.length === 0 ? shown : [...shown, { ...joinLanes(rest), key: '', name: `${rest.length} others`, place: '' }];
+}
+
+/**
+ * The holds that blocked a wait, or the waits that a hold blocked; the longest overlap first.
+ * @param {Span} selected
+ * @param {Span[]} spans
+ * @param {number} now
+ */
+export function counterparts(selected, spans, now) {
+  const range = { from: selected.start, to: Math.min(selected.end, now) };
+  return spans
+    .filter((span) => span.lock === selected.lock && isBlocked(span) !== isBlocked(selected) && span.claim !== selected.claim)
+    .map((span) => ({ span, ms: overlap(span, range) }))
+    .filter(({ span, ms }) => ms > 0 || (ms === 0 && (span.start === span.end || selected.start === selected.end)))
+    // Durations are measured elsewhere than times, and a part must not look longer than the whole.
+    .map(({ span, ms }) => ({ span, ms: Math.min(ms, span.duration ?? ms, selected.duration ?? ms) }))
+    .sort((a, b) => b.ms - a.ms || 0);
+}
+
+/**
+ * @param {Span} span
+ * @param {boolean} [byProcess] whether all owners and threads of a process are one party
+ * @returns {Party}
+ */
+export function partyOf({ kind, claim }, byProcess) {
+  const { identity, app = {} } = claim;
+  if (kind === 'counted') return { key: `${identity}\ncounted`, name: identity, place: 'granted by the sidecar itself' };
+  const name = byProcess ? app.service ?? app.program : partyName(claim);
+  const thread = byProcess || namedOwner(claim) ? undefined : app.thread;
+  const place = joinNames([name && identity, app.pid ? `pid ${app.pid}` : undefined, thread]);
+  return { key: `${name || identity}\n${place}`, name: name || identity, place };
+}
+
+/**
+ * @param {Span[]} spans of one lock
+ * @param {Map<Span, Blame>} blame
+ * @returns {Lane[]}
+ */
+function lanesOf(spans, blame) {
+  // Apps with an owner or a task for each request would get a lane for each claim.
+  const byProcess = new Set(spans.map((span) => partyOf(span).key)).size > LANES_MAX;
+  return [...Map.groupBy(spans, (span) => partyOf(span, byProcess).key).values()].map((own) => ({
+    ...partyOf(own[0], byProcess),
+    spans: own,
+    caused: sum(own.map((span) => blame.get(span)?.caused ?? 0)),
+    refused: sum(own.map((span) => blame.get(span)?.refused ?? 0)),
+  }));
+}
+
+/**
+ * Divides each moment of waiting, and each refused try, among the claims that held the lock then. One sweep keeps the
+ * running share of a holder; a hold gets the difference between its end and its start.
+ * @param {Span[]} spans of one lock
+ * @param {Range} range
+ */
+function blameHolders(spans, { from, to }) {
+  const events = spans.flatMap((span) => {
+    const [start, end] = [Math.max(span.start, from), Math.min(span.end, to)];
+    // All tries of a series have met the same holder.
+    const tries = span.kind === 'tries' ? [{ at: (start + end) / 2, span, step: 0 }] : [];
+    return [{ at: start, span, step: 1 }, ...tries, { at: end, span, step: -1 }];
+  }).sort((a, b) => a.at - b.at);
+  /** @type {Map<Span, Blame>} */
+  const blame = new Map();
+  let [holders, waiters, caused, refused, last] = [0, 0, 0, 0, from];
+  for (const { at, span, step } of events) {
+    if (holders > 0) {
+      caused += ((at - last) * waiters) / holders;
+      if (step === 0) refused += refusedTries(span) / holders;
+    }
+    last = at;
+    if (isBlocked(span)) {
+      waiters += step;
+    } else {
+      holders += step;
+      const atStart = blame.get(span);
+      blame.set(span, { caused: caused - (atStart?.caused ?? 0), refused: refused - (atStart?.refused ?? 0) });
+    }
+  }
+  return blame;
+}
+
+/** @param {Span} span */
+function refusedTries({ kind, count = 0 }) {
+  return kind === 'tries' ? count : 0;
+}
+
+/**
+ * @param {Blame} a
+ * @param {Blame} b
+ */
+function byBlame(a, b) {
+  return b.caused - a.caused || b.refused - a.refused;
+}
+
+/** @param {Lane[]} lanes */
+function joinLanes(lanes) {
+  return {
+    ...lanes[0],
+    spans: lanes.flatMap(({ spans }) => spans).sort((a, b) => a.start - b.start || 0),
+    caused: sum(lanes.map(({ caused }) => caused)),
+    refused: sum(lanes.map(({ refused }) => refused)),
+  };
+}

@@ -1,0 +1,169 @@
+// Turns history records into spans: the times for which a claim waited for a lock, or held it.
+
+/**
+ * @typedef {import('./feed.js').HistoryItem} HistoryItem
+ * @typedef {import('../claim-names.js').Claim} Claim
+ *
+ * @typedef {object} Span
+ * @property {'wait' | 'tries' | 'hold' | 'counted'} kind `counted`: a sidecar made grants that history does not list
+ * @property {string} lock
+ * @property {Claim} claim
+ * @property {number} start Unix time in milliseconds; -Infinity if it is before the loaded records
+ * @property {number} end Infinity while it goes on
+ * @property {number} [duration] as the app was told it, which counts rather than `end - start`
+ * @property {number} [count] of tries, or of unlisted grants
+ * @property {string} [cause] of the end
+ * @property {string} [note]
+ *
+ * @typedef {object} Life the records of one claim
+ * @property {HistoryItem} last
+ * @property {number} places in queues: two for a moment, while a sidecar replaces its request
+ * @property {HistoryItem} [queued]
+ * @property {HistoryItem} [granted]
+ * @property {HistoryItem} [breakAsked]
+ * @property {HistoryItem} [ended]
+ * @property {number} [listedFrom] when the first grant was made that the sidecar has reported with the end
+ */
+
+/** @type {Record<string, string | undefined>} */
+const MARK_OF_CAUSE = {
+  'lease-expired': 'expiry',
+  'session-expired': 'expiry',
+  'session-closed': 'expiry',
+  'stream-closed': 'expiry',
+  'cluster-restored': 'expiry',
+  'max-hold': 'expiry',
+  broken: 'break',
+  deadlock: 'cycle',
+};
+
+/** @param {Span} span */
+export const isBlocked = ({ kind }) => kind === 'wait' || kind === 'tries';
+
+/** @param {Span} span */
+export const markOf = ({ kind, cause }) => cause && (MARK_OF_CAUSE[cause] ?? (kind === 'wait' ? 'timeout' : undefined));
+
+/** @param {Claim} claim */
+export const claimKey = ({ identity, claim_id: id }) => `${id} ${identity}`;
+
+/** @param {Span} span */
+export const spanId = ({ kind, claim, lock }) => `${kind} ${claimKey(claim)} ${lock}`;
+
+/** @param {HistoryItem} item */
+const timeOf = ({ time }) => Date.parse(time ?? '');
+
+/**
+ * `undated` is the number of spans that are left out because history has no time for them.
+ * @param {import('./feed.js').HistoryFeed} feed
+ */
+export function buildSpans(feed) {
+  const lives = feed.items('table').flatMap(groupByClaim);
+  const attempts = feed.items('attempts').flat();
+  const confirmed = feed.locks.filter((lock) => lock.consistency === 'linearizable');
+  const holders = new Set(confirmed.flatMap((lock) => lock.holders.map(claimKey)));
+  // The table records some of the attempts too, but the sidecar knows better.
+  const attempted = new Set(attempts.map(claimKey));
+  const isReported = (/** @type {Life} */ { last, ended }) => (
+    ended?.event === 'left' && (ended.refused_tries ? attempts.length > 0 : attempted.has(claimKey(last))));
+  const all = [...lives.filter((life) => !isReported(life)), ...attempts.map((last) => ({ last, places: 0, ended: last }))]
+    .flatMap((life) => [waitOf(life), holdOf(life, holders.has(claimKey(life.last)))]
+      .flatMap((part) => (part ? life.last.locks.map(({ name }) => ({ ...part, lock: name, claim: life.last })) : [])));
+  const hasLostEnd = lostEnds(feed.census);
+  const dated = all.filter((span) => !Number.isNaN(span.start) && !Number.isNaN(span.end) && !hasLostEnd(span));
+  // The clocks of two leaders can differ.
+  for (const span of dated) span.start = Math.min(span.start, span.end);
+  const recorded = new Set(lives.map(({ last }) => claimKey(last)));
+  const older = feed.locks.flatMap(liveSpans).filter((span) => !recorded.has(claimKey(span.claim)) && !hasLostEnd(span));
+  return { spans: [...older, ...dated].sort((a, b) => a.start - b.start || 0), undated: all.length - dated.length };
+}
+
+/**
+ * @param {import('./feed.js').HistoryFeed['census']} census
+ * @returns {(span: Span) => boolean} whether a span only seems to go on
+ */
+function lostEnds({ locks, before }) {
+  const live = new Set(locks.flatMap(liveSpans).map(({ claim }) => claimKey(claim)));
+  const isShortened = (/** @type {import('./feed.js').LockState} */ lock) => (
+    lock.holders.length < lock.holder_count || lock.queue.length < lock.queue_length);
+  const shortened = new Set(locks.filter(isShortened).map(({ name }) => name));
+  return ({ start, end, lock, claim }) => end === Infinity && start < before && !shortened.has(lock) && !live.has(claimKey(claim));
+}
+
+/** @param {HistoryItem[]} items of one cluster, oldest first */
+function groupByClaim(items) {
+  /** @type {Map<string, Life>} */
+  const live = new Map();
+  /** @type {Map<string, number>} */
+  const firstGrants = new Map();
+  const ended = [];
+  for (const item of items) {
+    const key = claimKey(item);
+    const report = `${item.log_index} ${item.identity} ${item.locks[0]?.name}`;
+    const life = live.get(key) ?? { last: item, places: 0 };
+    live.set(key, life);
+    life.last = item;
+    if (item.event === 'queued') {
+      life.queued ??= item;
+      life.places += 1;
+    } else if (item.event === 'granted') {
+      life.granted = item;
+      if (!firstGrants.has(report)) firstGrants.set(report, timeOf(item));
+    } else if (item.event === 'break-asked') {
+      life.breakAsked = item;
+    } else if (item.event === 'left' && (life.places > 1 || life.granted)) {
+      life.places -= 1;
+    } else if (['left', 'ended', 'deadlocked'].includes(item.event)) {
+      ended.push({ ...life, ended: item, listedFrom: firstGrants.get(report) });
+      live.delete(key);
+    }
+  }
+  return [...ended, ...live.values()];
+}
+
+/**
+ * @param {Life} life
+ * @returns {Omit<Span, 'lock' | 'claim'> | undefined}
+ */
+function waitOf({ queued, granted, ended }) {
+  if (ended?.event === 'deadlocked') return { kind: 'wait', start: timeOf(ended), end: timeOf(ended), cause: 'deadlock' };
+  const left = ended?.event === 'left' ? ended : undefined;
+  // The `waited_ms` of a claim that was never in a queue is only the time that its request took.
+  if (!queued && !left && !granted?.waited_ms) return undefined;
+  const last = granted ?? ended;
+  const end = last ? timeOf(last) : Infinity;
+  const duration = ended?.waited_ms || granted?.waited_ms;
+  if (left?.refused_tries) return { kind: 'tries', start: end - (duration ?? 0), end, count: left.refused_tries };
+  const queuedAt = queued?.time ? timeOf(queued) - (queued.waited_ms ?? 0) : -Infinity;
+  return { kind: 'wait', start: duration ? end - duration : queuedAt, end, duration, cause: left?.cause };
+}
+
+/**
+ * @param {Life} life
+ * @param {boolean} isKnownToHold
+ * @returns {Omit<Span, 'lock' | 'claim'> | undefined}
+ */
+function holdOf({ granted, breakAsked, ended, listedFrom }, isKnownToHold) {
+  if (!granted && !breakAsked && ended?.event !== 'ended') return undefined;
+  const grantedAt = granted?.time ? timeOf(granted) : undefined;
+  if (!ended) {
+    const kind = granted?.delegated && !isKnownToHold ? 'counted' : 'hold';
+    return { kind, start: grantedAt ?? -Infinity, end: Infinity, note: breakAsked?.note };
+  }
+  const { cause, held_ms: duration, unlisted_grants: count } = ended;
+  const end = timeOf(ended);
+  const start = grantedAt ?? end - (duration ?? Infinity);
+  if (count) return { kind: 'counted', start, end: listedFrom || end, count };
+  // The claim that a delegation was requested for has left before it could use it.
+  if (granted?.delegated && cause === 'released' && duration === undefined) return undefined;
+  const kind = ended.note?.endsWith('delegated to its sidecar') ? 'counted' : 'hold';
+  return { kind, start, end, duration, cause, note: cause === 'broken' ? ended.note ?? breakAsked?.note : undefined };
+}
+
+/**
+ * @param {import('./feed.js').LockState} state
+ * @returns {Span[]}
+ */
+function liveSpans({ name: lock, holders, queue }) {
+  return [...holders, ...queue].map((claim, index) => (
+    { kind: index < holders.length ? 'hold' : 'wait', lock, claim, start: -Infinity, end: Infinity }));
+}

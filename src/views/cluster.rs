@@ -1,0 +1,121 @@
+//! JSON of the nodes of a cluster. The command line reads it from older nodes too, so a new field must be optional.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The cluster as one node sees it. A node that belongs to no cluster has no members, and leaves out their state.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[schema(as = Cluster)]
+pub struct ClusterStatusBody {
+    /// The id of the node that answers.
+    pub node: u16,
+    /// Why this node does not take part in the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub notice: Option<String>,
+    /// Nodes that wait for `add` or `replace`.
+    pub applicants: Vec<ApplicantBody>,
+    /// Open enum: forming, formed.
+    pub state: String,
+    /// The id of the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub cluster_id: Option<String>,
+    /// Deprecated: always 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    #[schema(deprecated)]
+    pub shard: Option<u32>,
+    /// The Raft term.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub term: Option<u64>,
+    /// The node id of the leader, if one is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub leader: Option<u16>,
+    /// The Raft id of the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub leader_raft_id: Option<u64>,
+    /// The greatest log index that any node knows as committed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub committed: Option<u64>,
+    /// The last log index that this node has applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub applied: Option<u64>,
+    /// The version of the lock table's rules that is in force.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub table_version: Option<u32>,
+    /// Whether all nodes support a later table version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub finalize_due: Option<bool>,
+    /// The voters and learners.
+    pub members: Vec<MemberBody>,
+}
+
+/// A node of the cluster. Its progress and versions are absent if it does not answer.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = Member)]
+pub struct MemberBody {
+    /// The node id.
+    pub node: u16,
+    /// Grows each time the node is replaced.
+    pub incarnation: u16,
+    /// The id of this incarnation in Raft.
+    pub raft_id: u64,
+    /// The id of its data directory.
+    pub disk: String,
+    /// Open enum: voter, learner.
+    pub role: String,
+    /// Whether the node leads.
+    pub leader: bool,
+    /// HOST:PORT for sidecars and other nodes.
+    pub grpc: String,
+    /// HOST:PORT for operators.
+    pub http: String,
+    /// Whether the node has answered just now.
+    pub reachable: bool,
+    /// The last log index that the node has stored. Only the leader reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub matched: Option<u64>,
+    /// The last log index that the node has applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub applied: Option<u64>,
+    /// The number of committed entries that the node has not applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub lag: Option<u64>,
+    /// The version of its program.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub version: Option<String>,
+    /// Its region, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub region: Option<String>,
+    /// The latest table version that the node supports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub table_version_max: Option<u32>,
+}
+
+/// A node with an empty data directory that has asked to join.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = Applicant)]
+pub struct ApplicantBody {
+    /// The node id.
+    pub node: u16,
+    /// The id of its data directory.
+    pub disk: String,
+    /// HOST:PORT for sidecars and other nodes.
+    pub grpc: String,
+    /// HOST:PORT for operators.
+    pub http: String,
+}

@@ -1,0 +1,24 @@
+//! JSON that sidecars and nodes have in common: locks, history, deadlocks, waits, sessions and problems.
+
+pub mod accept;
+pub mod app;
+pub mod backup;
+pub mod claim_name;
+pub mod cluster;
+pub mod consents;
+pub mod contention;
+pub mod diagnostics;
+pub mod explanation;
+mod explanation_text;
+pub mod fleet;
+pub mod freshness;
+pub mod history;
+pub mod json_values;
+pub mod lock_order;
+pub mod locks;
+pub mod policies;
+pub mod problem;
+pub mod query;
+pub mod request_body;
+pub mod sessions;
+pub mod waits;

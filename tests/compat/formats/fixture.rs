@@ -1,0 +1,114 @@
+//! Unpacks a fixture; `record.py` describes its content.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+use sidelock::table::Table;
+use sidelock::table::id::LockName;
+use sidelock::table::invariants::checker;
+use sidelock::table::state::delegation_state::DelegationState;
+use tempfile::TempDir;
+
+pub const ALL: [&str; 4] = ["30decd0", "30decd0-snapshot", "7d63024", "da611dc"];
+pub const NODES: [u16; 3] = [2, 3, 4];
+pub const TRACE_ID: &str = "0af7651916cd43dd8448eb211c80319c";
+
+pub struct Fixture {
+    dir: TempDir,
+    pub expected: Value,
+}
+
+impl Fixture {
+    pub fn unpack(name: &str) -> Self {
+        let dir = TempDir::new().expect("a temporary directory can be made");
+        let archive = format!(
+            "{}/tests/compat/formats/fixtures/{name}.tar.gz",
+            env!("CARGO_MANIFEST_DIR")
+        );
+        let status = Command::new("tar")
+            .args(["-xmzf", &archive])
+            .current_dir(&dir)
+            .status();
+        assert!(status.expect("tar is installed").success());
+        let expected = std::fs::read(dir.path().join("expected.json")).expect("is there");
+        let expected = serde_json::from_slice(&expected).expect("is JSON");
+        let fixture = Self { dir, expected };
+        fixture.pretend_reboot();
+        fixture
+    }
+
+    /// Leases keep running until the machine reboots. On the one that recorded the fixture, they would end an hour later.
+    fn pretend_reboot(&self) {
+        for node in NODES {
+            let path = self.data_dir(node).join("applied-times");
+            if let Ok(mut times) = std::fs::read(&path) {
+                // The file begins with the boot id.
+                times[..8].fill(b'0');
+                std::fs::write(path, times).expect("is written");
+            }
+        }
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    pub fn data_dir(&self, node: u16) -> PathBuf {
+        self.path(&format!("data-{node}"))
+    }
+
+    /// The last token that an app got. The sidecar granted it by itself.
+    pub fn last_token(&self) -> u64 {
+        self.expected["token"].as_u64().expect("is a number")
+    }
+
+    /// Checks the table after the whole log.
+    pub fn assert_content(&self, table: &Table) {
+        checker::check(table).expect("the invariants hold");
+        let lock = |name: &str| {
+            table
+                .lock(&LockName::parse(name).expect("is valid"))
+                .expect("exists")
+        };
+        for phase in ["early", "middle", "late"] {
+            let lock = lock(&format!("{phase}/queue"));
+            let claims = lock.holders.claims().chain(lock.queue.claims());
+            let claims: Vec<_> = claims
+                .map(|it| table.claim(*it).expect("is live"))
+                .collect();
+            let ids: Vec<_> = claims
+                .iter()
+                .map(|it| it.info.claim_id.to_string())
+                .collect();
+            assert_eq!(
+                ids,
+                ["holder", "first", "second"].map(|id| format!("{phase}-{id}"))
+            );
+            assert_eq!(
+                (claims[0].info.priority, &*claims[0].info.trace_id),
+                (3, TRACE_ID)
+            );
+        }
+        let delegation = lock("late/delegated").holders.first().expect("is held");
+        let Some(DelegationState::Granted { block, .. }) = table.delegation_state(*delegation)
+        else {
+            panic!("the delegation is lost");
+        };
+        assert!(block.tokens().any(|token| token.get() == self.last_token()));
+        assert_eq!(
+            block.last().map(|token| token.get()),
+            Some(table.counters().last_token)
+        );
+    }
+}
+
+/// An unknown format must not make an operator throw data away.
+pub fn assert_unknown_format(error: impl ToString) {
+    let text = error.to_string();
+    assert!(text.contains("newer version of Sidelock"), "{text}");
+    assert!(
+        !text.contains("damaged") && !text.contains("empty"),
+        "{text}"
+    );
+}

@@ -1,0 +1,85 @@
+"""Where each release has its client programs."""
+
+import dataclasses
+import re
+import subprocess
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+FENCES = {"python": "python", "go": "go", "java": "java", "typescript": "ts", "rust": "rust(?:,no_run)?"}
+
+
+@dataclasses.dataclass
+class Release:
+    commit: str
+    readme: str  # in clients/LANGUAGE
+    sources: dict  # language -> patterns in clients/LANGUAGE
+    # (file, old, new): only for the cases in docs/reference/compatibility.md where two releases contradict each other.
+    edits: tuple = ()
+    more_steps: tuple = ()  # for its drivers, after those of its scenario
+
+    def is_in_history(self):
+        return subprocess.run(["git", "cat-file", "-e", self.commit], cwd=ROOT, capture_output=True).returncode == 0
+
+    def extract(self, tree):
+        archive = subprocess.check_output(["git", "archive", self.commit, "clients", "demo", "docs/guide", "tests"], cwd=ROOT)
+        subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True)
+        for name, old, new in self.edits:
+            text = (tree / name).read_text()
+            assert old in text, f"{name} does not contain {old}"
+            (tree / name).write_text(text.replace(old, new))
+
+    def programs(self, tree, language):
+        """The source of each program, by name."""
+        folder = tree / "clients" / language
+        blocks = re.findall(rf"(?ms)^```{FENCES[language]}\n(.*?)^```$", (folder / self.readme).read_text())
+        assert blocks, f"the README has no program in {language}"
+        # In other languages, the later blocks are fragments.
+        found = {f"readme{number}": text for number, text in enumerate(blocks if language == "python" else blocks[:1])}
+        for pattern in self.sources[language]:
+            paths = sorted(folder.glob(pattern))
+            assert paths, f"nothing matches {folder / pattern}"
+            found |= {(path.parent.name if path.stem == "main" else path.stem.lower()): path.read_text() for path in paths}
+        return found
+
+
+RELEASES = [
+    Release(
+        "30decd0",
+        readme="../README.md",
+        sources={
+            "python": ["conformance.py"],
+            "go": ["conformance/main.go"],
+            "java": ["dev/sidelock/Conformance.java"],
+            "typescript": ["conformance.ts"],
+            "rust": ["examples/*.rs"],
+        },
+        edits=(
+            # The elements of Request.Locks are structs.
+            ("clients/go/conformance/main.go", 'Want{"name": name}', "Want{Name: name}"),
+            ("docs/guide/several-records.md", 'Want{{"name": source}, {"name": target}}', "Want{{Name: source}, {Name: target}}"),
+            # Client::new has no argument.
+            ("clients/README.md", "Client::new(None)", "Client::new()"),
+            ("clients/rust/examples/conformance.rs", 'new(step["url"].as_str())', 'new().url(step["url"].as_str().unwrap_or(""))'),
+            # `token` of a claim on several locks is an error.
+            ("clients/rust/examples/conformance.rs", "held.token()", "(held.tokens().len() == 1).then(|| held.token())"),
+            ("clients/python/conformance.py", "held.token,", "len(held.tokens) == 1 and held.token,"),
+            ("clients/typescript/conformance.ts", "lock.token,", "lock.tokens.size === 1 && lock.token,"),
+        ),
+        more_steps=(
+            {"step": "the field ttl_ms reaches the sidecar", "do": "lock", "as": "u", "at": "one", "lock": "u",
+             "fields": {"ttl_ms": 1}, "expect": {"code": "invalid-request"}},
+        ),
+    ),
+    Release(
+        "da611dc",
+        readme="README.md",
+        sources={
+            "python": ["tests/conformance.py", "examples/leader.py", "examples/pool.py"],
+            "go": ["internal/conformance/main.go", "examples/*/main.go"],
+            "java": ["client/src/test/java/dev/sidelock/Conformance.java", "examples/*.java"],
+            "typescript": ["tests/conformance.ts", "examples/*.ts"],
+            "rust": ["examples/*.rs"],
+        },
+    ),
+]

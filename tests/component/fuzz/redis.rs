@@ -1,0 +1,147 @@
+//! Requests of Redis clients: random bytes for the protocol, and random commands on a copy of the keys.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use sidelock::platform::clock::{BootClock, Clock};
+use sidelock::redis::commands::{self, Place};
+use sidelock::redis::glob;
+use sidelock::redis::interpreter::{self, Budget};
+use sidelock::redis::keyspace::{Caller, Keyspace};
+use sidelock::redis::reply::Version;
+use sidelock::redis::request::RequestReader;
+use sidelock::redis::script_cache::Script;
+
+use crate::dice::Dice;
+use crate::fuzz;
+
+#[test]
+fn any_bytes_are_requests_or_errors() {
+    fuzz!(|mut dice: Dice| {
+        let mut input = Vec::new();
+        for _ in 0..dice.below(8) {
+            let text = dice.text(&[
+                "*1\r\n",
+                "*2\r\n",
+                "$1\r\n",
+                "a\r\n",
+                "*0\r\n",
+                "$0\r\n\r\n",
+            ]);
+            input.extend_from_slice(text.as_bytes());
+        }
+        if dice.once_in(2) {
+            dice.mangle(&mut input);
+        }
+        let (mut reader, mut buffer) = (RequestReader::default(), BytesMut::new());
+        for part in input.chunks(1 + dice.below(16)) {
+            buffer.extend_from_slice(part);
+            loop {
+                match reader.read(&mut buffer) {
+                    Ok(Some(request)) => assert!(!request.is_empty()),
+                    Ok(None) => break,
+                    Err(_) => return,
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn commands_and_scripts_accept_any_arguments() {
+    const NAMES: [&str; 30] = [
+        "PEXPIREAT",
+        "EXPIREAT",
+        "TIME",
+        "HEXISTS",
+        "HGET",
+        "HINCRBY",
+        "INCR",
+        "LPUSH",
+        "PUBLISH",
+        "ZADD",
+        "ZREM",
+        "ZSCORE",
+        "ZCOUNT",
+        "ZREVRANGE",
+        "ZREMRANGEBYSCORE",
+        "SET",
+        "SETNX",
+        "EXPIRE",
+        "PEXPIRE",
+        "DEL",
+        "DELIFEQ",
+        "DELEX",
+        "GET",
+        "GETRANGE",
+        "EXISTS",
+        "TYPE",
+        "TTL",
+        "PTTL",
+        "SIDELOCK.TOKEN",
+        "PING",
+    ];
+    const ARGUMENTS: [&str; 22] = [
+        "PXAT",
+        "GT",
+        "-inf",
+        "(1",
+        "WITHSCORES",
+        "__write__",
+        "lock-signal:a",
+        "redisson_lock_token:{a}",
+        "redisson_unlock_latch:{a}:1",
+        "redis-hash:1::a",
+        "a",
+        "b",
+        "1",
+        "0",
+        "-1",
+        "-9223372036854775808",
+        "9223372036854775807",
+        "NX",
+        "XX",
+        "IFEQ",
+        "PX",
+        "EX",
+    ];
+    let call_all = Script::new(Bytes::from_static(b"return redis.pcall(unpack(ARGV))"));
+    fuzz!(|mut dice: Dice| {
+        let caller = Caller::default();
+        let now = BootClock.now();
+        let mut keyspace = Keyspace::new(Arc::new(BTreeMap::new()), caller, now);
+        for _ in 0..dice.below(8) {
+            let mut request = vec![Bytes::from(dice.text(&NAMES))];
+            for _ in 0..dice.below(6) {
+                request.push(dice.text(&ARGUMENTS).into());
+            }
+            let reply = match commands::find(&request, Place::Scripts) {
+                _ if dice.once_in(2) => {
+                    let keys = ["a", "redisson_lock_token:{a}", "lock:a"].map(Bytes::from);
+                    let run =
+                        interpreter::run(&mut keyspace, &call_all, &keys, &request, Budget::Small);
+                    run.expect("the script is short")
+                }
+                Ok(command) => commands::run(&mut keyspace, command, &request),
+
+                Err(error) => error,
+            };
+            reply.write(Version::Resp3, &mut BytesMut::new());
+        }
+        drop(keyspace.transaction(1));
+    });
+}
+
+#[test]
+fn a_pattern_matches_only_names_with_its_literal_prefix() {
+    const PARTS: [&str; 9] = ["a", "b", "*", "?", "[", "]", "^", "-", "\\"];
+    fuzz!(|mut dice: Dice| {
+        let pattern: String = (0..dice.below(8)).map(|_| dice.text(&PARTS)).collect();
+        let name: String = (0..dice.below(5)).map(|_| dice.text(&PARTS)).collect();
+        let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
+        assert!(!glob::matches(pattern, name) || name.starts_with(glob::literal_prefix(pattern)));
+        let escaped: Vec<u8> = name.iter().flat_map(|byte| [b'*', b'\\', *byte]).collect();
+        assert!(glob::matches(&escaped, name));
+    });
+}

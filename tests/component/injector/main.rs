@@ -1,0 +1,13 @@
+//! Tests of the admission webhook: what it changes in pods, and how it serves requests. No Kubernetes cluster is needed.
+//! `validate.py` checks the pods in `pods/` against the schemas of Kubernetes.
+
+mod annotations;
+mod golden;
+mod meshes;
+mod pod_changes;
+mod random;
+mod sidecar;
+mod skipped_pods;
+mod support;
+mod telemetry;
+mod webhook;

@@ -1,0 +1,170 @@
+//! One stream for all claims of a client, and requests that a client interrupts.
+
+use serde_json::{Value, json};
+
+use crate::claims::{delete, get, put, until_queued, until_state};
+use crate::events::{EVENTS, Stream};
+use crate::support::{Cluster, Served};
+
+const DAY_MS: u64 = 86_400_000;
+
+async fn open(served: &Served, client: &str) -> Stream {
+    let path = format!("/v1/clients/{client}/events");
+    let mut stream = Stream::open(served, "GET", &path, EVENTS, "").await;
+    assert_eq!(stream.data_with("client_id").await["client_id"], client);
+    stream
+}
+
+async fn renew(served: &Served, body: Value) -> Value {
+    let answer = served
+        .send("POST", "/v1/clients/k/renew", &body.to_string())
+        .await;
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    answer.json()
+}
+
+pub async fn take(served: &Served, id: &str, body: Value) {
+    let answer = put(served, id, body).await;
+    assert_eq!(answer.status, 201, "{}", answer.body);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn claims_end_with_the_stream_of_their_client_unless_they_are_durable() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let stream = open(&served, "k").await;
+    take(
+        &served,
+        "a?client=k",
+        json!({"lock": "a", "ttl_ms": DAY_MS}),
+    )
+    .await;
+    take(&served, "b", json!({"lock": "b", "ttl_ms": DAY_MS})).await;
+    take(
+        &served,
+        "d?client=k",
+        json!({"lock": "d", "ttl_ms": DAY_MS, "durable": true}),
+    )
+    .await;
+    let renewed = renew(&served, json!({"claims": ["a", "b", "d", "x"]})).await;
+    assert_eq!(
+        renewed["ended"],
+        json!({"d": "not-found", "x": "not-found"})
+    );
+    for id in ["a", "b"] {
+        // The session's lease bounds the safe time.
+        assert!((1..=10_000).contains(&renewed["safe_for_ms"][id].as_u64().unwrap()));
+    }
+    drop(stream);
+    for id in ["a", "b"] {
+        assert_eq!(
+            until_state(&served, id, "expired").await["reason"],
+            "stream-closed"
+        );
+    }
+    assert_eq!(get(&served, "/v1/claims/d").await["state"], "granted");
+    put(&served, "e?client=k", json!({"lock": "e"}))
+        .await
+        .problem(404, "not-found");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_stream_reports_each_end_that_the_client_has_not_caused() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let mut stream = open(&served, "k").await;
+    for id in ["own", "other", "broken"] {
+        take(&served, &format!("{id}?client=k"), json!({"lock": id})).await;
+    }
+    assert_eq!(delete(&served, "own?client=k").await.status, 204);
+    assert_eq!(delete(&served, "other").await.status, 204);
+    assert_eq!(stream.data_with("claim_id").await["claim_id"], "other");
+    served
+        .send("POST", "/v1/locks/broken/break", r#"{"reason":"test"}"#)
+        .await;
+    assert_eq!(stream.data_with("claim_id").await["reason"], "broken");
+    let renewed = renew(&served, json!({"claims": ["other", "broken"]})).await;
+    assert_eq!(
+        renewed["ended"],
+        json!({"other": "released", "broken": "broken"})
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_claim_ends_with_its_lease_and_others_outlive_theirs() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let mut stream = open(&served, "k").await;
+    for id in ["kept", "lost"] {
+        take(
+            &served,
+            &format!("{id}?client=k"),
+            json!({"lock": id, "ttl_ms": 2000}),
+        )
+        .await;
+    }
+    renew(&served, json!({"abandon": ["lost"]})).await;
+    renew(&served, json!({"claims": ["lost"]})).await; // a renewal that was overtaken
+    let end = stream.data_with("claim_id").await;
+    assert_eq!(
+        (&end["claim_id"], &end["reason"]),
+        (&json!("lost"), &json!("ttl-expired"))
+    );
+    assert_eq!(get(&served, "/v1/claims/kept").await["state"], "granted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_request_leaves_nothing_whenever_its_delete_arrives() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    for durable in [false, true] {
+        let lock = format!("job-{durable}");
+        let body = json!({"lock": lock, "durable": durable, "ttl_ms": DAY_MS, "min_hold_ms": DAY_MS, "wait_forever": true});
+        let [early, late, waiting, next] =
+            ["early", "late", "waiting", "next"].map(|id| format!("{id}-{durable}"));
+        let give_up = async |id: &str| delete(&served, &format!("{id}?unused=true")).await.status;
+        assert_eq!(give_up(&early).await, 404);
+        put(&served, &early, body.clone())
+            .await
+            .problem(410, "claim-lost");
+        take(&served, &late, body.clone()).await;
+        let (answer, status) = tokio::join!(put(&served, &waiting, body.clone()), async {
+            until_queued(&served, &lock, 1).await;
+            give_up(&waiting).await
+        });
+        assert_eq!((answer.status, status), (410, 204));
+        assert_eq!((give_up(&late).await, give_up(&late).await), (204, 204));
+        put(&served, &late, body).await.problem(410, "claim-lost");
+        take(&served, &next, json!({"lock": lock})).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_durable_claims_last_longer_than_a_day() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    take(&served, "a", json!({"lock": "a", "ttl_ms": DAY_MS})).await;
+    take(
+        &served,
+        "d",
+        json!({"lock": "d", "ttl_ms": DAY_MS, "durable": true, "min_hold_ms": 31 * DAY_MS}),
+    )
+    .await;
+    let month = json!({"ttl_ms": 31 * DAY_MS}).to_string();
+    served
+        .send("POST", "/v1/claims/a/renew", &month)
+        .await
+        .problem(400, "invalid-request");
+    let renewed = served
+        .send("POST", "/v1/claims/d/renew", &month)
+        .await
+        .json();
+    assert!(
+        renewed["safe_for_ms"].as_u64() > Some(30 * DAY_MS),
+        "{renewed}"
+    );
+    assert_eq!(delete(&served, "d").await.status, 204);
+    put(&served, "e", json!({"lock": "d"}))
+        .await
+        .problem(409, "lock-held");
+}

@@ -1,0 +1,19 @@
+//! The sidecar's HTTP API over real sockets.
+
+mod bodies;
+mod claims;
+mod client_streams;
+mod diagnostics;
+mod disconnects;
+mod durable;
+mod events;
+mod locks;
+mod openapi;
+mod owners;
+mod paths;
+mod protocol;
+mod redis;
+mod redis_answers;
+mod redis_libraries;
+use sidelock_testkit::sidecar::refuser;
+mod support;

@@ -1,0 +1,554 @@
+//! Delegations: when a sidecar grants locks without the cluster, and when it must not.
+
+use prost::Message;
+use sidelock_sidecar::cluster_client::codec;
+use sidelock_sidecar::cluster_client::frame::{ClusterEvent, ReadRequest};
+use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion, LockManagerConfig};
+use sidelock_sidecar::service::{
+    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, Consistency, ReleaseAnswer, Unavailable,
+};
+use sidelock_table::claim::Mode;
+use sidelock_table::command::Operation;
+use sidelock_table::id::{ClaimRef, LockName, OwnerId, Revision, Seq, SessionId, TokenBlock};
+use sidelock_table::reply::{DelegationGrant, Grant, OperationReply, PreviousState};
+use sidelock_wire::FRAME_BYTES_MAX;
+
+use crate::test_bench::{
+    Bench, NO_QUORUM_AFTER, SESSION_SAFE, config, id, ms, request, token, waiting,
+};
+
+/// A lock manager that has used `a` once and requests its delegation for a second claim.
+fn with_second_request() -> (Bench, Seq) {
+    let mut bench = Bench::with(LockManagerConfig {
+        delegations_enabled: true,
+        ..config()
+    });
+    bench.connect();
+    bench.attach(&[]);
+    bench.acknowledge();
+    bench.claim_granted("once", request("a"), 1);
+    bench.release("once");
+    bench.applied_release(PreviousState::Held);
+    bench.claim_later("first", request("a"));
+    bench.send();
+    let request = bench.operations.iter().rev().find_map(|(seq, operation)| {
+        matches!(operation, Operation::Delegate { .. }).then_some(*seq)
+    });
+    (
+        bench,
+        request.expect("the second use requests a delegation"),
+    )
+}
+
+fn with_delegation() -> (Bench, Seq) {
+    let (mut bench, seq) = with_second_request();
+    assert_eq!(delegate(&mut bench, 10), seq);
+    assert_eq!(bench.state("first").0, ClaimState::Granted);
+    (bench, seq)
+}
+
+fn recall(bench: &mut Bench, claim: Seq) {
+    bench.event(ClusterEvent::Recalled {
+        claim,
+        revision: Revision(bench.revision + 1),
+        usage_requested: false,
+        requested_by: None,
+    });
+}
+
+fn sent_count(bench: &mut Bench) -> usize {
+    bench.send();
+    bench.operations.len()
+}
+
+#[test]
+fn after_a_local_release_the_next_claim_is_granted_without_a_message() {
+    let (mut bench, _) = with_delegation();
+    let before = sent_count(&mut bench);
+    for round in 0..20 {
+        let last = if round == 0 {
+            "first".to_owned()
+        } else {
+            format!("c{}", round - 1)
+        };
+        assert_eq!(
+            bench.release(&last),
+            Completion::Ready(Ok(ReleaseAnswer::Released))
+        );
+        let answer = bench.claim_now(&format!("c{round}"), request("a"));
+        let Ok(ClaimAnswer::Granted(view)) = answer else {
+            panic!("{answer:?}")
+        };
+        assert!(view.granted_locally);
+        assert_eq!(
+            view.tokens,
+            [token(11 + round)],
+            "each grant has the next token"
+        );
+    }
+    assert_eq!(sent_count(&mut bench), before);
+}
+
+#[test]
+fn local_waiters_are_granted_in_order() {
+    let (mut bench, _) = with_delegation();
+    let one = bench.claim_later("one", waiting("a", 5_000));
+    let two = bench.claim_later("two", waiting("a", 5_000));
+    let before = sent_count(&mut bench);
+    assert!(matches!(
+        bench.claim_now("try", request("a")),
+        Err(ClaimError::Held(_))
+    ));
+    bench.release("first");
+    assert!(bench.claim_result(one).is_ok());
+    assert!(bench.response_to(two).is_none());
+    bench.release("one");
+    assert!(bench.claim_result(two).is_ok());
+    assert_eq!(sent_count(&mut bench), before);
+}
+
+#[test]
+fn past_the_deadline_nothing_is_granted_locally() {
+    let (mut bench, _) = with_delegation();
+    let waiting = bench.claim_later("second", waiting("a", 30_000));
+    // The process was paused, and nothing else is wrong.
+    bench.now_ms += SESSION_SAFE + 1;
+    bench.release("first");
+    assert_eq!(bench.state("second").0, ClaimState::Queued);
+    assert!(bench.response_to(waiting).is_none());
+    let answer = bench.claim_now("late", request("a"));
+    let is_refused = matches!(
+        answer,
+        Err(ClaimError::Unavailable(Unavailable::Jeopardy { .. }))
+    );
+    assert!(is_refused, "{answer:?}");
+}
+
+#[test]
+fn in_read_only_mode_nothing_is_granted_locally() {
+    let (mut bench, _) = with_delegation();
+    bench.release("first");
+    bench.disconnect();
+    bench.pass(NO_QUORUM_AFTER + 100);
+    let answer = bench.claim_now("late", request("a"));
+    assert!(
+        matches!(answer, Err(ClaimError::Unavailable(_))),
+        "{answer:?}"
+    );
+}
+
+#[test]
+fn a_recalled_lock_is_returned_after_the_requests_of_local_waiters() {
+    let (mut bench, seq) = with_delegation();
+    bench.claim_later("waits", waiting("a", 60_000));
+    let before = sent_count(&mut bench);
+    recall(&mut bench, seq);
+    bench.send();
+    let [
+        (
+            _,
+            Operation::AcquireReserved {
+                acquire, request, ..
+            },
+        ),
+        (_, Operation::ReturnDelegation(returned)),
+    ] = &bench.operations[before..]
+    else {
+        panic!("{:?}", &bench.operations[before..])
+    };
+    assert_eq!((&acquire.info.claim_id, *request), (&id("waits"), seq));
+    assert_eq!(returned.retained[0].info.claim_id, id("first"));
+    bench.release("first");
+    assert_eq!(bench.state("waits").0, ClaimState::Queued);
+}
+
+#[test]
+fn a_wait_that_ends_on_the_way_to_the_clusters_queue_is_a_timeout() {
+    let (mut bench, seq) = with_delegation();
+    let waits = bench.claim_later("waits", waiting("a", NO_QUORUM_AFTER));
+    bench.pass_renewed(NO_QUORUM_AFTER - 1);
+    recall(&mut bench, seq);
+    bench.pass(2);
+    let answer = bench.claim_result(waits);
+    assert!(
+        matches!(answer, Err(ClaimError::WaitTimeout { .. })),
+        "{answer:?}"
+    );
+}
+
+#[test]
+fn a_writer_does_not_wait_locally_behind_the_request_of_a_reader() {
+    let (mut bench, seq) = with_delegation();
+    bench.release("first");
+    recall(&mut bench, seq);
+    let mut reads = waiting("a", 60_000);
+    reads.locks[0].mode = Mode::Shared;
+    bench.claim_later("reader", reads);
+    let before = sent_count(&mut bench);
+    bench.claim_later("writer", waiting("a", 60_000));
+    bench.send();
+    assert!(matches!(
+        bench.operations[before - 1..],
+        [
+            (_, Operation::Delegate { .. }),
+            (_, Operation::AcquireReserved { .. })
+        ]
+    ));
+}
+
+#[test]
+fn local_waiters_of_a_returned_lock_survive_a_lost_session() {
+    let (mut bench, seq) = with_delegation();
+    let waits = bench.claim_later("waits", waiting("a", 60_000));
+    bench.event(ClusterEvent::Recalled {
+        claim: seq,
+        revision: Revision(99),
+        usage_requested: false,
+        requested_by: None,
+    });
+    bench.disconnect();
+    bench.release("first");
+    bench.connect();
+    bench.session = SessionId(8);
+    bench.attach_after(&[], Seq(0));
+    let before = bench.operations.len();
+    bench.acknowledge();
+    assert!(bench.response_to(waits).is_none());
+    let mut sent = bench.operations[before..].iter();
+    let is_ours = |operation: &Operation| match operation {
+        Operation::Acquire(acquire) | Operation::Delegate { acquire, .. } => {
+            acquire.info.claim_id == id("waits")
+        }
+        _ => false,
+    };
+    assert!(sent.any(|(_, operation)| is_ours(operation)));
+}
+
+/// 700 readers under one delegation, each with the most metadata that is allowed.
+fn with_many_readers() -> (Bench, Seq) {
+    let (mut bench, seq) = with_delegation();
+    bench.release("first");
+    let mut reads = request("a");
+    reads.locks[0].mode = Mode::Shared;
+    reads.metadata = (0..16)
+        .map(|key| (format!("{key:064}"), "v".repeat(256)))
+        .collect();
+    for reader in 0..700 {
+        let answer = bench.claim_now(&format!("r{reader}"), reads.clone());
+        assert!(matches!(answer, Ok(ClaimAnswer::Granted(_))), "{answer:?}");
+    }
+    (bench, seq)
+}
+
+#[test]
+fn a_delegation_with_many_readers_is_returned_in_several_messages() {
+    let (mut bench, seq) = with_many_readers();
+    bench.send();
+    bench.event(ClusterEvent::ResolveRequested { claim: seq });
+    let frames = bench.send();
+    let mut retained = 0;
+    let mut more = Vec::new();
+    for frame in &frames {
+        let bytes = codec::encode(frame, "", 0).encoded_len();
+        assert!(bytes <= FRAME_BYTES_MAX, "{bytes} bytes");
+        for operate in &frame.operations {
+            if let Operation::ReturnDelegation(returned) = &operate.operation {
+                assert_eq!(returned.delegation, seq);
+                retained += returned.retained.len();
+                more.push(returned.has_more);
+            }
+        }
+    }
+    assert_eq!(retained, 700);
+    assert_eq!(
+        more.pop(),
+        Some(false),
+        "the last message must have no successor"
+    );
+    assert!(!more.is_empty() && more.iter().all(|more| *more));
+}
+
+#[test]
+fn an_unused_lock_is_returned_at_once_when_it_is_recalled() {
+    let (mut bench, seq) = with_delegation();
+    bench.release("first");
+    let before = sent_count(&mut bench);
+    bench.event(ClusterEvent::Recalled {
+        claim: seq,
+        revision: Revision(99),
+        usage_requested: true,
+        requested_by: None,
+    });
+    bench.send();
+    assert!(matches!(
+        bench.operations[before..],
+        [(_, Operation::ReturnDelegation(_))]
+    ));
+}
+
+#[test]
+fn all_claims_of_an_owner_with_several_claims_are_sent_to_the_cluster() {
+    let (mut bench, seq) = with_delegation();
+    bench.release("first");
+    let mut mine = request("a");
+    mine.owner = Some(OwnerId::parse("o").expect("an owner"));
+    assert!(bench.claim_now("here", mine.clone()).is_ok());
+    let before = sent_count(&mut bench);
+    mine.locks[0].name = LockName::parse("b").expect("a name");
+    bench.claim_later("there", mine);
+    bench.send();
+    let [
+        (_, Operation::ReturnDelegation(returned)),
+        (_, Operation::Acquire(_)),
+    ] = &bench.operations[before..]
+    else {
+        panic!("{:?}", &bench.operations[before..])
+    };
+    assert_eq!(returned.delegation, seq);
+    assert_eq!(returned.retained.len(), 1);
+    assert_eq!(returned.retained[0].info.claim_id, id("here"));
+    assert_eq!(bench.state("here").0, ClaimState::Granted);
+}
+
+/// A claim for one of three permits of `pool`.
+fn permits(wait: u64) -> ClaimRequest {
+    let mut request = waiting("pool", wait);
+    request.locks[0].mode = Mode::Semaphore {
+        permits: 1,
+        limit: 3,
+    };
+    request
+}
+
+/// The cluster grants the newest request as a delegation, whose first token is `first`.
+fn delegate(bench: &mut Bench, first: u64) -> Seq {
+    bench.send();
+    let request = bench.operations.iter().rev().find_map(|(seq, operation)| {
+        matches!(operation, Operation::Delegate { .. }).then_some(*seq)
+    });
+    let seq = request.expect("a delegation was requested");
+    bench.revision += 1;
+    let grant = Grant {
+        claim: ClaimRef {
+            session: SessionId(1),
+            seq,
+        },
+        revision: Revision(bench.revision),
+        tokens: vec![token(first)],
+    };
+    let block = TokenBlock::new(first + 1, 1_000).expect("a block");
+    bench.reply(
+        seq,
+        OperationReply::Delegated(DelegationGrant { grant, block }),
+    );
+    seq
+}
+
+#[test]
+fn a_claim_beyond_the_delegated_permits_is_sent_to_the_cluster() {
+    let mut bench = Bench::with(LockManagerConfig {
+        delegations_enabled: true,
+        ..config()
+    });
+    bench.connect();
+    bench.attach(&[]);
+    bench.acknowledge();
+    bench.claim_granted("once", permits(0), 1);
+    bench.release("once");
+    bench.applied_release(PreviousState::Held);
+    bench.claim_later("one", permits(0));
+    delegate(&mut bench, 10);
+    // The delegated permit is in use, but the cluster may have others. So the claim does not wait locally.
+    bench.claim_later("two", permits(0));
+    let second = delegate(&mut bench, 200);
+    assert_eq!(bench.state("two").0, ClaimState::Granted);
+    bench.release("one");
+    bench.release("two");
+    let before = sent_count(&mut bench);
+    for name in ["three", "four"] {
+        let answer = bench.claim_now(name, permits(0));
+        assert!(matches!(answer, Ok(ClaimAnswer::Granted(view)) if view.granted_locally));
+    }
+    assert_eq!(sent_count(&mut bench), before, "both permits are delegated");
+    bench.event(ClusterEvent::Recalled {
+        claim: second,
+        revision: Revision(bench.revision + 1),
+        usage_requested: true,
+        requested_by: None,
+    });
+    sent_count(&mut bench);
+    let sent = &bench.operations[before..];
+    assert!(
+        matches!(sent, [(_, Operation::ReportInUse { delegation, .. })] if *delegation == second)
+    );
+    // An exclusive claim needs the whole lock, so both delegations are returned first, with their holders.
+    bench.claim_later("alone", waiting("pool", 1_000));
+    sent_count(&mut bench);
+    let sent = &bench.operations[before + 1..];
+    let retained = sent.iter().filter_map(|(_, operation)| match operation {
+        Operation::ReturnDelegation(returned) => Some(returned.retained.len()),
+        _ => None,
+    });
+    assert_eq!(retained.collect::<Vec<_>>(), [1, 1]);
+    assert!(matches!(sent.last(), Some((_, Operation::Acquire(_)))));
+}
+
+#[test]
+fn in_read_only_mode_local_waiters_are_not_granted_a_released_lock() {
+    let (mut bench, _) = with_delegation();
+    let waits = bench.claim_later("waits", waiting("a", 60_000));
+    bench.disconnect();
+    bench.pass(NO_QUORUM_AFTER + 100);
+    bench.release("first");
+    assert_ne!(bench.state("waits").0, ClaimState::Granted);
+    let answer = bench.response_to(waits);
+    assert!(
+        !matches!(
+            answer,
+            Some(CallerResponse::Claim(Ok(ClaimAnswer::Granted(_))))
+        ),
+        "{answer:?}"
+    );
+}
+
+#[test]
+fn a_recall_that_arrives_before_its_delegation_still_counts() {
+    let (mut bench, seq) = with_second_request();
+    bench.event(ClusterEvent::Recalled {
+        claim: seq,
+        revision: Revision(bench.revision + 1),
+        usage_requested: false,
+        requested_by: None,
+    });
+    assert_eq!(delegate(&mut bench, 10), seq);
+    assert_eq!(bench.state("first").0, ClaimState::Granted);
+    let before = sent_count(&mut bench);
+    // The claim is later than the one that has caused the recall, so it gets no reserved place.
+    bench.claim_later("waits", waiting("a", 60_000));
+    sent_count(&mut bench);
+    assert!(matches!(
+        bench.operations[before..],
+        [
+            (_, Operation::ReturnDelegation(_)),
+            (_, Operation::Acquire(_))
+        ]
+    ));
+    bench.release("first");
+    assert_eq!(bench.state("waits").0, ClaimState::Queued);
+}
+
+#[test]
+fn an_owner_with_a_local_grant_gets_no_second_one_locally() {
+    let (mut bench, first) = with_delegation();
+    bench.release("first");
+    bench.claim_granted("once-b", request("b"), 20);
+    bench.release("once-b");
+    bench.applied_release(PreviousState::Held);
+    bench.claim_later("second", request("b"));
+    let second = delegate(&mut bench, 200);
+    bench.release("second");
+    let mut mine = request("a");
+    mine.owner = Some(OwnerId::parse("o").expect("an owner"));
+    assert!(bench.claim_now("here", mine.clone()).is_ok());
+    let before = sent_count(&mut bench);
+    mine.locks[0].name = LockName::parse("b").expect("a name");
+    bench.claim_later("there", mine);
+    sent_count(&mut bench);
+    let sent = &bench.operations[before..];
+    let returned = sent.iter().filter_map(|(_, operation)| match operation {
+        Operation::ReturnDelegation(returned) => {
+            Some((returned.delegation, returned.retained.len()))
+        }
+        _ => None,
+    });
+    assert_eq!(returned.collect::<Vec<_>>(), [(first, 1), (second, 0)]);
+    assert!(matches!(sent.last(), Some((_, Operation::Acquire(_)))));
+}
+
+#[test]
+fn a_drain_returns_only_unused_locks() {
+    let (mut bench, held) = with_delegation();
+    bench.claim_granted("once-b", request("b"), 20);
+    bench.release("once-b");
+    bench.applied_release(PreviousState::Held);
+    bench.claim_later("idle", request("b"));
+    let idle = delegate(&mut bench, 200);
+    bench.release("idle");
+    let before = sent_count(&mut bench);
+    bench.step(|manager, now| manager.start_drain(now));
+    sent_count(&mut bench);
+    let returned = |bench: &Bench, from: usize| {
+        let sent = bench.operations[from..].iter();
+        let returned = sent.filter_map(|(_, operation)| match operation {
+            Operation::ReturnDelegation(returned) => Some(returned.delegation),
+            _ => None,
+        });
+        returned.collect::<Vec<_>>()
+    };
+    assert_eq!(returned(&bench, before), [idle]);
+    assert_eq!(bench.state("first").0, ClaimState::Granted);
+    bench.release("first");
+    sent_count(&mut bench);
+    assert_eq!(returned(&bench, before), [idle, held]);
+}
+
+#[test]
+fn a_recalled_lock_is_not_read_locally() {
+    let (mut bench, seq) = with_delegation();
+    let read = |bench: &mut Bench| {
+        let name = LockName::parse("a").expect("a name");
+        let request = ReadRequest::Lock {
+            name,
+            after_revision: None,
+            wait: ms(0),
+        };
+        bench.step(|manager, now| manager.read(now, request, Consistency::Linearizable))
+    };
+    assert!(matches!(read(&mut bench), Completion::Ready(Ok(_))));
+    bench.event(ClusterEvent::Recalled {
+        claim: seq,
+        revision: Revision(99),
+        usage_requested: false,
+        requested_by: None,
+    });
+    assert!(
+        matches!(read(&mut bench), Completion::Pending(_)),
+        "other sidecars may hold the lock now"
+    );
+}
+
+#[test]
+fn readers_of_a_lock_that_is_no_longer_delegated_send_separate_claims() {
+    let (mut bench, seq) = with_second_request();
+    recall(&mut bench, seq);
+    delegate(&mut bench, 10);
+    bench.release("first");
+    bench.claim_later("second", waiting("a", 60_000));
+    let seq = delegate(&mut bench, 200);
+    let shared = || {
+        let mut request = waiting("a", 60_000);
+        request.locks[0].mode = Mode::Shared;
+        request
+    };
+    bench.claim_later("one", shared());
+    bench.claim_later("two", shared());
+    // After two recalls before the second use, the sidecar requests no more delegations of this lock.
+    let before = sent_count(&mut bench);
+    recall(&mut bench, seq);
+    sent_count(&mut bench);
+    let sent = bench.operations[before..].iter();
+    let acquired = sent.filter_map(|(_, operation)| match operation {
+        Operation::AcquireReserved { acquire, .. } => {
+            Some((acquire.info.claim_id.to_string(), acquire.locks[0].mode))
+        }
+        _ => None,
+    });
+    let expected = ["one", "two"].map(|name| (name.to_owned(), Mode::Shared));
+    assert_eq!(acquired.collect::<Vec<_>>(), expected);
+    // A later reader does not wait locally either.
+    bench.claim_later("three", shared());
+    sent_count(&mut bench);
+    assert!(
+        matches!(bench.operations.last(), Some((_, Operation::Acquire(it))) if it.locks[0].mode == Mode::Shared)
+    );
+}

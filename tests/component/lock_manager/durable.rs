@@ -1,0 +1,203 @@
+//! Durable claims whose request the cluster does not answer.
+
+use sidelock_sidecar::cluster_client::frame::{
+    IncomingFrame, QueryResponse, ReadReply, ReadRequest,
+};
+use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
+use sidelock_sidecar::recovery::record::{SavedRecord, SavedState};
+use sidelock_sidecar::recovery::record_codec::{decode, encode};
+use sidelock_sidecar::service::{ClaimError, ClaimRequest, Unavailable};
+use sidelock_table::id::Seq;
+use sidelock_table::reply::DurableReply;
+use sidelock_views::problem::Problem;
+use sidelock_wire::convert::durable::DurableRequest;
+
+use crate::test_bench::{Bench, NO_QUORUM_AFTER, config, id, ms, queueing, request};
+
+const ID: &str = "the-secret-id";
+
+fn durable(request: ClaimRequest) -> ClaimRequest {
+    ClaimRequest {
+        is_durable: true,
+        ..request
+    }
+}
+
+fn persistent() -> LockManagerConfig {
+    LockManagerConfig {
+        persist_claims: true,
+        ..config()
+    }
+}
+
+fn connect(mut bench: Bench) -> Bench {
+    bench.connect();
+    bench.attach(&[]);
+    bench
+}
+
+fn open_persistent() -> Bench {
+    let mut bench = connect(Bench::with(persistent()));
+    bench.acknowledge();
+    bench
+}
+
+/// The only query that is sent now, with its id.
+fn sent(bench: &mut Bench) -> (u64, DurableRequest) {
+    let mut queries: Vec<_> = bench.send().into_iter().flat_map(|it| it.queries).collect();
+    assert_eq!(queries.len(), 1, "{queries:?}");
+    let query = queries.remove(0);
+    match query.request {
+        ReadRequest::Durable(request) => (query.id, request),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn sent_attempt(bench: &mut Bench) -> u64 {
+    match sent(bench) {
+        (_, DurableRequest::Take(take)) => take.attempt,
+        other => panic!("expected the request for a claim, not {other:?}"),
+    }
+}
+
+fn apply_give_back(bench: &mut Bench, attempt: u64) {
+    let (query, DurableRequest::Release(release)) = sent(bench) else {
+        panic!("expected a give-back");
+    };
+    assert_eq!((release.id, release.attempt), (id(ID), Some(attempt)));
+    let response = QueryResponse {
+        id: query,
+        linearizable: true,
+        age: ms(0),
+        result: Ok(ReadReply::Durable(Box::new(DurableReply::Unknown))),
+    };
+    bench.receive(IncomingFrame {
+        query_responses: vec![response],
+        ..IncomingFrame::default()
+    });
+}
+
+/// Kills the process, and starts the next one, which is not connected.
+fn restart(mut bench: Bench) -> Bench {
+    let mut saved = SavedState::default();
+    for record in bench.manager.take_records() {
+        saved.apply(decode(encode(&record)).expect("our own record"));
+    }
+    bench.manager = LockManager::resume(persistent(), saved, bench.now());
+    bench
+}
+
+#[test]
+fn an_unknown_outcome_keeps_the_code_of_its_cause_and_names_the_claim() {
+    let mut bench = Bench::open();
+    let caller = bench.claim_later(ID, durable(request("a")));
+    sent_attempt(&mut bench);
+    bench.pass(NO_QUORUM_AFTER + 1);
+    let problem = Problem::from(bench.claim_result(caller).expect_err("no answer"));
+    let body = serde_json::to_value(problem.body("", "")).expect("JSON");
+    assert_eq!(
+        [&body["code"], &body["outcome"], &body["claim_id"]],
+        ["no-quorum", "unknown", ID]
+    );
+    assert!(
+        problem.detail().contains("unknown") && !problem.detail().contains(ID),
+        "{body}"
+    );
+}
+
+#[test]
+fn a_request_that_was_never_sent_has_changed_nothing() {
+    let mut bench = Bench::open();
+    bench.disconnect();
+    let caller = bench.claim_later(ID, durable(request("a")));
+    bench.pass(NO_QUORUM_AFTER + 1);
+    let result = bench.claim_result(caller);
+    assert!(
+        matches!(
+            result,
+            Err(ClaimError::Unavailable(Unavailable::CoreUnreachable { .. }))
+        ),
+        "{result:?}"
+    );
+    assert_eq!(bench.manager.pending_give_backs(), 0);
+}
+
+#[test]
+fn a_drain_waits_for_a_give_back_that_has_outlasted_the_lease() {
+    let mut bench = Bench::open();
+    bench.claim_later(ID, durable(request("a")));
+    let attempt = sent_attempt(&mut bench);
+    bench.disconnect();
+    bench.pass(60_000);
+    bench.step(|manager, now| manager.start_drain(now));
+    assert_eq!(bench.manager.unfinished_claims(), 1);
+    let mut bench = connect(bench);
+    bench.pass(500);
+    apply_give_back(&mut bench, attempt);
+    assert_eq!(bench.manager.unfinished_claims(), 0);
+}
+
+#[test]
+fn a_repeated_request_is_sent_after_the_give_back_of_the_earlier_one() {
+    let mut bench = Bench::open();
+    let caller = bench.claim_later(ID, durable(request("a")));
+    let first = sent_attempt(&mut bench);
+    bench.step(|manager, now| manager.cancel_caller(now, caller, Some(&id(ID))));
+    bench.claim_later(ID, durable(request("a")));
+    apply_give_back(&mut bench, first);
+    assert_ne!(sent_attempt(&mut bench), first);
+}
+
+#[test]
+fn the_next_process_gives_back_what_a_killed_one_has_requested() {
+    let mut bench = open_persistent();
+    bench.claim_later(ID, durable(request("a")));
+    sent_attempt(&mut bench);
+    assert_eq!(restart(bench).manager.pending_give_backs(), 1);
+}
+
+#[test]
+fn an_id_belongs_to_one_kind_of_claim() {
+    for (first, second) in [
+        (durable(request("a")), request("a")),
+        (request("a"), durable(request("a"))),
+    ] {
+        let mut bench = Bench::open();
+        bench.claim_later(ID, first);
+        assert_eq!(
+            bench.claim_now(ID, second),
+            Err(ClaimError::Conflict(id(ID)))
+        );
+    }
+}
+
+#[test]
+fn earlier_releases_find_nothing_in_the_records_of_durable_claims() {
+    let mut bench = open_persistent();
+    bench.claim_later(ID, durable(queueing("a", 60_000)));
+    let records = bench.manager.snapshot_records(bench.now());
+    let newer: Vec<_> = records
+        .iter()
+        .map(encode)
+        .filter(|it| it.newer.is_some())
+        .collect();
+    assert_eq!(newer.len(), 2, "the claim and its attempt: {records:?}");
+    for mut message in newer {
+        message.newer = None;
+        assert!(matches!(
+            decode(message),
+            Some(SavedRecord::LatestTokens(Seq(0), _))
+        ));
+    }
+}
+
+#[test]
+fn the_longest_hold_of_a_policy_survives_a_restart() {
+    let mut bench = open_persistent();
+    let limited = ClaimRequest {
+        hold_max: Some(ms(2_000)),
+        ..request("a")
+    };
+    bench.claim_granted("c", limited, 5);
+    assert_eq!(restart(bench).view("c").expires_in, Some(ms(2_000)));
+}

@@ -1,0 +1,12 @@
+//! Tests of the sidecar's lock manager on virtual time, with a simulated cluster node.
+
+mod claim_ids;
+mod delegations;
+mod durable;
+mod leases;
+mod many_claims;
+mod outages;
+mod restarts;
+mod sessions;
+use sidelock_testkit::sidecar::test_bench;
+mod waits;

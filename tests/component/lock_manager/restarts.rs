@@ -1,0 +1,46 @@
+//! Rules for restarted processes whose breach the simulation finds only in one of several hundred seeds.
+
+use sidelock_sidecar::recovery::record::SavedState;
+use sidelock_table::id::Seq;
+
+use crate::claim_ids::{restarted, with_state_dir};
+use crate::test_bench::{id, queueing};
+
+#[test]
+fn each_process_opens_the_session_with_a_greater_generation() {
+    let mut bench = with_state_dir();
+    for expected in [2, 3] {
+        bench = restarted(&bench);
+        bench.connect();
+        let open = bench
+            .send()
+            .into_iter()
+            .find_map(|frame| frame.open_session);
+        assert_eq!(open.unwrap().generation.0, expected);
+    }
+}
+
+#[test]
+fn the_number_of_a_request_that_was_never_applied_leaves_the_state_file() {
+    let mut first = with_state_dir();
+    first.claim_later("c", queueing("a", 60_000));
+    let (seq, _) = first.last_acquire();
+    let mut second = restarted(&first);
+    let mut saved = SavedState::default();
+    for record in [
+        first.manager.snapshot_records(first.now()),
+        second.manager.take_records(),
+    ]
+    .concat()
+    {
+        saved.apply(record);
+    }
+    assert_eq!(saved.claims[&id("c")].seq, Some(seq));
+
+    second.connect();
+    second.attach_after(&[], Seq(0));
+    for record in second.manager.take_records() {
+        saved.apply(record);
+    }
+    assert_eq!(saved.claims[&id("c")].seq, None);
+}

@@ -1,0 +1,193 @@
+//! The page of limits. Reads the constants from the sources, because their comments are the text and many are private.
+
+use std::path::{Path, PathBuf};
+
+use crate::page::{assert_current, root, row};
+
+/// Limits that users meet and that stand beside their code: a folder of `src`, the constant, and its meaning.
+#[rustfmt::skip]
+const CAPACITY: &[(&str, &str, &str)] = &[
+    ("table", "LOCK_NAME_BYTES_MAX", "Bytes of a lock name, with the sidecar's prefix"),
+    ("table", "CLAIM_ID_BYTES_MAX", "Bytes of a claim id or an owner"),
+    ("table", "TOKEN_MAX", "Greatest fencing token. JSON readers represent it exactly"),
+    ("table", "PRIORITY_MAX", "Highest priority"),
+    ("table", "OVERTAKES_MAX", "Times that claims of higher priority can pass a waiter"),
+    ("table", "WAITERS_MAX", "Claims that wait for one lock, unless a policy sets `max_waiters`"),
+    ("table", "CONSENTS_MAX", "Claims that await consent in a cluster"),
+    ("table", "POLICIES_MAX", "Policies of a cluster"),
+    ("table", "POLICY_BYTES_MAX", "Bytes of text in all policies"),
+    ("core", "CLOSURES_MAX", "Closed prefixes"),
+    ("table", "HISTORY_MAX", "Greatest value of `--history-records`"),
+    ("table", "FREE_LOCKS_MAX", "Free locks whose last tokens are kept for `verify`"),
+    ("table", "ENDED_IDS_MAX", "Ids of ended durable claims that a cluster remembers"),
+    ("table", "HOLDERS_SHOWN_MAX", "Holders that the view of a lock lists"),
+    ("table", "QUEUE_SHOWN_MAX", "Waiters that the view of a lock lists"),
+    ("table", "CYCLE_EDGES_MAX", "Claims that a deadlock lists"),
+    ("table", "APP_TEXT_BYTES_MAX", "Bytes that are kept of each text in the `app` of a claim"),
+    ("table", "CLUSTERS_MAX", "Clusters of a fleet"),
+    ("core", "GRPC_CONNECTIONS_MAX", "Connections of sidecars and nodes to one node"),
+    ("sidecar/lock_manager", "CLAIMS_MAX", "Live claims of a sidecar"),
+    ("sidecar", "READS_MAX", "Reads of a sidecar that wait for the cluster"),
+    ("sidecar", "TOMBSTONES_MAX", "Ended claims that a sidecar remembers"),
+    ("sidecar", "IDLE_DELEGATIONS_MAX", "Unused delegations that a sidecar keeps"),
+    ("sidecar", "CACHED_LOCKS_MAX", "Locks that a sidecar can show while no node answers"),
+    ("table", "KEYS_MAX", "Keys of a Redis command, script or transaction"),
+    ("redis", "ELEMENTS_MAX", "Values in the result of a Redis script"),
+];
+const HEAD: &str = "| what | value | name in the code |\n|---|---|---|\n";
+
+#[test]
+fn the_reference_lists_the_limits() {
+    let src = root().join("src");
+    let all = constants(&src);
+    let limit_row =
+        |it: &Constant, text: &str| row(&[text, &it.value(&all), &format!("`{}`", it.name)]);
+    let mut capacity = HEAD.to_owned();
+    for (folder, name, text) in CAPACITY {
+        let found = all
+            .iter()
+            .filter(|it| it.file.starts_with(src.join(folder)));
+        capacity += &limit_row(only(found, name), text);
+    }
+    let mut requests = HEAD.to_owned();
+    for it in constants(&src.join("config/limits.rs")) {
+        // A tuple only pairs other limits.
+        if !it.kind.starts_with('(') {
+            requests += &limit_row(&it, &it.comment);
+        }
+    }
+    assert_current(
+        "limits.md",
+        &[("capacity", capacity), ("requests", requests)],
+    );
+}
+
+#[test]
+fn values_from_the_sources_equal_the_compiled_ones() {
+    use sidelock::config::limits;
+    let all = constants(&root().join("src"));
+    let value = |file: &str, name: &str| {
+        only(all.iter().filter(|it| it.file.ends_with(file)), name).value(&all)
+    };
+    for (name, compiled) in [
+        ("BODY_BYTES_MAX", limits::BODY_BYTES_MAX as u64),
+        ("MIN_HOLD_MS_MAX", limits::MIN_HOLD_MS_MAX),
+        ("PAGE_MAX", limits::PAGE_MAX),
+    ] {
+        assert_eq!(value("config/limits.rs", name), with_commas(compiled));
+    }
+    assert_eq!(value("table/id.rs", "TOKEN_MAX"), "9,007,199,254,740,991");
+}
+
+struct Constant {
+    file: PathBuf,
+    name: String,
+    kind: String,
+    expression: String,
+    comment: String,
+}
+
+/// The constants at the top level of a file, or of all files in a folder.
+fn constants(path: &Path) -> Vec<Constant> {
+    if let Ok(entries) = path.read_dir() {
+        return entries
+            .flat_map(|entry| constants(&entry.expect("a readable folder").path()))
+            .collect();
+    }
+    let mut found = Vec::new();
+    if path.extension().is_some_and(|extension| extension == "rs") {
+        let text = std::fs::read_to_string(path).expect("a readable file");
+        let mut comment = String::new();
+        for line in text.replace("=\n", "=").lines() {
+            match line.strip_prefix("///") {
+                Some(more) => comment += &more.replace("[`", "`").replace("`]", "`"),
+                None => found.extend(Constant::parse(path, line, std::mem::take(&mut comment))),
+            }
+        }
+    }
+    found
+}
+
+fn only<'a>(constants: impl Iterator<Item = &'a Constant>, name: &str) -> &'a Constant {
+    let found: Vec<&Constant> = constants.filter(|it| it.name == name).collect();
+    assert_eq!(found.len(), 1, "`{name}` must name exactly one constant");
+    found[0]
+}
+
+impl Constant {
+    fn parse(file: &Path, line: &str, comment: String) -> Option<Self> {
+        let (visibility, rest) = line.split_once("const ")?;
+        let (name, rest) = rest.split_once(": ")?;
+        let (kind, expression) = rest.split_once(" = ")?;
+        (visibility.is_empty() || visibility.starts_with("pub")).then(|| Self {
+            file: file.to_owned(),
+            name: name.to_owned(),
+            kind: kind.to_owned(),
+            expression: expression.trim().trim_end_matches(';').to_owned(),
+            comment,
+        })
+    }
+
+    fn value(&self, all: &[Self]) -> String {
+        if self.kind != "Duration" {
+            return with_commas(self.evaluate(&self.expression, all));
+        }
+        for (function, unit) in [
+            ("millis", "ms"),
+            ("secs", "s"),
+            ("mins", "min"),
+            ("hours", "h"),
+        ] {
+            if let Some(amount) = self
+                .expression
+                .strip_prefix(&format!("Duration::from_{function}"))
+            {
+                return format!("{} {unit}", with_commas(self.evaluate(amount, all)));
+            }
+        }
+        self.resolve(&self.expression, all).value(all)
+    }
+
+    /// Knows numbers, other constants, casts, parentheses, `<<`, `-` and `*`. Panics on anything else.
+    fn evaluate(&self, text: &str, all: &[Self]) -> u64 {
+        let number = |text: &str| self.evaluate(text, all);
+        if let Some((before, rest)) = text.rsplit_once('(') {
+            let (inner, after) = rest.split_once(')').expect("a closing parenthesis");
+            number(&format!("{before}{}{after}", number(inner)))
+        } else if let Some((left, right)) = text.rsplit_once(" << ") {
+            number(left) << number(right)
+        } else if let Some((left, right)) = text.rsplit_once(" - ") {
+            number(left) - number(right)
+        } else if let Some((left, right)) = text.rsplit_once(" * ") {
+            number(left) * number(right)
+        } else if let [value, "as", _] = text.split(' ').collect::<Vec<_>>()[..] {
+            number(value)
+        } else {
+            text.replace('_', "").parse().unwrap_or_else(|_| {
+                let other = self.resolve(text, all);
+                other.evaluate(&other.expression, all)
+            })
+        }
+    }
+
+    /// The constant that a path names: one of the same file, or else the only other one with that name.
+    fn resolve<'a>(&self, path: &str, all: &'a [Self]) -> &'a Self {
+        assert!(
+            !path.contains(' '),
+            "{}: cannot evaluate `{path}`",
+            self.name
+        );
+        let beside = all
+            .iter()
+            .find(|it| it.file == self.file && it.name == path);
+        let name = path.rsplit("::").next().unwrap_or(path);
+        beside.unwrap_or_else(|| only(all.iter().filter(|it| it.file != self.file), name))
+    }
+}
+
+fn with_commas(number: u64) -> String {
+    match number {
+        0..1_000 => number.to_string(),
+        _ => format!("{},{:03}", with_commas(number / 1_000), number % 1_000),
+    }
+}

@@ -1,0 +1,260 @@
+//! The order of lock classes, inversions, and the deadlocks that history keeps.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sidelock_table::Table;
+use sidelock_table::deadlock::lock_order::ORDER_EDGES_MAX;
+use sidelock_table::id::*;
+use sidelock_table::lock_class::LockOrderInversion;
+use sidelock_table::state::lock_table::{HistoryEvent, StoredKey, StoredObject};
+use sidelock_table::views::diagnostics::{CLAIMS_COUNTED_MAX, DiagnosticQuery, DiagnosticResult};
+use sidelock_table::{command::*, effect::*, reply::*};
+
+use crate::delegations::{claim_info, delegate, return_delegation, tokens};
+use crate::test_table::*;
+
+fn edges(test: &TestTable) -> Vec<(String, String, u64)> {
+    let edges = test.table.lock_order_edges();
+    edges
+        .map(|(before, after, edge)| (before.to_string(), after.to_string(), edge.count))
+        .collect()
+}
+
+fn edge(before: &str, after: &str, count: u64) -> (String, String, u64) {
+    (before.to_owned(), after.to_owned(), count)
+}
+
+fn inversions(effects: &[Effect]) -> Vec<&LockOrderInversion> {
+    let inverted = effects.iter().filter_map(|effect| match effect {
+        Effect::OrderInverted(inversion) => Some(inversion),
+        _ => None,
+    });
+    inverted.collect()
+}
+
+fn take(test: &mut TestTable, session: SessionId, lock: &str, owner: &'static str) -> Vec<Effect> {
+    let seq = test.seqs.get(&session).copied().unwrap_or(0) + 1;
+    let (reply, effects) = test.operate(session, acquire(seq, &[(lock, X)], owned(owner)));
+    assert!(matches!(reply, OperationReply::Granted(_)), "{reply:?}");
+    effects
+}
+
+fn find(test: &TestTable, acquire: &DiagnosticQuery) -> DiagnosticResult {
+    test.table.diagnose(acquire, |_| Duration::ZERO)
+}
+
+#[test]
+fn the_lock_order_records_held_classes_before_taken_classes() {
+    let (mut test, s) = TestTable::with_sessions(2);
+    take(&mut test, s[0], "orders/1", "anna");
+    take(&mut test, s[0], "stock/7", "anna");
+    take(&mut test, s[0], "stock/8", "anna"); // `stock` was held too, but a class has no order with itself
+    take(&mut test, s[1], "mail/1", "anna"); // an owner with the same name in another session
+    take(&mut test, s[0], "mail/2", "bert");
+    assert_eq!(edges(&test), [edge("orders", "stock", 2)]);
+    test.granted(s[1], &[("x/1", X), ("y/1", X)], WAIT); // both locks are taken at once
+    assert_eq!(edges(&test).len(), 1);
+}
+
+#[test]
+fn an_inversion_is_reported_once_and_before_it_deadlocks() {
+    let (mut test, s) = TestTable::with_sessions(1);
+    take(&mut test, s[0], "orders/1", "anna");
+    assert!(inversions(&take(&mut test, s[0], "stock/7", "anna")).is_empty());
+    take(&mut test, s[0], "stock/1", "bert");
+    let effects = take(&mut test, s[0], "orders/2", "bert");
+    let [inversion] = inversions(&effects)[..] else {
+        panic!("no inversion: {effects:?}")
+    };
+    let classes: Vec<&str> = inversion
+        .classes
+        .iter()
+        .map(|class| class.as_str())
+        .collect();
+    assert_eq!(classes, ["stock", "orders"]);
+    assert_eq!(inversion.sample.held.as_str(), "stock/1");
+    assert_eq!(inversion.sample.taken.as_str(), "orders/2");
+    assert_eq!(inversion.sample.owner.as_str(), "bert");
+    assert!(inversions(&take(&mut test, s[0], "orders/3", "bert")).is_empty());
+    let DiagnosticResult::LockOrder(view) = find(&test, &DiagnosticQuery::LockOrder) else {
+        panic!("unexpected result")
+    };
+    let closing: Vec<_> = view
+        .edges
+        .iter()
+        .filter(|it| !it.2.closed_cycle.is_empty())
+        .collect();
+    assert_eq!((closing.len(), closing[0].2.count), (1, 2));
+}
+
+#[test]
+fn a_contradiction_of_a_declared_order_is_reported_at_once() {
+    let (mut test, s) = TestTable::with_sessions(1);
+    let policy = Policy {
+        after: vec!["prod/deploy/".into()],
+        ..Policy::default()
+    };
+    test.policy("prod/migrations/", policy);
+    take(&mut test, s[0], "prod/deploy/1", "anna");
+    assert!(inversions(&take(&mut test, s[0], "prod/migrations/1", "anna")).is_empty());
+    take(&mut test, s[0], "prod/migrations/2", "bert");
+    let effects = take(&mut test, s[0], "prod/deploy/2", "bert");
+    assert_eq!(inversions(&effects).len(), 1);
+    let DiagnosticResult::LockOrder(view) = find(&test, &DiagnosticQuery::LockOrder) else {
+        panic!("unexpected result")
+    };
+    let [declared] = &view.declared[..] else {
+        panic!("one order is declared: {:?}", view.declared)
+    };
+    let prefixes = (&*declared.before, &*declared.after);
+    assert_eq!(prefixes, ("prod/deploy/", "prod/migrations/"));
+    let violated = view.violated_policies.iter();
+    let violated: Vec<_> = violated
+        .map(|((before, after), policy)| (before.as_str(), after.as_str(), &**policy))
+        .collect();
+    let expected = ("prod/migrations", "prod/deploy", "prod/migrations/");
+    assert_eq!(violated, [expected]);
+}
+
+#[test]
+fn a_contradiction_without_an_earlier_observation_is_reported() {
+    let (mut test, s) = TestTable::with_sessions(1);
+    let policy = Policy {
+        after: vec!["a/".into()],
+        ..Policy::default()
+    };
+    test.policy("b/", policy);
+    take(&mut test, s[0], "b/1", "anna");
+    let effects = take(&mut test, s[0], "a/1", "anna");
+    assert_eq!(inversions(&effects).len(), 1);
+    assert!(inversions(&take(&mut test, s[0], "a/2", "anna")).is_empty());
+}
+
+#[test]
+fn a_delegated_lock_counts_for_the_lock_order_after_its_return() {
+    let (mut test, pods) = TestTable::with_sessions(1);
+    let (delegation, delegated) = delegate(&mut test, pods[0], "orders/1", X);
+    take(&mut test, pods[0], "stock/1", "c1"); // `c1` requested the delegation, which may be idle now
+    assert!(edges(&test).is_empty());
+    let token = tokens(delegated.block)[0];
+    let retained = RetainedClaim {
+        info: claim_info("local"),
+        mode: X,
+        token,
+        metadata: BTreeMap::new(),
+        held_ms: 0,
+        granted_at_ms: 0,
+        waited_ms: 0,
+    };
+    test.operate(
+        pods[0],
+        return_delegation(delegation, Some(token), vec![retained]),
+    );
+    take(&mut test, pods[0], "stock/2", "local");
+    assert_eq!(edges(&test), [edge("orders", "stock", 1)]);
+}
+
+#[test]
+fn the_number_of_recorded_lock_orders_is_limited() {
+    let (mut test, s) = TestTable::with_sessions(1);
+    // The owner holds all its claims, so each further one adds an order for each of the newest 64 locks.
+    let many = 120;
+    for number in 0..many {
+        let operation = acquire(number, &[(&format!("c{number}"), X)], owned("anna"));
+        let seq = number + 1;
+        test.log
+            .push(Command::Operate(operate(s[0], seq, operation)));
+        let command = test.log.last().expect("just pushed").clone();
+        test.table.apply(seq, &command);
+    }
+    let seen: u64 = (0..many).map(|held| held.min(64)).sum();
+    assert!(seen > ORDER_EDGES_MAX as u64, "{seen}");
+    assert_eq!(test.table.lock_order_edges().count(), ORDER_EDGES_MAX);
+    let missed = test.table.counters().missed_order_edges;
+    assert_eq!(missed, seen - ORDER_EDGES_MAX as u64);
+    let objects: BTreeMap<StoredKey, StoredObject> = test.table.objects().collect();
+    assert_eq!(Table::load(objects).as_ref(), Ok(&test.table));
+}
+
+#[test]
+fn a_deadlock_is_recorded_with_its_cycle_and_trace_ids() {
+    let (mut test, s) = TestTable::with_sessions(2);
+    test.granted(s[0], &[("a", X)], owned("anna"));
+    test.granted(s[1], &[("b", X)], owned("bert"));
+    let traced = |id: u64, lock: &str, owner: &'static str, trace: &str| {
+        let Operation::Acquire(mut acquire) = acquire(id, &[(lock, X)], owned(owner)) else {
+            unreachable!("acquire() returns Operation::Acquire")
+        };
+        acquire.info.trace_id = trace.into();
+        Operation::Acquire(acquire)
+    };
+    test.operate(s[0], traced(2, "b", "anna", "aa"));
+    let (reply, _) = test.operate(s[1], traced(2, "a", "bert", "bb"));
+    let OperationReply::Refused(Refusal::Deadlock(cycle)) = reply else {
+        panic!("no deadlock: {reply:?}")
+    };
+    let DiagnosticResult::Deadlocks(deadlocks) =
+        find(&test, &DiagnosticQuery::Deadlocks { limit: 9 })
+    else {
+        panic!("unexpected result")
+    };
+    assert_eq!(deadlocks.len(), 1);
+    assert_eq!(*deadlocks[0].edges, *cycle);
+    assert!(!deadlocks[0].is_truncated());
+    let traces: Vec<&str> = cycle
+        .iter()
+        .map(|edge| &*edge.waiter.info.trace_id)
+        .collect();
+    assert_eq!(traces, ["bb", "aa"]);
+    let (revision, newest) = test
+        .table
+        .history()
+        .next()
+        .expect("the deadlock is recorded");
+    assert_eq!(revision, deadlocks[0].revision);
+    assert!(matches!(newest.event, HistoryEvent::Deadlocked { .. }));
+}
+
+#[test]
+fn only_the_first_claims_of_a_very_long_cycle_are_recorded() {
+    let (mut test, s) = TestTable::with_sessions(1);
+    let owners: Vec<String> = (0..40).map(|at| format!("o{at}")).collect();
+    let acquire = |at: usize, lock: usize| {
+        let Operation::Acquire(mut acquire) = acquire(at as u64, &[(&format!("l{lock}"), X)], WAIT)
+        else {
+            unreachable!("acquire() returns Operation::Acquire")
+        };
+        acquire.info.owner = OwnerId::parse(&owners[at]).expect("an owner");
+        Operation::Acquire(acquire)
+    };
+    for at in 0..40 {
+        test.operate(s[0], acquire(at, at));
+    }
+    for at in 0..40 {
+        test.operate(s[0], acquire(at, (at + 1) % 40));
+    }
+    let DiagnosticResult::Deadlocks(deadlocks) =
+        find(&test, &DiagnosticQuery::Deadlocks { limit: 9 })
+    else {
+        panic!("unexpected result")
+    };
+    assert_eq!((deadlocks.len(), deadlocks[0].edges.len()), (1, 32));
+    assert!(deadlocks[0].is_truncated());
+}
+
+#[test]
+fn a_list_of_sessions_counts_no_more_claims_than_a_bound() {
+    let (mut test, s) = TestTable::with_sessions(2);
+    let count = CLAIMS_COUNTED_MAX as u64 + 10;
+    for seq in 1..=count {
+        let operation = acquire(seq, &[(&format!("l{seq}"), X)], TRY);
+        let command = Command::Operate(operate(s[0], seq, operation));
+        test.table.apply(seq, &command);
+    }
+    let DiagnosticResult::Sessions(view) = find(&test, &DiagnosticQuery::Sessions) else {
+        panic!("unexpected result")
+    };
+    let claims: Vec<u32> = view.sessions.iter().map(|it| it.claims).collect();
+    assert_eq!((claims, view.truncated), (vec![20_000, 0], true));
+}

@@ -1,0 +1,89 @@
+# The nodes. All cases render the release `sidelock` in the namespace `locks`.
+- {name: three nodes by default, of: StatefulSet/sidelock-core, at: spec.replicas, is: 3}
+- {name: one node in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: spec.replicas, is: 1}
+- {name: all nodes start at once, of: StatefulSet/sidelock-core, at: spec.podManagementPolicy, is: Parallel}
+- {name: nodes get their names from the headless service, of: StatefulSet/sidelock-core, at: spec.serviceName, is: sidelock-nodes}
+- {name: the headless service has no address, of: Service/sidelock-nodes, at: spec.clusterIP, is: None}
+- {name: nodes find each other before they are ready, of: Service/sidelock-nodes, at: spec.publishNotReadyAddresses, is: true}
+- {name: the service for callers lists ready nodes only, of: Service/sidelock-core, at: spec.publishNotReadyAddresses, absent: true}
+- {name: the service for callers has an address, of: Service/sidelock-core, at: spec.clusterIP, absent: true}
+- {name: gRPC is 5626, of: Service/sidelock-core, at: 'spec.ports[name=grpc].port', is: 5626}
+- {name: HTTP for operators is 5627, of: Service/sidelock-core, at: 'spec.ports[name=http].port', is: 5627}
+- {name: annotations of the service, values: {core: {service: {annotations: {a: b}}}}, of: Service/sidelock-core, at: metadata.annotations, is: {a: b}}
+- {name: no service links, of: StatefulSet/sidelock-core, at: spec.template.spec.enableServiceLinks, is: false}
+- {name: no service account token in the pod, of: StatefulSet/sidelock-core, at: spec.template.spec.automountServiceAccountToken, is: false}
+- {name: default grace period, of: StatefulSet/sidelock-core, at: spec.template.spec.terminationGracePeriodSeconds, is: 60}
+- {name: custom grace period, values: {core: {terminationGracePeriodSeconds: 90}}, of: StatefulSet/sidelock-core, at: spec.template.spec.terminationGracePeriodSeconds, is: 90}
+- {name: no hook delays SIGTERM, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].lifecycle', absent: true}
+- {name: commands in the pod call their node over HTTPS, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=SIDELOCK_CORE_URL].value', is: 'https://127.0.0.1:5627'}
+- {name: commands in the pod call their node over HTTP in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=SIDELOCK_CORE_URL].value', is: 'http://127.0.0.1:5627'}
+
+- {name: the container runs sidelock core, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args[0]', is: core}
+- {name: "the container uses the image's entrypoint", of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].command', absent: true}
+- {name: "the node id comes from the pod's ordinal", of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: --node-id=auto}
+- {name: the data directory, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: --data-dir=/data}
+- {name: gRPC listens on IPv4 and IPv6, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: '--grpc=[::]:5626'}
+- {name: HTTP listens on IPv4 and IPv6, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: '--http=[::]:5627'}
+- {name: custom listen address, values: {core: {listen: 0.0.0.0}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: '--grpc=0.0.0.0:5626'}
+- {name: a node advertises its stable name, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: --advertise=$(POD_NAME).sidelock-nodes.locks.svc.cluster.local:5626}
+- {name: each node has its own configuration file, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: --config=/etc/sidelock/nodes/$(POD_NAME).yaml}
+- {name: "the pod's name is available as a variable", of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=POD_NAME].valueFrom.fieldRef.fieldPath', is: metadata.name}
+- {name: "peers are not in the pods' template", of: StatefulSet/sidelock-core, at: 'spec.template.metadata.annotations', lacks: sidelock.dev/nodes}
+- {name: no plaintext by default, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', lacks: --insecure-plaintext}
+- {name: plaintext in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: --insecure-plaintext}
+- {name: log filter, values: {core: {log: debug}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=SIDELOCK_LOG].value', is: debug}
+- {name: no log filter by default, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=SIDELOCK_LOG]', absent: true}
+- {name: additional environment variables, values: {core: {env: [{name: A, value: "1"}]}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=A].value', is: "1"}
+- {name: no traces by default, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=OTEL_EXPORTER_OTLP_ENDPOINT]', absent: true}
+- {name: traces go to the configured collector, values: {telemetry: {otlpEndpoint: 'http://collector:4317', otlpProtocol: grpc}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=OTEL_EXPORTER_OTLP_PROTOCOL].value', is: grpc}
+
+- {name: the startup probe allows five minutes, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].startupProbe', is: {httpGet: {path: /livez, port: http, scheme: HTTPS}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 150}}
+- {name: the liveness probe calls /livez, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].livenessProbe.httpGet', is: {path: /livez, port: http, scheme: HTTPS}}
+- {name: the readiness probe calls /readyz, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].readinessProbe.httpGet', is: {path: /readyz, port: http, scheme: HTTPS}}
+- {name: probes use HTTP in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].readinessProbe.httpGet.scheme', is: HTTP}
+- {name: "the container's HTTP port is 5627", of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].ports[name=http].containerPort', is: 5627}
+
+- {name: nodes prefer different machines by default, of: StatefulSet/sidelock-core, at: 'spec.template.spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.topologyKey', is: kubernetes.io/hostname}
+- {name: nodes require different machines in the ha profile, profile: ha, of: StatefulSet/sidelock-core, at: 'spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey', is: kubernetes.io/hostname}
+- {name: only nodes of the cluster avoid each other, profile: ha, of: StatefulSet/sidelock-core, at: 'spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].labelSelector.matchLabels."app.kubernetes.io/component"', is: core}
+- {name: no anti-affinity in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: spec.template.spec.affinity, absent: true}
+- {name: nodes prefer different zones by default, of: StatefulSet/sidelock-core, at: 'spec.template.spec.topologySpreadConstraints[0].whenUnsatisfiable', is: ScheduleAnyway}
+- {name: nodes require different zones in the ha profile, profile: ha, of: StatefulSet/sidelock-core, at: 'spec.template.spec.topologySpreadConstraints[0].whenUnsatisfiable', is: DoNotSchedule}
+- {name: only nodes of the cluster count for the spread, of: StatefulSet/sidelock-core, at: 'spec.template.spec.topologySpreadConstraints[0].labelSelector.matchLabels', is: {app.kubernetes.io/name: sidelock, app.kubernetes.io/instance: sidelock, app.kubernetes.io/component: core}}
+- {name: no spread in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: spec.template.spec.topologySpreadConstraints, absent: true}
+- {name: node selector, values: {core: {nodeSelector: {disk: fast}}}, of: StatefulSet/sidelock-core, at: spec.template.spec.nodeSelector, is: {disk: fast}}
+- {name: tolerations, values: {core: {tolerations: [{key: a, operator: Exists}]}}, of: StatefulSet/sidelock-core, at: spec.template.spec.tolerations, is: [{key: a, operator: Exists}]}
+- {name: priority class, values: {core: {priorityClassName: high}}, of: StatefulSet/sidelock-core, at: spec.template.spec.priorityClassName, is: high}
+- {name: labels of the pods, values: {core: {podLabels: {a: b}}}, of: StatefulSet/sidelock-core, at: spec.template.metadata.labels.a, is: b}
+- {name: labels do not change the selector, values: {core: {podLabels: {a: b}}, labels: {c: d}}, of: StatefulSet/sidelock-core, at: spec.selector.matchLabels, is: {app.kubernetes.io/name: sidelock, app.kubernetes.io/instance: sidelock, app.kubernetes.io/component: core}}
+- {name: annotations of the pods, values: {core: {podAnnotations: {a: b}}}, of: StatefulSet/sidelock-core, at: spec.template.metadata.annotations.a, is: b}
+- {name: labels of all objects, values: {labels: {c: d}}, of: StatefulSet/sidelock-core, at: metadata.labels.c, is: d}
+- {name: resources, values: {core: {resources: {requests: {cpu: "2"}}}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].resources.requests.cpu', is: "2"}
+
+- {name: the data is on a volume, of: StatefulSet/sidelock-core, at: 'spec.volumeClaimTemplates[0].metadata.name', is: data}
+- {name: default volume size, of: StatefulSet/sidelock-core, at: 'spec.volumeClaimTemplates[0].spec.resources.requests.storage', is: 8Gi}
+- {name: default storage class, of: StatefulSet/sidelock-core, at: 'spec.volumeClaimTemplates[0].spec.storageClassName', absent: true}
+- {name: custom storage class, values: {core: {persistence: {storageClass: fast}}}, of: StatefulSet/sidelock-core, at: 'spec.volumeClaimTemplates[0].spec.storageClassName', is: fast}
+- {name: empty storage class, values: {core: {persistence: {storageClass: '-'}}}, of: StatefulSet/sidelock-core, at: 'spec.volumeClaimTemplates[0].spec.storageClassName', is: ""}
+- {name: Kubernetes never deletes volumes, of: StatefulSet/sidelock-core, at: spec.persistentVolumeClaimRetentionPolicy, is: {whenDeleted: Retain, whenScaled: Retain}}
+- {name: no volume in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: spec.volumeClaimTemplates, absent: true}
+- {name: an emptyDir in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: 'spec.template.spec.volumes[name=data].emptyDir', is: {}}
+- {name: several nodes need volumes, values: {core: {persistence: {enabled: false}}}, refused: core.persistence.enabled must be true}
+
+- {name: no disruption budget in the dev profile, profile: dev, none: PodDisruptionBudget/sidelock-core}
+- {name: the disruption budget can be disabled, values: {core: {disruptionBudget: false}}, none: PodDisruptionBudget/sidelock-core}
+- {name: the disruption budget selects the nodes, of: PodDisruptionBudget/sidelock-core, at: 'spec.selector.matchLabels."app.kubernetes.io/component"', is: core}
+- {name: the disruption budget protects unready nodes too, of: PodDisruptionBudget/sidelock-core, at: spec.unhealthyPodEvictionPolicy, absent: true}
+
+- {name: the first node has a list of peers, of: ConfigMap/sidelock-nodes, at: data."sidelock-core-0.yaml", is: "peers:\n  - 1=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626\n  - 2=sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626\n  - 3=sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626\n"}
+- {name: a node above the number of replicas joins, of: ConfigMap/sidelock-nodes, at: data."sidelock-core-3.yaml", is: "join: sidelock-core.locks.svc.cluster.local:5626\n"}
+- {name: a node above the number of replicas has no peers, of: ConfigMap/sidelock-nodes, at: data."sidelock-core-8.yaml", lacks: peers}
+- {name: custom cluster domain, values: {clusterDomain: example.org}, of: ConfigMap/sidelock-nodes, at: data."sidelock-core-0.yaml", has: sidelock-core-0.sidelock-nodes.locks.svc.example.org:5626}
+
+- {name: default image, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].image', is: 'ghcr.io/sidelock/sidelock:0.2.0'}
+- {name: custom image tag, values: {image: {tag: v9}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].image', is: 'ghcr.io/sidelock/sidelock:v9'}
+- {name: the image digest overrides the tag, values: {image: {tag: v9, digest: 'sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa'}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].image', is: 'ghcr.io/sidelock/sidelock@sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa'}
+- {name: image pull secrets, values: {image: {pullSecrets: [one, two]}}, of: StatefulSet/sidelock-core, at: spec.template.spec.imagePullSecrets, is: [{name: one}, {name: two}]}
+- {name: "the volume belongs to the pod's group", of: StatefulSet/sidelock-core, at: spec.template.spec.securityContext.fsGroup, is: 65532}
+- {name: no group on OpenShift, profile: openshift, of: StatefulSet/sidelock-core, at: spec.template.spec.securityContext.fsGroup, absent: true}
+- {name: custom name for all objects, values: {fullnameOverride: locks}, of: StatefulSet/locks-core, at: spec.serviceName, is: locks-nodes}

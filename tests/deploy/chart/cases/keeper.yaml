@@ -1,0 +1,36 @@
+# The keeper's objects and permissions. scaling.py tests its script.
+- {name: one keeper, of: Deployment/sidelock-keeper, at: spec.replicas, is: 1}
+- {name: an update never runs two keepers, of: Deployment/sidelock-keeper, at: spec.strategy.type, is: Recreate}
+- {name: no keeper in the dev profile, profile: dev, none: Deployment/sidelock-keeper}
+- {name: no hook in the dev profile, profile: dev, none: Job/sidelock-hook}
+- {name: the keeper runs the reconcile command, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].args', is: [exec sh /keeper/keeper.sh reconcile]}
+- {name: "the keeper's script is in a config map", of: ConfigMap/sidelock-keeper, at: data."keeper.sh", matches: '^#!/bin/sh\n'}
+- {name: a new script restarts the pod, of: Deployment/sidelock-keeper, at: 'spec.template.metadata.annotations."sidelock.dev/script"', matches: '^[0-9a-f]{16}$'}
+- {name: the keeper gets the name of the StatefulSet, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].env[name=STATEFULSET].value', is: sidelock-core}
+- {name: "the keeper gets the selector of the nodes' pods", of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].env[name=SELECTOR].value', is: 'app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core'}
+- {name: the keeper deletes the volumes of removed nodes by default, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].env[name=DELETE_REMOVED].value', is: "true"}
+- {name: deleteRemoved=false keeps the volumes, values: {core: {persistence: {deleteRemoved: false}}}, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].env[name=DELETE_REMOVED].value', is: "false"}
+- {name: with deleteRemoved=false the keeper may not delete volumes, values: {core: {persistence: {deleteRemoved: false}}}, of: Role/sidelock-keeper, at: rules, count: 7}
+- {name: the keeper fetches the token keys, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].env[name=TOKENS].value', is: sidelock-tokens}
+- {name: the keeper fetches the token keys every hour, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].env[name=TOKENS_EVERY].value', is: "3600"}
+- {name: with keys from the values the keeper fetches none, values: {tokens: {source: values, issuer: 'https://a', jwks: '{}'}}, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].env[name=TOKENS_EVERY]', absent: true}
+- {name: with keys from the values the keeper may not write config maps, values: {tokens: {source: values, issuer: 'https://a', jwks: '{}'}}, of: Role/sidelock-keeper, at: rules, count: 6}
+- {name: the keeper may read its own StatefulSet only, of: Role/sidelock-keeper, at: 'rules[0]', is: {apiGroups: [apps], resources: [statefulsets], resourceNames: [sidelock-core], verbs: [get]}}
+- {name: the keeper may run commands in the nodes only, of: Role/sidelock-keeper, at: 'rules[2].resourceNames', is: [sidelock-core-0, sidelock-core-1, sidelock-core-2, sidelock-core-3, sidelock-core-4, sidelock-core-5, sidelock-core-6, sidelock-core-7, sidelock-core-8]}
+- {name: "the keeper may never delete the first node's volume", of: Role/sidelock-keeper, at: 'rules[3].resourceNames', lacks: data-sidelock-core-0}
+- {name: the keeper may read and delete volumes, of: Role/sidelock-keeper, at: 'rules[3].verbs', is: [get, delete]}
+- {name: "the keeper may delete the last node's volume", of: Role/sidelock-keeper, at: 'rules[3].resourceNames', has: data-sidelock-core-8}
+- {name: the keeper may change one config map only, of: Role/sidelock-keeper, at: 'rules[5].resourceNames', is: [sidelock-tokens]}
+- {name: the keeper has no cluster-wide role, none: ClusterRole/sidelock-keeper}
+- {name: "the role belongs to the keeper's account", of: RoleBinding/sidelock-keeper, at: subjects, is: [{kind: ServiceAccount, name: sidelock-keeper, namespace: locks}]}
+- {name: the hook runs before installs and upgrades and rollbacks, of: Job/sidelock-hook, at: 'metadata.annotations."helm.sh/hook"', is: 'pre-install,pre-upgrade,pre-rollback'}
+- {name: the hook fetches the token keys and removes nodes, values: {core: {replicas: 5}}, of: Job/sidelock-hook, at: 'spec.template.spec.containers[0].args', is: [sh /keeper/keeper.sh tokens && sh /keeper/keeper.sh shrink 5 && sh /keeper/keeper.sh guard]}
+- {name: with your own keys the hook fetches none, values: {tokens: {source: configMap, configMap: mine}}, of: Job/sidelock-hook, at: 'spec.template.spec.containers[0].args', is: [sh /keeper/keeper.sh shrink 3 && sh /keeper/keeper.sh guard]}
+- {name: the hook has a time limit, of: Job/sidelock-hook, at: spec.activeDeadlineSeconds, is: 180}
+- {name: "the hook's role exists before the hook", of: Role/sidelock-hook, at: 'metadata.annotations."helm.sh/hook-weight"', is: "-10"}
+- {name: "the hook's account exists before the hook", of: ServiceAccount/sidelock-hook, at: 'metadata.annotations."helm.sh/hook"', is: 'pre-install,pre-upgrade,pre-rollback'}
+- {name: "the hook's script exists before the hook", of: ConfigMap/sidelock-hook, at: 'metadata.annotations."helm.sh/hook-weight"', is: "-10"}
+- {name: "the hook's objects are deleted after it", of: RoleBinding/sidelock-hook, at: 'metadata.annotations."helm.sh/hook-delete-policy"', is: 'before-hook-creation,hook-succeeded'}
+- {name: default image, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].image', is: 'docker.io/alpine/k8s:1.34.1'}
+- {name: image with a digest, values: {keeper: {image: {digest: 'sha256:bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb'}}}, of: Deployment/sidelock-keeper, at: 'spec.template.spec.containers[0].image', is: 'docker.io/alpine/k8s@sha256:bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb'}
+- {name: without guardRollouts the keeper may not change the StatefulSet, values: {keeper: {guardRollouts: false}}, of: Role/sidelock-keeper, at: rules, count: 6}

@@ -1,0 +1,198 @@
+//! A cluster and a few sidecars, and the faults that are caused.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rustix::process::Signal;
+use serde_json::json;
+use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::cluster::ports::free_port;
+
+use crate::pod::Pod;
+use crate::test_cluster::TestCluster;
+use crate::{lock_name, locks};
+
+const CORES: u16 = 3;
+/// Longer than most pauses of a process, shorter than some.
+const SESSION_TTL: &str = "4s";
+
+pub struct Setup {
+    pub pods: Vec<Pod>,
+    pub redis_addresses: Vec<String>,
+    pub cluster: TestCluster,
+    _state: tempfile::TempDir,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    LeaderKilled,
+    FollowerKilled,
+    LeaderStopped,
+    SidecarKilled,
+    SidecarStopped,
+    AllKilled,
+    /// One after the other, each as soon as it leads.
+    TenLeadersKilled,
+}
+
+const FAULTS: [Fault; 7] = [
+    Fault::LeaderKilled,
+    Fault::FollowerKilled,
+    Fault::LeaderStopped,
+    Fault::SidecarKilled,
+    Fault::SidecarStopped,
+    Fault::AllKilled,
+    Fault::TenLeadersKilled,
+];
+
+/// How often each fault was caused.
+pub struct FaultCounts(BTreeMap<Fault, u32>);
+
+impl FaultCounts {
+    /// Every fault must have been caused.
+    pub fn check_complete(&self) {
+        for fault in FAULTS {
+            assert!(self.0.contains_key(&fault), "never: {fault:?}");
+        }
+    }
+}
+
+impl fmt::Display for FaultCounts {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (fault, times) in &self.0 {
+            writeln!(out, "{fault:?}: {times}")?;
+        }
+        Ok(())
+    }
+}
+
+async fn sleep_for(ms: std::ops::Range<u64>, rng: &mut StdRng) {
+    let ms = rng.random_range(ms);
+    tokio::time::sleep(Duration::from_millis(ms)).await;
+}
+
+impl Setup {
+    pub async fn start(pods: usize) -> Self {
+        let cluster = TestCluster::of_three().await;
+        let state = tempfile::tempdir().expect("a temporary directory can be made");
+        let cores = cluster.cores();
+        let mut started = Vec::new();
+        let redis_addresses: Vec<String> = (0..pods)
+            .map(|_| format!("127.0.0.1:{}", free_port()))
+            .collect();
+        for (number, redis) in redis_addresses.iter().enumerate() {
+            let dir = state.path().join(format!("pod-{number}"));
+            let dir = dir
+                .to_str()
+                .expect("temporary directories have plain names");
+            // Every other sidecar has a state directory.
+            let arguments = [
+                "--redis",
+                redis,
+                "--session-ttl",
+                SESSION_TTL,
+                "--state-dir",
+                dir,
+            ];
+            let arguments = if number % 2 == 0 {
+                &arguments[..]
+            } else {
+                &arguments[..4]
+            };
+            started.push(Pod::start(&cores, arguments).await);
+        }
+        Self {
+            pods: started,
+            redis_addresses,
+            cluster,
+            _state: state,
+        }
+    }
+
+    /// Causes each fault once and then random ones until the time is over.
+    pub async fn cause_faults(&mut self, span: Duration, seed: u64) -> FaultCounts {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut counts = BTreeMap::new();
+        let start = BootClock.now();
+        let mut turn = 0;
+        while BootClock.now().since(start) < span || turn < FAULTS.len() {
+            sleep_for(300..1_500, &mut rng).await;
+            let fault = *FAULTS
+                .get(turn)
+                .unwrap_or(&FAULTS[rng.random_range(0..FAULTS.len())]);
+            println!("{:>4} s  {fault:?}", BootClock.now().since(start).as_secs());
+            self.cause(fault, &mut rng).await;
+            *counts.entry(fault).or_insert(0) += 1;
+            turn += 1;
+        }
+        FaultCounts(counts)
+    }
+
+    async fn cause(&mut self, fault: Fault, rng: &mut StdRng) {
+        let leader = self.cluster.leader().await;
+        let pod = rng.random_range(0..self.pods.len());
+        match fault {
+            Fault::LeaderKilled => self.restart_node(leader, rng).await,
+            Fault::FollowerKilled => self.restart_node(leader % CORES + 1, rng).await,
+            Fault::LeaderStopped => {
+                self.cluster.signal(leader, Signal::STOP);
+                sleep_for(500..5_000, rng).await;
+                self.cluster.signal(leader, Signal::CONT);
+            }
+            Fault::SidecarKilled => {
+                self.pods[pod].kill();
+                sleep_for(0..1_500, rng).await;
+                self.pods[pod].restart();
+            }
+            Fault::SidecarStopped => {
+                self.pods[pod].signal(Signal::STOP);
+                sleep_for(500..6_000, rng).await;
+                self.pods[pod].signal(Signal::CONT);
+            }
+            Fault::TenLeadersKilled => self.kill_ten_leaders().await,
+            Fault::AllKilled => {
+                (1..=CORES).for_each(|place| self.cluster.kill(place));
+                self.pods.iter_mut().for_each(Pod::kill);
+                (1..=CORES).for_each(|place| self.cluster.start(place, &[]));
+                self.pods.iter_mut().for_each(Pod::restart);
+            }
+        }
+    }
+
+    async fn kill_ten_leaders(&mut self) {
+        for _ in 0..10 {
+            let leader = self.cluster.leader().await;
+            self.cluster.kill(leader);
+            self.cluster.leader_other_than(leader).await;
+            self.cluster.start(leader, &[]);
+        }
+    }
+
+    async fn restart_node(&mut self, place: u16, rng: &mut StdRng) {
+        self.cluster.kill(place);
+        sleep_for(0..2_000, rng).await;
+        self.cluster.start(place, &[]);
+    }
+
+    /// After the faults every sidecar must get every lock.
+    pub async fn check_recovery(&self) {
+        self.cluster.leader().await;
+        for (number, pod) in self.pods.iter().enumerate() {
+            for lock in (0..locks()).map(lock_name) {
+                let path = format!("/v1/claims/after-{number}-{lock}");
+                pod.until("a lock after the faults", async || {
+                    let body = json!({ "lock": lock, "ttl_ms": 60_000, "wait_ms": 10_000 });
+                    let answer = pod
+                        .try_send(reqwest::Method::PUT, &path, Some(body))
+                        .await?;
+                    (answer.body["state"] == "granted").then_some(())
+                })
+                .await;
+                pod.send(reqwest::Method::DELETE, &path, None).await;
+            }
+        }
+    }
+}

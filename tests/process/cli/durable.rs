@@ -1,0 +1,123 @@
+//! `sidelock acquire`, `renew` and `release`: a lock that outlives the command that took it.
+
+use std::process::Output;
+
+use serde_json::Value;
+
+use crate::fake_sidecar::{Behavior, FakeSidecar, sidelock};
+use crate::operate::Dev;
+use crate::run::output;
+
+fn stdout(output: &Output) -> &str {
+    std::str::from_utf8(&output.stdout).expect("text").trim()
+}
+
+impl Dev {
+    /// Runs a command, which must end with this code. Returns what it prints.
+    #[track_caller]
+    fn expect(&self, code: i32, arguments: &[&str]) -> String {
+        let output = self.run_command(arguments);
+        assert_eq!(output.status.code(), Some(code), "{arguments:?} {output:?}");
+        stdout(&output).to_owned()
+    }
+}
+
+#[test]
+fn a_lock_is_held_until_its_release() {
+    let dev = Dev::start(&[]);
+    let acquire = ["acquire", "deploy/prod", "--ttl", "30m", "--wait", "5m"];
+    let id = dev.expect(0, &acquire);
+    assert!(id.len() >= 32 && !id.contains(char::is_whitespace), "{id}");
+    assert_eq!(dev.expect(1, &["acquire", "-n", "deploy/prod"]), "");
+    let chosen = ["acquire", "-w", "50ms", "-E", "9", "deploy/prod"];
+    assert_eq!(dev.expect(9, &chosen), "");
+    assert_eq!(dev.expect(0, &["renew", &id]), "");
+    let renewed = dev.expect(0, &["renew", &id, "--ttl", "1h", "--json"]);
+    let renewed: Value = serde_json::from_str(&renewed).expect("JSON");
+    assert_eq!(renewed["claim_id"], id.as_str());
+    assert!(renewed["expires_in_ms"].as_u64() > Some(1_800_000));
+    dev.expect(0, &["release", &id]);
+    dev.expect(0, &["release", &id]);
+    dev.expect(75, &["renew", &id]);
+    let next = dev.expect(0, &["acquire", "-n", "deploy/prod", "--json"]);
+    let next: Value = serde_json::from_str(&next).expect("JSON");
+    assert_eq!(
+        (&next["state"], &next["durable"]),
+        (&"granted".into(), &true.into())
+    );
+    assert!(next["token"].as_u64() > renewed["token"].as_u64());
+}
+
+#[test]
+fn acquire_extends_its_first_lease_to_the_whole_time() {
+    let dev = Dev::start(&[]);
+    let claim = dev.expect(0, &["acquire", "job", "--ttl", "1h", "--json"]);
+    let claim: Value = serde_json::from_str(&claim).expect("JSON");
+    assert!(claim["safe_for_ms"].as_u64() > Some(1_800_000), "{claim}");
+}
+
+#[test]
+fn a_lease_lasts_a_minute_by_default_and_31_days_at_most() {
+    let dev = Dev::start(&[]);
+    let lease_ms = |arguments: &[&str]| {
+        let claim: Value = serde_json::from_str(&dev.expect(0, arguments)).expect("JSON");
+        claim["expires_in_ms"].as_u64().expect("a lease")
+    };
+    assert!((10_001..=60_000).contains(&lease_ms(&["acquire", "a", "--json"])));
+    let monthly = [
+        "acquire",
+        "b",
+        "--ttl",
+        "31d",
+        "--min-hold",
+        "31d",
+        "--json",
+    ];
+    assert!(lease_ms(&monthly) > 30 * 86_400_000);
+    dev.expect(64, &["acquire", "c", "--ttl", "32d"]);
+}
+
+#[test]
+fn acquire_gives_the_lock_back_if_nobody_reads_the_id() {
+    let dev = Dev::start(&[]);
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let mut command = sidelock();
+    command.args(["acquire", "job", "--ttl", "1h", "--url", &dev.url]);
+    let failed = command.stdout(writer).output().expect("it runs");
+    assert!(
+        String::from_utf8_lossy(&failed.stderr).contains("cannot print the claim id"),
+        "{failed:?}"
+    );
+    assert_eq!(failed.status.code(), Some(1));
+    dev.expect(0, &["acquire", "-n", "job"]);
+}
+
+#[test]
+fn a_lost_lock_exits_with_75() {
+    let dev = Dev::start(&[]);
+    let lost = dev.expect(0, &["acquire", "job", "--ttl", "500ms"]);
+    // Somebody else can get the lock only after its lease.
+    dev.expect(0, &["acquire", "job", "--wait", "1m"]);
+    dev.expect(75, &["renew", &lost]);
+    dev.expect(75, &["release", &lost]);
+    dev.expect(1, &["release", "never-used"]);
+}
+
+#[test]
+fn without_a_sidecar_or_a_quorum_the_commands_exit_with_69() {
+    for arguments in [["acquire", "x"], ["renew", "id"], ["release", "id"]] {
+        let mut command = sidelock();
+        command
+            .args(arguments)
+            .args(["--url", "http://127.0.0.1:1"]);
+        let output = output(&mut command);
+        assert_eq!(output.status.code(), Some(69), "{arguments:?}: {output:?}");
+    }
+    let sidecar = FakeSidecar::start(Behavior::Refuse(503, "no-quorum"), 1_000);
+    let output = output(sidelock().args(["acquire", "x", "--url", &sidecar.url]));
+    assert_eq!(output.status.code(), Some(69), "{output:?}");
+    assert_eq!(stdout(&output), "");
+    // The cluster may have granted the claim all the same.
+    assert_eq!(sidecar.count("DELETE"), 1);
+}

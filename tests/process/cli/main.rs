@@ -1,0 +1,15 @@
+//! The command line: the real binary, its exit codes and its output. A fake sidecar misbehaves where that is needed.
+
+mod fake_sidecar;
+use sidelock_testkit::cluster::panics;
+use sidelock_testkit::cluster::ports;
+
+mod dev_cluster;
+mod durable;
+mod files;
+mod flock;
+mod operate;
+mod options;
+mod replay;
+mod run;
+mod terminal;

@@ -1,0 +1,203 @@
+//! Nodes without peers, file descriptors or a working disk, and with clients that misbehave.
+
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sidelock::platform::clock::BootClock;
+use sidelock::sidecar::runtime::driver::{Config, Driver};
+use sidelock::sidecar::service::{ClaimAnswer, Sidecar, TraceContext};
+use sidelock::table::id::ClaimId;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::time::timeout;
+
+use crate::processor::until_idle;
+use crate::rolling::exclusive_claim;
+use crate::test_cluster::TestCluster;
+
+/// How long a test waits for anything.
+const WAIT_MAX: Duration = Duration::from_secs(45);
+/// With this limit, some hundred connections are too many.
+const FEW_FILES: &[&str] = &["sh", "-c", "ulimit -n 256; exec \"$@\"", "sh"];
+const MANY: usize = 300;
+
+/// Accepts connections but never answers. Keeps them open or closes them at once.
+async fn play_a_peer(at: &str, keeps: bool) -> tokio::task::JoinHandle<()> {
+    let listener = TcpListener::bind(at).await.expect("nobody listens there");
+    tokio::spawn(async move {
+        let mut kept = Vec::new();
+        loop {
+            let (socket, _) = listener.accept().await.expect("a caller");
+            if keeps {
+                kept.push(socket);
+            } else {
+                socket.set_zero_linger().expect("an open socket");
+            }
+        }
+    })
+}
+
+async fn connect(address: &str) -> TcpStream {
+    let connected = timeout(WAIT_MAX, TcpStream::connect(address)).await;
+    connected.expect("in time").expect("it listens")
+}
+
+#[tokio::test]
+async fn nodes_are_idle_while_others_are_gone() {
+    let mut cluster = TestCluster::of_three().await;
+    let leader = cluster.leader().await;
+    let others: Vec<u16> = (1..=3).filter(|node_id| *node_id != leader).collect();
+    let idle = async |cluster: &TestCluster, what: &str, node_id: u16| {
+        until_idle(what, cluster.pid(node_id), &cluster.log(node_id)).await;
+    };
+    cluster.kill(others[0]);
+    idle(&cluster, "the leader without a node", leader).await;
+    for keeps in [true, false] {
+        let peer = play_a_peer(&cluster.grpc(others[0]), keeps).await;
+        idle(&cluster, "the leader and a broken node", leader).await;
+        peer.abort();
+        // The port is free when the task has ended.
+        peer.await.expect_err("aborted");
+    }
+    cluster.kill(leader);
+    idle(&cluster, "a node without any other", others[1]).await;
+}
+
+#[tokio::test]
+async fn a_sidecar_is_idle_while_all_nodes_are_gone() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let log = folder.path().join("log");
+    let node = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = node.local_addr().expect("an address").to_string();
+    drop(node);
+    let mut sidecar = Command::new(env!("CARGO_BIN_EXE_sidelock"))
+        .args(["sidecar", "--http", "127.0.0.1:0", "--core", &address])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(std::fs::File::create(&log).expect("a log"))
+        .spawn()
+        .expect("it starts");
+    until_idle("a sidecar alone", sidecar.id(), &log).await;
+    for keeps in [true, false] {
+        let peer = play_a_peer(&address, keeps).await;
+        until_idle("a sidecar and a broken node", sidecar.id(), &log).await;
+        peer.abort();
+        peer.await.expect_err("aborted");
+    }
+    sidecar.kill().expect("the process is ours");
+    sidecar.wait().expect("the process is ours");
+}
+
+/// Connecting to a port needs no certificate.
+#[tokio::test]
+async fn silent_connections_leave_a_node_its_descriptors_and_its_callers() {
+    let mut cluster = TestCluster::new(1).started_by(FEW_FILES);
+    cluster.start_founders(1);
+    cluster.leader().await;
+    let mut silent = Vec::new();
+    for _ in 0..MANY {
+        silent.push(connect(&cluster.grpc(1)).await);
+        silent.push(connect(&cluster.http(1)).await);
+    }
+    let files = std::fs::read_dir(format!("/proc/{}/fd", cluster.pid(1))).expect("it lives");
+    assert!(files.count() < 192, "a quarter is left to the storage");
+
+    let config = Config::new(vec![cluster.grpc(1)], "newcomer".into());
+    let driver = Driver::start(config, Arc::new(BootClock));
+    let id = ClaimId::parse("newcomer").expect("an id");
+    let answer = driver
+        .claim(id, exclusive_claim("lock"), TraceContext::default())
+        .await;
+    assert!(matches!(answer, Ok(ClaimAnswer::Granted(_))), "{answer:?}");
+    assert_eq!(
+        cluster.get(1, "/livez").await.map(|answer| answer.0),
+        Some(200)
+    );
+
+    // Silent connections are closed after some time.
+    for socket in silent.iter_mut().rev().take(2) {
+        let ended = timeout(WAIT_MAX, socket.read_to_end(&mut Vec::new())).await;
+        // It may end with a reset.
+        drop(ended.expect("in time"));
+    }
+    driver.shutdown().await;
+}
+
+/// Sends one request over a new connection, as the kubelet does.
+async fn probe(address: &str, path: &str) -> String {
+    let mut socket = connect(address).await;
+    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+    socket
+        .write_all(request.as_bytes())
+        .await
+        .expect("it reads");
+    let mut answer = String::new();
+    socket.read_to_string(&mut answer).await.expect("an answer");
+    answer
+}
+
+#[tokio::test]
+async fn clients_that_never_read_do_not_block_others() {
+    let mut cluster = TestCluster::new(1).started_by(FEW_FILES);
+    cluster.start_founders(1);
+    cluster.leader().await;
+    let address: SocketAddr = cluster.http(1).parse().expect("an address");
+    // More responses than the buffers of the socket can take.
+    let scrapes = "GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(500);
+    let mut mute = Vec::new();
+    for _ in 0..40 {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.set_recv_buffer_size(2_048).expect("a new socket");
+        let mut socket = socket.connect(address).await.expect("it listens");
+        // The node may close the connection meanwhile.
+        socket.write_all(scrapes.as_bytes()).await.ok();
+        mute.push(socket);
+        for path in ["/livez", "/readyz"] {
+            let answer = timeout(WAIT_MAX, probe(&cluster.http(1), path)).await;
+            assert!(
+                answer.expect("in time").starts_with("HTTP/1.1 200"),
+                "{path}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_failed_disk_is_seen_before_the_process_ends() {
+    // Files cannot grow beyond 256 KiB.
+    let small = "trap '' XFSZ; ulimit -f 512; exec \"$@\"";
+    let mut cluster = TestCluster::new(1).started_by(&["sh", "-c", small, "sh"]);
+    cluster.start_founders(1);
+    cluster.leader().await;
+    // The limit is in entries and not in time, because each one waits for a disk that may be busy.
+    for _ in 0..10_000 {
+        if !cluster.commits(1).await && cluster.has_failed_disk(1).await {
+            break;
+        }
+    }
+    assert!(cluster.has_failed_disk(1).await);
+    let (status, problem) = cluster.get(1, "/readyz").await.expect("it answers");
+    assert_eq!(status, 503);
+    assert!(
+        problem["detail"]
+            .as_str()
+            .is_some_and(|it| it.contains("disk")),
+        "{problem}"
+    );
+    cluster
+        .until("the end of its gRPC", async || {
+            TcpStream::connect(cluster.grpc(1)).await.err()
+        })
+        .await;
+    let read = cluster.get(1, "/v1/locks/probe?consistency=linearizable");
+    assert_eq!(read.await.map(|answer| answer.0), Some(503));
+    cluster
+        .until("a scrape that shows no leader", async || {
+            let metrics = cluster.metrics(1).await?;
+            metrics.contains("\nsidelock_raft_serving 0").then_some(())
+        })
+        .await;
+    assert!(!cluster.stop(1).await, "it does not say that all was well");
+}

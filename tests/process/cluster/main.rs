@@ -1,0 +1,18 @@
+//! Tests with real core processes: they form a cluster, replace the leader, lose disks, and change the membership.
+
+mod backup;
+mod backup_files;
+mod claim_ids;
+mod forming;
+mod http_api;
+mod limits;
+mod membership;
+mod operator;
+mod policies;
+mod presence;
+mod restores;
+use sidelock_testkit::cluster::processor;
+mod rolling;
+mod routes;
+mod snapshot;
+use sidelock_testkit::cluster::test_cluster;

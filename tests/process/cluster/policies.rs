@@ -1,0 +1,73 @@
+//! `sidelock policies apply` changes all policies in one log entry, or none.
+
+use serde_json::{Value, json};
+use sidelock_testkit::cluster::http;
+
+use super::operator::{run, single_node};
+use super::test_cluster::TestCluster;
+
+fn apply(cluster: &TestCluster, policies: &Value, more: &[&str]) -> (Option<i32>, String) {
+    let file = tempfile::NamedTempFile::new().expect("a valid value");
+    std::fs::write(&file, json!({ "policies": policies }).to_string()).expect("it is writable");
+    let args = [
+        "policies",
+        "apply",
+        file.path().to_str().expect("a path in UTF-8"),
+    ];
+    run(cluster, 1, &[&args, more].concat())
+}
+
+async fn listed(cluster: &TestCluster) -> Value {
+    let path = "/v1/policies?consistency=linearizable";
+    cluster
+        .until("the policies", async || {
+            cluster.get(1, path).await?.1.get("items").cloned()
+        })
+        .await
+}
+
+#[tokio::test]
+async fn a_wrong_set_of_policies_changes_nothing() {
+    let cluster = single_node().await;
+    let old = json!([{ "prefix": "prod/deploy/", "max_waiters": 1 }]);
+    assert_eq!(apply(&cluster, &old, &[]).0, Some(0));
+    let cycle =
+        json!([{ "prefix": "db/", "after": ["prod/"] }, { "prefix": "prod/", "after": ["db/"] }]);
+    let many = (0..1_001)
+        .map(|it| json!({ "prefix": format!("p{it}") }))
+        .collect();
+    let twice = json!([{ "prefix": "a" }, { "prefix": "a" }]);
+    for (wrong, cause) in [(cycle, "cycle"), (many, "at most 1000"), (twice, "prefix")] {
+        for more in [&["--dry-run"][..], &[]] {
+            let (code, text) = apply(&cluster, &wrong, more);
+            assert!(code == Some(64) && text.contains(cause), "{code:?}: {text}");
+        }
+        let put = http::client().put(cluster.url(1, "/v1/policies"));
+        let answer = put.json(&json!({ "items": wrong })).send().await.unwrap();
+        assert_eq!(answer.status(), 400);
+        assert!(answer.text().await.unwrap().contains(cause));
+        assert_eq!(listed(&cluster).await, old);
+    }
+}
+
+#[tokio::test]
+async fn the_largest_set_of_policies_is_replaced_at_once() {
+    let mut cluster = single_node().await;
+    let [old, new] = ["old", "new"].map(|start| {
+        let policy =
+            |it| json!({ "prefix": format!("{start}/{it:03}"), "description": "x".repeat(500) });
+        (0..1_000).map(policy).collect::<Value>()
+    });
+    assert_eq!(apply(&cluster, &old, &[]).0, Some(0));
+    assert_eq!(apply(&cluster, &new, &["--dry-run"]).0, Some(0));
+    assert_eq!(listed(&cluster).await, old);
+    assert_eq!(apply(&cluster, &new, &[]).0, Some(0));
+    let applied = cluster.status(1).await.unwrap()["applied"]
+        .as_u64()
+        .unwrap();
+    // A new cluster writes a few entries of its own.
+    assert!(applied < 20, "{applied} log entries");
+    cluster.kill(1);
+    cluster.start_founders(1);
+    assert_eq!(listed(&cluster).await, new);
+}

@@ -1,0 +1,135 @@
+//! Several restores in a row, while a sidecar goes on.
+
+use serde_json::json;
+use sidelock_testkit::cluster::pod::Pod;
+use tempfile::NamedTempFile;
+
+use super::operator::{fleet, single_node, succeed};
+use super::test_cluster::TestCluster;
+
+fn backup(cluster: &TestCluster) -> NamedTempFile {
+    let file = NamedTempFile::new().expect("a valid value");
+    succeed(
+        cluster,
+        1,
+        &[
+            "backup",
+            "--out",
+            file.path().to_str().expect("a path in UTF-8"),
+        ],
+    );
+    file
+}
+
+async fn restore(cluster: &mut TestCluster, backup: &NamedTempFile, more: &[&str]) {
+    cluster.kill(1);
+    cluster.wipe(1);
+    let (peers, file) = (
+        cluster.peers(1),
+        backup.path().to_str().expect("a path in UTF-8"),
+    );
+    let options = ["--peers", &peers, "--restore", file, "--quarantine", "1ms"];
+    cluster.start(1, &[&options, more].concat());
+    cluster.leader().await;
+}
+
+async fn assert_token_rises(pod: &Pod, newest: &mut u64) {
+    let token = pod
+        .until("a grant", async || {
+            let path = format!("/v1/claims/{}", rand::random::<u64>());
+            let body = json!({ "lock": "{eu}/x", "mode": "shared" });
+            let answer = pod
+                .try_send(reqwest::Method::PUT, &path, Some(body))
+                .await?;
+            answer.body["token"].as_u64()
+        })
+        .await;
+    assert!(
+        token > *newest && token < 1 << 53,
+        "{token} follows {newest}"
+    );
+    *newest = token;
+}
+
+#[tokio::test]
+async fn a_sidecar_follows_every_restore_and_gets_greater_tokens() {
+    let mut cluster = single_node().await;
+    let state = tempfile::tempdir().unwrap();
+    let options = [
+        "--no-delegations",
+        "--state-dir",
+        state.path().to_str().unwrap(),
+    ];
+    let mut pod = Pod::start(&cluster.cores(), &options).await;
+    let mut newest = 0;
+    let older = backup(&cluster);
+    restore(&mut cluster, &older, &[]).await;
+    assert_token_rises(&pod, &mut newest).await;
+    let newer = backup(&cluster);
+    for file in [&newer, &newer, &older] {
+        restore(&mut cluster, file, &[]).await;
+        assert_token_rises(&pod, &mut newest).await;
+    }
+
+    // The state directory knows the lineage, and a backup knows the operator's floor.
+    pod.kill();
+    newest = 7_000_000_000_000_000;
+    restore(
+        &mut cluster,
+        &older,
+        &["--token-floor", &newest.to_string()],
+    )
+    .await;
+    pod.restart();
+    let ahead = backup(&cluster);
+    assert_token_rises(&pod, &mut newest).await;
+    for _ in 0..2 {
+        restore(&mut cluster, &ahead, &[]).await;
+        assert_token_rises(&pod, &mut newest).await;
+    }
+}
+
+#[tokio::test]
+async fn tokens_rise_across_restores_in_a_fleet() {
+    let (main, mut eu) = fleet().await;
+    let pod = Pod::start(&main.cores(), &["--no-delegations"]).await;
+    let (file, mut newest) = (backup(&eu), 0);
+    assert_token_rises(&pod, &mut newest).await;
+    for has_new_address in [false, true] {
+        if has_new_address {
+            eu.change_port(1);
+        }
+        restore(&mut eu, &file, &[]).await;
+        succeed(&main, 1, &["fleet", "add", &format!("eu={}", eu.http(1))]);
+        assert_token_rises(&pod, &mut newest).await;
+    }
+}
+
+#[tokio::test]
+async fn a_sidecar_finds_its_only_cluster_at_a_new_address() {
+    let (main, mut eu) = fleet().await;
+    let pod = Pod::start(&eu.cores(), &["--no-delegations"]).await;
+    let (file, mut newest) = (backup(&eu), 0);
+    assert_token_rises(&pod, &mut newest).await;
+    eu.change_port(1);
+    restore(&mut eu, &file, &[]).await;
+    succeed(&main, 1, &["fleet", "add", &format!("eu={}", eu.http(1))]);
+    assert_token_rises(&pod, &mut newest).await;
+}
+
+#[tokio::test]
+async fn all_nodes_need_the_same_token_floor() {
+    let file = backup(&single_node().await);
+    let mut cluster = TestCluster::new(3);
+    let peers = cluster.peers(3);
+    let options = [
+        "--peers",
+        &peers,
+        "--restore",
+        file.path().to_str().unwrap(),
+    ];
+    cluster.start(1, &options);
+    cluster.start(2, &[&options[..], &["--token-floor", "9"]].concat());
+    let reason = cluster.not_ready(1, "the same --token-floor").await;
+    assert!(reason.contains("nodes 1 and 2"), "{reason}");
+}

@@ -1,0 +1,195 @@
+"""Promises to an app: ids, queues, timeouts and limits."""
+
+import itertools
+import time
+
+from cell import becomes, promise
+from demo_cluster import lock_path
+from deployment import CLAIMS_MAX, TTL_MS, WAITERS_MAX, eventually
+from differences import ANY_SIDECAR, NEVER_WAITS, NO_IDS, NO_REASONS, NOT_UNDER_QUOTA
+from kinds import DurableClaim, HttpClaim, equal
+
+ARRIVAL_GAP = 0.06  # seconds; the order is promised for claims that arrive more than 50 ms apart
+SHORT_TTL_MS = 1_500
+
+
+def waiting_promise(name):
+    """A promise about claims that wait. For a kind that cannot wait, the cell asserts that instead."""
+    return lambda check: promise(name)(lambda cell: never_waits(cell) if cell.differs(NEVER_WAITS) else check(cell))
+
+
+def never_waits(cell):
+    holder, waiter = cell.take(), cell.queue(cell.b)
+    equal(cell.claim().request(), "lock-held")
+    equal(cell.owners("queue"), [waiter.owner])
+    equal(holder.release(), "released")
+    equal(cell.claim().request(), "lock-held")
+    becomes(waiter.state, ("granted", None))
+
+
+def assert_lost(cell, claim, state, reason, cause):
+    becomes(claim.renew, "claim-lost")
+    if cell.differs(NO_REASONS):
+        equal(claim.answer, "$-1")
+    else:
+        equal((claim.answer["state"], claim.answer.get("reason")), (state, reason))
+    if cause:
+        equal(cell.record(claim, "ended")["cause"], cause)
+
+
+@promise("one holder")
+def one_holder(cell):
+    holder = cell.take()
+    token = holder.token()
+    for sidecar in (cell.a, cell.b):
+        equal(cell.claim(sidecar).request(), "lock-held")
+        equal(HttpClaim(sidecar, cell.lock).request(), "lock-held")
+    equal((holder.renew(), holder.token(), holder.release()), ("granted", token, "released"))
+    assert cell.take(cell.b).token() > token
+
+
+@promise("ids")
+def ids(cell):
+    holder = cell.take()
+    if cell.differs(NO_IDS):
+        cell.take(lock=cell.other_lock, claim_id=holder.id)
+        equal((holder.release(), holder.request()), ("released", "granted"))
+        return
+    refused = cell.claim()
+    equal((refused.request(), refused.release(), refused.request()), ("lock-held", "released", "claim-lost"))
+    same_id = [kind(cell.a, cell.other_lock, holder.id) for kind in (HttpClaim, DurableClaim)]
+    equal([claim.request() for claim in same_id], ["claim-conflict"] * 2)
+    equal(holder.release(), "released")
+    equal([claim.request() for claim in (holder, *same_id)], ["claim-lost"] * 3)
+    overtaken = cell.claim()
+    equal((overtaken.release(), overtaken.request()), ("not-found", "claim-lost"))
+    equal(cell.owners("holders"), [])
+
+
+@promise("repeats")
+def repeats(cell):
+    holder = cell.take()
+    token = holder.token()
+    if cell.differs(NO_IDS):
+        equal((holder.request(), holder.token()), ("lock-held", token))
+        equal((holder.release(), holder.release()), ("released", "claim-lost"))
+        return
+    equal((holder.request(), holder.answer["token"], holder.answer["replayed"]), ("granted", token, True))
+    refused = cell.claim()
+    equal(refused.request(), "lock-held")
+    waiter = cell.queue()
+    equal((waiter.request(), cell.owners("queue")), ("queued", [waiter.owner]))
+    cell.pass_on(holder, waiter)
+    equal((holder.release(), cell.owners("holders")), ("released", [waiter.owner]))
+    equal((waiter.release(), refused.request()), ("released", "granted"))
+
+
+@promise("other sidecars")
+def other_sidecars(cell):
+    holder = cell.take()
+    elsewhere = cell.claim(cell.b, claim_id=holder.id)
+    seen = elsewhere.renew(), elsewhere.release(), holder.renew()
+    if cell.differs(ANY_SIDECAR):
+        equal(seen, ("granted", "released", "claim-lost"))
+    else:
+        equal(seen, ("not-found", "not-found", "granted"))
+
+
+@waiting_promise("queue order")
+def queue_order(cell):
+    holder, waiters = cell.take(), []
+    for sidecar in (cell.a, cell.a, cell.b, cell.a, cell.b):
+        waiters.append(cell.queue(sidecar))
+        time.sleep(ARRIVAL_GAP)
+        # A busy machine may need longer than the gap to deliver a recall.
+        becomes(lambda: len(cell.owners("queue")), len(waiters))
+    expected = [cell.queue(cell.b, priority=5), *waiters]
+    equal(cell.owners("queue", cell.b), [waiter.owner for waiter in expected])
+    for earlier, later in itertools.pairwise([holder, *expected]):
+        cell.pass_on(earlier, later)
+
+
+@waiting_promise("wait timeout")
+def wait_timeout(cell):
+    holder = cell.take()
+    queued, connected = cell.queue(wait_ms=SHORT_TTL_MS), cell.waiter(wait_ms=300)
+    equal(connected.request(), "wait-timeout")
+    equal(connected.answer["holder"]["owner"], holder.owner)
+    equal("team-contract" in str(connected.answer), cell.deployment.has_policy)
+    equal(eventually(queued.state, lambda seen: seen[0] != "queued"), ("cancelled", "wait-timeout"))
+    becomes(lambda: cell.owners("queue"), [])
+
+
+@promise("lease timeout")
+def lease_timeout(cell):
+    began = time.monotonic()
+    holder = cell.take(ttl_ms=SHORT_TTL_MS)
+    equal(cell.waiter(cell.b).request(), "granted")
+    assert time.monotonic() - began >= SHORT_TTL_MS / 1000, "the lease ended early"
+    assert_lost(cell, holder, "expired", "ttl-expired", "lease-expired")
+    equal(holder.release(), "claim-lost")
+
+
+@waiting_promise("abandoned waiters")
+def abandoned_waiters(cell):
+    holder, disconnected = cell.take(), cell.waiter()
+    connection = disconnected.send()
+    becomes(lambda: cell.owners("queue"), [disconnected.owner])
+    connection.close()
+    deleted, unattended = cell.queue(), cell.queue(ttl_ms=500)
+    equal(deleted.release(), "released")
+    becomes(lambda: cell.owners("queue"), [])
+    equal([claim.state() for claim in (disconnected, deleted, unattended)],
+          [("cancelled", reason) for reason in ("caller-gone", "deleted", "unattended")])
+    equal((holder.release(), cell.owners("holders")), ("released", []))
+
+
+@promise("quota")
+def quota(cell):
+    claims = [cell.claim(lock=f"quota/{{eu}}/{number}") for number in range(CLAIMS_MAX + 1)]
+    if cell.differs(NOT_UNDER_QUOTA):
+        equal(any(claims[0].use_once() for _ in range(4)), not cell.deployment.has_policy)
+    beyond = "quota-exceeded" if cell.deployment.has_policy else "granted"
+    equal([claim.request() for claim in claims], ["granted"] * CLAIMS_MAX + [beyond])
+    equal(cell.claim(cell.b, "quota/{eu}/other-identity").request(), "granted")
+    equal((claims[0].release(), cell.claim(lock=claims[0].lock).request()), ("released", "granted"))
+
+
+@waiting_promise("queue limit")
+def queue_limit(cell):
+    cell.take()
+    waiters = [cell.queue() for _ in range(WAITERS_MAX)]
+    equal(cell.waiter(queue=True).request(), "quota-exceeded" if cell.deployment.has_policy else "queued")
+    equal(cell.claim().request(), "lock-held")
+    equal({waiter.release() for waiter in waiters}, {"released"})
+
+
+@promise("lease limit")
+def lease_limit(cell):
+    equal(cell.take().release(), "released")
+    equal(cell.claim(ttl_ms=TTL_MS + 1).request(), "invalid-request" if cell.deployment.has_policy else "granted")
+
+
+@waiting_promise("deadlock")
+def deadlock(cell):
+    one, two = cell.take(), cell.take(cell.b, cell.other_lock)
+    older, younger = cell.queue(cell.a, two.lock, owner=one.owner), cell.waiter(cell.b, one.lock, owner=two.owner)
+    equal(younger.request(), "deadlock")
+    equal({edge["lock"] for edge in younger.answer["cycle"]}, {one.lock, two.lock})
+    assert two.owner in str(cell.a.read("/v1/deadlocks")["items"]), "the deadlock is not listed"
+    cell.pass_on(two, older)
+
+
+@promise("verify")
+def verify(cell):
+    holder = cell.take()
+    body = {"token": holder.token()}
+
+    def verdicts():
+        answers = [it.call("POST", f"{lock_path(cell.lock)}/verify", body)[1] for it in (cell.a, cell.b)]
+        return {(answer["current"], answer["held"]) for answer in answers}
+
+    equal(verdicts(), {(True, True)})
+    equal((holder.release(), verdicts()), ("released", {(True, False)}))
+    cell.take(cell.b)
+    equal(verdicts(), {(False, False)})

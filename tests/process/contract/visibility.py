@@ -1,0 +1,172 @@
+"""Promises about what operators see of claims."""
+
+import json
+import datetime
+import time
+import urllib.parse
+
+from cell import becomes, promise
+from claims import waiting_promise
+from demo_cluster import call, lock_path, read
+from deployment import eventually
+from differences import LOCAL_WAITS, PUBLIC_VALUE, SECRET_ID
+from kinds import equal
+
+HOLD_MS = 200
+# Sidecar and node start their measurements at different moments.
+MEASURED_MS_MIN = HOLD_MS // 2
+
+
+def contend(cell):
+    """One claim holds the lock while another waits. Then both end."""
+    holder, waiter = cell.take(), cell.queue()
+    time.sleep(HOLD_MS / 1000)
+    cell.pass_on(holder, waiter)
+    equal(waiter.release(), "released")
+    return holder, waiter
+
+
+@promise("lists")
+def lists(cell):
+    holder, waiter = cell.take(), cell.queue()
+    listed = cell.listed_claims()
+    equal(sorted(claim["state"] for claim in listed), ["granted", "queued"])
+    locks = cell.b.read(f"/v1/locks?prefix={urllib.parse.quote(cell.prefix)}")["items"]
+    equal([(it["name"], it["holders"][0]["owner"], it["queue_length"]) for it in locks], [(cell.lock, holder.owner, 1)])
+    waits = [edge for edge in cell.b.read("/v1/waits")["edges"] if edge["lock"] == cell.lock]
+    equal([(edge["waiter"]["owner"], edge["blocker"]["owner"]) for edge in waits], [(waiter.owner, holder.owner)])
+    shown = locks[0]["holders"][0]
+    equal(shown.pop("value", None), holder.id if cell.differs(PUBLIC_VALUE) else None)
+    equal("~" in shown["claim_id"], cell.differs(SECRET_ID))
+    equal([holder.id in str(items) for items in (listed, locks, waits)], [not cell.differs(SECRET_ID)] * 3)
+    cell.pass_on(holder, waiter)
+    equal((waiter.release(), cell.listed_claims()), ("released", []))
+
+
+@promise("why")
+def why(cell):
+    holder, waiter = cell.take(), cell.queue()
+    for address in (cell.b.http, cell.a.http, cell.deployment.serving_node.http):
+        answer = read(address, f"{lock_path(cell.lock)}/why?consistency=linearizable")
+        equal([(it["owner"], it["identity"], it["token"]) for it in answer["holders"]],
+              [(holder.owner, cell.a.name, holder.token())])
+        equal([(it["owner"], it["identity"]) for it in answer["queue"]], [(waiter.owner, cell.a.name)])
+        assert cell.a.name in answer["why"], answer["why"]
+
+
+@promise("reads at a node")
+def reads_at_a_node(cell):
+    holder = cell.take()
+    deployment, path = cell.deployment, f"{lock_path(cell.lock)}?consistency=linearizable"
+    status, answer = call(deployment.first_node.http, "GET", path)
+    if deployment.first_node is not deployment.serving_node:
+        equal((status, answer["code"], answer["cluster"]), (421, "wrong-cluster", "eu"))
+        answer = read(answer["addresses"][0], path)
+    equal(json.loads(deployment.operate("locks", "get", cell.lock, "--json"))["holders"][0]["owner"], holder.owner)
+    equal((answer["state"], [it["owner"] for it in answer["holders"]]), ("held", [holder.owner]))
+
+
+@promise("history")
+def history(cell):
+    holder, waiter = contend(cell)
+    records = [cell.record(claim, event) for claim in (holder, waiter) for event in ("granted", "ended")]
+    equal(records, sorted(records, key=lambda record: record["revision"]))
+    equal({record.get("identity") for record in records}, {cell.a.name})
+    equal([record.get("cause") for record in records], [None, "released"] * 2)
+    tokens = [record["locks"][0]["token"] for record in records]
+    assert tokens[0] == tokens[1] < tokens[2] == tokens[3], tokens
+    assert records[1].get("held_ms", 0) >= MEASURED_MS_MIN, records[1]
+
+
+@waiting_promise("waited_ms")
+def waited_ms(cell):
+    began = time.monotonic()
+    holder, waiter = cell.take(), cell.queue()
+    eventually(lambda: waiter.view()["waited_ms"], lambda seen: seen >= HOLD_MS)
+    cell.pass_on(holder, waiter)
+    waited = waiter.view()["waited_ms"]
+    assert HOLD_MS <= waited <= (time.monotonic() - began) * 1000, waited
+    equal((waiter.renew(), waiter.answer["waited_ms"], waiter.release()), ("granted", waited, "released"))
+    record = cell.record(waiter, "ended")
+    assert record.get("waited_ms", 0) >= MEASURED_MS_MIN, record
+
+
+@promise("contention")
+def contention(cell):
+    def is_counted(items):
+        return any(it["waits"] >= 1 and min(it["wait_ms"], it["hold_ms"]) >= MEASURED_MS_MIN for it in items)
+
+    def items(query):
+        return [it for it in cell.a.read(f"/v1/contention?limit=100{query}")["items"] if it["lock"] == cell.lock]
+
+    _, waiter = contend(cell)
+    eventually(lambda: items(""), is_counted)
+    if cell.differs(LOCAL_WAITS):
+        equal(items("&scope=cluster"), [])
+    waited = cell.record(waiter, "ended")["waited_ms"]
+    for scope in ("pod", "cluster"):
+        [lock] = items(f"&scope={scope}")
+        equal([it["waited_ms"] for it in lock["samples"] if it["owner"] == waiter.owner], [waited])
+    if not cell.differs(LOCAL_WAITS):
+        eventually(lambda: items("&scope=cluster"), is_counted)
+
+
+@promise("refused tries")
+def refused_tries(cell):
+    def counted(sidecar, scope):
+        items = sidecar.read(f"/v1/contention?limit=100&scope={scope}")["items"]
+        return [it["refused_tries"] for it in items if it["lock"] == cell.lock]
+
+    cell.take()
+    tries = [cell.claim(sidecar) for sidecar in (cell.a, cell.a, cell.b)]
+    equal([it.request() for it in tries], ["lock-held"] * 3)
+    equal((counted(cell.a, "pod"), counted(cell.b, "pod")), ([2], [1]))
+    becomes(lambda: (counted(cell.a, "cluster"), counted(cell.b, "cluster")), ([3], [3]))
+    path = f"/v1/history?source=attempts&prefix={urllib.parse.quote(cell.lock)}"
+    listed = read(cell.deployment.serving_node.http, path)["items"]
+    equal(sum(it["refused_tries"] for it in listed), 3)
+    assert not any(it.id in str(listed) for it in tries), listed
+
+
+@promise("times")
+def times(cell):
+    began = time.time()
+    holder = cell.take()
+    time.sleep(HOLD_MS / 1000)
+    equal(holder.release(), "released")
+    granted, ended = (datetime.datetime.fromisoformat(cell.record(holder, it)["time"]).timestamp() for it in ("granted", "ended"))
+    assert began - 0.1 <= granted <= ended - MEASURED_MS_MIN / 1000 <= time.time(), (began, granted, ended)
+
+
+@promise("metrics")
+def metrics(cell):
+    sidecar = cell.deployment.new_sidecar("pod-measured")
+    cell.callback(sidecar.part.kill)
+
+    def values(*series):
+        return [sidecar.metric(f"sidelock_{name}") for name in series]
+
+    gauges = 'claims{state="granted"}', 'claims{state="queued"}'
+    counters = 'claims_ended_total{state="released"}', "hold_seconds_count", "wait_seconds_count"
+    holder, waiter = cell.take(sidecar), cell.queue(sidecar)
+    becomes(lambda: values(*gauges), [1, 1])
+    ended, holds, waits = values(*counters)
+    equal(values("grants_total"), [ended + 1])
+    cell.pass_on(holder, waiter)
+    equal(waiter.release(), "released")
+    becomes(lambda: values(*gauges, *counters), [0, 0, ended + 2, holds + 2, waits + 1])
+
+
+@promise("spans")
+def spans(cell):
+    holder, collector = cell.take(), cell.deployment.collector
+    equal(holder.release(), "released")
+
+    def span(name, attribute, value):
+        return eventually(lambda: [it for it in collector.spans(name) if it.get(attribute) == value])[0]
+
+    acquire = span("lock.acquire", "lock.owner", holder.owner)
+    equal((acquire["lock.name"], acquire["lock.outcome"]), (cell.lock, "granted"))
+    hold = span("lock.hold", "lock.claim.id", acquire["lock.claim.id"])
+    equal((hold["lock.name"], hold["lock.end.state"]), (cell.lock, "released"))
+    equal(holder.id.encode() in b"".join(collector.bodies), not cell.differs(SECRET_ID))

@@ -1,0 +1,195 @@
+//! A sidecar answers for the whole fleet, or names the clusters that it does not cover.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sidelock::sidecar::service::{
+    ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency, HistoryRead, LockQuery,
+    ReleaseAnswer, Sidecar, TraceContext,
+};
+use sidelock_testkit::cluster::http;
+use sidelock_testkit::cluster::proxied_node::{
+    ProxiedNode, claim_granted, exclusive, id, in_time, name, until,
+};
+
+use super::{TestFleet, patient_sidecar, until_asked};
+
+const ID: &str = "deployment-of-version-1";
+/// No request that waits for so long is in time.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(25);
+
+fn durable(lock: &str) -> ClaimRequest {
+    ClaimRequest {
+        is_durable: true,
+        ttl: Duration::from_secs(600),
+        ..exclusive(lock)
+    }
+}
+
+fn all_locks() -> LockQuery {
+    LockQuery {
+        limit: 10,
+        consistency: Consistency::Available,
+        ..LockQuery::default()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_request_of_a_sidecar_covers_the_fleet() {
+    let fleet = TestFleet::start().await;
+    fleet.run(&["move", "{a}", "--to", "second"]).await;
+    claim_granted(&fleet.second.sidecar("first"), ID, durable("{a}/1")).await;
+    let new = || patient_sidecar(&fleet.main, "new", 10 * OUTAGE_TIMEOUT);
+    let renewed = in_time(new().renew(&id(ID), None, None)).await.unwrap();
+    assert_eq!(renewed.state, ClaimState::Granted);
+    let list = in_time(new().locks(all_locks())).await.unwrap();
+    assert_eq!(list.value.items.len(), 1);
+    let mut read = HistoryRead::default();
+    read.query.limit = 10;
+    let history = in_time(new().history_after(read)).await.unwrap();
+    assert_eq!(history.missing_clusters, [Arc::from("second")]);
+    let again = in_time(new().claim(id(ID), durable("b"), TraceContext::default())).await;
+    assert_eq!(again, Err(ClaimError::Conflict(id(ID))));
+    assert_eq!(
+        in_time(new().release(&id(ID))).await,
+        Ok(ReleaseAnswer::Released)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_do_not_wait_out_the_outage_of_another_cluster() {
+    let fleet = TestFleet::start().await;
+    claim_granted(&fleet.main.sidecar("first"), ID, durable("a")).await;
+    fleet.second.node.shutdown().await;
+    let sidecar = patient_sidecar(&fleet.main, "next", OUTAGE_TIMEOUT);
+    in_time(sidecar.renew(&id(ID), None, None)).await.unwrap();
+    let other = id("deployment-of-version-2");
+    in_time(sidecar.claim(other, durable("b"), TraceContext::default()))
+        .await
+        .unwrap();
+    let (locks, consents) = tokio::join!(
+        in_time(sidecar.locks(all_locks())),
+        in_time(sidecar.known_consents())
+    );
+    let locks = locks.unwrap();
+    assert_eq!(locks.value.items.len(), 2);
+    assert_eq!(locks.missing_clusters, [Arc::from("second")]);
+    assert_eq!(consents.unwrap().1, locks.missing_clusters);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_follows_a_free_lock_that_moves() {
+    let fleet = TestFleet::start().await;
+    let (sidecar, lock) = (
+        patient_sidecar(&fleet.main, "watcher", OUTAGE_TIMEOUT),
+        name("{a}/1"),
+    );
+    let watch = async {
+        let mut after = None;
+        loop {
+            let read = sidecar.lock(
+                &lock,
+                Consistency::Linearizable,
+                after,
+                Duration::from_secs(600),
+            );
+            let view = in_time(read).await.unwrap().value;
+            if view.holder_count == 1 {
+                return;
+            }
+            after = Some(view.revision);
+        }
+    };
+    tokio::join!(watch, async {
+        fleet.run(&["move", "{a}", "--to", "second"]).await;
+        claim_granted(&fleet.second.sidecar("holder"), ID, durable("{a}/1")).await;
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_gets_the_notice_that_its_sidecar_has_missed() {
+    let cluster = ProxiedNode::start().await;
+    let (sidecar, proxy) = cluster.sidecar_behind_proxy(Duration::from_secs(60)).await;
+    // This sidecar gives up soon on a busy machine.
+    in_time(async {
+        while sidecar
+            .claim(id("holder"), exclusive("db/1"), TraceContext::default())
+            .await
+            .is_err()
+        {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    proxy.cut();
+    let url = format!("http://{}/v1/closures", cluster.node.http_addr());
+    let closure = serde_json::json!({ "prefix": "db/", "reason": "repair", "grace_ms": 600_000 });
+    let closed = http::client().post(url).json(&closure).send().await;
+    assert_eq!(closed.unwrap().status(), 201);
+    proxy.restore();
+    until(&sidecar, "holder", ClaimEventKind::RecallRequested).await;
+    let claim = sidecar
+        .claim_view(&id("holder"), None, Duration::ZERO)
+        .await;
+    assert_eq!(&*claim.unwrap().leave_notice.unwrap().reason, "repair");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_id_with_live_claims_in_two_clusters_is_refused() {
+    let fleet = TestFleet::start().await;
+    fleet.run(&["move", "{a}", "--to", "second"]).await;
+    // Each of these sidecars reaches only one cluster. The id only seems to name a slot.
+    let (first, second) = (fleet.main.sidecar("first"), fleet.second.sidecar("second"));
+    let twice = id("deployment-of-version-1.2");
+    claim_granted(&first, twice.as_str(), durable("b")).await;
+    claim_granted(&second, twice.as_str(), durable("{a}/1")).await;
+    let third = patient_sidecar(&fleet.main, "third", 10 * OUTAGE_TIMEOUT);
+    in_time(third.policies()).await.unwrap();
+    let read = || in_time(third.claim_view(&twice, None, Duration::ZERO));
+    for error in [
+        read().await.err(),
+        in_time(third.renew(&twice, None, None)).await.err(),
+        in_time(third.claim_events(&twice, None)).await.err(),
+        in_time(third.release(&twice)).await.err(),
+    ] {
+        assert!(
+            matches!(error, Some(ClaimError::AmbiguousId(_))),
+            "{error:?}"
+        );
+    }
+    // A claim that has ended does not hide the live one.
+    in_time(second.release(&twice)).await.unwrap();
+    assert_eq!(read().await.unwrap().locks[0].name, name("b"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn claims_under_a_delegation_are_asked_to_leave_in_turn() {
+    let fleet = TestFleet::start().await;
+    let sidecar = fleet.main.sidecar("delegate");
+    let mut holder = 0;
+    while !claim_granted(&sidecar, &holder.to_string(), exclusive("{a}/1"))
+        .await
+        .granted_locally
+    {
+        in_time(sidecar.release(&id(&holder.to_string())))
+            .await
+            .unwrap();
+        holder += 1;
+        assert!(holder < 100, "the lock is never delegated");
+    }
+    let request = ClaimRequest {
+        queue: true,
+        wait: Duration::from_secs(600),
+        ..exclusive("{a}/1")
+    };
+    in_time(sidecar.claim(id("waiter"), request, TraceContext::default()))
+        .await
+        .unwrap();
+    let options = ["move", "{a}", "--to", "second", "--max-closed", "20s"];
+    tokio::join!(fleet.run(&options), async {
+        for claim in [&holder.to_string()[..], "waiter"] {
+            until_asked(&*sidecar, claim).await;
+            in_time(sidecar.release(&id(claim))).await.unwrap();
+        }
+    });
+}

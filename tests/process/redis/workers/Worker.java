@@ -1,0 +1,75 @@
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Scanner;
+import java.util.concurrent.locks.Lock;
+import org.redisson.Redisson;
+import org.redisson.api.RFencedLock;
+import org.redisson.api.RLock;
+import org.redisson.api.RedissonClient;
+import org.redisson.config.Config;
+import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import org.springframework.integration.redis.util.RedisLockRegistry;
+
+/** Redisson and Spring with their default settings. `../failover` describes the protocol. */
+public class Worker {
+    static final Map<String, RedissonClient> CLIENTS = new HashMap<>();
+    static final Map<String, RedisLockRegistry> REGISTRIES = new HashMap<>();
+
+    public static void main(String[] arguments) {
+        Scanner input = new Scanner(System.in);
+        while (input.hasNext()) {
+            try {
+                System.out.println(run(input.next(), input.next(), input.next(), input.next()));
+            } catch (RuntimeException error) {
+                System.out.println(("error " + error + " " + error.getCause()).replace('\n', ' '));
+            }
+        }
+        System.exit(0);
+    }
+
+    static Object run(String kind, String address, String action, String name) {
+        if (kind.equals("RSemaphore")) {
+            return redisson(address).getSemaphore(name).trySetPermits(3);
+        }
+        Lock lock = switch (kind) {
+            case "RLock" -> redisson(address).getLock(name);
+            case "RFencedLock" -> redisson(address).getFencedLock(name);
+            case "spin-lock" -> redisson(address).getSpinLock(name);
+            case "fair-lock" -> redisson(address).getFairLock(name);
+            case "read-lock" -> redisson(address).getReadWriteLock(name).readLock();
+            case "write-lock" -> redisson(address).getReadWriteLock(name).writeLock();
+            default -> REGISTRIES.computeIfAbsent(kind + address, key -> spring(kind, address)).obtain(name);
+        };
+        return switch (action) {
+            case "try" -> lock instanceof RFencedLock fenced ? fenced.tryLockAndGetToken(0, SECONDS) != null : lock.tryLock();
+            case "count" -> ((RLock) lock).getHoldCount();
+            case "token" -> ((RFencedLock) lock).getToken();
+            case "lock" -> lock instanceof RFencedLock fenced ? fenced.lockAndGetToken() : done(lock::lock);
+            default -> done(lock::unlock);
+        };
+    }
+
+    static Object done(Runnable action) {
+        action.run();
+        return true;
+    }
+
+    static RedissonClient redisson(String address) {
+        return CLIENTS.computeIfAbsent(address, key -> {
+            Config config = new Config();
+            config.useSingleServer().setAddress("redis://" + address);
+            return Redisson.create(config);
+        });
+    }
+
+    static RedisLockRegistry spring(String mode, String address) {
+        String[] parts = address.split(":");
+        LettuceConnectionFactory connections = new LettuceConnectionFactory(parts[0], Integer.parseInt(parts[1]));
+        connections.afterPropertiesSet();
+        RedisLockRegistry registry = new RedisLockRegistry(connections, "spring");
+        registry.setRedisLockType(RedisLockRegistry.RedisLockType.valueOf(mode));
+        return registry;
+    }
+}

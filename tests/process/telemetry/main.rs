@@ -1,0 +1,10 @@
+//! Traces and metrics of real processes at an OTLP collector.
+
+mod answers;
+mod collector;
+mod metrics;
+mod processes;
+mod propagation;
+mod secrets;
+mod tls;
+mod traces;

@@ -1,0 +1,386 @@
+//! Starts a cluster and sidecars with certificates, as processes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+use sidelock::tls::certificate_authority::{CertificateAuthority, Subject};
+use sidelock::tls::credentials::{CredentialFiles, Credentials};
+use sidelock::tls::http_client;
+
+use sidelock_testkit::cluster::panics;
+use sidelock_testkit::cluster::ports;
+
+use ports::free_port;
+
+/// Longest wait for any event.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+pub const CORE: &str = "sidelock-core";
+
+/// An authority, and a directory with the certificates that it has issued.
+pub struct Certificates {
+    pub dir: tempfile::TempDir,
+    pub authority: CertificateAuthority,
+}
+
+impl Certificates {
+    pub fn new() -> Self {
+        let certificates = Self {
+            dir: tempfile::tempdir().expect("a folder"),
+            authority: CertificateAuthority::new("tests", 1).expect("an authority"),
+        };
+        certificates.trust(&[&certificates.authority]);
+        certificates.core(&certificates.authority);
+        certificates
+    }
+
+    /// Writes the file of trusted authorities.
+    pub fn trust(&self, authorities: &[&CertificateAuthority]) {
+        let pem: String = authorities.iter().map(|one| one.pem.as_str()).collect();
+        replace(&self.path("ca.pem"), &pem);
+    }
+
+    /// Issues the certificate that all nodes share.
+    pub fn core(&self, authority: &CertificateAuthority) {
+        let subject = Subject {
+            common_name: CORE.to_owned(),
+            hosts: vec!["127.0.0.1".to_owned(), "localhost".to_owned()],
+            uris: Vec::new(),
+        };
+        self.write(authority, "core", &subject);
+    }
+
+    /// Issues a certificate for a sidecar or an operator.
+    pub fn issue(&self, authority: &CertificateAuthority, file: &str, identity: &str) {
+        let spiffe = identity.contains("://");
+        let subject = Subject {
+            common_name: file.to_owned(),
+            hosts: Vec::new(),
+            uris: spiffe.then(|| identity.to_owned()).into_iter().collect(),
+        };
+        self.write(authority, file, &subject);
+    }
+
+    /// Issues a certificate for any subject. `file` is the base name of the files.
+    pub fn write(&self, authority: &CertificateAuthority, file: &str, subject: &Subject) {
+        let issued = authority.issue(subject).expect("a certificate");
+        replace(&self.path(&format!("{file}-key.pem")), &issued.key_pem);
+        replace(&self.path(&format!("{file}.pem")), &issued.pem);
+    }
+
+    pub fn path(&self, file: &str) -> PathBuf {
+        self.dir.path().join(file)
+    }
+
+    /// The TLS options for these files.
+    pub fn flags(&self, file: &str) -> Vec<String> {
+        let path = |name: String| self.path(&name).display().to_string();
+        let flags = [
+            ("--tls-cert", path(format!("{file}.pem"))),
+            ("--tls-key", path(format!("{file}-key.pem"))),
+            ("--tls-ca", path("ca.pem".to_owned())),
+        ];
+        flags
+            .into_iter()
+            .flat_map(|(flag, path)| [flag.to_owned(), path])
+            .collect()
+    }
+
+    /// Credentials from these files that trust only the authorities in another file.
+    pub fn credentials_trusting(&self, file: &str, authorities: &str) -> Credentials {
+        let own = (
+            self.path(&format!("{file}.pem")),
+            self.path(&format!("{file}-key.pem")),
+        );
+        let files = CredentialFiles {
+            certificate_and_key: Some(own),
+            authorities: self.path(authorities),
+        };
+        Credentials::load(&files).expect("credentials")
+    }
+
+    pub fn credentials(&self, file: Option<&str>) -> Credentials {
+        let own = file.map(|file| {
+            (
+                self.path(&format!("{file}.pem")),
+                self.path(&format!("{file}-key.pem")),
+            )
+        });
+        let authorities = self.path("ca.pem");
+        Credentials::load(&CredentialFiles {
+            certificate_and_key: own,
+            authorities,
+        })
+        .expect("credentials")
+    }
+}
+
+/// Replaces a file atomically, like Kubernetes does with secrets.
+fn replace(path: &Path, text: &str) {
+    let new = path.with_extension("new");
+    fs::write(&new, text).expect("written");
+    fs::rename(&new, path).expect("renamed");
+}
+
+/// Three nodes with certificates, and their sidecars.
+pub struct Cluster {
+    pub certificates: Certificates,
+    /// The nodes first, in their order.
+    children: Vec<Child>,
+    args: Vec<Vec<String>>,
+    grpc: Vec<u16>,
+    http: Vec<u16>,
+    plain: reqwest::Client,
+}
+
+impl Cluster {
+    /// Starts the nodes and waits for a leader.
+    pub async fn start(certificates: Certificates, more: &[&str]) -> Self {
+        let mut cluster = Self {
+            certificates,
+            children: Vec::new(),
+            args: Vec::new(),
+            grpc: (0..3).map(|_| free_port()).collect(),
+            http: (0..3).map(|_| free_port()).collect(),
+            plain: plain(),
+        };
+        for node in 1..=3 {
+            let peers: Vec<String> = (1..=3)
+                .map(|peer| format!("{peer}=127.0.0.1:{}", cluster.grpc[peer - 1]))
+                .collect();
+            let mut args = vec!["core".to_owned(), "--node-id".to_owned(), node.to_string()];
+            for (flag, value) in [
+                ("--grpc", format!("127.0.0.1:{}", cluster.grpc[node - 1])),
+                ("--http", format!("127.0.0.1:{}", cluster.http[node - 1])),
+                ("--peers", peers.join(",")),
+                (
+                    "--data-dir",
+                    cluster
+                        .certificates
+                        .path(&format!("data{node}"))
+                        .display()
+                        .to_string(),
+                ),
+            ] {
+                args.extend([flag.to_owned(), value]);
+            }
+            args.extend(cluster.certificates.flags("core"));
+            args.extend(more.iter().map(|more| (*more).to_owned()));
+            cluster.spawn(&args);
+        }
+        let nobody = cluster.certificates.credentials(None);
+        for node in 1..=3 {
+            let url = cluster.operator(node, "/readyz");
+            until("a node", async || {
+                let answer = send_to_node(&nobody, Method::GET, &url, None).await?;
+                (answer.0 == 200).then_some(())
+            })
+            .await;
+        }
+        cluster
+    }
+
+    pub fn cores(&self) -> String {
+        let cores = self.grpc.iter().map(|port| format!("127.0.0.1:{port}"));
+        cores.collect::<Vec<_>>().join(",")
+    }
+
+    pub fn grpc(&self, node: usize) -> String {
+        format!("127.0.0.1:{}", self.grpc[node - 1])
+    }
+
+    /// A URL on the operator port of a node.
+    pub fn operator(&self, node: usize, path: &str) -> String {
+        format!("https://127.0.0.1:{}{path}", self.http[node - 1])
+    }
+
+    /// Starts a sidecar. Returns its URL once it answers.
+    pub async fn sidecar(&mut self, flags: &[String]) -> String {
+        let http = format!("127.0.0.1:{}", free_port());
+        let mut args: Vec<String> = ["sidecar", "--core", &self.cores(), "--http", &http]
+            .map(str::to_owned)
+            .into();
+        args.extend_from_slice(flags);
+        self.spawn(&args);
+        let url = format!("http://{http}");
+        until("a sidecar", async || {
+            self.plain.get(format!("{url}/livez")).send().await.ok()
+        })
+        .await;
+        url
+    }
+
+    /// Starts a sidecar with a certificate. Returns its URL once it has a session.
+    pub async fn certified(&mut self, file: &str) -> String {
+        let url = self.sidecar(&self.certificates.flags(file)).await;
+        until("a session", async || self.session(&url).await).await;
+        url
+    }
+
+    /// The session id of a sidecar, if it has one.
+    pub async fn session(&self, url: &str) -> Option<u64> {
+        let (_, mode) = self.request(Method::GET, url, "/v1/mode", None).await;
+        mode["sessions"][0]["session"].as_u64()
+    }
+
+    /// Sends a request to a sidecar. Returns the status and the body.
+    pub async fn request(
+        &self,
+        method: Method,
+        url: &str,
+        path: &str,
+        body: Option<Value>,
+    ) -> (u16, Value) {
+        send(&self.plain, method, &format!("{url}{path}"), body).await
+    }
+
+    /// Claims a lock.
+    pub async fn claim(&self, url: &str, id: &str, lock: &str) -> (u16, Value) {
+        let body = json!({ "lock": lock, "wait_ms": 5_000 });
+        let path = format!("/v1/claims/{id}");
+        self.request(Method::PUT, url, &path, Some(body)).await
+    }
+
+    /// Releases a claim.
+    pub async fn release(&self, url: &str, id: &str) -> u16 {
+        let path = format!("/v1/claims/{id}");
+        self.request(Method::DELETE, url, &path, None).await.0
+    }
+
+    /// Kills the leader and starts it again, so that all its streams are opened again.
+    pub async fn restart_leader(&mut self) {
+        let probe = self
+            .certificates
+            .credentials_trusting("watcher", "next-ca.pem");
+        let leader = until("a leader", async || {
+            for node in 1..=3 {
+                let url = self.operator(node, "/metrics");
+                let (_, metrics) = send_to_node(&probe, Method::GET, &url, None).await?;
+                if metrics.contains("sidelock_raft_serving 1\n") {
+                    return Some(node);
+                }
+            }
+            None
+        })
+        .await;
+        let child = &mut self.children[leader - 1];
+        child.kill().expect("the process is ours");
+        child.wait().expect("the process is ours");
+        let args = self.args[leader - 1].clone();
+        self.children[leader - 1] = self.start_process(leader - 1, &args);
+    }
+
+    /// Kills the process that was started last.
+    pub fn end_last(&mut self) {
+        self.args.pop();
+        let mut child = self.children.pop().expect("one was started");
+        child.kill().expect("the process is ours");
+        child.wait().expect("the process is ours");
+    }
+
+    fn spawn(&mut self, args: &[String]) {
+        let child = self.start_process(self.children.len(), args);
+        self.children.push(child);
+        self.args.push(args.to_vec());
+    }
+
+    fn start_process(&self, number: usize, args: &[String]) -> Child {
+        let log = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.certificates.path(&format!("{number}.log")))
+            .expect("a log");
+        Command::new(env!("CARGO_BIN_EXE_sidelock"))
+            .args(args)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn()
+            .expect("the binary that cargo built can be started")
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for child in &mut self.children {
+            // It may have ended by itself.
+            child.kill().ok();
+            child.wait().ok();
+        }
+        for number in 0..self.children.len() {
+            panics::none_in(&self.certificates.path(&format!("{number}.log")));
+        }
+        if std::thread::panicking() {
+            for number in 0..self.children.len() {
+                let log = fs::read_to_string(self.certificates.path(&format!("{number}.log")));
+                let log = log.unwrap_or_default();
+                let lines: Vec<&str> = log.lines().rev().take(8).collect();
+                eprintln!("-- process {number}\n{}", lines.join("\n"));
+            }
+        }
+    }
+}
+
+/// An HTTP client for sidecars.
+pub fn plain() -> reqwest::Client {
+    let builder = sidelock_tls::http_client::plaintext().timeout(WAIT_MAX);
+    builder.build().expect("a client")
+}
+
+/// Sends a request to a sidecar. Returns the status and the body.
+pub async fn send(
+    client: &reqwest::Client,
+    method: Method,
+    url: &str,
+    body: Option<Value>,
+) -> (u16, Value) {
+    let request = client.request(method, url);
+    let request = match body {
+        Some(body) => request.json(&body),
+        None => request,
+    };
+    let answer = request.send().await.expect("an answer");
+    let status = answer.status().as_u16();
+    (status, answer.json().await.unwrap_or_default())
+}
+
+/// Sends a request to a node over TLS. Returns the status and the text, or `None` without a response.
+pub async fn send_to_node(
+    credentials: &Credentials,
+    method: Method,
+    url: &str,
+    body: Option<Value>,
+) -> Option<(u16, String)> {
+    let builder = http_client::with_credentials(credentials).expect("valid credentials");
+    let client = builder
+        .timeout(WAIT_MAX)
+        .referer(false)
+        .build()
+        .expect("a client");
+    let mut request = client
+        .request(method, url)
+        .header("accept", "application/json");
+    if let Some(body) = body {
+        request = request.json(&body);
+    }
+    let response = request.send().await.ok()?;
+    Some((response.status().as_u16(), response.text().await.ok()?))
+}
+
+/// Repeats `look` until it returns a value.
+pub async fn until<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> T {
+    let looking = async {
+        loop {
+            if let Some(seen) = look().await {
+                return seen;
+            }
+            // Other processes offer no event to wait for.
+            tokio::time::sleep(Duration::from_millis(30)).await;
+        }
+    };
+    let seen = tokio::time::timeout(WAIT_MAX, looking).await;
+    seen.unwrap_or_else(|_| panic!("{what} did not come"))
+}

@@ -1,0 +1,11 @@
+//! Real processes with right, wrong and missing certificates.
+
+mod cluster;
+mod consents;
+mod identity;
+mod issuer;
+mod operators;
+mod reach;
+mod rotation;
+mod rules;
+mod tokens;

@@ -1,0 +1,112 @@
+//! Certificates and authorities are replaced under load.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use sidelock::tls::certificate_authority::CertificateAuthority;
+
+use reqwest::Method;
+
+use crate::cluster::{Certificates, Cluster, plain, send_to_node, until};
+
+const SHOP: &str = "spiffe://example.org/ns/shop/sa/till";
+
+/// Waits until all nodes have reloaded their files and accept this certificate.
+async fn nodes_trust(cluster: &Cluster, file: &str) {
+    for node in 1..=3 {
+        let url = cluster.operator(node, "/v1/cluster");
+        until("a node that trusts", async || {
+            // New credentials, so that each attempt has a handshake of its own.
+            let credentials = cluster.certificates.credentials(Some(file));
+            let answer = send_to_node(&credentials, Method::GET, &url, None).await?;
+            (answer.0 == 200).then_some(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
+    let certificates = Certificates::new();
+    certificates.issue(&certificates.authority, "till", SHOP);
+    // The sidecar's own file never changes. It learns new authorities over its stream.
+    std::fs::copy(
+        certificates.path("ca.pem"),
+        certificates.path("first-ca.pem"),
+    )
+    .expect("copied");
+    let mut cluster = Cluster::start(certificates, &[]).await;
+    let mut flags = cluster.certificates.flags("till");
+    let last = flags.last_mut().expect("--tls-ca");
+    *last = cluster
+        .certificates
+        .path("first-ca.pem")
+        .display()
+        .to_string();
+    let url = cluster.sidecar(&flags).await;
+    until("a session", async || cluster.session(&url).await).await;
+
+    let next = CertificateAuthority::new("next", 1).expect("an authority");
+    let (stop, done) = (
+        Arc::new(AtomicBool::new(false)),
+        Arc::new(AtomicU32::new(0)),
+    );
+    let load = tokio::spawn(load(url.clone(), Arc::clone(&stop), Arc::clone(&done)));
+
+    // Trust both authorities, then issue certificates with the new one, then remove the old one.
+    cluster.certificates.issue(&next, "watcher", "watcher");
+    cluster
+        .certificates
+        .trust(&[&cluster.certificates.authority, &next]);
+    nodes_trust(&cluster, "watcher").await;
+    cluster.certificates.core(&next);
+    cluster.certificates.issue(&next, "till", SHOP);
+    let fresh = cluster.certificates.path("next-ca.pem");
+    std::fs::write(&fresh, &next.pem).expect("written");
+    until("nodes with new certificates", async || {
+        let own = cluster
+            .certificates
+            .credentials_trusting("watcher", "next-ca.pem");
+        for node in 1..=3 {
+            let url = cluster.operator(node, "/readyz");
+            send_to_node(&own, Method::GET, &url, None).await?;
+        }
+        Some(())
+    })
+    .await;
+    cluster.certificates.trust(&[&next]);
+    // The sidecar has to open a new stream. It trusts the new authority although its file does not contain it.
+    let before = done.load(Ordering::Relaxed);
+    cluster.restart_leader().await;
+    until("claims over new streams", async || {
+        (done.load(Ordering::Relaxed) > (before + 50).max(100)).then_some(())
+    })
+    .await;
+    stop.store(true, Ordering::Relaxed);
+    load.await.expect("no claim has failed");
+    assert!(done.load(Ordering::Relaxed) > 100);
+}
+
+/// Claims and releases locks without a pause. Every claim must be granted.
+async fn load(url: String, stop: Arc<AtomicBool>, done: Arc<AtomicU32>) {
+    let client = plain();
+    let mut number = 0;
+    while !stop.load(Ordering::Relaxed) {
+        number += 1;
+        let claim = format!("{url}/v1/claims/load-{number}");
+        // A new lock each time, so that no delegation can answer.
+        let body = serde_json::json!({ "lock": format!("load/{number}"), "wait_ms": 10_000 });
+        let put = client
+            .put(&claim)
+            .json(&body)
+            .send()
+            .await
+            .expect("an answer");
+        assert_eq!(put.status().as_u16(), 201, "{:?}", put.text().await);
+        let delete = client.delete(&claim).send().await.expect("an answer");
+        assert_eq!(delete.status().as_u16(), 204);
+        done.fetch_add(1, Ordering::Relaxed);
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+}

@@ -1,0 +1,115 @@
+"""Opens the web page in Chromium, reads what it shows, and fails if the page misbehaves."""
+
+import contextlib
+import os
+import re
+import time
+
+TIMEOUT_SECONDS = 20.0  # for the page to show the current data of the API
+
+# Chromium logs each refused request as an error. Checks cause this one on purpose.
+EXPECTED_ERROR = re.compile(r"Failed to load resource: .*403 \(Forbidden\)")
+
+RECORD_POLICY_VIOLATIONS = """
+window.violations = [];
+document.addEventListener('securitypolicyviolation',
+  (event) => window.violations.push(`${event.violatedDirective}: ${event.blockedURI}`));
+"""
+
+READ_ROWS = """
+(table) => [...table.querySelectorAll('tbody tr')].map((row) => [...row.cells].map((cell) => {
+  const data = cell.querySelector('data');
+  const id = cell.querySelector('[data-id]');
+  return data ? Number(data.value) : id ? id.dataset.id : cell.textContent;
+}))
+"""
+
+
+@contextlib.contextmanager
+def launch_chromium(playwright):
+    """Starts the Chromium of the operating system, without a window."""
+    # Chromium's sandbox does not work for root.
+    arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
+    browser = playwright.chromium.launch(executable_path="/usr/bin/chromium", headless=True, args=arguments)
+    try:
+        yield browser
+    finally:
+        browser.close()
+
+
+class UiPage:
+    """The web page of one node or sidecar, in a browser session of its own."""
+
+    def __init__(self, browser, address, fragment="", server_stops=False, **context):
+        self.origin = f"http://{address}"
+        self.server_stops = server_stops  # then failed requests in the console are expected
+        self.context = browser.new_context(viewport={"width": 1440, "height": 1000}, **context)
+        self.context.add_init_script(RECORD_POLICY_VIOLATIONS)
+        self.page = self.context.new_page()
+        self.requests, self.errors = [], []
+        self.page.on("request", lambda request: self.requests.append(request.url))
+        self.page.on("console", lambda message: message.type == "error" and self.errors.append(message.text))
+        self.page.on("pageerror", lambda error: self.errors.append(str(error)))
+        self.page.goto(f"{self.origin}/ui{fragment}")
+        wait_until_equal("live", lambda: self.text("#connection"))
+
+    def text(self, selector):
+        return self.page.locator(selector).inner_text()
+
+    def fragment(self):
+        """Asks the page. Playwright's `page.url` is a copy, which can lag behind a click."""
+        return self.page.evaluate("location.hash")
+
+    def rows(self, selector):
+        """Returns the rows of a table. Numbers are exact and ids complete, even if the page shortens them."""
+        return self.page.eval_on_selector(f"{selector} table", READ_ROWS)
+
+    def graph_edges(self, selector):
+        """Returns the edges of a graph as (from, to, kind)."""
+        edges = self.page.eval_on_selector_all(
+            f"{selector} .edge", "(edges) => edges.map(({dataset: edge}) => [edge.from, edge.to, edge.kind])"
+        )
+        return sorted(map(tuple, edges))
+
+    def select_lock(self, lock):
+        """Selects a lock with the search field."""
+        self.page.locator("#lock-name").fill(lock)
+        self.page.locator("#search button").click()
+        wait_until_equal(f"Lock {lock}", lambda: self.text("#lock-title"))
+
+    def close(self):
+        """Closes the page. Fails if the page broke its security policy, called other servers, or logged errors."""
+        violations = self.page.evaluate("window.violations")
+        self.context.close()
+        assert not violations, f"violations of the content security policy: {violations}"
+        foreign = [url for url in self.requests if not url.startswith((f"{self.origin}/", "data:"))]
+        assert not foreign, f"requests to other servers: {foreign}"
+        errors = [error for error in self.errors if not EXPECTED_ERROR.search(error)]
+        assert self.server_stops or not errors, f"errors in the console: {errors}"
+
+
+@contextlib.contextmanager
+def open_page(*arguments, **keywords):
+    ui = UiPage(*arguments, **keywords)
+    try:
+        yield ui
+    except BaseException:
+        ui.context.close()
+        raise
+    ui.close()
+
+
+def wait_until_equal(expected, actual):
+    """Waits until `actual()` returns `expected`, which can also be a function if the value changes over time."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    read_expected = expected if callable(expected) else lambda: expected
+    before = read_expected()
+    while True:
+        value = actual()
+        after = read_expected()
+        # The expected value may have changed while the page was read.
+        if value in (before, after):
+            return
+        assert time.monotonic() < deadline, f"the page shows\n  {value}\nbut expected is\n  {after}"
+        before = after
+        time.sleep(0.1)

@@ -1,0 +1,245 @@
+"""Checks of the timeline, with the fleet of incident.py."""
+
+import concurrent.futures
+import contextlib
+import http.client
+import functools
+import json
+import re
+import subprocess
+import types
+import urllib.parse
+
+from browser import open_page, wait_until_equal
+from checks import check, replay_of_backup
+from demo_cluster import call, demo, lock_path, read
+from incident import CART, CART_GRANTS, ORDER, REFUSED_TRIES, STOCK, TRACE_URL
+from workload import hold
+
+# On a slow machine, the incident leaves the last five minutes.
+ALL = "#last=1h"
+ORDER_LANES = {
+    "billing · month-end": ["break", "cycle", "hold", "wait"],
+    "checkout": ["hold", "wait"],
+    "shipping": ["hold", "timeout", "wait"],
+}
+READ_LANES = """
+(groups) => Object.fromEntries(groups.map((group) => [group.dataset.key, Object.fromEntries(
+  [...group.querySelectorAll('.lane')].map((lane) => [
+    lane.querySelector('.lane-name span').textContent,
+    [...new Set([...lane.querySelectorAll('.bar, .mark')].map((shape) => shape.classList[1]))].sort(),
+  ]))]))
+"""
+# Updates replace the bars, so they are found and measured in one step.
+READ_CENTER = """
+([lock, name, kind]) => {
+  const lane = document.querySelector(`[data-key="${lock}"] .lane[data-key^="${name}"]`);
+  lane.scrollIntoView({block: 'nearest'});
+  const box = lane.querySelector(`.bar.${kind}`).getBoundingClientRect();
+  return [box.x + box.width / 2, box.y + box.height / 2];
+}
+"""
+
+
+def lanes(ui):
+    """The kinds of bars and marks, by lock and lane."""
+    return ui.page.eval_on_selector_all(".lock-group", READ_LANES)
+
+
+def ranking(ui):
+    return ui.page.eval_on_selector_all(
+        "#timeline-ranking button", "(all) => all.map(({children: it}) => [it[0].textContent, Number(it[1].value), it[3].textContent])")
+
+
+def click_bar(ui, lock, name, kind):
+    wait_until_equal(True, lambda: kind in lanes(ui).get(lock, {}).get(name, []))
+    # A selection stops the time, so that the bar does not move away from the pointer.
+    ui.page.locator("#timeline-lanes").press("ArrowRight")
+    ui.page.keyboard.press("Escape")
+    ui.page.mouse.click(*ui.page.evaluate(READ_CENTER, [lock, name, kind]))
+
+
+def url_state(ui):
+    return dict(urllib.parse.parse_qsl(ui.fragment().removeprefix("#")))
+
+
+def run_command(env, *arguments):
+    return subprocess.run([env.incident().fleet.binary, *arguments], capture_output=True, text=True, check=False)
+
+
+@check
+def timeline_shows_all_kinds_of_claims_in_a_fleet(env):
+    incident = env.incident()
+    colors = set()
+    for scheme in ("light", "dark"):
+        with open_page(env.browser, incident.a.http, ALL, color_scheme=scheme) as ui:
+            wait_until_equal(ORDER_LANES, lambda: lanes(ui).get(ORDER))
+            wait_until_equal({"restock": ["expiry", "hold", "tries"], "shipping": ["hold"]}, lambda: lanes(ui).get(STOCK))
+            wait_until_equal({"checkout": ["hold"], "pod-b": ["counted"]}, lambda: lanes(ui).get(CART))
+            assert f"{REFUSED_TRIES} refused tries" in {name: text for name, _, text in ranking(ui)}["shipping"], ranking(ui)
+            colors.add(ui.page.evaluate("getComputedStyle(document.querySelector('.bar.hold')).fill"))
+    assert len(colors) == 2, colors
+    records = incident.a.read(f"{lock_path(CART)}/history?limit=1000")["items"]
+    assert sum(it.get("unlisted_grants", 1) for it in records if it["event"] == "ended") == CART_GRANTS, records
+    with open_page(env.browser, incident.fleet.first_node.http, ALL) as ui:
+        wait_until_equal("Not shown: the locks of cluster eu.", lambda: ui.text("#timeline-status"))
+
+
+@check
+def selected_wait_names_its_blocker_and_can_be_shared(env):
+    incident = env.incident()
+    wait = incident.long_wait
+    with open_page(env.browser, incident.b.http, f"{ALL}&lock={ORDER}") as ui:
+        click_bar(ui, ORDER, "checkout", "wait")
+        waiter, blocker, *_ = rows = ui.rows("#timeline-details")
+        assert waiter[:3] == ["Waiter", "checkout", wait["waited_ms"]], (waiter, wait)
+        assert blocker[:2] == ["Blocked by", "billing · month-end"], blocker
+        assert blocker[5] == "invoices.py[4242] MainThread at invoices.py:88", blocker
+        assert ui.page.locator(".lane[data-key^=billing] .bar.hold.related").count() == 1
+        # The second waiter adds to what the blocker has caused.
+        assert {name: ms for name, ms, _ in ranking(ui)}["billing · month-end"] > blocker[2], ranking(ui)
+        assert ranking(ui) == sorted(ranking(ui), key=lambda row: -row[1])
+        records = incident.a.read(f"{lock_path(ORDER)}/history")["items"]
+        record = next(it for it in records if it["claim_id"] == wait["claim_id"])
+        assert ui.page.locator("#timeline-details a").first.get_attribute("href") == TRACE_URL.format(**record)
+        wait_until_equal(True, lambda: record["time"].replace("T", " ").removesuffix("Z") in ui.text("#lock-history"))
+        waited = re.fullmatch(f"checkout (waited .+) for {ORDER}, then got it.", ui.text("#timeline-sentence"))[1]
+        lines = run_command(env, "history", ORDER, "--url", f"http://{incident.a.http}").stdout
+        assert f"checkout ({wait['claim_id']}) on pod-b  released, {waited}," in lines, lines
+        fragment = ui.fragment()
+    with open_page(env.browser, incident.a.http, fragment) as ui:
+        wait_until_equal(rows, lambda: ui.rows("#timeline-details"))
+
+
+@check
+def timeline_zooms_and_filters(env):
+    with open_page(env.browser, env.incident().a.http, ALL) as ui:
+        wait_until_equal(True, lambda: STOCK in lanes(ui))
+        ui.page.locator("#timeline-prefix").fill("orders/")
+        ui.page.keyboard.press("Enter")
+        wait_until_equal([ORDER], lambda: list(lanes(ui)))
+        click_bar(ui, ORDER, "checkout", "wait")
+        whole = url_state(ui)
+        x, y = ui.page.evaluate(READ_CENTER, [ORDER, "checkout", "wait"])
+        ui.page.mouse.down()
+        ui.page.mouse.move(x + 20, y)
+        ui.page.mouse.up()
+        zoomed = url_state(ui)
+        assert whole["from"] < zoomed["from"] < zoomed["to"] < whole["to"], (whole, zoomed)
+        ui.page.locator("#timeline-out").click()
+        assert url_state(ui)["from"] < zoomed["from"]
+        ui.page.go_back()
+        wait_until_equal(zoomed, lambda: url_state(ui))
+        ui.page.locator("#timeline-now").click()
+        wait_until_equal({ORDER: ORDER_LANES}, lambda: lanes(ui))
+        assert ui.page.locator("#timeline-period").input_value() == "1h"
+
+
+@check
+def holder_is_named_with_process_and_call_site(env):
+    sidecar = env.incident().a.http
+    app = {"service": "<b>mail</b>", "program": "send.py", "pid": 7, "thread": "Task-3", "call_site": "send.py:12"}
+    with open_page(env.browser, sidecar, "#lock=outbox") as ui:
+        hold(sidecar, "c-1", "outbox", owner="digest", app=app)
+        wait_until_equal({"outbox": {"<b>mail</b> · digest": ["hold"]}}, lambda: lanes(ui))
+        wait_until_equal(True, lambda: "<b>mail</b> · digest c-1\tpod-a\tsend.py[7] Task-3 at send.py:12" in ui.text("#lock-holders"))
+    why = " ".join(run_command(env, "locks", "why", "outbox", "--url", f"http://{sidecar}").stdout.split())
+    assert why.startswith("outbox: held by digest of <b>mail</b> (c-1) on pod-a"), why
+    assert "digest <b>mail</b> c-1 pod-a send.py[7] Task-3 send.py:12" in why and "TIME REVISION" in why, why
+
+
+@check
+def invalid_trace_url_is_refused(env):
+    for url, cause in (("javascript:show('{trace_id}')", "http://"), ("https://traces.example.com/", "must contain")):
+        done = run_command(env, "replay", "no-such-file", "--trace-url", url)
+        assert done.returncode == 64 and cause in done.stderr, done
+
+
+@check
+def timeline_follows_a_replay(env):
+    incident = env.incident()
+    source = types.SimpleNamespace(cluster=env.cluster, leader=incident.fleet.first_node.http)
+    with replay_of_backup(source) as address, open_page(env.browser, address, f"#lock={ORDER}") as ui:
+        wait_until_equal(ORDER_LANES["billing · month-end"], lambda: lanes(ui).get(ORDER, {}).get("billing · month-end"))
+        ui.page.locator("#replay-revision").press("Home")
+        wait_until_equal({}, lambda: lanes(ui))
+        ui.page.locator("#replay-next").click()
+        wait_until_equal({ORDER: {"checkout": ["hold"]}}, lambda: lanes(ui))
+
+
+@check
+def timeline_stays_usable_with_a_full_history(env):
+    incident = env.incident()
+
+    def is_done(connection, *request):
+        connection.request(*request, {"content-type": "application/json"})
+        response = connection.getresponse()
+        answer = response.read()
+        # A busy machine can make the sidecar shed load.
+        assert response.status < 300 or response.status in (429, 503), answer
+        return response.status < 300
+
+    def work(worker):
+        sidecar = (incident.a, incident.b)[worker % 2]
+        body = {"lock": f"load/{worker // 4}", "wait_ms": 60_000, "ttl_ms": 60_000, "durable": True,
+                "app": {"service": f"worker-{worker % 4}"}}
+        with contextlib.closing(http.client.HTTPConnection(sidecar.http, timeout=90)) as connection:
+            for number in range(56):
+                for method, text in (("PUT", json.dumps(body)), ("DELETE", None)):
+                    path = f"/v1/claims/load-of-worker-{worker}-number-{number}"
+                    wait_until_equal(True, functools.partial(is_done, connection, method, path, text))
+
+    # A claim has two records, and a third if it waits, as nearly all do: some 10,700.
+    with concurrent.futures.ThreadPoolExecutor(64) as pool:
+        list(pool.map(work, range(64)))
+    with open_page(env.browser, incident.a.http, f"{ALL}&prefix=load/") as ui:
+        wait_until_equal(12, lambda: len(lanes(ui)))
+        assert len({url for url in ui.requests if "source=table" in url and "cluster=" not in url}) >= 8, ui.requests
+        assert ui.page.locator("#timeline *").count() < 2_500
+        ui.page.locator("#timeline-ranking button").first.click()
+        assert " held load/" in ui.text("#timeline-sentence")
+
+
+@check
+def panels_name_the_right_that_they_lack(env):
+    fleet = env.incident().fleet
+    directory, grpc, api = fleet.directory, fleet.new_address(), fleet.new_address()
+    run_command(env, "certs", "--out", directory).check_returncode()
+    with open(f"{directory}/rules.yaml", "w") as file:
+        json.dump({"rules": [{"identities": ["sidecar"], "prefixes": ["shop/"], "may": ["read", "claim"]}]}, file)
+
+    def start(name, *arguments):
+        fleet.start_process(name, [name, *arguments, "--tls-ca", f"{directory}/ca.pem",
+                                   "--tls-cert", f"{directory}/{name}.pem", "--tls-key", f"{directory}/{name}-key.pem"])
+
+    start("core", "--node-id", "1", "--data-dir", f"{directory}/secure", "--grpc", grpc, "--http", fleet.new_address(),
+          "--peers", f"1={grpc}", "--rules", f"{directory}/rules.yaml")
+    start("sidecar", "--core", grpc, "--http", api)
+    demo.wait_for("the sidecar with TLS", lambda: demo.get(api, f"{lock_path('shop/1')}?consistency=linearizable"))
+    hold(api, "c-1", "shop/1", wait_ms=30_000)
+    with open_page(env.browser, api) as ui:
+        for panel in ("sessions", "deadlocks", "lock-order", "contention", "wait-graph"):
+            wait_until_equal(True, lambda panel=panel: "needs the right to read all locks" in ui.text(f"#{panel}"))
+        assert "No recent deadlocks" not in ui.text("#deadlocks")
+        wait_until_equal(["shop/1"], lambda: list(lanes(ui)))
+        ui.select_lock("bank/1")
+        _, problem = call(api, "GET", "/v1/history?prefix=bank/1")
+        assert problem["code"] == "forbidden", problem
+        wait_until_equal(f"{problem['title']}: {problem['detail']}.", lambda: ui.text("#timeline-status"))
+        wait_until_equal(False, ui.page.locator("#lock-holders").is_visible)
+
+
+@check
+def nodes_agree_on_times_after_one_has_lagged(env):
+    def times(address):
+        return [it.get("time") for it in read(address, f"{lock_path('late')}/history?consistency=cached")["items"]]
+
+    leader = env.cluster.leader()
+    number, node = next(it for it in env.cluster.cores.items() if it[0] != leader)
+    node.kill()
+    hold(env.sidecar_2, "late-1", "late", wait_ms=30_000)
+    node.start()
+    demo.wait_for("the node", lambda: demo.get(env.cluster.core_http[number], "/readyz"))
+    [time] = times(env.sidecar_2)
+    assert time is not None
+    wait_until_equal([time], lambda: times(env.cluster.core_http[number]))

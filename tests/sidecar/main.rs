@@ -1,8 +1,0 @@
-//! Sidecars with a real node, and a proxy between them that can interrupt the connection.
-
-mod claims;
-mod cuts;
-mod cycles;
-mod restored;
-mod test_cluster;
-mod wrong_replies;

@@ -1,0 +1,99 @@
+//! Simulates a whole cluster under faults. Nodes and sidecars run the real code: openraft, log, lock table, timers,
+//! streams and lock manager. Network, disks and clocks are simulated.
+//!
+//! A run is deterministic: all random numbers come from its seed, and nothing uses real time, sockets or threads. The
+//! only real files are snapshots.
+
+mod apps;
+pub mod coverage;
+mod disk;
+mod durable_apps;
+mod faults;
+mod fleet;
+use sidelock_testkit::sidecar::guarded;
+mod invariants;
+mod network;
+mod node;
+mod pod;
+mod raft_network;
+use sidelock_testkit::sidecar::random_claims;
+mod randomness;
+mod recovery;
+mod restored;
+mod run;
+use sidelock_testkit::sidecar::settings;
+use sidelock_testkit::sidecar::trace;
+mod world;
+
+use rand::Rng;
+
+use coverage::Coverage;
+use faults::FAULTS;
+use fleet::FleetWorld;
+use world::{STEP_US, World};
+
+/// Duration of the phase with faults, in microseconds.
+const FAULT_PHASE_US: u64 = 40_000_000;
+
+/// Average time in microseconds after which the apps may become busy or quiet.
+const ACTIVITY_CHANGE_US: u64 = 3_000_000;
+
+/// Average time between two requests about durable claims, in microseconds.
+const DURABLE_REQUEST_INTERVAL_US: u64 = 300_000;
+
+/// Average time between two faults, in microseconds.
+const FAULT_INTERVAL_US: u64 = 1_500_000;
+
+pub fn fault_names() -> Vec<&'static str> {
+    FAULTS.iter().map(|(name, _)| *name).collect()
+}
+
+/// Runs the simulation for one seed. Returns the coverage, the number of messages, and a digest of all messages. Panics
+/// with the simulated time if an invariant is broken.
+///
+/// This must be the first run of the process, in a new thread (see [`randomness::seed`]).
+pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
+    randomness::seed(seed);
+    let nodes = if seed % 3 == 2 { 5 } else { 3 };
+    let mut world = World::new("simulated", nodes, seed);
+    world.form_cluster();
+    let end = world.now_us + FAULT_PHASE_US;
+    let mut quiet = false;
+    while world.now_us < end {
+        if world.rng.random_range(0..ACTIVITY_CHANGE_US / STEP_US) == 0 {
+            quiet = world.rng.random_bool(0.5);
+        }
+        // Quiet apps make so few claims that leases expire in between.
+        let actions = match quiet {
+            true => u32::from(world.rng.random_range(0..30) == 0),
+            false => world.rng.random_range(0..3),
+        };
+        for _ in 0..actions {
+            world.claim_or_release();
+        }
+        if world.rng.random_range(0..FAULT_INTERVAL_US / STEP_US) == 0 {
+            world.inject_fault();
+        }
+        if world
+            .rng
+            .random_range(0..DURABLE_REQUEST_INTERVAL_US / STEP_US)
+            == 0
+        {
+            world.request_durable_claim();
+        }
+        world.write_backup();
+        world.restart_nodes();
+        world.step();
+    }
+    world.check_recovery();
+    world.coverage.add("runs", 1);
+    (world.coverage(), world.trace.sum())
+}
+
+/// As [`run_seed`], for several clusters that share one namespace.
+pub fn run_fleet_seed(seed: u64) -> (Coverage, (u64, u64)) {
+    randomness::seed(seed);
+    let mut fleet = FleetWorld::new(seed);
+    fleet.run();
+    (fleet.coverage(), fleet.trace())
+}

@@ -1,0 +1,145 @@
+//! Runs many seeds on all processors. Each seed has a process of its own, so that it gives the same result alone.
+//! SIDELOCK_SEED is the first seed, SIDELOCK_SEEDS their number. `make sim` runs more seeds than the tests.
+
+use std::process::Command;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use sidelock::platform::clock::{BootClock, Clock};
+
+use crate::coverage::Coverage;
+use crate::{fault_names, run_fleet_seed, run_seed};
+
+const SEEDS: u64 = 24;
+/// Several clusters take as much longer.
+const FLEET_SEEDS: u64 = 8;
+/// With this many runs, every fault and every expected event must have happened.
+const RUNS_FOR_FULL_COVERAGE: u64 = 200;
+const PROGRESS_EVERY: u64 = 250;
+/// The start of the line with a seed's coverage.
+const COVERAGE_PREFIX: &str = "coverage:";
+
+fn number_from_env(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+/// Runs the seed of this process.
+#[test]
+fn one_seed() {
+    run_one(run_seed);
+}
+
+#[test]
+fn one_fleet_seed() {
+    run_one(run_fleet_seed);
+}
+
+fn run_one(run: fn(u64) -> (Coverage, (u64, u64))) {
+    let seed = number_from_env("SIDELOCK_SEED", 0);
+    let result = std::thread::spawn(move || run(seed)).join();
+    let (coverage, (frames, digest)) = result.expect("all invariants hold");
+    assert!(frames > 1_000, "the run had only {frames} frames");
+    println!("\n{COVERAGE_PREFIX}{coverage} frames={frames} digest:{digest:x}");
+}
+
+/// Runs a seed with one of the two tests above in a new process. Returns the line with its coverage, or the whole output if it failed.
+fn run_in_new_process(test: &str, seed: u64) -> Result<String, String> {
+    let program = std::env::current_exe().expect("this program has a path");
+    let output = Command::new(program)
+        .args(["--exact", &format!("run::{test}"), "--nocapture"])
+        .env("SIDELOCK_SEED", seed.to_string())
+        .output()
+        .expect("this program can be run");
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let line = stdout
+        .lines()
+        .find_map(|line| line.strip_prefix(COVERAGE_PREFIX));
+    match line {
+        Some(line) if output.status.success() => Ok(line.to_owned()),
+        Some(_) | None => Err(stdout + &String::from_utf8_lossy(&output.stderr)),
+    }
+}
+
+#[test]
+fn a_cluster_under_faults_keeps_every_guarantee() {
+    let seeds = number_from_env("SIDELOCK_SEEDS", SEEDS);
+    let coverage = run_seeds("one_seed", seeds);
+    if seeds >= RUNS_FOR_FULL_COVERAGE {
+        let missing = coverage.missing(&fault_names());
+        assert!(missing.is_empty(), "missing events: {missing:?}");
+    }
+}
+
+#[test]
+fn a_fleet_under_faults_keeps_every_guarantee() {
+    let seeds = number_from_env("SIDELOCK_FLEET_SEEDS", FLEET_SEEDS);
+    let coverage = run_seeds("one_fleet_seed", seeds);
+    if seeds >= RUNS_FOR_FULL_COVERAGE {
+        let missing = coverage.missing_in_fleet();
+        assert!(missing.is_empty(), "missing events: {missing:?}");
+    }
+}
+
+/// Runs this many seeds on all processors. Returns what has happened.
+fn run_seeds(test: &str, seeds: u64) -> Coverage {
+    let first = number_from_env("SIDELOCK_SEED", 0);
+    let next = AtomicU64::new(first);
+    let total = Mutex::new(Coverage::default());
+    let failed = Mutex::new(None);
+    let started = BootClock.now();
+    let run_seeds = || {
+        while failed.lock().expect("no panic").is_none()
+            && let seed = next.fetch_add(1, Ordering::Relaxed)
+            && seed < first + seeds
+        {
+            match run_in_new_process(test, seed) {
+                Ok(line) => {
+                    let coverage = Coverage::parse(&line);
+                    let mut total = total.lock().expect("no panic");
+                    total.add("idle", coverage.is_idle().into());
+                    total.merge(&coverage);
+                    let done = total.count("runs");
+                    if done.is_multiple_of(PROGRESS_EVERY) {
+                        let minutes = BootClock.now().since(started).as_secs_f64() / 60.0;
+                        println!(
+                            "{done} of {seeds} seeds, {:.0} a minute",
+                            done as f64 / minutes
+                        );
+                    }
+                }
+                Err(output) => *failed.lock().expect("no panic") = Some((seed, output)),
+            }
+        }
+    };
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        for _ in 0..processors {
+            scope.spawn(run_seeds);
+        }
+    });
+    if let Some((seed, output)) = failed.into_inner().expect("no panic") {
+        panic!(
+            "seed {seed}: {output}\nreplay: SIDELOCK_SEED={seed} cargo test -p sidelock-quorum {test}"
+        );
+    }
+    let coverage = total.into_inner().expect("no panic");
+    println!("{seeds} seeds from {first}:{coverage}");
+    let idle = coverage.count("idle");
+    assert!(
+        idle <= seeds / 10,
+        "{idle} of {seeds} runs had too few events"
+    );
+    coverage
+}
+
+#[test]
+fn the_same_seed_gives_the_same_messages() {
+    for seed in [1, 2, 7] {
+        let run = || run_in_new_process("one_seed", seed);
+        let (first, second) = (run(), run());
+        assert!(first.is_ok(), "{first:?}");
+        assert_eq!(first, second, "seed {seed}");
+    }
+    let [first, second] = [1, 2].map(|seed| run_in_new_process("one_seed", seed));
+    assert_ne!(first, second);
+}

@@ -1,0 +1,254 @@
+//! The state of the simulation, and one step of it. Everything random comes from the seed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use sidelock_platform::clock::Instant;
+use sidelock_sidecar::ids::StreamRef;
+use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
+use sidelock_sidecar::recovery::record::SavedState;
+use sidelock_table::Table;
+use sidelock_table::command::Command;
+use sidelock_table::id::{ClaimId, SessionId};
+use sidelock_table::invariants::checker;
+use sidelock_timers::expiry_timers::ExpiryTimers;
+use sidelock_timers::lease_timers::LeaseTimers;
+use sidelock_timers::revision_ages::RevisionAges;
+use sidelock_wire::v1;
+
+use crate::belief::Beliefs;
+use crate::durable_apps::DurableApps;
+use crate::durable_core::OpenQuery;
+use crate::settings::lock_manager_config;
+use crate::trace::Trace;
+
+pub const STEP_MS: u64 = 5;
+pub const PODS: usize = 3;
+/// The greatest difference between the clock rates of a sidecar and the leader. The sidecars expect a little more.
+pub const RATE_PPM_MAX: i64 = 99_000;
+
+/// One sidecar and its stream to the core.
+pub struct Pod {
+    pub manager: LockManager,
+    pub config: LockManagerConfig,
+    /// The start value of its clock, and by how many parts per million it is faster than the leader's.
+    pub clock_offset_ms: u64,
+    pub clock_rate_ppm: i64,
+    /// The saved state, for the next process.
+    pub saved: SavedState,
+    pub stream: u64,
+    pub up: bool,
+    /// The session that the leader serves on the current stream.
+    pub session: Option<SessionId>,
+    pub to_core: VecDeque<(u64, v1::SidecarFrame)>,
+    pub to_pod: VecDeque<(u64, v1::CoreFrame)>,
+    pub queries: Vec<OpenQuery>,
+    /// Frames to the sidecar arrive only after this time.
+    pub incoming_blocked_until: u64,
+    /// The process is paused until then.
+    pub paused_until: u64,
+    /// The sidecar cannot connect before this time.
+    pub cut_until: u64,
+    /// Frames in both directions are slow until then.
+    pub slow_until: u64,
+    pub claims: Vec<ClaimId>,
+}
+
+/// How often each event has happened. A run without faults would prove nothing.
+#[derive(Debug, Default)]
+pub struct Coverage {
+    pub grants: u64,
+    pub local: u64,
+    /// Local grants of a semaphore's permits.
+    pub permits: u64,
+    pub recalls: u64,
+    pub lost: u64,
+    /// Granted claims that a restarted process has resumed.
+    pub inherited: u64,
+    pub elections: u64,
+    pub cuts: u64,
+    pub slow: u64,
+    pub pauses: u64,
+    pub stalls: u64,
+}
+
+impl Coverage {
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: &Self) {
+        self.grants += other.grants;
+        self.local += other.local;
+        self.permits += other.permits;
+        self.recalls += other.recalls;
+        self.lost += other.lost;
+        self.inherited += other.inherited;
+        self.elections += other.elections;
+        self.cuts += other.cuts;
+        self.slow += other.slow;
+        self.pauses += other.pauses;
+        self.stalls += other.stalls;
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "grants={} local={} permits={} recalls={} lost={} inherited={} elections={} cuts={} slow={} pauses={} stalls={}",
+            self.grants,
+            self.local,
+            self.permits,
+            self.recalls,
+            self.lost,
+            self.inherited,
+            self.elections,
+            self.cuts,
+            self.slow,
+            self.pauses,
+            self.stalls
+        )
+    }
+}
+
+pub struct World {
+    pub now: u64,
+    pub rng: StdRng,
+    pub table: Table,
+    pub index: u64,
+    pub pods: Vec<Pod>,
+    /// Frames of killed processes that have not arrived yet.
+    pub stale_frames: Vec<(u64, v1::SidecarFrame)>,
+    /// The timers of the leader, and its term.
+    pub expiry: ExpiryTimers,
+    pub leases: LeaseTimers,
+    pub applied: RevisionAges,
+    pub term: u64,
+    pub next_tick: u64,
+    /// The leader is paused until then.
+    pub stalled_until: u64,
+    /// The commands that the leader has proposed but not applied yet, each with the time when it will be applied.
+    pub proposed: VecDeque<(u64, Command)>,
+    pub beliefs: Beliefs,
+    pub durable: DurableApps,
+    /// When each session was last renewed.
+    pub renewed: BTreeMap<SessionId, u64>,
+    pub next_claim: u64,
+    /// Whether apps also use short leases and `min_hold`.
+    pub has_short_leases: bool,
+    pub coverage: Coverage,
+    pub trace: Trace,
+}
+
+pub fn at(ms: u64) -> Instant {
+    Instant::from_boot(Duration::from_millis(ms))
+}
+
+/// The time that a sidecar's clock shows.
+pub fn clock(now_ms: u64, clock_offset_ms: u64, clock_rate_ppm: i64) -> Instant {
+    let us = i64::try_from(now_ms * 1_000).expect("a short run");
+    let shown = us + us * clock_rate_ppm / 1_000_000;
+    Instant::from_boot(
+        Duration::from_millis(clock_offset_ms) + Duration::from_micros(shown.unsigned_abs()),
+    )
+}
+
+impl World {
+    pub fn new(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let pods = (0..PODS).map(|pod| {
+            let config = lock_manager_config(pod, 1, rng.random());
+            let (clock_offset_ms, clock_rate_ppm) = (
+                rng.random_range(0..100_000),
+                rng.random_range(-RATE_PPM_MAX..=RATE_PPM_MAX),
+            );
+            let now = clock(1_000, clock_offset_ms, clock_rate_ppm);
+            Pod {
+                manager: LockManager::new(config.clone(), now),
+                config,
+                clock_offset_ms,
+                clock_rate_ppm,
+                saved: SavedState::default(),
+                stream: 0,
+                up: false,
+                session: None,
+                to_core: VecDeque::new(),
+                to_pod: VecDeque::new(),
+                queries: Vec::new(),
+                incoming_blocked_until: 0,
+                paused_until: 0,
+                cut_until: 0,
+                slow_until: 0,
+                claims: Vec::new(),
+            }
+        });
+        Self {
+            now: 1_000,
+            pods: pods.collect(),
+            rng,
+            table: Table::default(),
+            index: 0,
+            stale_frames: Vec::new(),
+            expiry: ExpiryTimers::default(),
+            leases: LeaseTimers::default(),
+            applied: RevisionAges::default(),
+            term: 1,
+            next_tick: 0,
+            stalled_until: 0,
+            proposed: VecDeque::new(),
+            beliefs: Beliefs::default(),
+            durable: DurableApps::default(),
+            renewed: BTreeMap::new(),
+            next_claim: 0,
+            has_short_leases: false,
+            coverage: Coverage::default(),
+            trace: Trace::default(),
+        }
+    }
+
+    /// The time that the clock of this pod shows.
+    pub fn clock(&self, pod: usize) -> Instant {
+        let one = &self.pods[pod];
+        clock(self.now, one.clock_offset_ms, one.clock_rate_ppm)
+    }
+
+    pub fn stream(&self, pod: usize) -> StreamRef {
+        StreamRef {
+            node: 0,
+            number: self.pods[pod].stream,
+        }
+    }
+
+    pub fn step(&mut self) {
+        self.step_by(STEP_MS);
+    }
+
+    pub fn step_by(&mut self, ms: u64) {
+        self.now += ms;
+        let leads = self.stalled_until <= self.now;
+        if leads {
+            self.run_leader();
+        }
+        self.apply_stale_frames();
+        for pod in 0..PODS {
+            while leads
+                && let Some((due, _)) = self.pods[pod].to_core.front()
+                && *due <= self.now
+                && let Some((_, frame)) = self.pods[pod].to_core.pop_front()
+            {
+                self.receive_frame(pod, frame);
+                checker::check(&self.table).unwrap_or_else(|broken| panic!("{broken}"));
+            }
+            if leads {
+                self.answer_queries(pod);
+            }
+            if self.pods[pod].paused_until > self.now {
+                continue;
+            }
+            self.work(pod);
+            self.check();
+        }
+        self.check();
+    }
+}

@@ -1,0 +1,7 @@
+//! Code that several test programs and the micro-benchmarks share.
+
+#[cfg(feature = "cluster")]
+pub mod cluster;
+#[cfg(feature = "sidecar")]
+pub mod sidecar;
+pub mod table;

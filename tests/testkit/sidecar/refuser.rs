@@ -1,0 +1,244 @@
+//! A sidecar without a cluster, for tests of what the API does itself. It returns `no-quorum` for every claim. For the
+//! claim id `echo`, the error text shows the parsed request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sidelock_sidecar::service::{
+    BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView, Consistency,
+    ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView,
+    LockQuery, LockView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar,
+    SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext, Unavailable,
+};
+use sidelock_table::command::{PolicySet, Transaction};
+use sidelock_table::durable::key_view::KeysReply;
+use sidelock_table::durable::pending_consent::PendingConsent;
+use sidelock_table::id::{ClaimId, LockName, Revision, Token};
+use sidelock_table::reply::VoteReply;
+use sidelock_table::views::contention::ContentionTotals;
+use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use tokio::sync::watch;
+
+#[derive(Default)]
+pub struct Refuser(SidecarMetrics);
+
+const NORMAL: ModeStatus = ModeStatus {
+    mode: SidecarMode::Normal,
+    reason: None,
+};
+
+const NO_QUORUM: Unavailable = Unavailable::NoQuorum {
+    retry_after: Duration::from_millis(1200),
+};
+
+#[async_trait]
+impl Sidecar for Refuser {
+    async fn claim(
+        &self,
+        id: ClaimId,
+        claim: ClaimRequest,
+        _trace: TraceContext,
+    ) -> Result<ClaimAnswer, ClaimError> {
+        match id.as_str() {
+            "echo" => Err(ClaimError::Invalid(format!("{claim:?}"))),
+            "wait" => {
+                tokio::time::sleep(claim.wait).await;
+                Err(NO_QUORUM.into())
+            }
+            _ => Err(NO_QUORUM.into()),
+        }
+    }
+
+    async fn policies(&self) -> Result<Arc<PolicySet>, Unavailable> {
+        Err(NO_QUORUM)
+    }
+
+    async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError> {
+        Err(NO_QUORUM.into())
+    }
+
+    async fn vote(
+        &self,
+        _id: &ClaimId,
+        _approves: bool,
+        _reason: Arc<str>,
+    ) -> Result<VoteReply, ClaimError> {
+        Err(NO_QUORUM.into())
+    }
+
+    fn release_unread_grant(&self, _id: &ClaimId) {}
+
+    async fn claim_view(
+        &self,
+        id: &ClaimId,
+        _after: Option<u64>,
+        _wait: Duration,
+    ) -> Result<ClaimView, ClaimError> {
+        assert_ne!(id.as_str(), "panic", "a deliberate panic");
+        Err(ClaimError::NotFound(id.clone()))
+    }
+
+    async fn renew(
+        &self,
+        _id: &ClaimId,
+        ttl: Option<Duration>,
+        value: Option<Arc<str>>,
+    ) -> Result<ClaimView, ClaimError> {
+        Err(ClaimError::Invalid(format!("{ttl:?} {value:?}")))
+    }
+
+    async fn transact(&self, _transaction: Transaction) -> Result<KeysReply, ClaimError> {
+        Err(NO_QUORUM.into())
+    }
+
+    async fn release(&self, _id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        Ok(ReleaseAnswer::Accepted)
+    }
+
+    fn claims(&self, _limit: usize, _cursor: Option<&str>) -> Page<ClaimView> {
+        Page {
+            items: Vec::new(),
+            next_cursor: None,
+        }
+    }
+
+    async fn claim_events(
+        &self,
+        id: &ClaimId,
+        _after: Option<u64>,
+    ) -> Result<Vec<ClaimEvent>, ClaimError> {
+        Err(ClaimError::NotFound(id.clone()))
+    }
+
+    async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        self.release(id).await
+    }
+
+    fn bind_stream(&self, id: &ClaimId) -> Result<(), ClaimError> {
+        Err(ClaimError::NotFound(id.clone()))
+    }
+
+    fn unbind_stream(&self, _id: &ClaimId, _closed_by_app: bool) {}
+
+    async fn lock(
+        &self,
+        name: &LockName,
+        _consistency: Consistency,
+        _after: Option<Revision>,
+        _wait: Duration,
+    ) -> Result<ReadResult<LockView>, Unavailable> {
+        // The result shows the parsed name.
+        Ok(ReadResult {
+            value: LockView {
+                name: name.clone(),
+                holders: Vec::new(),
+                holder_count: 0,
+                queue: Vec::new(),
+                waiter_count: 0,
+                lock_delay_ms: None,
+                revision: Revision(7),
+            },
+            linearizable: false,
+            age: Duration::from_millis(1500),
+            missing_clusters: Vec::new(),
+        })
+    }
+
+    async fn locks(&self, _query: LockQuery) -> Result<ReadResult<Page<LockView>>, Unavailable> {
+        Err(NO_QUORUM)
+    }
+
+    async fn history(
+        &self,
+        _name: &LockName,
+        _limit: usize,
+        _cursor: Option<String>,
+    ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
+        Err(NO_QUORUM)
+    }
+
+    async fn history_after(
+        &self,
+        _read: HistoryRead,
+    ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
+        Err(NO_QUORUM)
+    }
+
+    async fn diagnose(
+        &self,
+        _query: DiagnosticQuery,
+        _consistency: Consistency,
+    ) -> Result<ReadResult<DiagnosticResult>, Unavailable> {
+        Err(NO_QUORUM)
+    }
+
+    async fn verify_token(
+        &self,
+        _name: &LockName,
+        _token: Token,
+    ) -> Result<TokenStatus, Unavailable> {
+        Err(NO_QUORUM)
+    }
+
+    async fn break_lock(
+        &self,
+        _name: &LockName,
+        _reason: Arc<str>,
+        _force: bool,
+    ) -> Result<BreakAnswer, Unavailable> {
+        Err(NO_QUORUM)
+    }
+
+    fn mode_view(&self) -> ModeView {
+        ModeView {
+            status: NORMAL,
+            unchanged_for: Duration::ZERO,
+            last_quorum_ago: None,
+            sessions: Vec::new(),
+            clusters: Vec::new(),
+        }
+    }
+
+    fn subscribe_mode(&self) -> watch::Receiver<ModeStatus> {
+        watch::channel(NORMAL).1
+    }
+
+    fn is_draining(&self) -> bool {
+        false
+    }
+
+    fn drain(&self) -> DrainView {
+        DrainView {
+            live_claims: 0,
+            time_left: Duration::ZERO,
+        }
+    }
+
+    fn contention(&self, window: TimeWindow, _most: usize) -> ContentionView {
+        ContentionView {
+            window,
+            totals: ContentionTotals::default(),
+            locks: Vec::new(),
+        }
+    }
+
+    fn metrics(&self) -> &SidecarMetrics {
+        &self.0
+    }
+
+    fn status(&self) -> StatusView {
+        StatusView {
+            delegations: 0,
+            operations_sent: 0,
+            mode: self.mode_view(),
+            granted: 0,
+            queued: 0,
+            operations_in_flight: 0,
+            frames_sent: 0,
+            granted_locally: 0,
+            cores: Vec::new(),
+            uptime: Duration::ZERO,
+        }
+    }
+}

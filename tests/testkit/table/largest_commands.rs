@@ -1,0 +1,370 @@
+//! Commands of the lock table at the largest size that the API allows, while about a hundred thousand claims wait. A test
+//! counts their steps, and the micro-benchmarks measure their time.
+
+use std::collections::BTreeMap;
+
+use sidelock_table::Table;
+use sidelock_table::id::*;
+use sidelock_table::{claim::*, command::*, effect::*, reply::*};
+
+use super::large_table::*;
+
+/// The number of claims that hold one lock or that wait for each other. The API does not limit it.
+pub const CLAIMS: usize = 100_000;
+/// The number of claims that a sidecar returns with one operation.
+const RETURNED: usize = 256;
+/// The number of replies that the table keeps for one session.
+const REPLIES: usize = 16_384;
+/// The number of renewals in one log entry.
+const RENEWALS: u128 = 8_192;
+
+/// A command, and the table that it is applied to.
+pub struct LargestCommand {
+    pub table: Table,
+    pub command: Command,
+}
+
+/// Makes a table, and a command that has the most work there.
+type Maker = fn() -> LargestCommand;
+
+/// The name of each command, and a function that prepares it. Each table needs some 100 MB, so use one at a time.
+pub const LARGEST_COMMANDS: [(&str, Maker); 15] = [
+    ("open_session", open_session),
+    ("renew", renew),
+    ("expire", expire),
+    ("close_session", close_session),
+    ("end_lock_delay", end_lock_delay),
+    ("break_lock", break_lock),
+    ("request_release", request_release),
+    ("trim_history", trim_history),
+    ("serve_queues", serve_queues),
+    ("serve_queues_of_many_locks", serve_queues_of_many_locks),
+    ("resolve_deadlock", resolve_deadlock),
+    ("acquire", acquire),
+    ("delegate", delegate),
+    ("return_delegation", return_delegation),
+    ("report_in_use", report_in_use),
+];
+
+impl LargestCommand {
+    fn new(mut test: LargeTable, command: Command) -> Self {
+        test.table.take_changes();
+        Self {
+            table: test.table,
+            command,
+        }
+    }
+
+    /// Applies the command to a copy of its table.
+    pub fn apply(&self, table: &mut Table) -> (Reply, Vec<Effect>) {
+        table.apply(u64::MAX, &self.command)
+    }
+}
+
+/// A table with two sessions of its own, where 90,000 claims of another session wait.
+fn crowded_table() -> (LargeTable, [SessionId; 2]) {
+    let (mut test, s) = LargeTable::with_sessions(3);
+    for lock in locks("single", 9, Mode::Exclusive) {
+        let lock = [lock];
+        test.granted(s[2], waits(&lock));
+        (0..WAITERS).for_each(|_| _ = test.queued(s[2], waits(&lock)));
+    }
+    (test, [s[0], s[1]])
+}
+
+/// Another process takes over a session, and the table drops the replies to the first one.
+fn open_session() -> LargestCommand {
+    let (mut test, [session, _]) = crowded_table();
+    for _ in 0..REPLIES {
+        let claim = ClaimRef {
+            session,
+            seq: Seq(0),
+        };
+        let mut command = test.operation(session, release(claim));
+        if let Command::Operate(operation) = &mut command {
+            operation.acked = Seq(0);
+        }
+        test.apply(&command);
+    }
+    let open = OpenSession {
+        key: SessionKey(1),
+        ttl_ms: 10_000,
+        identity: "pod-1".into(),
+        generation: Generation(2),
+        principal: None,
+    };
+    LargestCommand::new(test, Command::OpenSession(open))
+}
+
+/// Renewals of very many sessions. Their replies repeat 4,096 recalls.
+fn renew() -> LargestCommand {
+    let (mut test, [other, _]) = crowded_table();
+    let sessions: Vec<SessionId> = (100..100 + RENEWALS).map(|key| test.open(key)).collect();
+    for session in &sessions[..4] {
+        (0..1_024).for_each(|_| delegate_permit(&mut test, *session));
+    }
+    test.queued(other, all_permits());
+    test.serve_deferred_queues();
+    let renewals = sessions.into_iter().map(|session| Renewal {
+        session,
+        generation: Generation(1),
+        number: RenewalNumber(1),
+        acked: RenewalNumber(0),
+    });
+    LargestCommand::new(test, Command::Renew(renewals.collect()))
+}
+
+/// A session with 4,096 locks dies. Another claim waits for each group of 64 locks.
+fn expire() -> LargestCommand {
+    let (mut test, [session, other]) = crowded_table();
+    for group in 0..LOCKS {
+        let group = locks(&format!("group-{group}"), LOCKS, Mode::Exclusive);
+        test.granted(session, waits(&group));
+        test.queued(other, waits(&group));
+    }
+    let renewal = RenewalNumber(0);
+    LargestCommand::new(test, Command::Expire { session, renewal })
+}
+
+/// A session ends while ten thousand of its claims wait for the same 64 locks.
+fn close_session() -> LargestCommand {
+    let (mut test, [session, other]) = crowded_table();
+    let many = locks("many", LOCKS, Mode::Exclusive);
+    test.granted(other, waits(&many));
+    (0..WAITERS).for_each(|_| _ = test.queued(session, waits(&many)));
+    let close = test.operation(session, Operation::CloseSession);
+    LargestCommand::new(test, close)
+}
+
+/// A lock opens for ten thousand readers, but all of them also need another lock.
+fn end_lock_delay() -> LargestCommand {
+    let (mut test, [dead, other]) = crowded_table();
+    let many = locks("many", LOCKS, Mode::Shared);
+    let policy = Policy {
+        lock_delay_ms: 1_000,
+        ..Policy::default()
+    };
+    test.apply(&Command::SetPolicy {
+        prefix: many[0].name.as_str().into(),
+        policy: Some(policy),
+    });
+    let holder = test.granted(dead, waits(&many[..1]));
+    test.granted(other, waits(&locks("many", LOCKS, Mode::Exclusive)[1..]));
+    (0..WAITERS).for_each(|_| _ = test.queued(other, waits(&many)));
+    let death = Operation::Release(Release {
+        claim: holder.seq,
+        cause: EndCause::LeaseExpired,
+        waited_ms: 0,
+        held_ms: 0,
+    });
+    let (_, effects) = test.operate(dead, death);
+    let end = effects.into_iter().find_map(|effect| match effect {
+        Effect::StartDelayTimer { lock, number, .. } => {
+            Some(Command::EndLockDelay { lock, number })
+        }
+        _ => None,
+    });
+    LargestCommand::new(test, end.expect("the lock is closed"))
+}
+
+/// An operator takes a lock from thousands of readers, which hold 63 other locks as well.
+fn break_lock() -> LargestCommand {
+    let (mut test, [readers, _]) = crowded_table();
+    let many = locks("many", LOCKS, Mode::Shared);
+    (0..2_000).for_each(|_| _ = test.granted(readers, waits(&many)));
+    LargestCommand::new(test, break_request(&many[0].name, true))
+}
+
+/// An operator requests a lock from very many readers. Nearly all of them have the request already.
+fn request_release() -> LargestCommand {
+    let (mut test, [readers, _]) = crowded_table();
+    let read = locks("read", 1, Mode::Shared);
+    (0..CLAIMS).for_each(|_| _ = test.granted(readers, waits(&read)));
+    let command = break_request(&read[0].name, false);
+    while let Reply::Broken(BreakReply::Partial) = test.apply(&command).0 {}
+    (0..1_000).for_each(|_| _ = test.granted(readers, waits(&read)));
+    LargestCommand::new(test, command)
+}
+
+fn break_request(lock: &LockName, force: bool) -> Command {
+    Command::Break(BreakLock {
+        lock: lock.clone(),
+        reason: "stuck".into(),
+        force,
+        operator: "ops".into(),
+    })
+}
+
+/// The whole history is too old.
+fn trim_history() -> LargestCommand {
+    let (test, _) = crowded_table();
+    let up_to = test.table.counters().revision;
+    LargestCommand::new(test, Command::TrimHistory { up_to })
+}
+
+/// Ten thousand readers of 64 locks are granted, a part of them at a time.
+fn serve_queues() -> LargestCommand {
+    let (mut test, [writer, readers]) = crowded_table();
+    let held = test.granted(writer, waits(&locks("many", LOCKS, Mode::Exclusive)));
+    let many = locks("many", LOCKS, Mode::Shared);
+    (0..WAITERS).for_each(|_| _ = test.queued(readers, waits(&many)));
+    test.release(held);
+    LargestCommand::new(test, Command::ServeQueues)
+}
+
+/// A thousand claims are granted, a part of them at a time. Each has 63 locks of its own.
+fn serve_queues_of_many_locks() -> LargestCommand {
+    let (mut test, [writer, others]) = crowded_table();
+    let held = test.granted(writer, waits(&locks("gate", 1, Mode::Exclusive)));
+    for claim in 0..1_000 {
+        let mut request = waits(&locks("gate", 1, Mode::Shared));
+        let own = locks(&format!("own-{claim}"), LOCKS - 1, Mode::Exclusive);
+        request.locks.extend(own);
+        test.queued(others, request);
+    }
+    test.release(held);
+    LargestCommand::new(test, Command::ServeQueues)
+}
+
+/// A hundred thousand owners wait for each other in a circle.
+fn resolve_deadlock() -> LargestCommand {
+    let (mut test, s) = LargeTable::with_sessions(1);
+    let ring = locks("ring", CLAIMS, Mode::Exclusive);
+    let of = |lock: usize, owner: usize| waits(&ring[lock..=lock]).of(&format!("o{owner}"));
+    (0..CLAIMS).for_each(|at| _ = test.granted(s[0], of(at, at)));
+    let claims = (0..CLAIMS).map(|at| test.queued(s[0], of((at + 1) % CLAIMS, at)));
+    let claims = claims.collect();
+    LargestCommand::new(test, Command::ResolveDeadlock { claims })
+}
+
+/// A writer closes a deadlock with one of very many readers.
+fn acquire() -> LargestCommand {
+    let (mut test, [session, readers]) = crowded_table();
+    let read = locks("read", 1, Mode::Shared);
+    let write = locks("read", 1, Mode::Exclusive);
+    let own = locks("own", 1, Mode::Exclusive);
+    (0..CLAIMS).for_each(|_| _ = test.granted(readers, waits(&read)));
+    test.granted(session, waits(&read).of("reader"));
+    test.granted(session, waits(&own).of("writer"));
+    test.queued(session, waits(&own).of("reader"));
+    let acquire = waits(&write).of("writer").acquire(test.next(session).seq.0);
+    let command = test.operation(session, Operation::Acquire(acquire));
+    LargestCommand::new(test, command)
+}
+
+/// A sidecar requests all permits of a semaphore. Very many of them are delegated, and all but the newest are recalled.
+fn delegate() -> LargestCommand {
+    let (mut test, [holder, other]) = crowded_table();
+    (0..CLAIMS).for_each(|_| delegate_permit(&mut test, holder));
+    let waiting = test.queued(other, all_permits());
+    test.serve_deferred_queues();
+    test.release(waiting);
+    (0..1_000).for_each(|_| delegate_permit(&mut test, holder));
+    let acquire = all_permits().acquire(test.next(other).seq.0);
+    let block_size = 16;
+    let delegate = Operation::Delegate {
+        acquire,
+        block_size,
+    };
+    let command = test.operation(other, delegate);
+    LargestCommand::new(test, command)
+}
+
+fn delegate_permit(test: &mut LargeTable, session: SessionId) {
+    let permit = Mode::Semaphore {
+        permits: 1,
+        limit: 1_000_000,
+    };
+    let reply = test.delegate(session, waits(&locks("pool", 1, permit))).1;
+    assert!(matches!(reply, OperationReply::Delegated(_)), "{reply:?}");
+}
+
+fn all_permits() -> ClaimRequest {
+    let (permits, limit) = (1_000_000, 1_000_000);
+    waits(&locks("pool", 1, Mode::Semaphore { permits, limit }))
+}
+
+/// A sidecar returns a lock with as many readers as fit in one operation. Very many others read it, and ten thousand
+/// writers wait.
+fn return_delegation() -> LargestCommand {
+    let (mut test, [session, others]) = crowded_table();
+    let read = locks("read", 1, Mode::Shared);
+    let write = locks("read", 1, Mode::Exclusive);
+    (0..CLAIMS).for_each(|_| _ = test.granted(others, waits(&read)));
+    let delegation = test.next(session).seq;
+    let delegate = Operation::Delegate {
+        acquire: waits(&read).acquire(delegation.0),
+        block_size: 1_024,
+    };
+    let OperationReply::Delegated(grant) = test.operate(session, delegate).0 else {
+        panic!("the lock is not delegated");
+    };
+    (0..WAITERS).for_each(|_| _ = test.queued(others, waits(&write)));
+    let mut tokens = grant.block.tokens();
+    let ended = tokens.by_ref().take(16).map(ended_reader).collect();
+    let retained: Vec<RetainedClaim> = tokens.take(RETURNED).map(retained_reader).collect();
+    let returned = DelegationReturn {
+        delegation,
+        newest_token: retained.last().map(|claim| claim.token),
+        newest_exclusive_token: None,
+        grant_count: 16 + RETURNED as u64,
+        retained,
+        ended,
+        has_more: false,
+        sent_at_ms: 0,
+    };
+    let command = test.operation(session, Operation::ReturnDelegation(returned));
+    LargestCommand::new(test, command)
+}
+
+fn local_claim(token: Token) -> ClaimInfo {
+    ClaimInfo::new(ClaimId::parse(&format!("local{token}")).expect("a claim id"))
+}
+
+fn ended_reader(token: Token) -> EndedClaim {
+    EndedClaim {
+        info: local_claim(token),
+        mode: Mode::Shared,
+        token,
+        cause: EndCause::Released,
+        waited_ms: 0,
+        held_ms: 1,
+        granted_at_ms: 0,
+    }
+}
+
+fn retained_reader(token: Token) -> RetainedClaim {
+    RetainedClaim {
+        info: local_claim(token),
+        mode: Mode::Shared,
+        token,
+        metadata: BTreeMap::new(),
+        held_ms: 1,
+        granted_at_ms: 0,
+        waited_ms: 0,
+    }
+}
+
+/// A sidecar reports that a delegated lock is in use. This refuses hundreds of claims that do not wait, a part of them at
+/// a time. They request 64 delegated locks each.
+fn report_in_use() -> LargestCommand {
+    let (mut test, [session, others]) = crowded_table();
+    let many = locks("many", LOCKS, Mode::Exclusive);
+    let delegation = test.next(session).seq;
+    for lock in &many {
+        let reply = test.delegate(session, waits(std::slice::from_ref(lock))).1;
+        assert!(matches!(reply, OperationReply::Delegated(_)), "{reply:?}");
+    }
+    for _ in 0..500 {
+        let wait = false;
+        let request = ClaimRequest {
+            wait,
+            ..waits(&many)
+        };
+        test.queued(others, request);
+    }
+    let info = ClaimInfo::new(ClaimId::parse("user").expect("a claim id"));
+    let report = Operation::ReportInUse { delegation, info };
+    let command = test.operation(session, report);
+    LargestCommand::new(test, command)
+}

@@ -1,0 +1,6 @@
+//! Scripts and large states for the lock table.
+
+pub mod large_table;
+pub mod largest_commands;
+mod output;
+pub mod script;

@@ -202,9 +202,8 @@ impl FleetSidecar {
 
     /// The cluster of the configured nodes.
     pub(super) fn home(&self) -> &Arc<Member> {
-        self.home
-            .get()
-            .expect("it is set before anybody has `self`")
+        // The tasks of its driver can get here a moment before `start` has set it.
+        self.home.wait()
     }
 
     /// Whether there may be more than one cluster. A node sends its fleet before any answer, so a new sidecar must look again

@@ -201,14 +201,9 @@ impl Driver {
                 "too many cluster nodes; not connecting to all"
             );
         }
-        if let Some(tasks) = self.tasks().as_mut() {
-            for (node, address) in added {
-                tasks.spawn(connection::maintain_discovered_stream(
-                    Arc::clone(self),
-                    node,
-                    address,
-                ));
-            }
+        for (node, address) in added {
+            let host = Arc::clone(self);
+            self.spawn(connection::maintain_discovered_stream(host, node, address));
         }
     }
 
@@ -253,13 +248,13 @@ impl Driver {
             telemetry,
             mode_status,
             fleet_observer: config.fleet_observer,
-            tasks: Mutex::new(None),
+            // A stream can discover members, and spawn tasks for them, before this function returns.
+            tasks: Mutex::new(Some(JoinSet::new())),
             node_directory: Mutex::new(NodeDirectory::new(config.core_addresses.clone())),
             connect_options,
         });
-        let mut tasks = JoinSet::new();
         for (node, address) in config.core_addresses.into_iter().enumerate() {
-            tasks.spawn(connection::maintain_stream(
+            driver.spawn(connection::maintain_stream(
                 Arc::clone(&driver),
                 node,
                 address,
@@ -267,7 +262,7 @@ impl Driver {
         }
         if let Some(credentials) = driver.connect_options.connector.credentials().cloned() {
             let metrics = Arc::clone(&driver.telemetry.metrics);
-            tasks.spawn(async move {
+            driver.spawn(async move {
                 let report = async {
                     loop {
                         metrics.set_certificate_seconds(credentials.certificate_seconds_left());
@@ -280,8 +275,7 @@ impl Driver {
                 }
             });
         }
-        tasks.spawn(Arc::clone(&driver).run_timers());
-        *driver.tasks() = Some(tasks);
+        driver.spawn(Arc::clone(&driver).run_timers());
         driver
     }
 
@@ -326,6 +320,13 @@ impl Driver {
         let tasks = self.tasks().take();
         if let Some(mut tasks) = tasks {
             tasks.shutdown().await;
+        }
+    }
+
+    /// Does nothing once the driver is stopped.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Some(tasks) = self.tasks().as_mut() {
+            tasks.spawn(task);
         }
     }
 

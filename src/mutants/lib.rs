@@ -209,6 +209,8 @@ mutants! {
     LeaseTwiceAsLong by "lock_manager a_lease_that_ran_out_is_over_even_if_no_timer_has_fired",
     /// An app can use the id of an ended claim again.
     IdUsedAgain by "lock_manager the_id_of_a_granted_claim_cannot_be_used_again",
+    /// A read reaches the leader before an earlier release that did not wait.
+    QueryPassesRelease by "lock_manager later_requests_stay_behind_a_release_that_does_not_wait",
     /// A drain returns delegated locks that are in use.
     DrainFreesHeld by "lock_manager a_drain_returns_only_unused_locks",
     /// The sidecar calls a local read linearizable although the lock is recalled.

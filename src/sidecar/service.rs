@@ -221,7 +221,7 @@ pub enum ClaimAnswer {
 pub enum ReleaseAnswer {
     /// The claim has ended.
     Released,
-    /// The release will be delivered when the cluster is available.
+    /// The cluster has not confirmed the release yet. The sidecar sends it until it does.
     Accepted,
 }
 
@@ -833,6 +833,12 @@ pub trait Sidecar: Send + Sync + 'static {
 
     /// Releases or cancels.
     async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError>;
+
+    /// As [`Self::release`], but does not wait for the cluster unless the claim is durable. Later requests of this sidecar take
+    /// effect after the release.
+    async fn release_async(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        self.release(id).await
+    }
 
     /// As [`Self::release`], for a claim whose grant has not reached the app. Its minimum hold does not apply.
     async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError>;

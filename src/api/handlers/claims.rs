@@ -12,6 +12,7 @@ use crate::context::AppState;
 use crate::openapi_params::ClaimIdPath;
 use crate::requests::action_bodies::{RenewRequestBody, parse_renew};
 use crate::requests::claim_body::{ClaimRequestBody, parse_claim};
+use crate::requests::prefer::{ASYNC_APPLIED, prefers_async};
 use crate::requests::query::{QueryParams, claim_id, client_id};
 use crate::responses::claim_events::{ClaimBinding, claim_events_response};
 use crate::responses::claims::{ClaimBody, ClaimList, has_ended};
@@ -297,15 +298,19 @@ pub(crate) async fn renew_claim(
 ///
 /// The request can be repeated. An unknown claim id is an error, because it may be mistyped and its lock still be held.
 /// The id cannot be used for a claim afterwards, so that a DELETE that overtakes its PUT still takes effect.
+///
+/// With `Prefer: respond-async`, the response does not wait for the cluster, unless the claim is durable. Later requests
+/// to this sidecar take effect after the release, but other sidecars can find the lock held for a moment.
 #[utoipa::path(
     delete, path = "/v1/claims/{claim_id}", operation_id = "releaseClaim", tag = "claims",
     params(
         ClaimIdPath,
         ("client" = inline(Option<String>), Query, description = "The id of a client stream that needs no event about this release", min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._~-]+$"),
         ("unused" = inline(Option<bool>), Query, description = "The app gave up before it learned of a grant, so `min_hold_ms` does not apply"),
+        ("Prefer" = inline(Option<String>), Header, description = "`respond-async` (RFC 7240): answer before the cluster has applied the release"),
     ),
     responses(
-        (status = 202, description = "The sidecar will release the claim when it reaches the cluster again"),
+        (status = 202, description = "The cluster has not confirmed the release yet, because of an outage or of `Prefer`. The sidecar sends it until it does"),
         (status = 204, description = "The claim is released: it held its locks until now, or it waited, or this request is a repetition"),
         (status = 404, description = "not-found: there is no such claim"),
         (status = 410, description = "claim-lost: the claim ended before this request, for another reason"),
@@ -320,18 +325,20 @@ pub(crate) async fn release_claim(
     let is_unused = params.flag("unused")?;
     let client = params.get("client").map(client_id).transpose()?;
     let binding = client.and_then(|client| state.clients.get(client).ok()?.remove(&id));
-    let answer = match is_unused {
-        true => state.sidecar.release_unused(&id).await?,
-        false => state.sidecar.release(&id).await?,
+    let is_async = !is_unused && prefers_async(request.headers());
+    let answer = match (is_unused, is_async) {
+        (true, _) => state.sidecar.release_unused(&id).await?,
+        (false, true) => state.sidecar.release_async(&id).await?,
+        (false, false) => state.sidecar.release(&id).await?,
     };
     if let Some(binding) = binding {
         binding.finish();
     }
-    let status = match answer {
-        ReleaseAnswer::Released => NO_CONTENT,
-        ReleaseAnswer::Accepted => ACCEPTED,
-    };
-    Ok(status.into_response())
+    Ok(match answer {
+        ReleaseAnswer::Released => NO_CONTENT.into_response(),
+        ReleaseAnswer::Accepted if is_async => (ACCEPTED, [ASYNC_APPLIED]).into_response(),
+        ReleaseAnswer::Accepted => ACCEPTED.into_response(),
+    })
 }
 
 /// Stream the events of a claim

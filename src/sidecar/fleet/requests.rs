@@ -177,6 +177,11 @@ impl Sidecar for FleetSidecar {
         self.follow_claim(id, release).await
     }
 
+    async fn release_async(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        let release = |member: Arc<Member>| async move { member.driver.release_async(id).await };
+        self.follow_claim(id, release).await
+    }
+
     async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
         match self.known_member(id).driver.give_back(id).await {
             ReleaseAnswer::Released => self.release(id).await,

@@ -17,6 +17,7 @@ use crate::service::{
     ClaimAnswer, ClaimError, ClaimEvent, ClaimEventKind, ClaimReason, ClaimState, ClaimView,
     ReleaseAnswer,
 };
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::DurableRelease;
@@ -114,6 +115,22 @@ impl LockManager {
             Access::Release(key),
             DurableRequest::Release(release),
         )
+    }
+
+    /// See [`crate::service::Sidecar::release_async`]. `None` if this is not a claim of the session; nothing has changed then.
+    pub fn release_async(&mut self, now: Instant, id: &ClaimId) -> Option<ReleaseResult> {
+        if !self.is_in_session(now, id) {
+            return None;
+        }
+        Some(match self.release(now, id) {
+            Completion::Ready(result) => result,
+            Completion::Pending(caller) => {
+                if !mutants::is_active(Mutant::QueryPassesRelease) {
+                    self.session.hold_queries_after(caller);
+                }
+                Ok(ReleaseAnswer::Accepted)
+            }
+        })
     }
 
     /// Whether a recent request with this id has failed and left no claim.

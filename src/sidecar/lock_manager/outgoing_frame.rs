@@ -56,6 +56,7 @@ impl LockManager {
         StreamRole {
             is_leader: self.session.leader_stream() == Some(stream),
             is_attached: self.session.is_attached_to(stream),
+            query_barrier: self.session.query_barrier(),
         }
     }
 }

@@ -55,6 +55,8 @@ pub struct StreamRole {
     pub is_leader: bool,
     /// Whether the stream is attached to the session.
     pub is_attached: bool,
+    /// Linearizable queries of later callers wait, because an earlier release is still on its way.
+    pub query_barrier: Option<CallerId>,
 }
 
 /// How a read ended.
@@ -152,6 +154,9 @@ impl PendingReads {
         let unsent = self.unsent.range(..=(role.is_leader, u64::MAX));
         let unsent = unsent.filter_map(|(_, id)| Some((*id, self.pending.get(id)?)));
         unsent
+            .take_while(move |(_, read)| {
+                !read.linearizable || role.query_barrier.is_none_or(|it| read.caller < it)
+            })
             .filter(move |(_, read)| {
                 read.can_be_sent_on(stream, role) && self.may_use(read, stream)
             })
@@ -380,6 +385,7 @@ mod tests {
         let role = |is_leader| StreamRole {
             is_leader,
             is_attached: false,
+            query_barrier: None,
         };
         let mut reads = PendingReads::default();
         reads.prefer(near);

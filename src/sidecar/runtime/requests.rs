@@ -193,6 +193,13 @@ impl Sidecar for Driver {
         }
     }
 
+    async fn release_async(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        match self.step(|state, now| state.lock_manager.release_async(now, id)) {
+            Some(result) => result,
+            None => self.release(id).await,
+        }
+    }
+
     async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
         match self.give_back(id).await {
             ReleaseAnswer::Released => self.release(id).await,

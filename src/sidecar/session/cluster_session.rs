@@ -14,7 +14,7 @@ use super::quorum::QuorumMonitor;
 use crate::cluster_client::frame::{
     LeaderStatus, OperationResponse, OutgoingFrame, RenewalOutcome, RenewalResponse,
 };
-use crate::ids::{ClaimKey, StreamRef};
+use crate::ids::{CallerId, ClaimKey, StreamRef};
 use crate::recovery::record::SavedSession;
 use crate::service::{ClaimReason, ModeReason, ModeStatus, SidecarMode};
 use sidelock_mutants::{self as mutants, Mutant};
@@ -325,6 +325,16 @@ impl ClusterSession {
     pub fn push_return(&mut self, now: Instant, back: DelegationReturn) -> (Vec<Seq>, Seq) {
         self.quorum.suspect(now);
         self.operations.push_return(back)
+    }
+
+    /// See [`OperationQueue::hold_queries_after`].
+    pub fn hold_queries_after(&mut self, caller: CallerId) {
+        self.operations.hold_queries_after(caller);
+    }
+
+    /// See [`OperationQueue::query_barrier`].
+    pub fn query_barrier(&self) -> Option<CallerId> {
+        self.operations.query_barrier()
     }
 
     /// Whether one more claim can be requested.

@@ -95,6 +95,8 @@ pub struct OperationQueue {
     durable_requests: usize,
     /// The number of the next operation.
     next_seq: Seq,
+    /// Queries of callers after each of these wait until the operations up to its number are answered. Oldest first.
+    query_barriers: VecDeque<(CallerId, Seq)>,
     /// When to send everything again, if the cluster could not handle it.
     resend_at: Option<Instant>,
     /// Number of operations sent so far, including those that were sent again.
@@ -113,6 +115,7 @@ impl OperationQueue {
             requests_in_flight: 0,
             durable_requests: 0,
             next_seq: Seq(applied.0 + 1),
+            query_barriers: VecDeque::new(),
             resend_at: None,
             sent_total: 0,
         }
@@ -197,6 +200,19 @@ impl OperationQueue {
         {
             self.push_pending_request(target, asking, since);
         }
+    }
+
+    /// Keeps the queries of later callers behind all operations that have a number now. Queries have no number, so they could
+    /// pass an operation at the leader.
+    pub fn hold_queries_after(&mut self, caller: CallerId) {
+        if let Some(last) = self.pending.back() {
+            self.query_barriers.push_back((caller, last.seq));
+        }
+    }
+
+    /// Queries of callers after this one must not be sent yet.
+    pub fn query_barrier(&self) -> Option<CallerId> {
+        self.query_barriers.front().map(|(caller, _)| *caller)
     }
 
     /// Whether one more claim can be requested.
@@ -353,6 +369,9 @@ impl OperationQueue {
             self.pending.pop_front();
             self.sent_count = self.sent_count.saturating_sub(1);
         }
+        let unanswered = self.first_unanswered();
+        let barriers = &mut self.query_barriers;
+        barriers.drain(..barriers.partition_point(|(_, last)| *last < unanswered));
         Some((purpose, since.map(|since| now.since(since))))
     }
 

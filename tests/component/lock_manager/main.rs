@@ -1,5 +1,6 @@
 //! Tests of the sidecar's lock manager on virtual time, with a simulated cluster node.
 
+mod async_releases;
 mod claim_ids;
 mod delegations;
 mod durable;

@@ -6,8 +6,16 @@ import time
 from cell import becomes, promise
 from demo_cluster import lock_path
 from deployment import CLAIMS_MAX, TTL_MS, WAITERS_MAX, eventually
-from differences import ANY_SIDECAR, NEVER_WAITS, NO_IDS, NO_REASONS, NOT_UNDER_QUOTA
-from kinds import DurableClaim, HttpClaim, equal
+from differences import (
+    ANY_SIDECAR,
+    NEVER_WAITS,
+    NO_IDS,
+    NO_REASONS,
+    NOT_UNDER_QUOTA,
+    NOTHING_TO_WAIT_FOR,
+    RELEASE_WAITS,
+)
+from kinds import DurableClaim, HttpClaim, RedisLock, equal
 
 ARRIVAL_GAP = 0.06  # seconds; the order is promised for claims that arrive more than 50 ms apart
 SHORT_TTL_MS = 1_500
@@ -46,6 +54,19 @@ def one_holder(cell):
         equal(HttpClaim(sidecar, cell.lock).request(), "lock-held")
     equal((holder.renew(), holder.token(), holder.release()), ("granted", token, "released"))
     assert cell.take(cell.b).token() > token
+
+
+@promise("async release")
+def async_release(cell):
+    """Whatever follows at the same sidecar finds the lock free."""
+    expected = "released" if cell.differs(RELEASE_WAITS) or cell.differs(NOTHING_TO_WAIT_FOR) else "accepted"
+    for successor in (HttpClaim, DurableClaim, RedisLock, None):
+        lock = f"{cell.lock}-{successor.__name__}" if successor else cell.lock
+        holder = cell.take(lock=lock)
+        equal(holder.release() if cell.kind == "Redis" else holder.release({"prefer": "respond-async"}), expected)
+        if successor:
+            equal(successor(cell.a, lock).take().release(), "released")
+    equal(cell.owners("holders"), [])
 
 
 @promise("ids")

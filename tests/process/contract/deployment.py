@@ -72,8 +72,8 @@ class Sidecar:
         self.part.start()
         self.wait_until_ready()
 
-    def call(self, method, path, body=None):
-        return call(self.http, method, path, body)
+    def call(self, method, path, body=None, headers=()):
+        return call(self.http, method, path, body, headers)
 
     def read(self, path):
         return read(self.http, path)

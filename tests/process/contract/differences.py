@@ -27,6 +27,12 @@ LOCAL_WAITS = Difference(
 LOCAL_RELEASE = Difference(
     ["delegated"], ["read-only mode"],
     "A release is complete at once (204, not 202), because the lock stays at the sidecar.")
+NOTHING_TO_WAIT_FOR = Difference(
+    ["delegated"], ["async release"],
+    "The answer is 204 as long as the lock stays at the sidecar.")
+RELEASE_WAITS = Difference(
+    ["durable", "Redis"], ["async release"],
+    "A release always waits for the cluster, because the sidecar's session does not cover the claim.")
 ANY_SIDECAR = Difference(
     ["durable", "Redis"], ["other sidecars"],
     "Every sidecar can renew and release the claim, not only the one that took it.")

@@ -63,8 +63,8 @@ class HttpClaim(Claim):
         _, self.answer = self.sidecar.call("POST", f"{self.path}/renew", {})
         return self.answer.get("code") or self.answer["state"]
 
-    def release(self):
-        status, self.answer = self.sidecar.call("DELETE", self.path)
+    def release(self, headers=()):
+        status, self.answer = self.sidecar.call("DELETE", self.path, headers=headers)
         return {204: "released", 202: "accepted"}.get(status) or self.answer["code"]
 
 

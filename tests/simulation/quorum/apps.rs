@@ -145,7 +145,9 @@ impl World {
         let now = pod.clock(self.now_us);
         pod.manager.advance(now);
         let id = pod.claims.swap_remove(which);
-        pod.manager.release(now, &id);
+        if which.is_multiple_of(2) || pod.manager.release_async(now, &id).is_none() {
+            pod.manager.release(now, &id);
+        }
         pod.check_and_save(now);
     }
 

@@ -1,0 +1,69 @@
+//! Releases that do not wait for the cluster, and the order of what follows them.
+
+use sidelock_sidecar::cluster_client::frame::{ReadRequest, RenewalOutcome};
+use sidelock_sidecar::service::{ClaimRequest, Consistency, ReleaseAnswer};
+use sidelock_table::command::Operation;
+use sidelock_table::id::{LockName, RenewalNumber};
+use sidelock_table::reply::PreviousState;
+
+use crate::test_bench::{Bench, id, ms, request};
+
+fn take_and_release(bench: &mut Bench, claim: &str, token: u64) {
+    bench.claim_granted(claim, request("a"), token);
+    let answer = bench.step(|manager, now| manager.release_async(now, &id(claim)));
+    assert_eq!(answer, Some(Ok(ReleaseAnswer::Accepted)));
+}
+
+fn read(bench: &mut Bench, consistency: Consistency) {
+    let request = ReadRequest::Lock {
+        name: LockName::parse("a").expect("valid"),
+        after_revision: None,
+        wait: ms(0),
+    };
+    bench.step(|manager, now| manager.read(now, request, consistency));
+}
+
+fn sent_queries(bench: &mut Bench) -> usize {
+    bench.send().iter().map(|frame| frame.queries.len()).sum()
+}
+
+#[test]
+fn later_requests_stay_behind_a_release_that_does_not_wait() {
+    let mut bench = Bench::open();
+    take_and_release(&mut bench, "first", 1);
+    bench.claim_later("second", request("a"));
+    let durable = ClaimRequest {
+        is_durable: true,
+        ..request("a")
+    };
+    bench.claim_later("third", durable);
+    read(&mut bench, Consistency::Linearizable);
+    assert_eq!(sent_queries(&mut bench), 0);
+    assert!(matches!(
+        bench.operations[1..],
+        [(_, Operation::Release(_)), (_, Operation::Acquire(_))]
+    ));
+    read(&mut bench, Consistency::Cached);
+    assert_eq!(sent_queries(&mut bench), 1, "a cached read may be stale");
+    bench.applied_release(PreviousState::Held);
+    assert_eq!(sent_queries(&mut bench), 2);
+}
+
+#[test]
+fn a_read_does_not_wait_for_a_later_release() {
+    let mut bench = Bench::open();
+    bench.claim_granted("first", request("a"), 1);
+    read(&mut bench, Consistency::Linearizable);
+    bench.step(|manager, now| manager.release_async(now, &id("first")));
+    assert_eq!(sent_queries(&mut bench), 1);
+}
+
+#[test]
+fn a_read_does_not_wait_for_the_release_of_a_lost_session() {
+    let mut bench = Bench::open();
+    take_and_release(&mut bench, "first", 1);
+    read(&mut bench, Consistency::Linearizable);
+    assert_eq!(sent_queries(&mut bench), 0);
+    bench.renewed(RenewalNumber(1), RenewalOutcome::UnknownSession);
+    assert_eq!(sent_queries(&mut bench), 1);
+}

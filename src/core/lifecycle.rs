@@ -14,6 +14,7 @@ use super::membership::local_node::LocalNode;
 use super::membership::preferred_leader;
 use super::membership::self_check;
 use super::node_config::Config;
+use super::raft::failover;
 use super::raft::group::{GroupError, RaftGroup};
 use super::raft::network::{Network, PeerChannels, ReplicaId};
 use super::raft::peer_addresses::PeerAddresses;
@@ -155,12 +156,13 @@ impl NodeLifecycle {
         }
     }
 
-    /// Gives a new group its members and its table version, and lets preferred nodes lead. Keeps the addresses of the members
-    /// and the age of the table up to date. Never ends.
+    /// Gives a new group its members and its table version, replaces dead leaders, and lets preferred nodes lead. Keeps the
+    /// addresses of the members and the age of the table up to date. Never ends.
     async fn support_group(&self, group: &RaftGroup, reader: &TableReader, network: &Network) {
         tokio::join!(
             bootstrap::initialize_group(&self.local_node, group),
             finalize::finalize_new_cluster(&self.local_node, group),
+            failover::replace_dead_leaders(group, network),
             preferred_leader::give_way(&self.local_node, group),
             update_peer_addresses(group, self.local_node.peer_addresses()),
             table_age::track(group, reader, network, &self.clock),

@@ -200,6 +200,9 @@ mutants! {
     HistoryNotStored by "model",
     /// Objects that an installed snapshot does not contain stay on the disk.
     InstallKeepsOld by "quorum",
+    // Failover.
+    /// A follower starts an early election although only a minority suspects the leader.
+    MinorityDeposes by "cluster a_leader_that_only_one_follower_has_lost_stays",
     // Claims.
     /// The sidecar keeps a grant that arrives after its claim has stopped waiting.
     LateGrantKept by "sim",

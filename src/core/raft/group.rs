@@ -12,6 +12,7 @@ use openraft::{LinearizerOption, ReadPolicy, SnapshotPolicy};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::leader_evidence::LeaderEvidence;
 use super::leadership::{Leadership, publish_leadership};
 use super::network::ReplicaId;
 use crate::raft_types::{CommandBatch, Member, StoredMembership, TypeConfig};
@@ -34,7 +35,8 @@ const PURGE_ENTRIES_MAX: u64 = 10_000;
 /// Time to send and install a snapshot; after it, Raft starts again.
 const SNAPSHOT_TIMEOUT_MS: u64 = 120_000;
 
-/// How quickly the group notices that its leader is gone.
+/// How quickly the group notices that its leader is silent. It notices sooner that the process has ended: see
+/// [`super::failover`].
 ///
 /// A follower starts an election when it has received no heartbeat for `election_timeout_max` (the leader's lease) and
 /// then for a random time between the two election timeouts. Lower values replace a dead leader sooner, but mistake a busy
@@ -48,7 +50,7 @@ pub struct RaftTimings {
 }
 
 impl Default for RaftTimings {
-    /// The lease is 0.7 s, and the random time 0.4 to 0.7 s. An election starts some 1.2 s after a `kill -9`.
+    /// The lease is 0.7 s, and the random time 0.4 to 0.7 s. An election starts some 1.2 s after the last heartbeat.
     fn default() -> Self {
         Self {
             heartbeat_interval: Duration::from_millis(100),
@@ -136,6 +138,7 @@ struct RaftGroupInner {
     applied_table: AppliedTable,
     is_migrated: bool,
     leadership: watch::Receiver<Leadership>,
+    leader_evidence: LeaderEvidence,
 }
 
 impl RaftGroup {
@@ -175,6 +178,7 @@ impl RaftGroup {
             applied_table,
             is_migrated: storage.is_migrated(),
             leadership,
+            leader_evidence: LeaderEvidence::default(),
         }));
         Ok((group, Box::pin(publisher)))
     }
@@ -262,6 +266,10 @@ impl RaftGroup {
 
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
+    }
+
+    pub fn leader_evidence(&self) -> &LeaderEvidence {
+        &self.0.leader_evidence
     }
 
     /// The lock table as this node has applied it.

@@ -6,6 +6,7 @@ use openraft::raft::{
 };
 use prost::Message;
 
+use super::leader_evidence::Suspicion;
 use crate::raft_codec::{
     entry_from_bytes, entry_to_bytes, log_id_from_proto, log_id_to_proto, snapshot_meta_from_proto,
     snapshot_meta_to_proto, vote_from_proto, vote_to_proto,
@@ -190,6 +191,21 @@ pub fn vote_reply_from_proto(
         vote: required_vote(reply.vote.as_ref())?,
         vote_granted: reply.granted,
         last_log_id: reply.last_log.as_ref().map(log_id_from_proto),
+    })
+}
+
+pub fn leader_down_reply(suspicion: Option<Suspicion>) -> v1::LeaderDownReply {
+    v1::LeaderDownReply {
+        confirmed: suspicion.is_some(),
+        last_log: suspicion.and_then(|it| it.last_log.as_ref().map(log_id_to_proto)),
+    }
+}
+
+/// `None` if the node does not suspect this leader.
+pub fn parse_leader_down_reply(leader: Vote, reply: &v1::LeaderDownReply) -> Option<Suspicion> {
+    reply.confirmed.then(|| Suspicion {
+        leader,
+        last_log: reply.last_log.as_ref().map(log_id_from_proto),
     })
 }
 

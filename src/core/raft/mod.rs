@@ -1,7 +1,9 @@
 //! The Raft group of this node, and its messages to and from the other nodes.
 
 pub mod commit_merger;
+pub mod failover;
 pub mod group;
+pub mod leader_evidence;
 pub mod leadership;
 pub mod messages;
 pub mod network;

@@ -1,6 +1,8 @@
 //! Sends Raft messages: one connection to each node, and one long stream of appends on it.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -19,6 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
 use super::commit_merger;
+use super::failover::{FailoverNetwork, ProbeOutcome};
 use super::messages::{self, MalformedMessage};
 use super::peer_addresses::PeerAddresses;
 use crate::raft_codec::vote_to_proto;
@@ -26,6 +29,7 @@ use crate::raft_types::{Member, TypeConfig, Vote, split_raft_id};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
 use sidelock_tls::connector::Connector;
 use sidelock_wire::v1;
+use sidelock_wire::v1::membership_client::MembershipClient;
 use sidelock_wire::v1::raft_client::RaftClient;
 
 /// Bytes of a message between nodes. The log reader returns far less.
@@ -142,6 +146,39 @@ impl Network {
     }
 }
 
+impl FailoverNetwork for Network {
+    async fn probe(&self, id: u64, member: &Member) -> ProbeOutcome {
+        let Ok(channel) = self.link(id, member, LinkPurpose::Heartbeat).channel() else {
+            return ProbeOutcome::Failed;
+        };
+        let mut client = MembershipClient::new(channel);
+        match client.identify(v1::IdentifyRequest {}).await {
+            Ok(_) => ProbeOutcome::Answered,
+            Err(status) if is_connection_refused(&status) => ProbeOutcome::Refused,
+            Err(_) => ProbeOutcome::Failed,
+        }
+    }
+
+    async fn confirm_leader_down(
+        &self,
+        id: u64,
+        member: &Member,
+        leader: v1::Vote,
+    ) -> Option<v1::LeaderDownReply> {
+        let link = self.link(id, member, LinkPurpose::Heartbeat);
+        let mut client = link.client().ok()?;
+        let (route, leader) = (Some(link.route), Some(leader));
+        let reply = client.confirm_leader_down(v1::LeaderDownRequest { route, leader });
+        Some(reply.await.ok()?.into_inner())
+    }
+}
+
+fn is_connection_refused(status: &Status) -> bool {
+    let causes = std::iter::successors(status.source(), |&cause| cause.source());
+    let mut io_errors = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    io_errors.any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerLink;
 
@@ -175,13 +212,16 @@ pub struct PeerLink {
 }
 
 impl PeerLink {
-    fn client(&self) -> Result<RaftClient<Channel>, Unreachable<TypeConfig>> {
+    fn channel(&self) -> Result<Channel, Unreachable<TypeConfig>> {
         let moved = self.peer_addresses.get(self.route.to);
         let address = moved.as_deref().unwrap_or(&self.initial_address);
-        let channel = self.channels.channel(address).map_err(|error| {
-            Unreachable::from_string(format_args!("address {address:?}: {error}"))
-        })?;
-        Ok(RaftClient::new(channel)
+        let channel = self.channels.channel(address);
+        channel
+            .map_err(|error| Unreachable::from_string(format_args!("address {address:?}: {error}")))
+    }
+
+    fn client(&self) -> Result<RaftClient<Channel>, Unreachable<TypeConfig>> {
+        Ok(RaftClient::new(self.channel()?)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }

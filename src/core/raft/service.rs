@@ -158,6 +158,17 @@ impl Raft for RaftService {
         let index = confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(v1::ReadIndexReply { index }))
     }
+
+    async fn confirm_leader_down(
+        &self,
+        request: Request<v1::LeaderDownRequest>,
+    ) -> Result<Response<v1::LeaderDownReply>, Status> {
+        let request = request.into_inner();
+        let group = check_route(&self.group, request.route.as_ref())?;
+        let leader = messages::required_vote(request.leader.as_ref()).map_err(malformed_status)?;
+        let suspicion = group.leader_evidence().suspicion_of(&leader);
+        Ok(Response::new(messages::leader_down_reply(suspicion)))
+    }
 }
 
 /// Passes a stream of appends to the group, and returns the stream of its replies.
@@ -169,6 +180,8 @@ async fn append_replies(
         return Ok(stream::empty().boxed());
     };
     let group = check_route(&current, first.route.as_ref())?;
+    let sender = first.route.as_ref().map_or(0, |route| route.from);
+    let open_stream = group.leader_evidence().open_stream(sender);
     // The first wrong message ends the input. Its error ends the output, after the replies to all messages before it.
     let first_error = Arc::new(Mutex::new(None));
     let error_sink = Arc::clone(&first_error);
@@ -190,6 +203,7 @@ async fn append_replies(
         Err(fatal) => Err(stopped_status(&fatal)),
     });
     let end = stream::once(async move {
+        drop(open_stream);
         let mut error = first_error.lock().unwrap_or_else(PoisonError::into_inner);
         error.take()
     });

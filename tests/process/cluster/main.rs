@@ -3,6 +3,7 @@
 mod backup;
 mod backup_files;
 mod claim_ids;
+mod failover;
 mod forming;
 mod http_api;
 mod limits;

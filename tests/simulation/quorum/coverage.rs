@@ -18,6 +18,7 @@ const FREQUENT: &[&str] = &[
 /// Events that must happen in at least one run.
 const OCCASIONAL: &[&str] = &[
     "disks_failed",
+    "leader_suspicions",
     "resumed_claims",
     "snapshots_sent",
     "updates_refused",

@@ -21,6 +21,8 @@ pub struct Faults {
     blocked_until: Vec<Vec<u64>>,
     /// Until when the network is slow for each endpoint.
     slow_until: Vec<u64>,
+    /// Until when the address of each node refuses calls, although the node runs.
+    refusing_until: Vec<u64>,
     /// Until when the network loses some messages.
     lossy_until: u64,
     /// Until when the network delivers some messages twice.
@@ -50,6 +52,7 @@ pub const FAULTS: &[(&str, Fault)] = &[
     ("broken_link", broken_link),
     ("one_way_partition", one_way_partition),
     ("isolate_all_nodes", isolate_all_nodes),
+    ("proxy_restart", proxy_restart),
     ("slow_network", slow_network),
     ("message_loss", message_loss),
     ("message_duplication", message_duplication),
@@ -72,6 +75,7 @@ impl Faults {
         Self {
             blocked_until: vec![vec![0; endpoints]; endpoints],
             slow_until: vec![0; endpoints],
+            refusing_until: vec![0; nodes],
             lossy_until: 0,
             duplicating_until: 0,
             down_until: vec![0; nodes],
@@ -87,6 +91,10 @@ impl Faults {
 
     pub fn blocked_until(&self, from: usize, to: usize) -> u64 {
         self.blocked_until[from][to]
+    }
+
+    pub fn refuses_connections(&self, now_us: u64, node: usize) -> bool {
+        self.refusing_until[node] > now_us
     }
 
     pub fn is_slow(&self, now_us: u64, from: usize, to: usize) -> bool {
@@ -276,6 +284,13 @@ fn isolate_all_nodes(world: &mut World) {
         let until = world.random_end(3_000);
         world.partition(&BTreeSet::from([node]), until);
     }
+}
+
+/// The leader looks dead to the other nodes, but goes on serving its sidecars.
+fn proxy_restart(world: &mut World) {
+    let leader = world.leader_or_random_node();
+    world.faults.refusing_until[leader] = world.random_end(1_000);
+    world.close_peer_connections(leader);
 }
 
 fn slow_network(world: &mut World) {

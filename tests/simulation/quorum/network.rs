@@ -28,6 +28,11 @@ pub enum Message {
     ToPod(StreamId, Option<Box<v1::CoreFrame>>),
     /// The node notices that the sidecar has closed the stream.
     StreamClosed(StreamId),
+    /// A node notices that the connection from another one has ended.
+    PeerClosed {
+        from: usize,
+        to: usize,
+    },
 }
 
 impl World {
@@ -128,7 +133,10 @@ impl World {
                 let (from, to) = (self.node_index(call.from), self.node_index(call.to));
                 if self.faults.is_blocked(self.now_us, from, to) {
                     self.faults.unanswered.push(call.caller);
-                } else {
+                } else if !self.faults.refuses_connections(self.now_us, to) {
+                    let is_confirmation = call.method == Method::ConfirmLeaderDown;
+                    self.coverage
+                        .add("leader_suspicions", u64::from(is_confirmation));
                     let is_snapshot = call.method == Method::Snapshot;
                     self.coverage.add("snapshots_sent", u64::from(is_snapshot));
                     self.nodes[to].receive_call(call, duplicated);
@@ -158,6 +166,27 @@ impl World {
             Message::StreamClosed(stream) => {
                 self.upstreams.remove(&stream);
             }
+            Message::PeerClosed { from, to } => {
+                let sender = self.nodes[from].id();
+                self.nodes[to].close_append_stream(sender);
+            }
+        }
+    }
+
+    /// Ends the connections from a node to the others. They notice that after its last appends, unless the link is blocked.
+    pub fn close_peer_connections(&mut self, from: usize) {
+        let sender = self.nodes[from].id();
+        for to in (0..self.nodes.len()).filter(|to| *to != from) {
+            if self.faults.is_blocked(self.now_us, from, to) {
+                continue;
+            }
+            let link = (sender, self.nodes[to].id());
+            let last_call = self.messages.iter().rev().find(|(_, message)| {
+                matches!(message, Message::Call { call, .. } if (call.from, call.to) == link)
+            });
+            let last_call_us = last_call.map_or(0, |((delivery_us, _), _)| *delivery_us);
+            let delivery = (self.now_us + self.delay(from, to)).max(last_call_us);
+            self.schedule(delivery, Message::PeerClosed { from, to });
         }
     }
 

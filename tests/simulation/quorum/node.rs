@@ -1,5 +1,6 @@
 //! One node with the real Raft group and lock table. Its tokio runtime advances only with the simulated time.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,7 +9,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::channel::mpsc;
 use rand::rngs::StdRng;
+use sidelock::core::raft::failover;
 use sidelock::core::raft::group::{LogRetention, RaftGroup, RaftTimings};
+use sidelock::core::raft::leader_evidence::AppendStreamGuard;
 use sidelock::core::raft::network::ReplicaId;
 use sidelock::core::raft::service::RaftService;
 use sidelock::core::raft_types::{Member, Membership};
@@ -25,7 +28,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use crate::disk::Disk;
-use crate::raft_network::{Call, Calls, Network, Receiver, Reply};
+use crate::raft_network::{Call, Calls, Method, Network, Receiver, Reply};
 
 /// Small numbers, so that nodes often take snapshots and purge their logs.
 const RETENTION: LogRetention = LogRetention {
@@ -115,6 +118,8 @@ struct Process {
     /// The time until which the process has run, in milliseconds of the node's clock.
     ran_until_ms: u64,
     was_paused: bool,
+    /// By the Raft id of the sender. Simulated appends are single calls, so the first one counts as opening the stream.
+    append_streams: BTreeMap<u64, AppendStreamGuard>,
 }
 
 /// The parts of a process that exist after its start.
@@ -205,6 +210,7 @@ impl Node {
             failed,
             ran_until_ms: local_us / 1_000,
             was_paused: false,
+            append_streams: BTreeMap::new(),
         });
     }
 
@@ -249,11 +255,15 @@ impl Node {
     }
 
     /// Handles a call of another node, or refuses it if no process is running.
-    pub fn receive_call(&self, call: Call, duplicated: bool) {
-        let (Some(process), Some(running)) = (&self.process, self.running()) else {
+    pub fn receive_call(&mut self, call: Call, duplicated: bool) {
+        let from = self.id();
+        let (Some(running), Some(process)) = (self.running(), &mut self.process) else {
             return; // This drops `call.caller`, so the caller sees a broken connection.
         };
-        let from = self.id();
+        if call.method == Method::Append {
+            let open = || running.group.leader_evidence().open_stream(call.from);
+            process.append_streams.entry(call.from).or_insert_with(open);
+        }
         let replies = Arc::clone(&self.outputs.replies);
         let receiver = running.receiver;
         process.runtime.spawn(async move {
@@ -269,6 +279,13 @@ impl Node {
                 reply,
             });
         });
+    }
+
+    /// The connection from the node with this Raft id has ended.
+    pub fn close_append_stream(&mut self, sender: u64) {
+        if let Some(process) = &mut self.process {
+            process.append_streams.remove(&sender);
+        }
     }
 
     /// Accepts a stream of a sidecar. The sidecar sends its frames into the returned channel.
@@ -365,7 +382,7 @@ async fn run(parts: ProcessParts) -> String {
         RaftTimings::default(),
         RETENTION,
         &parts.storage,
-        network,
+        network.clone(),
     );
     let (group, watcher) = match built.await {
         Ok(built) => built,
@@ -392,7 +409,7 @@ async fn run(parts: ProcessParts) -> String {
     let form_cluster = async {
         if let Some(members) = parts.first_members {
             let members = members.into_iter().map(|member| (member.raft_id(), member));
-            let members: std::collections::BTreeMap<_, _> = members.collect();
+            let members: BTreeMap<_, _> = members.collect();
             if group.raft().is_initialized().await.is_ok_and(|it| !it) {
                 // If this fails, the next start tries again.
                 group.raft().initialize(members).await.ok();
@@ -400,9 +417,10 @@ async fn run(parts: ProcessParts) -> String {
         }
         std::future::pending::<()>().await;
     };
+    let failover = failover::replace_dead_leaders(&group, &network);
     tokio::select! {
         biased;
         reason = group.stopped() => reason.to_string(),
-        _ = async { tokio::join!(watcher, futures::future::select_all(tasks), form_cluster) } => String::from("a task of the Raft group ended"),
+        _ = async { tokio::join!(watcher, futures::future::select_all(tasks), form_cluster, failover) } => String::from("a task of the Raft group ended"),
     }
 }

@@ -14,6 +14,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
+use sidelock::core::raft::failover::{FailoverNetwork, ProbeOutcome};
 use sidelock::core::raft::group::CurrentGroup;
 use sidelock::core::raft::network::{AppendReplies, ReplicaId};
 use sidelock::core::raft::service::{RaftService, check_route};
@@ -34,6 +35,8 @@ pub enum Method {
     PreVote,
     Snapshot,
     Transfer,
+    Probe,
+    ConfirmLeaderDown,
 }
 
 /// Calls fail after this time, as with gRPC's keep-alive.
@@ -77,10 +80,38 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, _node: &Member) -> Link {
+        self.link(target)
+    }
+}
+
+impl Network {
+    fn link(&self, to: u64) -> Link {
         Link {
             network: self.clone(),
-            to: target,
+            to,
         }
+    }
+}
+
+impl FailoverNetwork for Network {
+    async fn probe(&self, id: u64, _member: &Member) -> ProbeOutcome {
+        match self.link(id).send(Method::Probe, &()).await {
+            Ok(_reply) => ProbeOutcome::Answered,
+            Err(_broken) => ProbeOutcome::Refused,
+        }
+    }
+
+    async fn confirm_leader_down(
+        &self,
+        id: u64,
+        _member: &Member,
+        leader: v1::Vote,
+    ) -> Option<v1::LeaderDownReply> {
+        let link = self.link(id);
+        let (route, leader) = (Some(link.route()), Some(leader));
+        let request = v1::LeaderDownRequest { route, leader };
+        let reply = link.send(Method::ConfirmLeaderDown, &request);
+        Message::decode(&*reply.await.ok()?.ok()?).ok()
     }
 }
 
@@ -95,12 +126,7 @@ impl Link {
         self.network.replica_id.route_to(self.to)
     }
 
-    async fn call<R: Message + Default>(
-        &self,
-        method: Method,
-        request: &impl Message,
-        option: &RPCOption,
-    ) -> Result<R, RPCError<TypeConfig>> {
+    fn send(&self, method: Method, request: &impl Message) -> oneshot::Receiver<Reply> {
         let (caller, reply) = oneshot::channel();
         self.network.calls.add(Call {
             from: self.network.replica_id.raft_id,
@@ -109,6 +135,16 @@ impl Link {
             body: request.encode_to_vec(),
             caller,
         });
+        reply
+    }
+
+    async fn call<R: Message + Default>(
+        &self,
+        method: Method,
+        request: &impl Message,
+        option: &RPCOption,
+    ) -> Result<R, RPCError<TypeConfig>> {
+        let reply = self.send(method, request);
         let reply = tokio::time::timeout(option.hard_ttl().min(KEEP_ALIVE), reply).await;
         let bytes = match reply {
             Err(_elapsed) => return Err(failed("no reply in time")),
@@ -242,6 +278,10 @@ impl Receiver {
             Method::Vote => encoded(service.vote(decoded(body)?).await?),
             Method::PreVote => encoded(service.pre_vote(decoded(body)?).await?),
             Method::Transfer => encoded(service.transfer_leader(decoded(body)?).await?),
+            Method::Probe => Vec::new(),
+            Method::ConfirmLeaderDown => {
+                encoded(service.confirm_leader_down(decoded(body)?).await?)
+            }
             Method::Snapshot => self.install_snapshot(decoded(body)?.into_inner()).await?,
         })
     }

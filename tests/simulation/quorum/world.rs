@@ -151,6 +151,7 @@ impl World {
     pub fn crash(&mut self, node: usize) {
         if self.nodes[node].is_up() {
             let lost = self.nodes[node].crash(&mut self.rng);
+            self.close_peer_connections(node);
             self.coverage.add("crashes", 1);
             self.coverage.add("writes_lost", lost);
         }

@@ -71,7 +71,7 @@ pub fn clock() -> SharedClock {
 pub struct Proxy {
     pub address: SocketAddr,
     state: watch::Sender<State>,
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 #[derive(Clone, Copy)]
@@ -83,7 +83,11 @@ struct State {
 
 impl Proxy {
     async fn to(target: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        Self::at("127.0.0.1:0", target).await
+    }
+
+    pub async fn at(address: &str, target: SocketAddr) -> Self {
+        let listener = TcpListener::bind(address).await.expect("a free port");
         let address = listener.local_addr().expect("a bound listener");
         let (sender, state) = watch::channel(State {
             whole: true,
@@ -99,8 +103,13 @@ impl Proxy {
         Self {
             address,
             state: sender,
-            _tasks: tasks,
+            tasks,
         }
+    }
+
+    /// Closes all connections and the port.
+    pub async fn stop(&mut self) {
+        self.tasks.shutdown().await;
     }
 
     pub fn cut(&self) {

@@ -4,6 +4,7 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
+use hyper::http::request::Builder;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
@@ -51,9 +52,16 @@ impl Http {
         path: &str,
         body: impl Into<Bytes>,
     ) -> anyhow::Result<Answer> {
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
+        let request = Request::builder().method(method).uri(path);
+        self.send_request(request, body).await
+    }
+
+    pub async fn send_request(
+        &mut self,
+        request: Builder,
+        body: impl Into<Bytes>,
+    ) -> anyhow::Result<Answer> {
+        let request = request
             .header("host", &self.host)
             .header("content-type", "application/json")
             .body(Full::new(body.into()))?;

@@ -28,6 +28,10 @@ pub const LEASE: Duration = Duration::from_secs(3600);
 pub enum Protocol {
     /// The HTTP API of a sidecar, over TCP or a Unix socket.
     Sidelock,
+    /// The same with releases that do not wait for the cluster.
+    SidelockAsync,
+    /// The same with durable claims.
+    SidelockDurable,
     /// etcd's JSON gateway, with a lease for each worker.
     EtcdGateway,
     /// etcd's gRPC lock, with a lease for each worker.
@@ -94,7 +98,9 @@ pub trait Client: Send {
 
 pub async fn connect(protocol: Protocol, url: &str) -> anyhow::Result<Box<dyn Client>> {
     Ok(match protocol {
-        Protocol::Sidelock => Box::new(sidelock::Sidelock::connect(url).await?),
+        Protocol::Sidelock | Protocol::SidelockAsync | Protocol::SidelockDurable => {
+            Box::new(sidelock::Sidelock::connect(url, protocol).await?)
+        }
         Protocol::EtcdGateway => Box::new(etcd_gateway::EtcdGateway::connect(url).await?),
         Protocol::EtcdGrpc => Box::new(etcd_grpc::EtcdGrpc::connect(url, true).await?),
         Protocol::EtcdGrpcLeaseless => Box::new(etcd_grpc::EtcdGrpc::connect(url, false).await?),

@@ -2,20 +2,22 @@
 
 use anyhow::Context;
 use async_trait::async_trait;
-use hyper::Method;
+use hyper::Request;
 use serde_json::{Value, json};
 
 use super::http::Http;
-use super::{AcquireRequest, Client, Failure, HeldLock, LEASE, Shape, WAIT};
+use super::{AcquireRequest, Client, Failure, HeldLock, LEASE, Protocol, Shape, WAIT};
 
 pub struct Sidelock {
     http: Http,
+    protocol: Protocol,
 }
 
 impl Sidelock {
-    pub async fn connect(url: &str) -> anyhow::Result<Self> {
+    pub async fn connect(url: &str, protocol: Protocol) -> anyhow::Result<Self> {
         Ok(Self {
             http: Http::connect(url).await?,
+            protocol,
         })
     }
 }
@@ -49,16 +51,26 @@ fn millis(duration: std::time::Duration) -> u64 {
 #[async_trait]
 impl Client for Sidelock {
     async fn acquire(&mut self, request: AcquireRequest<'_>) -> Result<HeldLock, Failure> {
-        let claim = self.http.post("/v1/claims", &body(request)).await?;
+        let mut body = body(request);
+        if self.protocol == Protocol::SidelockDurable {
+            body["durable"] = json!(true);
+        }
+        let claim = self.http.post("/v1/claims", &body).await?;
         let id = claim["claim_id"].as_str().context("no claim id")?;
         Ok(HeldLock(id.to_owned()))
     }
 
     async fn release(&mut self, held: &HeldLock) -> Result<(), Failure> {
         let path = format!("/v1/claims/{}", held.0);
-        let answer = self.http.send(Method::DELETE, &path, Vec::new()).await?;
+        let is_async = self.protocol == Protocol::SidelockAsync;
+        let mut request = Request::delete(path);
+        if is_async {
+            request = request.header("prefer", "respond-async");
+        }
+        let answer = self.http.send_request(request, Vec::new()).await?;
         match answer.status {
             204 => Ok(()),
+            202 if is_async => Ok(()),
             _ => Err(answer.refusal()),
         }
     }

@@ -11,8 +11,9 @@ use crate::clients::http;
 pub const LOCAL_GRANTS: &str = "sidelock_local_grants_total";
 pub const FRAMES_SENT: &str = "sidelock_core_frames_sent_total";
 pub const OPERATIONS_SENT: &str = "sidelock_core_operations_sent_total";
-/// Metrics of a node: log entries, syncs and the term.
+/// Metrics of a node: log entries, purged entries, syncs and the term.
 pub const LAST_INDEX: &str = "sidelock_raft_last_index";
+pub const PURGED_INDEX: &str = "sidelock_raft_purged_index";
 pub const LOG_SYNCS: &str = "sidelock_log_syncs_total";
 pub const TERM: &str = "sidelock_raft_term";
 

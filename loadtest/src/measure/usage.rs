@@ -25,10 +25,19 @@ pub fn cpu_seconds_of(pids: &[u32]) -> f64 {
     pids.iter().map(|pid| cpu_seconds(*pid)).sum()
 }
 
-#[expect(clippy::cast_precision_loss, reason = "kilobytes are far below 2^52")]
 pub fn rss_mb(pid: u32) -> f64 {
+    status_mb(pid, "VmRSS:")
+}
+
+/// The resident memory without the pages of files, such as the binary.
+pub fn heap_mb(pid: u32) -> f64 {
+    status_mb(pid, "RssAnon:")
+}
+
+#[expect(clippy::cast_precision_loss, reason = "kilobytes are far below 2^52")]
+fn status_mb(pid: u32, field: &str) -> f64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = status.lines().find(|line| line.starts_with("VmRSS:"));
+    let line = status.lines().find(|line| line.starts_with(field));
     let kilobytes = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
     kilobytes.unwrap_or(0) as f64 / 1024.0
 }

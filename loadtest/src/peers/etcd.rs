@@ -11,7 +11,29 @@ use super::servers::Servers;
 use super::{program, scratch};
 use crate::clients::http;
 
-pub async fn start(built: &Path) -> anyhow::Result<Servers> {
+pub struct EtcdCluster {
+    servers: Servers,
+    /// The URL of each of the processes.
+    urls: Vec<String>,
+}
+
+impl EtcdCluster {
+    pub fn into_servers(self) -> Servers {
+        self.servers
+    }
+
+    pub fn follower_url(&self) -> &str {
+        let follower = self.urls.iter().find(|url| **url != self.servers.url);
+        follower.expect("there are three nodes")
+    }
+
+    pub fn kill_leader(&mut self) {
+        let leader = self.urls.iter().position(|url| *url == self.servers.url);
+        self.servers.processes[leader.expect("the leader is one of the nodes")].kill();
+    }
+}
+
+pub async fn start(built: &Path) -> anyhow::Result<EtcdCluster> {
     let binary = program(Some(built), "etcd")?;
     let folder = scratch("etcd")?;
     let nodes: Vec<_> = (0..3).map(|_| (free_port(), free_port())).collect();
@@ -47,12 +69,13 @@ pub async fn start(built: &Path) -> anyhow::Result<Servers> {
         leader.is_some()
     })
     .await?;
-    Ok(Servers {
+    let servers = Servers {
         processes,
         url: leader.expect("it was waited for"),
         version: first_line(Command::new(&binary).arg("--version")),
         _folder: folder,
-    })
+    };
+    Ok(EtcdCluster { servers, urls })
 }
 
 async fn find_leader(urls: &[String]) -> Option<String> {

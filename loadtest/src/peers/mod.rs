@@ -2,8 +2,9 @@
 
 mod consul;
 mod dapr;
+pub mod delay_proxy;
 mod echo;
-mod etcd;
+pub mod etcd;
 pub mod process;
 mod redis;
 mod servers;
@@ -105,6 +106,20 @@ pub const CONTESTANTS: &[Contestant] = &[
         Protocol::Sidelock,
         Access::DirectSocket,
         "the same over a Unix socket",
+    ),
+    contestant(
+        "sidelock-async",
+        System::Sidelock,
+        Protocol::SidelockAsync,
+        Access::Direct,
+        "Sidelock through the core, with releases that do not wait",
+    ),
+    contestant(
+        "sidelock-durable",
+        System::Sidelock,
+        Protocol::SidelockDurable,
+        Access::Direct,
+        "Sidelock with durable claims",
     ),
     contestant(
         "sidelock-redis",
@@ -263,7 +278,7 @@ async fn start(system: System, binaries: &Binaries) -> anyhow::Result<Box<dyn Ru
     let built = &binaries.built;
     Ok(match system {
         System::Sidelock => Box::new(sidelock::Pair::start(&binaries.sidelock).await?),
-        System::Etcd => Box::new(etcd::start(built).await?),
+        System::Etcd => Box::new(etcd::start(built).await?.into_servers()),
         System::Redis => Box::new(redis::Redis::start(false).await?),
         System::RedisAlways => Box::new(redis::Redis::start(true).await?),
         System::Zookeeper => Box::new(zookeeper::start().await?),

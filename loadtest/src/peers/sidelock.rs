@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Context;
 use async_trait::async_trait;
@@ -10,7 +11,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::process::{Process, first_line, free_port, wait_for};
-use super::{Access, RunningSystem, scratch};
+use super::{Access, RunningSystem, delay_proxy, scratch};
 use crate::clients::{Protocol, http};
 use crate::measure::load::Target;
 use crate::measure::scrape::{Counters, scrape};
@@ -31,9 +32,27 @@ pub struct Cluster {
 
 pub struct Node {
     pub process: Process,
-    grpc: u16,
-    http: u16,
+    ports: NodePorts,
     pub data: PathBuf,
+}
+
+#[derive(Clone, Copy)]
+struct NodePorts {
+    grpc: u16,
+    /// The port at which others reach `grpc`.
+    advertised: u16,
+    http: u16,
+}
+
+impl NodePorts {
+    fn free() -> Self {
+        let grpc = free_port();
+        Self {
+            grpc,
+            advertised: grpc,
+            http: free_port(),
+        }
+    }
 }
 
 pub struct Pod {
@@ -47,20 +66,35 @@ pub struct Pod {
 
 impl Cluster {
     pub async fn start(binary: &Path) -> anyhow::Result<Self> {
-        let cluster = Self::launch(binary, &[])?;
-        for node in &cluster.nodes {
+        Self::launch(binary, &[])?.until_ready().await
+    }
+
+    /// Starts a cluster in which every message to or from a node takes this time.
+    pub async fn start_distant(binary: &Path, one_way: Duration) -> anyhow::Result<Self> {
+        let mut ports = [(); 3].map(|()| NodePorts::free());
+        for node in &mut ports {
+            node.advertised = delay_proxy::start(node.grpc, one_way)?;
+        }
+        Self::launch_at(binary, &ports, &[])?.until_ready().await
+    }
+
+    async fn until_ready(self) -> anyhow::Result<Self> {
+        for node in &self.nodes {
             node.ready().await?;
         }
-        Ok(cluster)
+        Ok(self)
     }
 
     /// Starts the nodes with additional flags and does not wait until they are ready.
     pub fn launch(binary: &Path, more: &[String]) -> anyhow::Result<Self> {
+        Self::launch_at(binary, &[(); 3].map(|()| NodePorts::free()), more)
+    }
+
+    fn launch_at(binary: &Path, ports: &[NodePorts], more: &[String]) -> anyhow::Result<Self> {
         let folder = scratch("sidelock")?;
-        let ports: Vec<_> = (0..3).map(|_| (free_port(), free_port())).collect();
         let mut nodes = Vec::new();
         for place in 1..=ports.len() {
-            nodes.push(Node::start(binary, folder.path(), place, &ports, more)?);
+            nodes.push(Node::start(binary, folder.path(), place, ports, more)?);
         }
         Ok(Self {
             binary: binary.to_owned(),
@@ -135,11 +169,7 @@ impl Cluster {
 
     /// Starts a killed node again.
     pub fn restart(&mut self, place: usize) -> anyhow::Result<()> {
-        let ports: Vec<_> = self
-            .nodes
-            .iter()
-            .map(|node| (node.grpc, node.http))
-            .collect();
+        let ports: Vec<_> = self.nodes.iter().map(|node| node.ports).collect();
         let node = Node::start(
             &self.binary,
             self.folder.path(),
@@ -169,15 +199,15 @@ impl Node {
         binary: &Path,
         folder: &Path,
         place: usize,
-        ports: &[(u16, u16)],
+        ports: &[NodePorts],
         more: &[String],
     ) -> anyhow::Result<Self> {
         let peers: Vec<_> = ports
             .iter()
             .enumerate()
-            .map(|(number, (grpc, _))| format!("{}=127.0.0.1:{grpc}", number + 1))
+            .map(|(number, node)| format!("{}=127.0.0.1:{}", number + 1, node.advertised))
             .collect();
-        let (grpc, http) = ports[place - 1];
+        let NodePorts { grpc, http, .. } = ports[place - 1];
         let data = folder.join(format!("data{place}"));
         let mut command = Command::new(binary);
         command
@@ -191,19 +221,18 @@ impl Node {
         let process = Process::start(folder, &format!("core{place}"), &mut command)?;
         Ok(Self {
             process,
-            grpc,
-            http,
+            ports: ports[place - 1],
             data,
         })
     }
 
     /// The URL of the operators' port.
     pub fn url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.http)
+        format!("http://127.0.0.1:{}", self.ports.http)
     }
 
     fn core(&self) -> String {
-        format!("127.0.0.1:{}", self.grpc)
+        format!("127.0.0.1:{}", self.ports.advertised)
     }
 
     /// Waits until the node knows a leader.

@@ -33,6 +33,10 @@ fn pairs(table: &Table) -> Vec<PerformanceTarget> {
     use Limit::{AtLeast, AtMost};
     let rate = |ours, theirs| table.ratio("pairs", "64 workers", (ours, theirs), "pairs_per_s");
     let single = |theirs| table.ratio("single", "1 worker", ("sidelock", theirs), "acquire_p50_ms");
+    let node_time = |ours| {
+        let peers = (ours, "sidelock");
+        table.ratio("pairs", "64 workers", peers, "cpu_core_us_per_pair")
+    };
     let saturated = ["256 workers", "64 workers"].into_iter().find_map(|case| {
         let of = |name| median(table, "pairs", case, "sidelock", name);
         of("operations_per_sync").or_else(|| of("operations_per_entry"))
@@ -56,6 +60,16 @@ fn pairs(table: &Table) -> Vec<PerformanceTarget> {
             "p50 of a single acquire, of etcd's gRPC `Lock`",
             AtMost(0.6),
             single("etcd-grpc"),
+        ),
+        target(
+            "processor time of the nodes for a durable pair, times a session claim's",
+            AtMost(1.1),
+            node_time("sidelock-durable"),
+        ),
+        target(
+            "processor time of the nodes for a Redis pair, times a session claim's",
+            AtMost(1.1),
+            node_time("sidelock-redis"),
         ),
         target(
             "operations that one sync serves at saturation",
@@ -196,8 +210,18 @@ fn time(table: &Table) -> Vec<PerformanceTarget> {
     use Limit::AtMost;
     let election_ms = RaftTimings::default().election_timeout_max.as_secs_f64() * 1e3;
     let failover = table.cases("failover").next().map(|case| case.name.clone());
-    let first =
-        failover.and_then(|case| median(table, "failover", &case, "sidelock", "first_grant_ms"));
+    let peers = ("sidelock", "etcd-gateway");
+    let first = failover.and_then(|case| table.ratio("failover", &case, peers, "first_grant_ms"));
+    let distant = |peer| {
+        median(
+            table,
+            "distance",
+            "2 ms round trips",
+            peer,
+            "acquire_p50_ms",
+        )
+    };
+    let of_limit = || Some(distant("sidelock")? / (2.0 * distant("echo")? + distant("fdatasync")?));
     let long = |peer: &str, figure: &str| median(table, "long", "half load", peer, figure);
     let growth = |kind: &str| {
         let figures =
@@ -211,9 +235,14 @@ fn time(table: &Table) -> Vec<PerformanceTarget> {
     vec![
         target("election timeout, ms", AtMost(1000.0), Some(election_ms)),
         target(
-            "first grant after a leader's death, ms",
-            AtMost(2.0 * election_ms),
+            "first grant after a leader's death, of etcd's time",
+            AtMost(0.25),
             first,
+        ),
+        target(
+            "p50 of an acquire between distant hosts, of two round trips and one fdatasync",
+            AtMost(1.15),
+            of_limit(),
         ),
         target(
             "deadlines passed after a leader's death, sidecars over TLS",

@@ -2,6 +2,7 @@
 
 mod bench;
 mod clusters;
+mod distance;
 mod expiry;
 mod failover;
 mod fifo;
@@ -14,6 +15,7 @@ mod idle;
 mod jeopardy;
 mod locality;
 mod long;
+mod names;
 mod overload;
 mod pairs;
 mod ping_pong;
@@ -93,6 +95,12 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "the leader is killed",
         from: Form::Quick,
         run: |bench| Box::pin(failover::run(bench)),
+    },
+    Scenario {
+        name: "distance",
+        about: "one acquire with 2 ms round trips between hosts",
+        from: Form::Quick,
+        run: |bench| Box::pin(distance::run(bench)),
     },
     Scenario {
         name: "startup",
@@ -183,6 +191,12 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "a million held locks",
         from: Form::Full,
         run: |bench| Box::pin(held::run(bench)),
+    },
+    Scenario {
+        name: "names",
+        about: "memory and disk after a million names",
+        from: Form::Full,
+        run: |bench| Box::pin(names::run(bench)),
     },
     Scenario {
         name: "idle",

@@ -2,7 +2,9 @@
 import { readFileSync } from "node:fs";
 import * as http from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { Answer } from "./answer.js";
 import { errorOf, isRetryable, LockError, NoAnswer } from "./errors.js";
+import { Broken, Pool } from "./pool.js";
 
 /** Until an answer begins; the sidecar holds none back for longer than 3 s. */
 export const ANSWER_MAX_MS = 5_000;
@@ -13,9 +15,11 @@ export const TIMER_MAX_MS = 2 ** 31 - 1;
 
 export const claimPath = (id: string) => `/v1/claims/${encodeURIComponent(id)}`;
 
+type Headers = Record<string, string>;
+
 interface Call {
   body?: unknown;
-  headers?: http.OutgoingHttpHeaders;
+  headers?: Headers;
   timeoutMs?: number;
   /** Closes the connection. */
   signal?: AbortSignal;
@@ -25,18 +29,22 @@ interface Call {
 export class Sidecar {
   readonly #url: string;
   readonly #tokenFile: string | undefined;
-  readonly #place: http.RequestOptions;
-  // Busy connections have no limit, because each waiting claim occupies one.
-  readonly #pool = new http.Agent({ keepAlive: true, maxFreeSockets: 64 });
+  readonly #host: string;
+  readonly #place: { host: string; port: number } | { socketPath: string };
+  readonly #pool: Pool;
 
   constructor(url: string, tokenFile: string | undefined) {
     this.#url = url;
     this.#tokenFile = tokenFile;
     if (/^http:\/\/./.test(url) && URL.canParse(url)) {
-      const { hostname, port } = new URL(url);
-      this.#place = { hostname: hostname.replace(/^\[|\]$/g, ""), port: port || 80 };
+      const { host, hostname, port } = new URL(url);
+      this.#host = host;
+      this.#place = { host: hostname.replace(/^\[|\]$/g, ""), port: Number(port || 80) };
+      this.#pool = new Pool(this.#place);
     } else if (/^unix:./.test(url)) {
-      this.#place = { socketPath: url.slice("unix:".length), headers: { host: "localhost" } };
+      this.#host = "localhost";
+      this.#place = { socketPath: url.slice("unix:".length) };
+      this.#pool = new Pool({ path: this.#place.socketPath });
     } else {
       throw new LockError("invalid-request", `the sidecar's address must be http://HOST:PORT or unix:PATH, not '${url}'`);
     }
@@ -44,7 +52,8 @@ export class Sidecar {
 
   /** The request must be safe to repeat: a kept connection may turn out to be dead. */
   async request<T>(method: string, path: string, call: Call = {}): Promise<T> {
-    const [, text] = await this.#send(method, path, call, false);
+    const { status, text } = await this.#exchange(this.#encode(method, path, call), call);
+    if (status >= 300) throw errorOf(status, text);
     try {
       return text ? JSON.parse(text) : ({} as T);
     } catch {
@@ -53,10 +62,10 @@ export class Sidecar {
   }
 
   /** Repeats a request for some seconds: the sidecar may be restarting. */
-  async insist(method: string, path: string): Promise<void> {
+  async insist(method: string, path: string, call: Call = {}): Promise<void> {
     for (const until = performance.now() + ANSWER_MAX_MS; ; await sleep(RETRY_MS)) {
       try {
-        return void (await this.request(method, path));
+        return void (await this.request(method, path, call));
       } catch (error) {
         if (!isRetryable(error) || performance.now() >= until) throw error;
       }
@@ -64,65 +73,94 @@ export class Sidecar {
   }
 
   /** Resolves when the stream begins. It has a connection of its own. */
-  async openStream(path: string, call: Call = {}): Promise<http.IncomingMessage> {
-    return (await this.#send("GET", path, call, true))[0];
-  }
-
-  #send(method: string, path: string, call: Call, isStream: boolean): Promise<[http.IncomingMessage, string]> {
-    const { body, signal, timeoutMs = ANSWER_MAX_MS } = call;
-    const headers: http.OutgoingHttpHeaders = { accept: isStream ? "text/event-stream" : "application/json" };
-    Object.assign(headers, this.#place.headers, call.headers, this.#authorization());
-    const content = body === undefined ? undefined : JSON.stringify(body);
-    if (content) headers["content-type"] = "application/json";
+  openStream(path: string, call: Call = {}): Promise<http.IncomingMessage> {
     return new Promise((resolve, reject) => {
-      signal?.throwIfAborted();
-      const { hostname, port, socketPath } = this.#place;
-      const request = http.request({ hostname, port, socketPath, method, path, headers, agent: isStream ? false : this.#pool });
-      let isSettled = false;
-      const settle = () => {
-        isSettled = true;
-        clearTimeout(timer);
-        signal?.removeEventListener("abort", abort);
-      };
+      call.signal?.throwIfAborted();
+      const headers = { host: this.#host, accept: "text/event-stream", ...call.headers, ...this.#authorization() };
+      const request = http.get({ ...this.#place, path, headers, agent: false });
+      let hasBegun = false;
       const fail = (error: unknown) => {
-        if (isSettled) return;
-        settle();
+        if (hasBegun) return; // the stream's reader handles its end
+        stopWatching();
         request.destroy();
         reject(error);
       };
-      const abort = () => fail(signal?.reason);
-      // After a blocked event loop, timers run before the answer that has long arrived is read.
-      const giveUp = () => setImmediate(fail, new NoAnswer(this.#url, "timed out", true));
-      const timer = timeoutMs > TIMER_MAX_MS ? undefined : setTimeout(giveUp, timeoutMs);
-      signal?.addEventListener("abort", abort);
-      request.on("error", (error) => {
-        if (isSettled || !request.reusedSocket) return fail(new NoAnswer(this.#url, error.message));
-        settle();
-        resolve(Promise.resolve().then(() => this.#send(method, path, call, isStream)));
-      });
-      request.on("response", (answer) => {
-        const status = answer.statusCode ?? 0;
+      const stopWatching = this.#watch(call, fail);
+      const broke = (error: Error) => fail(new NoAnswer(this.#url, error.message));
+      request.on("error", broke).on("response", (answer) => {
+        answer.setEncoding("utf8").on("error", broke);
+        if (answer.statusCode === 200) {
+          hasBegun = true;
+          stopWatching();
+          return resolve(answer);
+        }
         let text = "";
-        const finish = () => {
-          settle();
-          if (status >= 300) reject(errorOf(status, text));
-          else resolve([answer, text]);
-        };
-        answer.setEncoding("utf8").on("error", (error) => fail(new NoAnswer(this.#url, error.message)));
-        if (isStream && status === 200) finish();
-        else answer.on("data", (part) => (text += part)).on("end", finish);
+        answer.on("data", (part) => (text += part)).on("end", () => fail(errorOf(answer.statusCode ?? 0, text)));
       });
-      request.end(content);
     });
   }
 
-  #authorization(): http.OutgoingHttpHeaders {
+  async #exchange(request: string, call: Call): Promise<Answer> {
+    for (;;) {
+      call.signal?.throwIfAborted();
+      const connection = this.#pool.take();
+      const stopWatching = this.#watch(call, (reason) => connection.close(reason));
+      try {
+        return await connection.send(request);
+      } catch (error) {
+        if (!(error instanceof Broken)) throw error;
+        if (!error.wasStale) throw new NoAnswer(this.#url, error.message);
+      } finally {
+        stopWatching();
+        this.#pool.giveBack(connection);
+      }
+    }
+  }
+
+  /** Calls `fail` if the call is aborted or its time is over. Returns a function that stops watching. */
+  #watch({ signal, timeoutMs = ANSWER_MAX_MS }: Call, fail: (reason: unknown) => void): () => void {
+    let lastChance: NodeJS.Immediate | undefined;
+    // After a blocked event loop, timers run before the answer that has long arrived is read.
+    const giveUp = () => (lastChance = setImmediate(fail, new NoAnswer(this.#url, "timed out", true)));
+    const timer = timeoutMs > TIMER_MAX_MS ? undefined : setTimeout(giveUp, timeoutMs);
+    const abort = () => fail(signal?.reason);
+    signal?.addEventListener("abort", abort);
+    return () => {
+      clearTimeout(timer);
+      if (lastChance) clearImmediate(lastChance);
+      signal?.removeEventListener("abort", abort);
+    };
+  }
+
+  #encode(method: string, path: string, { body, headers }: Call): string {
+    const head = `${method} ${path} HTTP/1.1\r\nhost: ${this.#host}\r\naccept: application/json\r\n`;
+    const stated = headerLines(headers) + headerLines(this.#authorization());
+    if (body === undefined) return `${head}${stated}\r\n`;
+    const content = JSON.stringify(body);
+    return `${head}${stated}content-type: application/json\r\ncontent-length: ${Buffer.byteLength(content)}\r\n\r\n${content}`;
+  }
+
+  #authorization(): Headers | undefined {
+    if (!this.#tokenFile) return undefined;
     try {
-      return this.#tokenFile ? { authorization: `Bearer ${readFileSync(this.#tokenFile, "utf8").trim()}` } : {};
+      const authorization = `Bearer ${readFileSync(this.#tokenFile, "utf8").trim()}`;
+      http.validateHeaderValue("authorization", authorization);
+      return { authorization };
     } catch (error) {
       throw new LockError("unauthorized", `cannot read the token file: ${error}`);
     }
   }
+}
+
+/** Throws if a value has a line break. */
+function headerLines(headers: Headers | undefined): string {
+  if (!headers) return "";
+  let lines = "";
+  for (const [name, value] of Object.entries(headers)) {
+    http.validateHeaderValue(name, value);
+    lines += `${name}: ${value}\r\n`;
+  }
+  return lines;
 }
 
 /** The data of each event until the connection ends. */

@@ -1,0 +1,105 @@
+/** Kept connections for requests. They are bare sockets, because `node:http` would double the processor time of a lock. */
+import { connect, type NetConnectOpts, type Socket } from "node:net";
+import { type Answer, AnswerReader } from "./answer.js";
+
+/** Busy connections have no limit, because each waiting claim occupies one. */
+const IDLE_MAX = 64;
+
+/** The connection has failed before the end of the answer. */
+export class Broken extends Error {
+  /** Whether a kept connection gave no sign of life, so that a new one may work. */
+  readonly wasStale: boolean;
+
+  constructor(message: string, wasStale: boolean) {
+    super(message);
+    this.wasStale = wasStale;
+  }
+}
+
+interface Exchange {
+  reader: AnswerReader;
+  resolve(answer: Answer): void;
+  reject(reason: unknown): void;
+}
+
+/** Carries one request at a time. */
+export class Connection {
+  readonly #socket: Socket;
+  #exchange: Exchange | undefined;
+  #wasUsed = false;
+
+  constructor(address: NetConnectOpts) {
+    this.#socket = connect({ ...address, noDelay: true, keepAlive: true, keepAliveInitialDelay: 1000 })
+      .on("data", (bytes) => this.#read(bytes))
+      .on("end", () => this.#end())
+      .on("error", (error) => this.#break(error.message))
+      .on("close", () => this.#break("the connection was closed"));
+  }
+
+  get isOpen(): boolean {
+    return !this.#socket.destroyed;
+  }
+
+  /** Rejects with Broken, or with the reason of `close`. */
+  send(request: string): Promise<Answer> {
+    return new Promise((resolve, reject) => {
+      this.#exchange = { reader: new AnswerReader(), resolve, reject };
+      this.#socket.ref().write(request);
+    });
+  }
+
+  close(reason?: unknown): void {
+    this.#exchange?.reject(reason);
+    this.#exchange = undefined;
+    this.#socket.destroy();
+  }
+
+  #read(bytes: Buffer): void {
+    if (!this.#exchange) return this.close(); // these bytes must not count as the next answer
+    try {
+      const answer = this.#exchange.reader.push(bytes);
+      if (answer) this.#finish(answer);
+    } catch (error) {
+      this.#break((error as Error).message);
+    }
+  }
+
+  #end(): void {
+    const answer = this.#exchange?.reader.end();
+    if (answer) this.#finish(answer);
+    else this.#break("the connection was closed");
+  }
+
+  #finish(answer: Answer): void {
+    this.#exchange?.resolve(answer);
+    this.#exchange = undefined;
+    this.#wasUsed = true;
+    if (answer.keepsConnection) this.#socket.unref(); // an idle connection does not keep the process alive
+    else this.close();
+  }
+
+  #break(cause: string): void {
+    this.close(this.#exchange && new Broken(cause, this.#wasUsed && !this.#exchange.reader.hasBegun));
+  }
+}
+
+/** The idle connections to one address. */
+export class Pool {
+  readonly #address: NetConnectOpts;
+  readonly #idle: Connection[] = [];
+
+  constructor(address: NetConnectOpts) {
+    this.#address = address;
+  }
+
+  /** The connection that was used last, or a new one. */
+  take(): Connection {
+    for (let kept; (kept = this.#idle.pop()); ) if (kept.isOpen) return kept;
+    return new Connection(this.#address);
+  }
+
+  giveBack(connection: Connection): void {
+    if (connection.isOpen && this.#idle.length < IDLE_MAX) this.#idle.push(connection);
+    else connection.close();
+  }
+}

@@ -3,8 +3,8 @@
 A step names its lock object in `as`, and the sidecar in `url` and `token_file`. The answer is {"ok": true} unless the list
 says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}.
 
-    lock       claims `lock` or `locks` with `wait_ms` or `forever`, `ttl_ms`, `fields`, `holder_info` and `traceparent`,
-               if they are there: {"ok": true, "token": 7, "names": ["orders/42"]}
+    lock       claims `lock` or `locks` with `wait_ms` or `forever`, `ttl_ms`, `fields`, `holder_info`, `traceparent`
+               and `async_release`, if they are there: {"ok": true, "token": 7, "names": ["orders/42"]}
     try        the same, or {"ok": true, "none": true}
     begin      starts a `lock`; `join` waits for it and answers as `lock` does; `cancel` interrupts it
     check      {"ok": true, "safe_for_ms": 9650, "token": 7}: the time left until the deadline
@@ -12,9 +12,9 @@ says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}
     renew      renews a durable lock for `ttl_ms`; `take-over` does so by the claim id of `of`, and answers as `lock` does
     release-by-id  releases the claim of a durable lock
     lost       waits for the loss: {"code": "claim-lost", "reason": "broken", "late_ms": 0.3}: so long after the deadline
-    nest       enters the block form for `lock` in a new thread or task, perhaps `reentrant`, and answers with its token.
-               After `go-on` it runs a block for `inner`, and `join` answers with that token. With `parallel`, a child runs
-               the inner block, and the outer one ends at a second `go-on`.
+    nest       enters the block form for `lock` in a new thread or task, perhaps `reentrant` or with `async_release`, and
+               answers with its token. After `go-on` it runs a block for `inner`, and `join` answers with that token. With
+               `parallel`, a child runs the inner block, and the outer one ends at a second `go-on`.
     many       takes `count` locks below `lock`; `release-many` releases them
     read       {"ok": true, "state": "held", "token": 7, "value": "a", "queue_length": 0}
     verify     checks `fencing_token`: {"ok": true, "valid": true}

@@ -36,7 +36,7 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 	waiting, cancel := a.limit(ctx)
 	defer cancel()
 	for {
-		c := a.keeper.newClaim(a.request.Durable, a.reentry)
+		c := a.keeper.newClaim(a.request, a.reentry)
 		a.stream, a.mayExist = nil, false
 		granted, err := a.awaitGrant(waiting, c.id)
 		if err == nil {

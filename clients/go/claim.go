@@ -18,6 +18,8 @@ type claim struct {
 	reentry reentryKey // zero unless the claim is re-entrant
 	renewal sync.Mutex // makes the last answer that of the last renewal
 
+	asyncRelease bool
+
 	locks          []*Lock // that are not released; several after a re-entry
 	loss           error
 	lease          time.Duration
@@ -170,7 +172,7 @@ func (c *claim) release(isLost bool) (err error) {
 		defer cancel()
 		err = claimError(c.keeper.sidecar.ask(ctx, "DELETE", path, nil, nil))
 	} else {
-		err = c.keeper.sidecar.release(path)
+		err = c.keeper.sidecar.release(path, c.asyncRelease)
 	}
 	c.forget(hasEnded(err))
 	return err

@@ -112,7 +112,9 @@ func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (
 }
 
 // Release gives a durable lock back, which any process may have taken. You can repeat it.
-func (c *Client) Release(claimID string) error { return c.keeper().sidecar.release(claimPath(claimID)) }
+func (c *Client) Release(claimID string) error {
+	return c.keeper().sidecar.release(claimPath(claimID), false)
+}
 
 // Get reads any other route of the sidecar's API, such as /v1/locks/orders%2F42, into a struct.
 func (c *Client) Get(ctx context.Context, path string, into any) error {

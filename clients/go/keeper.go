@@ -38,12 +38,13 @@ func sharedKeeper(at endpoint) *keeper {
 }
 
 // newClaim registers a claim before it is sent, because the event of its loss can overtake its grant.
-func (k *keeper) newClaim(durable bool, reentry reentryKey) *claim {
-	c := &claim{keeper: k, id: newID(), durable: durable, reentry: reentry, needsStream: true}
+func (k *keeper) newClaim(request Request, reentry reentryKey) *claim {
+	c := &claim{keeper: k, id: newID(), durable: request.Durable, reentry: reentry, needsStream: true}
+	c.asyncRelease = request.AsyncRelease
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	k.unreleased++
-	if !durable {
+	if !c.durable {
 		k.claims[c.id] = c
 	}
 	return c

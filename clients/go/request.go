@@ -37,6 +37,10 @@ type Request struct {
 	// which ends with the last Release. A durable lock belongs to no goroutine, and cannot be re-entrant.
 	Reentrant bool `json:"-"`
 
+	// AsyncRelease makes the release return without waiting for the cluster. Another pod may find the lock held just
+	// afterwards, and the release reports only a loss that the sidecar knows of. The release of a durable lock always waits.
+	AsyncRelease bool `json:"-"`
+
 	// Fields has further fields, by their names in the API. A typed field that is set takes precedence.
 	//
 	// Deprecated: Use the typed fields.

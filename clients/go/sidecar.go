@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -109,12 +110,17 @@ func (s *sidecar) unreachable(why error) error {
 
 // ask is for requests that wait for no lock, and can be repeated.
 func (s *sidecar) ask(ctx context.Context, method, path string, body []byte, into any) error {
+	return s.askWithHeader(ctx, method, path, nil, body, into)
+}
+
+func (s *sidecar) askWithHeader(ctx context.Context, method, path string, header http.Header, body []byte, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, answerMax)
 	defer cancel()
 	request, err := s.newRequest(ctx, method, path, body)
 	if err != nil {
 		return err
 	}
+	maps.Copy(request.Header, header)
 	request.Header["Idempotency-Key"] = nil // not sent; lets net/http repeat the request if a pooled connection was dead
 	_, err = s.exchange(request, into)
 	return err
@@ -204,10 +210,14 @@ func (s *sidecar) renew(ctx context.Context, id string, ttl time.Duration) (clai
 	return s.askGranted(ctx, "POST", claimPath(id)+"/renew", []byte(body))
 }
 
-func (s *sidecar) release(path string) error {
+func (s *sidecar) release(path string, async bool) error {
+	var header http.Header
+	if async {
+		header = http.Header{"Prefer": {"respond-async"}}
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
 	defer cancel()
-	return claimError(retry(ctx, func() error { return s.ask(ctx, "DELETE", path, nil, nil) }))
+	return claimError(retry(ctx, func() error { return s.askWithHeader(ctx, "DELETE", path, header, nil, nil) }))
 }
 
 // retry repeats a request while a sidecar that restarts cannot answer it, until ctx ends.

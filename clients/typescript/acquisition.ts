@@ -5,6 +5,7 @@ import { Claim, newId } from "./claim.js";
 import { cleanUp } from "./cleanup.js";
 import { LockError, LockLost, NoAnswer } from "./errors.js";
 import type { Keeper } from "./keeper.js";
+import type { LockOptions } from "./options.js";
 import { claimPath, RETRY_MS } from "./sidecar.js";
 
 /** Of one request; the client times a longer wait itself. */
@@ -18,6 +19,7 @@ export class Acquisition {
   readonly #keeper: Keeper;
   readonly #fields: Record<string, unknown>;
   readonly #signal: AbortSignal | undefined;
+  readonly #asyncRelease: boolean;
   readonly #headers = traceHeaders();
   readonly #waitUntil: number;
   #claim: Claim;
@@ -27,10 +29,11 @@ export class Acquisition {
   #sentAt = Infinity;
   #brokeAt: number | undefined;
 
-  constructor(keeper: Keeper, fields: Record<string, unknown>, signal: AbortSignal | undefined) {
+  constructor(keeper: Keeper, fields: Record<string, unknown>, options: LockOptions) {
     this.#keeper = keeper;
     this.#fields = fields;
-    this.#signal = signal;
+    this.#signal = options.signal;
+    this.#asyncRelease = Boolean(options.asyncRelease);
     this.#claim = new Claim(newId(), Boolean(fields.durable));
     this.#waitMs = Number(fields.wait_ms ?? 0);
     this.#waitUntil = performance.now() + this.#waitMs;
@@ -70,6 +73,7 @@ export class Acquisition {
     const now = performance.now();
     if (now - asked > (claim.deadline - asked) / 3) claim.accept(now, await sidecar.request("GET", path, { signal }));
     signal?.throwIfAborted();
+    claim.asyncRelease = this.#asyncRelease;
     this.#keeper.keep(claim);
     if (!claim.durable && !streams.isOpen(clientId ?? claim.id)) this.#keeper.rebind();
     return claim;

@@ -34,6 +34,7 @@ export class Claim {
   /** Reentrant locks share a claim. */
   users = 0;
   released = false;
+  asyncRelease = false;
   lost: LockLost | undefined;
   #loss: AbortController | undefined;
 

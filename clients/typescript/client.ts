@@ -66,7 +66,7 @@ export class Client {
     let mayLinger = false;
     try {
       const shared = reentry && block.find(this.#keeper, reentry);
-      const claim = shared || (await new Acquisition(this.#keeper, fields, options.signal).run());
+      const claim = shared || (await new Acquisition(this.#keeper, fields, options).run());
       const lock = new Lock(this.#keeper, claim);
       let result: T;
       try {
@@ -119,7 +119,7 @@ export class Client {
 
   async #lock(locks: Locks, options: LockOptions, callee: Callee): Promise<Lock> {
     if (options.reentrant) throw new LockError("invalid-request", "only withLock can be reentrant");
-    return new Lock(this.#keeper, await new Acquisition(this.#keeper, this.#fields(locks, options, callee), options.signal).run());
+    return new Lock(this.#keeper, await new Acquisition(this.#keeper, this.#fields(locks, options, callee), options).run());
   }
 
   #fields(locks: Locks, options: LockOptions, callee: Callee): Record<string, unknown> {

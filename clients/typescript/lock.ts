@@ -96,11 +96,12 @@ export class Lock {
   async #delete(): Promise<void> {
     const { sidecar, streams } = this.#keeper;
     const [claim, path] = [this.#claim, claimPath(this.claimId)];
+    const headers = claim.asyncRelease ? { prefer: "respond-async" } : undefined;
     claim.released = true;
     this.#keeper.forget(claim);
     try {
       if (claim.lost) await cleanUp(sidecar, path);
-      else await sidecar.insist("DELETE", streams.clientId ? `${path}?client=${streams.clientId}` : path);
+      else await sidecar.insist("DELETE", streams.clientId ? `${path}?client=${streams.clientId}` : path, { headers });
       streams.close(claim.id);
     } catch (error) {
       if (error instanceof LockLost) throw error;

@@ -41,6 +41,11 @@ export interface LockOptions extends Omit<LockSpec, "name"> {
   durable?: boolean;
   /** Only for `withLock`: if a block that awaits this one holds the same locks with `reentrant`, share its claim. */
   reentrant?: boolean;
+  /**
+   * The release does not wait for the cluster. Another pod may find the lock held just afterwards, and the release reports
+   * only a loss that the sidecar knows of. The release of a durable lock always waits.
+   */
+  asyncRelease?: boolean;
   /** Further fields of the API, by their names there. */
   [field: string]: unknown;
 }
@@ -66,7 +71,7 @@ export type Locks = string | (string | LockSpec)[];
  */
 export function fieldsOf(locks: Locks, options: LockOptions): Record<string, unknown> {
   const { waitMs, ttlMs, minHoldMs, ...rest } = options;
-  const fields: Record<string, unknown> = { ...rest, signal: undefined, reentrant: undefined };
+  const fields: Record<string, unknown> = { ...rest, signal: undefined, reentrant: undefined, asyncRelease: undefined };
   if (typeof locks === "string") fields.lock = locks;
   else fields.locks = locks.map((lock) => (typeof lock === "string" ? { name: lock } : lock));
   fields.wait_ms = waitMs === Infinity ? waitMs : (milliseconds("waitMs", waitMs) ?? rest.wait_ms);

@@ -21,6 +21,7 @@ class Claim:
         self.ripe = self.due = math.inf
         self.lost: LockLost | None = None
         self.released = False
+        self.async_release = False
         self.listeners: list[Callable[[LockLost], None]] = []
 
     def accept(self, asked: float, answer: Json) -> None:

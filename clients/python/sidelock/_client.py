@@ -61,6 +61,7 @@ class _Client(Generic[L]):
         min_hold: Duration | None = None,
         durable: bool | None = None,
         reentrant: bool = False,
+        async_release: bool = False,
         on_loss: Callable[[LockLost], object] | None = None,
         **fields: object,
     ) -> L:
@@ -80,6 +81,8 @@ class _Client(Generic[L]):
         - `durable`: the lock outlives this process and its sidecar. It ends with `release`, or if nobody calls `renew` in
           time; the end of a block does not release it.
         - `reentrant`: if this thread or task holds the same locks with `reentrant`, share that claim until the last release.
+        - `async_release`: the release does not wait for the cluster. Another pod may find the lock held just afterwards, and
+          the release reports only a loss that the sidecar knows of. The release of a durable lock always waits.
         - `on_loss`: called once with the LockLost: by a thread of its own, or by the event loop for an AsyncLock.
         - `fields`: further fields of the API, by their names there."""
         if len(locks) == 1 and isinstance(locks[0], str):
@@ -94,7 +97,7 @@ class _Client(Generic[L]):
         fields |= {"mode": mode, "permits": permits, "limit": limit, "owner": owner}
         fields |= {"metadata": metadata, "value": value, "priority": priority, "durable": durable}
         body = {name: value for name, value in fields.items() if value is not None}
-        return self._made(Request(self._sidecar, body, on_loss, reentrant, self._holder_info))
+        return self._made(Request(self._sidecar, body, on_loss, reentrant, self._holder_info, async_release))
 
     def _durable(self, claim_id: str, on_loss: Callable[[LockLost], object] | None = None) -> L:
         """The lock of a claim that somebody else may have made."""

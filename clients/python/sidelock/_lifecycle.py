@@ -26,6 +26,7 @@ class Request(NamedTuple):
     on_loss: Callable[[LockLost], object] | None
     reentrant: bool = False
     holder_info: bool = False
+    async_release: bool = False
 
 
 class BaseLock:
@@ -141,6 +142,7 @@ class BaseLock:
             body.setdefault("app", holder_info(actor))
         self._acquisition = Acquisition(self._link, self._io, body, trace_headers())
         await self._acquisition.run()
+        self._acquisition.claim.async_release = self._request.async_release
         return self._acquisition.claim
 
     async def _undo(self, error: BaseException) -> None:
@@ -218,7 +220,8 @@ class BaseLock:
             else:
                 # Keeps the event off the stream, unless the id came from outside: then another lock object may need it.
                 query = "" if claim.durable else link.keeper.streams.client_query()
-                await link.pool.insist(self._io, "DELETE", path + query)
+                headers = "Prefer: respond-async\r\n" if claim.async_release else ""
+                await link.pool.insist(self._io, "DELETE", path + query, headers)
             self._state = "over"
         except LockLost:
             self._state = "over"

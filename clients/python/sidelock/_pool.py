@@ -45,12 +45,12 @@ class Pool:
                 raise
             raise no_answer(self._sidecar.url, error) from error
 
-    async def insist(self, io: IO, method: str, path: str) -> Json:
+    async def insist(self, io: IO, method: str, path: str, headers: str = "") -> Json:
         """Repeats a request for some seconds: the sidecar may be restarting."""
         until = time.monotonic() + ANSWER_MAX
         while True:
             try:
-                return await self.request(io, method, path)
+                return await self.request(io, method, path, headers=headers)
             except LockError as error:
                 if not error.retryable or time.monotonic() >= until:
                     raise

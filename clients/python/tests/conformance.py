@@ -64,6 +64,11 @@ def client(step):
     return Client(step["url"], token_file=step["token_file"], holder_info=step.get("holder_info"))
 
 
+def stated(step, *keys):
+    """Leaves out what the step does not state, so that the package's defaults are tested."""
+    return {key: step[key] for key in keys if key in step}
+
+
 def span_of(step):
     if "traceparent" not in step:
         return contextlib.nullcontext()
@@ -81,6 +86,7 @@ async def lock(step):
 
     ttl, wait = (step[key] / 1000 if key in step else None for key in ("ttl_ms", "wait_ms"))
     options = {"wait": sidelock.FOREVER if step.get("forever") else wait, "ttl": ttl, "on_loss": on_loss, **step.get("fields", {})}
+    options |= stated(step, "async_release")
     if step["do"] == "take-over":
         held = await done(lambda: client(step).renew(locks[step["of"]].claim_id, ttl, on_loss))
     elif step["do"] == "campaign":
@@ -111,7 +117,7 @@ async def cancel(name):
 
 
 def block(step, key):
-    return client(step).lock(step[key], wait=step.get("wait_ms", 0) / 1000, reentrant=step.get("reentrant", False))
+    return client(step).lock(step[key], wait=step.get("wait_ms", 0) / 1000, **stated(step, "reentrant", "async_release"))
 
 
 def nest_threads(step, entered, gate):

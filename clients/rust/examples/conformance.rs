@@ -75,6 +75,9 @@ fn request(step: &Value) -> Request {
     if step["reentrant"] == true {
         request = request.reentrant();
     }
+    if step["async_release"] == true {
+        request = request.async_release();
+    }
     let fields = step["fields"].as_object().into_iter().flatten();
     fields.fold(request, |request, (name, value)| request.field(name, value.clone()))
 }

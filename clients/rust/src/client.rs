@@ -113,8 +113,10 @@ impl Client {
         (self.trace_context)(&mut context);
         let line = |name: &str| header_line(name, context.get(name).map_or("", String::as_str));
         let headers = line("traceparent") + &line("tracestate");
+        let is_async_release = request.is_async_release;
         // Boxed, because nested blocks would otherwise get very large.
-        Box::pin(Acquisition::new(self.session(), request, headers).run()).await
+        let lock = Box::pin(Acquisition::new(self.session(), request, headers).run()).await?;
+        Ok(lock.with_async_release(is_async_release))
     }
 
     /// Takes over a durable lock, which any process may have taken. Renews it for `ttl` from now, or for as long as before.

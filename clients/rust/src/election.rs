@@ -40,7 +40,7 @@ impl Election {
     /// Releases the lock of your last campaign. Not an error if you do not lead.
     pub async fn resign(&self) -> Result<(), LockError> {
         let Some((session, hold)) = locked(&self.term).clone() else { return Ok(()) };
-        match session.release(&hold).await {
+        match session.release(&hold, false).await {
             Err(error) if error.reason.is_none() => Err(error),
             _ => Ok(()),
         }

@@ -21,6 +21,7 @@ pub struct Lock {
     pub(crate) hold: Arc<Hold>,
     tokens: Tokens,
     is_durable: bool,
+    is_async_release: bool,
 }
 
 /// A restore of the cluster gives a durable lock new tokens. The old ones stay, because the app may have borrowed them.
@@ -44,7 +45,12 @@ impl Tokens {
 
 impl Lock {
     pub(crate) fn new(session: Arc<Session>, hold: Arc<Hold>, claim: &Value, is_durable: bool) -> Self {
-        Self { session, hold, tokens: Tokens::of(claim), is_durable }
+        Self { session, hold, tokens: Tokens::of(claim), is_durable, is_async_release: false }
+    }
+
+    pub(crate) fn with_async_release(mut self, is_async_release: bool) -> Self {
+        self.is_async_release = is_async_release;
+        self
     }
 
     /// Identifies the holder.
@@ -111,7 +117,7 @@ impl Lock {
 
     /// As [`Self::release`], but you can call it again if it fails.
     pub async fn try_release(&self) -> Result<(), LockError> {
-        self.session.release(&self.hold).await
+        self.session.release(&self.hold, self.is_async_release).await
     }
 }
 

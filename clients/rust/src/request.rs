@@ -24,11 +24,12 @@ pub enum Mode {
 pub struct Request {
     pub(crate) body: Map<String, Value>,
     pub(crate) is_reentrant: bool,
+    pub(crate) is_async_release: bool,
 }
 
 impl Request {
     pub(crate) fn empty() -> Self {
-        Self { body: Map::new(), is_reentrant: false }
+        Self { body: Map::new(), is_reentrant: false, is_async_release: false }
     }
 
     /// One lock.
@@ -85,6 +86,12 @@ impl Request {
     /// For [`crate::Client::with_lock`]: inside a re-entrant block for the same locks and modes, use the claim of that block.
     pub fn reentrant(self) -> Self {
         Self { is_reentrant: true, ..self }
+    }
+
+    /// The release does not wait for the cluster. Another pod may find the lock held just afterwards, and the release reports
+    /// only a loss that the sidecar knows of. The release of a durable lock always waits.
+    pub fn async_release(self) -> Self {
+        Self { is_async_release: true, ..self }
     }
 
     pub(crate) fn is_durable(&self) -> bool {

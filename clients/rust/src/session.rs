@@ -174,14 +174,15 @@ impl Session {
     }
 
     /// Can be repeated after a failure.
-    pub(crate) async fn release(&self, hold: &Hold) -> Result<(), LockError> {
+    pub(crate) async fn release(&self, hold: &Hold, is_async: bool) -> Result<(), LockError> {
         let loss = hold.leave();
         if hold.is_released() {
             return loss.map_or(Ok(()), Err);
         }
         self.unregister(&hold.claim_id);
         let patience = if loss.is_some() { LOST_RELEASE_MAX } else { ANSWER_MAX };
-        let answer = self.delete(&hold.claim_id, false, patience).await;
+        let headers = if is_async { "Prefer: respond-async\r\n" } else { "" };
+        let answer = self.delete(&hold.claim_id, false, headers, patience).await;
         if is_gone(&answer) {
             hold.set_released();
         }
@@ -192,11 +193,17 @@ impl Session {
     pub(crate) fn discard(self: &Arc<Self>, claim_id: &str, is_unused: bool) {
         self.unregister(claim_id);
         let (session, claim_id) = (self.clone(), claim_id.to_owned());
-        self.runtime.spawn(async move { session.delete(&claim_id, is_unused, CLEANUP_MAX).await });
+        self.runtime.spawn(async move { session.delete(&claim_id, is_unused, "", CLEANUP_MAX).await });
     }
 
     /// Tries for some time, because the sidecar may be restarting. After a failure, the claim ends with its lease.
-    async fn delete(&self, claim_id: &str, is_unused: bool, patience: Duration) -> Result<(), LockError> {
+    async fn delete(
+        &self,
+        claim_id: &str,
+        is_unused: bool,
+        headers: &str,
+        patience: Duration,
+    ) -> Result<(), LockError> {
         let mut query = match locked(&self.state).client_id() {
             _ if is_unused => "?unused=true".to_owned(),
             Some(client_id) => format!("?client={client_id}"),
@@ -205,7 +212,8 @@ impl Session {
         let mut failure = None;
         let attempts = async {
             loop {
-                match self.pool.request(&format!("DELETE /v1/claims/{}{query}", segment(claim_id)), None).await {
+                let target = format!("DELETE /v1/claims/{}{query}", segment(claim_id));
+                match self.pool.request_with_headers(&target, headers, None).await {
                     // A sidecar of an earlier release.
                     Err(error) if error.code == "invalid-request" && !query.is_empty() => query.clear(),
                     Err(error) if error.retryable => {

@@ -115,14 +115,24 @@ impl Pool {
 
     /// Sends a request that can be repeated and that the sidecar answers at once. `target` is the method and the path.
     pub(crate) async fn request(&self, target: &str, body: Option<&Value>) -> Result<Value, LockError> {
+        self.request_with_headers(target, "", body).await
+    }
+
+    /// As [`Self::request`]. Each of the headers ends with CRLF.
+    pub(crate) async fn request_with_headers(
+        &self,
+        target: &str,
+        headers: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, LockError> {
         in_time(async {
             if let Some(kept) = self.take_idle() {
-                match self.send(kept, target, "", body).await {
+                match self.send(kept, target, headers, body).await {
                     Err(error) if error.is_unreachable() => {}
                     answer => return answer,
                 }
             }
-            self.send(self.sidecar.connect().await?, target, "", body).await
+            self.send(self.sidecar.connect().await?, target, headers, body).await
         })
         .await
     }

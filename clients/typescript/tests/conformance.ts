@@ -22,6 +22,7 @@ interface Step {
   traceparent?: string;
   inner: string;
   reentrant?: boolean;
+  async_release?: boolean;
   parallel?: boolean;
   count: number;
   fencing_token: number;
@@ -50,7 +51,7 @@ context.setGlobalContextManager({
 const client = (step: Step) => new Client(step.url, { tokenFile: step.token_file ?? undefined, holderInfo: step.holder_info });
 
 async function take(step: Step, signal?: AbortSignal): Promise<unknown> {
-  const options = { waitMs: step.forever ? Infinity : step.wait_ms, ttlMs: step.ttl_ms, signal, ...step.fields };
+  const options = { waitMs: step.forever ? Infinity : step.wait_ms, ttlMs: step.ttl_ms, signal, asyncRelease: step.async_release, ...step.fields };
   const [, traceId, spanId] = step.traceparent?.split("-") ?? [];
   const active = traceId ? trace.setSpanContext(ROOT_CONTEXT, { traceId, spanId, traceFlags: 1 }) : ROOT_CONTEXT;
   const lock = await context.with(active, () => client(step)[step.do === "try" ? "tryLock" : "lock"](step.locks ?? step.lock, options));
@@ -63,7 +64,7 @@ function begin(step: Step, work: Promise<unknown>): void {
 }
 
 async function nest(step: Step, entered: (answer: unknown) => void): Promise<unknown> {
-  const options = { waitMs: step.wait_ms, reentrant: step.reentrant };
+  const options = { waitMs: step.wait_ms, reentrant: step.reentrant, asyncRelease: step.async_release };
   let inner: Promise<unknown> | undefined;
   await client(step).withLock(step.lock, options, async ({ token }) => {
     entered({ ok: true, token });

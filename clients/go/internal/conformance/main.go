@@ -29,6 +29,7 @@ type step struct {
 
 	Forever, Reentrant, Parallel bool
 	HolderInfo                   *bool `json:"holder_info"`
+	AsyncRelease                 bool  `json:"async_release"`
 	Traceparent, Inner, Value    string
 	Count                        int
 	FencingToken                 int64 `json:"fencing_token"`
@@ -55,7 +56,7 @@ func (s step) ttl() time.Duration { return time.Duration(s.TTLMs) * time.Millise
 
 func (s step) request() sidelock.Request {
 	request := sidelock.Request{Lock: s.Lock, Wait: time.Duration(s.WaitMs) * time.Millisecond, TTL: s.ttl()}
-	request.Reentrant = s.Reentrant
+	request.Reentrant, request.AsyncRelease = s.Reentrant, s.AsyncRelease
 	if s.Forever {
 		request.Wait = sidelock.Forever
 	}

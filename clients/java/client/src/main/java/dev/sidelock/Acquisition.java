@@ -41,7 +41,7 @@ final class Acquisition {
     Lock run(KeptClaim.ReentryKey reentry) throws InterruptedException {
         while (true) {
             try {
-                return claim(new KeptClaim(keeper, Sidecar.newId(), request.isDurable(), reentry));
+                return claim(new KeptClaim(keeper, Sidecar.newId(), request, reentry));
             } catch (LockException error) {
                 if (nanosLeft() <= 0 && isLongWait())
                     throw new LockException("wait-timeout", "the lock was not granted within " + waitMs + " ms", true);
@@ -154,7 +154,7 @@ final class Acquisition {
         var done = new CountDownLatch(1);
         Threads.POOL.execute(() -> {
             try {
-                keeper.sidecar.release(path, GIVE_BACK_MAX);
+                keeper.sidecar.release(path, false, GIVE_BACK_MAX);
             } catch (LockException error) {
                 if (!error.isLoss()) keeper.abandon(claim);
             } finally {

@@ -134,11 +134,11 @@ public final class Client {
      * @throws InterruptedException if the thread was interrupted
      */
     public Lock renew(String claimId, Duration ttl) throws InterruptedException {
-        return new KeptClaim(keeper, claimId, true, null).start(keeper.sidecar.renew(claimId, ttl), null);
+        return new KeptClaim(keeper, claimId, Request.DEFAULTS.durable(), null).start(keeper.sidecar.renew(claimId, ttl), null);
     }
 
     /** Gives a durable lock back, which any process may have taken. You can repeat it. */
-    public void release(String claimId) { keeper.sidecar.release(Sidecar.claimPath(claimId), Sidecar.ANSWER_MAX); }
+    public void release(String claimId) { keeper.sidecar.release(Sidecar.claimPath(claimId), false, Sidecar.ANSWER_MAX); }
 
     /** {@return who holds a lock} The read is linearizable, so it fails while the cluster cannot be reached. */
     public LockState read(String name) throws InterruptedException {

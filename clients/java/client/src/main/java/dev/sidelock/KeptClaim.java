@@ -20,6 +20,7 @@ final class KeptClaim {
 
     final String id;
     final boolean isDurable;
+    private final boolean isAsyncRelease;
     private final Keeper keeper;
     /** Null unless the claim is re-entrant. */
     private final ReentryKey reentry;
@@ -35,10 +36,11 @@ final class KeptClaim {
     /** Only at an old sidecar. */
     private volatile ClaimEvents ownStream;
 
-    KeptClaim(Keeper keeper, String id, boolean isDurable, ReentryKey reentry) {
+    KeptClaim(Keeper keeper, String id, Request request, ReentryKey reentry) {
         this.keeper = keeper;
         this.id = id;
-        this.isDurable = isDurable;
+        isDurable = request.isDurable();
+        isAsyncRelease = request.isAsyncRelease();
         this.reentry = reentry;
     }
 
@@ -142,7 +144,7 @@ final class KeptClaim {
             if (!isDurable && !stream.isOld()) path += "?client=" + stream.clientId; // saves the event of this release
         }
         try {
-            keeper.sidecar.release(path, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
+            keeper.sidecar.release(path, isAsyncRelease, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
             hasEnded = true;
         } finally {
             if (ownStream != null) ownStream.close(); // only now: the sidecar takes a closed connection for the holder's death

@@ -11,16 +11,17 @@ import java.util.stream.Collectors;
 /** A claim on one lock, or on several: all or nothing. A request never changes: each method returns a new one. */
 public final class Request {
     /** States nothing, so that the defaults of a policy apply. */
-    static final Request DEFAULTS = new Request(Map.of(), false);
+    static final Request DEFAULTS = new Request(Map.of(), false, false);
     /** The longest {@code wait_ms} of the API. The client times longer waits itself. */
     static final long WAIT_MS_MAX = 3_600_000;
 
     private final Map<String, Object> body;
-    private final boolean isReentrant;
+    private final boolean isReentrant, isAsyncRelease;
 
-    private Request(Map<String, Object> body, boolean isReentrant) {
+    private Request(Map<String, Object> body, boolean isReentrant, boolean isAsyncRelease) {
         this.body = body;
         this.isReentrant = isReentrant;
+        this.isAsyncRelease = isAsyncRelease;
     }
 
     /** A request for the locks of these names, which tries once. */
@@ -73,18 +74,25 @@ public final class Request {
      * Lets a thread take locks again that it took with this option, in the same modes. It gets the same claim, which ends with the
      * last release. A durable lock belongs to no thread, and cannot be re-entrant.
      */
-    public Request reentrant() { return new Request(body, true); }
+    public Request reentrant() { return new Request(body, true, isAsyncRelease); }
+
+    /**
+     * The release does not wait for the cluster. Another pod may find the lock held just afterwards, and the release reports only a
+     * loss that the sidecar knows of. The release of a durable lock always waits.
+     */
+    public Request asyncRelease() { return new Request(body, isReentrant, true); }
 
     /** Any other field of the API, by its name there. The value is a string, number, boolean, list or map. */
     public Request with(String field, Object value) {
         var changed = new LinkedHashMap<>(body);
         changed.put(field, value);
-        return new Request(changed, isReentrant);
+        return new Request(changed, isReentrant, isAsyncRelease);
     }
 
     Map<String, Object> fields() { return new LinkedHashMap<>(body); }
     boolean isDurable() { return Boolean.TRUE.equals(body.get("durable")); }
     boolean isReentrant() { return isReentrant; }
+    boolean isAsyncRelease() { return isAsyncRelease; }
     long number(String field, long absent) { return body.get(field) instanceof Number number ? number.longValue() : absent; }
     long waitMs() { return number("wait_ms", Boolean.TRUE.equals(body.get("queue")) ? WAIT_MS_MAX : 0); }
 

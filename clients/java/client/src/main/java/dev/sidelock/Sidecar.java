@@ -38,21 +38,23 @@ final class Sidecar {
 
     /** For requests that wait for no lock, and can be repeated. Returns an empty object if the answer has no body. */
     Map<String, Object> ask(String method, String path, String body) throws InterruptedException {
-        return ask(method, path, body, ANSWER_MAX);
+        return ask(method, path, "", body, ANSWER_MAX);
     }
 
-    private Map<String, Object> ask(String method, String path, String body, Duration patience) throws InterruptedException {
+    private Map<String, Object> ask(String method, String path, String headers, String body, Duration patience)
+            throws InterruptedException {
         long end = System.nanoTime() + patience.toNanos();
-        var answer = transport.exchange(method, path, "", body, patience.toNanos());
+        var answer = transport.exchange(method, path, headers, body, patience.toNanos());
         long left = end - System.nanoTime();
         // The pooled connection may have been dead.
-        if (answer.status() == Transport.NO_ANSWER && left > 0) answer = transport.exchange(method, path, "", body, left);
+        if (answer.status() == Transport.NO_ANSWER && left > 0) answer = transport.exchange(method, path, headers, body, left);
         return answer.orThrow();
     }
 
     /** Gives the lock of a claim back. An interrupt does not stop it: it is short, and has to arrive. */
-    void release(String path, Duration patience) {
-        Threads.uninterruptibly(() -> retry(patience, () -> ask("DELETE", path, "", patience)));
+    void release(String path, boolean isAsync, Duration patience) {
+        var headers = isAsync ? "Prefer: respond-async\r\n" : "";
+        Threads.uninterruptibly(() -> retry(patience, () -> ask("DELETE", path, headers, "", patience)));
     }
 
     /** Shows a claim that holds its lock. Throws if it does not. */

@@ -61,6 +61,7 @@ final class Conformance {
         for (var field : ((Map<String, Object>) step.getOrDefault("fields", Map.of())).entrySet())
             request = request.with(field.getKey(), field.getValue());
         if (step.get("forever") == Boolean.TRUE) request = request.waitForever();
+        if (step.get("async_release") == Boolean.TRUE) request = request.asyncRelease();
         return step.get("reentrant") == Boolean.TRUE ? request.reentrant() : request;
     }
 

@@ -24,16 +24,16 @@ const MIB: usize = 1 << 20;
 /// Cache for SST files. A little is enough, because only a start and lagging followers read from them.
 const BLOCK_CACHE_BYTES: usize = 16 * MIB;
 /// Memory for all memtables together. When they reach it, RocksDB flushes the largest one.
-const MEMTABLES_BYTES_MAX: usize = 64 * MIB;
-/// Most log entries are purged soon. With a large memtable, many of them never reach an SST file.
-const LOG_MEMTABLE_BYTES: usize = 32 * MIB;
+const MEMTABLES_BYTES_MAX: usize = 24 * MIB;
+/// Entries are purged long after any memtable is full, so all of them reach an SST file, whatever its size.
+const LOG_MEMTABLE_BYTES: usize = 8 * MIB;
 /// State objects are overwritten often, so a larger memtable would save little.
-const STATE_MEMTABLE_BYTES: usize = 16 * MIB;
+const STATE_MEMTABLE_BYTES: usize = 8 * MIB;
 /// The meta keyspace holds a handful of keys.
 const META_MEMTABLE_BYTES: usize = MIB;
 /// A column family that is rarely flushed keeps old WAL files. When these reach this size, RocksDB flushes it. This also
 /// limits how much a start has to replay.
-const WAL_BYTES_MAX: u64 = 128 * MIB as u64;
+const WAL_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Effectively never: a stalled append would stall heartbeats, and the node would lose its leadership.
 const NO_STALL: i32 = 1 << 30;
 

@@ -14,13 +14,13 @@ use futures::future::join_all;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{sleep, timeout};
 
+use super::failover_network::{FailoverNetwork, ProbeOutcome};
 use super::group::RaftGroup;
 use super::leader_evidence::Suspicion;
 use super::messages::parse_leader_down_reply;
 use crate::raft_codec::vote_to_proto;
-use crate::raft_types::{LogId, Member, Membership, Vote};
+use crate::raft_types::{LogId, Membership, Vote};
 use sidelock_mutants::{self as mutants, Mutant};
-use sidelock_wire::v1;
 
 /// The pause before each attempt. The kernel closes the sockets of a process one by one, so the followers do not notice its
 /// end at the same moment. After the last attempt, Raft's own timeouts are near.
@@ -30,29 +30,6 @@ const ATTEMPT_PAUSES_MS: [u64; 8] = [0, 2, 4, 8, 16, 32, 64, 128];
 const UNANIMOUS_ATTEMPTS: usize = 4;
 /// Time for one call, including a new connection between two regions.
 const CALL_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// The result of calling a leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProbeOutcome {
-    Answered,
-    /// No process listens at its address.
-    Refused,
-    /// Any other failure, such as a reset connection or the error of a proxy.
-    Failed,
-}
-
-/// The calls that a failover needs.
-pub trait FailoverNetwork {
-    fn probe(&self, id: u64, member: &Member) -> impl Future<Output = ProbeOutcome> + Send;
-
-    /// Returns `None` if the call fails, as it does at nodes of earlier releases.
-    fn confirm_leader_down(
-        &self,
-        id: u64,
-        member: &Member,
-        leader: v1::Vote,
-    ) -> impl Future<Output = Option<v1::LeaderDownReply>> + Send;
-}
 
 /// This node as a voter that follows a leader.
 struct Follower {

@@ -2,6 +2,7 @@
 
 pub mod commit_merger;
 pub mod failover;
+pub mod failover_network;
 pub mod group;
 pub mod leader_evidence;
 pub mod leadership;

@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
 use super::commit_merger;
-use super::failover::{FailoverNetwork, ProbeOutcome};
+use super::failover_network::{FailoverNetwork, ProbeOutcome};
 use super::messages::{self, MalformedMessage};
 use super::peer_addresses::PeerAddresses;
 use crate::raft_codec::vote_to_proto;

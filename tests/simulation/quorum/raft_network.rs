@@ -14,7 +14,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
-use sidelock::core::raft::failover::{FailoverNetwork, ProbeOutcome};
+use sidelock::core::raft::failover_network::{FailoverNetwork, ProbeOutcome};
 use sidelock::core::raft::group::CurrentGroup;
 use sidelock::core::raft::network::{AppendReplies, ReplicaId};
 use sidelock::core::raft::service::{RaftService, check_route};

@@ -142,6 +142,10 @@ impl LockBackend for SidecarBackend {
         }))
     }
 
+    fn full_name(&self, name: &LockName) -> Option<LockName> {
+        self.sidecar.full_name(name)
+    }
+
     async fn verify_token(&self, name: &LockName, token: Token) -> Result<TokenStatus, Problem> {
         Ok(self.sidecar.verify_token(name, token).await?)
     }

@@ -105,6 +105,8 @@ pub struct Client {
     token_file: Option<PathBuf>,
     /// See [`Self::only_for`].
     cluster: Option<String>,
+    /// How long the response to a `GET` may take.
+    read_timeout: Duration,
 }
 
 /// The cluster to which a node refers for a lock.
@@ -117,6 +119,8 @@ pub struct ServingCluster {
 /// Why a request did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientError {
+    /// There was no connection, so the server has not received the request.
+    NotConnected(String),
     /// No response. The server may have processed the request all the same.
     Unreachable(String),
     /// The response is not from the expected kind of server: a wrong port, a proxy or another service.
@@ -177,6 +181,7 @@ impl Client {
             server_kind,
             token_file: None,
             cluster: None,
+            read_timeout: REQUEST_TIMEOUT,
         })
     }
 
@@ -184,6 +189,13 @@ impl Client {
     pub fn only_for(&self, cluster: &str) -> Self {
         Self {
             cluster: Some(cluster.to_owned()),
+            ..self.clone()
+        }
+    }
+
+    pub fn with_read_timeout(&self, read_timeout: Duration) -> Self {
+        Self {
+            read_timeout,
             ..self.clone()
         }
     }
@@ -214,7 +226,8 @@ impl Client {
     }
 
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.request(Method::GET, path, None, REQUEST_TIMEOUT).await
+        self.request(Method::GET, path, None, self.read_timeout)
+            .await
     }
 
     /// Like [`Self::get`]. Also returns how old the response may be, if it is not current.
@@ -223,7 +236,7 @@ impl Client {
         path: &str,
     ) -> Result<(Value, Option<Staleness>), ClientError> {
         let (headers, body) = self
-            .request_with_headers(Method::GET, path, None, REQUEST_TIMEOUT)
+            .request_with_headers(Method::GET, path, None, self.read_timeout)
             .await?;
         Ok((body, Staleness::from_headers(&headers)))
     }
@@ -301,6 +314,9 @@ impl Client {
                 Ok((headers, value))
             }
             Ok(Err(error)) if error.kind() == NOT_HTTP => Err(self.wrong_server(&error)),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::NotConnected => Err(
+                ClientError::NotConnected(self.no_answer(redirected, &error)),
+            ),
             Ok(Err(error)) => Err(self.unreachable(redirected, &error)),
             Err(_elapsed) => Err(self.unreachable(redirected, &"no answer in time")),
         }
@@ -379,6 +395,10 @@ impl Client {
     }
 
     fn unreachable(&self, redirected: Option<&Uri>, reason: &dyn fmt::Display) -> ClientError {
+        ClientError::Unreachable(self.no_answer(redirected, reason))
+    }
+
+    fn no_answer(&self, redirected: Option<&Uri>, reason: &dyn fmt::Display) -> String {
         let (kind, url) = (self.server_kind, &self.display_url);
         let address = match redirected {
             Some(uri) => {
@@ -388,7 +408,7 @@ impl Client {
             }
             None => url.clone(),
         };
-        ClientError::Unreachable(format!("no answer from the {kind} at {address}: {reason}"))
+        format!("no answer from the {kind} at {address}: {reason}")
     }
 }
 
@@ -430,7 +450,10 @@ async fn read_body(mut response: reqwest::Response) -> io::Result<Bytes> {
 /// The innermost cause is the one that people understand, such as "Connection refused".
 fn root_cause(error: &reqwest::Error) -> io::Error {
     let mut cause: &dyn std::error::Error = error;
-    let mut kind = io::ErrorKind::Other;
+    let mut kind = match error.is_connect() {
+        true => io::ErrorKind::NotConnected,
+        false => io::ErrorKind::Other,
+    };
     while let Some(inner) = cause.source() {
         if inner.downcast_ref().is_some_and(hyper::Error::is_parse) {
             kind = NOT_HTTP;
@@ -444,14 +467,14 @@ impl ClientError {
     /// The code of the problem document, or an empty text.
     pub fn code(&self) -> &str {
         match self {
-            Self::Unreachable(_) | Self::WrongServer(_) => "",
+            Self::NotConnected(_) | Self::Unreachable(_) | Self::WrongServer(_) => "",
             Self::Problem { code, .. } => code,
         }
     }
 
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::Unreachable(_) | Self::WrongServer(_) => None,
+            Self::NotConnected(_) | Self::Unreachable(_) | Self::WrongServer(_) => None,
             Self::Problem { retry_after, .. } => *retry_after,
         }
     }
@@ -459,7 +482,7 @@ impl ClientError {
     /// Whether no server can decide at the moment. A later attempt may succeed.
     pub fn is_outage(&self) -> bool {
         match self {
-            Self::Unreachable(_) => true,
+            Self::NotConnected(_) | Self::Unreachable(_) => true,
             Self::WrongServer(_) => false,
             Self::Problem { code, .. } => matches!(
                 code.as_str(),
@@ -481,9 +504,9 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let outage = error.is_outage();
         match error {
-            ClientError::Unreachable(text) | ClientError::WrongServer(text) => {
-                Self::unavailable(text)
-            }
+            ClientError::NotConnected(text)
+            | ClientError::Unreachable(text)
+            | ClientError::WrongServer(text) => Self::unavailable(text),
             ClientError::Problem { code, detail, .. } => {
                 let exit_code = match code.as_str() {
                     _ if outage => exit::UNAVAILABLE,

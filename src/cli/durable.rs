@@ -7,12 +7,16 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::claim::acquire::{self, acquire};
-use super::claim::args::{ClaimArgs, ClaimSpec, millis};
+use super::claim::args::{ClaimArgs, ClaimSpec, DURABLE_TTL_DEFAULT, millis};
 use super::client::{Client, ClientError, REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
 use super::exit::{self, CommandResult, Failure};
 use super::print;
 use super::run::{Signals, wait_for_termination};
 use crate::config::duration;
+use crate::views::policies::{PolicyList, TtlRule};
+
+/// A sidecar answers from its copy of the policies. A new one waits for up to 3 s for that copy.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(4);
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -76,13 +80,16 @@ pub async fn run_acquire(args: AcquireArgs) -> CommandResult {
     // As on a terminal, so that Ctrl-Z keeps its effect.
     let mut signals = Signals::new(true)?;
     let mut id = format!("{:032x}", rand::random::<u128>());
-    let spec = ClaimSpec {
-        args: &args.claim,
-        ttl: args.ttl,
-        program: "sidelock acquire",
-        is_durable: true,
-    };
     let acquire_and_print = async {
+        let spec = ClaimSpec {
+            args: &args.claim,
+            ttl: match args.ttl {
+                Some(ttl) => Some(ttl),
+                None => default_ttl(&client, &args.claim.name).await,
+            },
+            program: "sidelock acquire",
+            is_durable: true,
+        };
         let Some(lock) = acquire(&client, &spec, &mut id).await? else {
             return Ok(args.claim.conflict_exit_code);
         };
@@ -98,6 +105,19 @@ pub async fn run_acquire(args: AcquireArgs) -> CommandResult {
     };
     acquire::give_back(&client, &id).await;
     Ok(code)
+}
+
+/// The lease that the sidecar would give a claim that states none. Knowing it, the command can ask for a shorter one first.
+/// `None` if the sidecar does not say, as one of an earlier release.
+async fn default_ttl(client: &Client, lock: &str) -> Option<Duration> {
+    let path = format!("/v1/policies?lock={}", encode_path_segment(lock));
+    let policies = client.with_read_timeout(POLICY_TIMEOUT).get(&path).await;
+    let policies: PolicyList = serde_json::from_value(policies.ok()?).ok()?;
+    let rule = policies.items.first().and_then(|policy| policy.ttl_ms);
+    let TtlRule { default, max } = rule.unwrap_or_default();
+    let from_ms = |ms: u32| Duration::from_millis(ms.into());
+    let ttl = default.map_or(DURABLE_TTL_DEFAULT, from_ms);
+    Some(max.map_or(ttl, |max| ttl.min(from_ms(max))))
 }
 
 /// Unlike for other output, a closed pipe is an error: nobody could release the lock.

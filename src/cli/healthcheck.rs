@@ -72,9 +72,11 @@ async fn probe_in_order<'a>(
         match client.request(Method::GET, path, None, CHECK_TIMEOUT).await {
             Ok(health) if answers::parse::<Health>(&health).is_ok() => return Ok(url),
             Ok(_other) => failures.push(format!("{url} is neither a sidecar nor a node")),
-            Err(ClientError::Unreachable(why) | ClientError::WrongServer(why)) => {
-                failures.push(why)
-            }
+            Err(
+                ClientError::NotConnected(why)
+                | ClientError::Unreachable(why)
+                | ClientError::WrongServer(why),
+            ) => failures.push(why),
             Err(ClientError::Problem { code, detail, .. }) => {
                 return Err(unhealthy(format_args!("{url}{path}: {code}: {detail}")));
             }

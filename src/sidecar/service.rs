@@ -948,6 +948,11 @@ pub trait Sidecar: Send + Sync + 'static {
     /// Counts as contention that a Redis client could not take a key. `token` is that of the holder, or 0.
     fn record_refused_key(&self, _lock: &LockName, _info: ClaimInfo, _token: u64) {}
 
+    /// The name that the cluster uses for an app's lock. `None` if it would be too long.
+    fn full_name(&self, name: &LockName) -> Option<LockName> {
+        Some(name.clone())
+    }
+
     /// The metrics.
     fn metrics(&self) -> &SidecarMetrics;
 }

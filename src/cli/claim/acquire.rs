@@ -90,8 +90,10 @@ pub async fn acquire(
             }
             Err(error) => error,
         };
-        if error.is_outage() {
-            // The sidecar may have received the claim all the same.
+        // The sidecar may have received the claim all the same. If it has answered, it gives the claim back itself.
+        if spec.is_durable && matches!(error, ClientError::Unreachable(_)) {
+            give_back(client, id).await;
+        } else if error.is_outage() {
             release_unused(client, id).await.ok();
         }
         let time_left = remaining_wait(spec, started_at);
@@ -220,10 +222,10 @@ async fn poll_while_queued(
     loop {
         tokio::time::sleep(pause).await;
         match client.get(path).await {
-            Err(error @ (ClientError::Unreachable(_) | ClientError::WrongServer(_))) => {
-                return error;
-            }
             Ok(_) | Err(ClientError::Problem { .. }) => *queued_at = Some(BootClock.now()),
+            // The claim itself was sent.
+            Err(ClientError::NotConnected(text)) => return ClientError::Unreachable(text),
+            Err(error) => return error,
         }
         pause = (pause * 2).min(REQUEST_TIMEOUT);
     }

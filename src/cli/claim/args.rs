@@ -11,7 +11,7 @@ use crate::platform::host;
 /// The longest first lease of a durable claim. If the answer is lost, nobody knows the id, and the lock is free after this time.
 const FIRST_LEASE_MAX: Duration = Duration::from_secs(10);
 /// The lease of a durable claim for which neither the user nor a policy sets one.
-const DURABLE_TTL_DEFAULT: Duration = Duration::from_mins(1);
+pub const DURABLE_TTL_DEFAULT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, clap::Args)]
 pub struct ClaimArgs {

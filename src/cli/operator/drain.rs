@@ -35,7 +35,9 @@ pub async fn run(args: Args) -> CommandResult {
         let progress: DrainProgress = match answer {
             Ok(progress) => answers::parse(&progress)?,
             // The sidecar accepted the drain earlier and no longer listens, so it has finished.
-            Err(ClientError::Unreachable(_)) if reported_holders.is_some() => {
+            Err(ClientError::NotConnected(_) | ClientError::Unreachable(_))
+                if reported_holders.is_some() =>
+            {
                 return print::line("drained");
             }
             Err(error) => return Err(error.into()),

@@ -46,7 +46,7 @@ impl HistoryReader {
                 (vec![Source::Nodes(target)], Vec::new())
             }
             (LockClient::Node(node), None) => {
-                let targets = Targets::for_reads(&node, None).await?;
+                let targets = Targets::for_lists(&node).await?;
                 let sources = targets.all().iter().cloned().map(Source::Nodes).collect();
                 (sources, targets.left_out)
             }
@@ -253,7 +253,9 @@ impl ClusterHistory {
 
     fn note_outage(&mut self, error: ClientError) {
         let text = match error {
-            ClientError::Unreachable(text) | ClientError::WrongServer(text) => text,
+            ClientError::NotConnected(text)
+            | ClientError::Unreachable(text)
+            | ClientError::WrongServer(text) => text,
             ClientError::Problem { detail, .. } => detail,
         };
         let of = self.source.name().map(|name| format!(" of cluster {name}"));

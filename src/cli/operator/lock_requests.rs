@@ -90,7 +90,7 @@ async fn fetch_from_clusters(
     path: &str,
     limit: usize,
 ) -> Result<FetchedPages, Failure> {
-    let targets = Targets::for_reads(node, None).await?;
+    let targets = Targets::for_lists(node).await?;
     let fetch =
         async |node: &Client| fetch_pages(&LockClient::Node(node.clone()), path, limit).await;
     let results = targets.ask(fetch).await;

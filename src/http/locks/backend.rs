@@ -81,6 +81,11 @@ pub trait LockBackend: Send + Sync {
 
     async fn policies(&self, consistency: Consistency) -> ReadOutcome<Arc<PolicySet>>;
 
+    /// The name that the cluster uses for a caller's lock. `None` if it would be too long.
+    fn full_name(&self, name: &LockName) -> Option<LockName> {
+        Some(name.clone())
+    }
+
     /// The result is always linearizable.
     async fn verify_token(&self, name: &LockName, token: Token) -> Result<TokenStatus, Problem>;
 

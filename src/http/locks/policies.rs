@@ -9,6 +9,8 @@ use super::backend::{Backend, LockServer};
 use super::openapi_params::ConsistencyParam;
 use crate::json::read_response;
 use crate::route::{ResponseFormat, Route};
+use sidelock_table::apply::policy::longest_prefix;
+use sidelock_table::id::LockName;
 use sidelock_views::policies::{PolicyBody, PolicyList};
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_views::query::{QueryParams, path_name};
@@ -37,14 +39,23 @@ pub(super) struct Operations;
     get, path = "/v1/policies", operation_id = "listPolicies", tag = "locks",
     params(
         ("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent. Only a node can read policies linearizably"),
+        ("lock" = inline(Option<String>), Query, description = "List only the policy that applies to the lock with this name, if there is one", min_length = 1, max_length = 512),
     ),
     responses((status = 200, description = "The policies, by prefix", body = PolicyList)),
 )]
 async fn list_policies(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
-    let consistency = QueryParams::parse(request.uri(), &["consistency"])?.consistency()?;
+    let params = QueryParams::parse(request.uri(), &["consistency", "lock"])?;
+    let consistency = params.consistency()?;
+    let lock = params.parse_with("lock", "the name of a lock", |it| LockName::parse(it).ok())?;
     drop(request);
     let (policies, freshness) = backend.policies(consistency).await?;
-    Ok(read_response(freshness, &PolicyList::new(&policies)))
+    let Some(lock) = lock else {
+        return Ok(read_response(freshness, &PolicyList::new(&policies)));
+    };
+    let name = backend.full_name(&lock);
+    let policy = name.and_then(|name| longest_prefix(&policies, name.as_str()));
+    let items = Vec::from_iter(policy.map(|(prefix, policy)| PolicyBody::new(prefix, policy)));
+    Ok(read_response(freshness, &PolicyList { items }))
 }
 
 /// Show the policy of a prefix

@@ -393,6 +393,10 @@ impl Sidecar for FleetSidecar {
         }
     }
 
+    fn full_name(&self, name: &LockName) -> Option<LockName> {
+        self.home().driver.full_name(name)
+    }
+
     fn metrics(&self) -> &SidecarMetrics {
         self.home().driver.metrics()
     }

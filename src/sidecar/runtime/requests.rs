@@ -483,6 +483,10 @@ impl Sidecar for Driver {
         self.telemetry.record_events(self.clock.now(), vec![event]);
     }
 
+    fn full_name(&self, name: &LockName) -> Option<LockName> {
+        self.name_prefix.add(name).ok()
+    }
+
     fn metrics(&self) -> &SidecarMetrics {
         &self.telemetry.metrics
     }

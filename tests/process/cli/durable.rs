@@ -57,6 +57,32 @@ fn acquire_extends_its_first_lease_to_the_whole_time() {
 }
 
 #[test]
+fn acquire_asks_for_a_short_lease_first() {
+    for (options, whole_ms) in [(&["--ttl", "1h"][..], 3_600_000), (&[], 60_000)] {
+        let sidecar = FakeSidecar::start(Behavior::Good, 10_000);
+        let arguments = ["acquire", "job", "--url", &sidecar.url];
+        let output = output(sidelock().args(arguments).args(options));
+        assert!(output.status.success(), "{output:?}");
+        let requests = sidecar.requests().into_iter();
+        let leases: Vec<u64> = requests
+            .filter_map(|(_, it)| it["ttl_ms"].as_u64())
+            .collect();
+        assert_eq!(leases, [10_000, whole_ms]);
+    }
+}
+
+#[test]
+fn acquire_prints_the_id_only_if_a_sidecar_may_hold_the_lock() {
+    let sidecar = FakeSidecar::start(Behavior::HangUp, 10_000);
+    for (url, has_id) in [(sidecar.url.as_str(), true), ("http://127.0.0.1:1", false)] {
+        let output = output(sidelock().args(["acquire", "-n", "job", "--url", url]));
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(text.contains("`sidelock release "), has_id, "{text}");
+        assert_eq!((output.status.code(), stdout(&output)), (Some(69), ""));
+    }
+}
+
+#[test]
 fn a_lease_lasts_a_minute_by_default_and_31_days_at_most() {
     let dev = Dev::start(&[]);
     let lease_ms = |arguments: &[&str]| {

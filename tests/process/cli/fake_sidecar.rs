@@ -19,6 +19,8 @@ pub enum Behavior {
     Revoke,
     /// Grants, and then answers no more requests.
     Silent,
+    /// Closes the connection of every request about a claim, without an answer.
+    HangUp,
     /// Closes the connection of the first claim while it waits. Grants the next one.
     Restart,
     /// Refuses a claim with the field `app`, like an earlier release.
@@ -175,6 +177,9 @@ fn serve(stream: TcpStream, behavior: Behavior, lease_ms: u64, received: &Reques
         count(&lines, "PUT")
     };
     received.more.notify_all();
+    if behavior == Behavior::HangUp && path.starts_with("/v1/claims") {
+        return;
+    }
     if behavior == Behavior::Restart && method == "PUT" && claims == 1 {
         // The second GET comes after the response to the first one.
         received.wait(|lines| count(lines, "GET") > 1, "GET of the claim");
@@ -227,6 +232,7 @@ fn answer(behavior: Behavior, lease_ms: u64, method: &str, path: &str) -> (u16, 
             400,
             json!({"code": "invalid-request", "detail": "unknown fields: app, wait_forever"}),
         ),
+        ("GET", _) if path.starts_with("/v1/policies") => (200, json!({"items": []})),
         ("PUT", Behavior::Refuse(status, code)) => problem(status, code),
         ("PUT", _) => (201, claim("granted")),
         ("DELETE", Behavior::Good | Behavior::Refuse(..) | Behavior::Restart) => (204, Value::Null),
@@ -235,7 +241,7 @@ fn answer(behavior: Behavior, lease_ms: u64, method: &str, path: &str) -> (u16, 
         ("GET", Behavior::Good) if path.contains("wait_revision=0") => (200, claim("granted")),
         ("GET", Behavior::Revoke) => (200, claim("revoked")),
         ("GET", Behavior::Restart) if !path.contains('?') => (200, claim("waiting")),
-        ("GET", _) | (_, Behavior::Silent) => (0, Value::Null),
+        ("GET", _) | (_, Behavior::Silent | Behavior::HangUp) => (0, Value::Null),
         (_, Behavior::Revoke | Behavior::Refuse(..)) => problem(410, "claim-lost"),
         (_, Behavior::Good | Behavior::Restart) => (200, claim("granted")),
     }

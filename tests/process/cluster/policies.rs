@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use sidelock_testkit::cluster::http;
+use sidelock_testkit::cluster::pod::Pod;
 
 use super::operator::{run, single_node};
 use super::test_cluster::TestCluster;
@@ -70,4 +71,38 @@ async fn the_largest_set_of_policies_is_replaced_at_once() {
     cluster.kill(1);
     cluster.start_founders(1);
     assert_eq!(listed(&cluster).await, new);
+}
+
+#[tokio::test]
+async fn acquire_gets_the_lease_of_the_policy_for_the_prefixed_name() {
+    let cluster = single_node().await;
+    let policies = json!([
+        { "prefix": "long/", "ttl_ms": { "default": 7_200_000 } },
+        { "prefix": "team/long/", "ttl_ms": { "default": 3_600_000 } },
+        { "prefix": "team/short/", "ttl_ms": { "max": 8_000 } },
+    ]);
+    assert_eq!(apply(&cluster, &policies, &[]).0, Some(0));
+    let pod = Pod::start(&cluster.cores(), &["--name-prefix", "team/"]).await;
+    let url = format!("unix:{}", pod.socket().display());
+    for (lock, prefix, lease_ms) in [
+        ("long/1", json!("team/long/"), 60_001..=3_600_000),
+        ("short/1", json!("team/short/"), 1..=8_000),
+        ("other", Value::Null, 10_001..=60_000),
+    ] {
+        let listed = pod.get(&format!("/v1/policies?lock={lock}")).await.body;
+        assert_eq!(
+            (&listed["items"][0]["prefix"], &listed["items"][1]),
+            (&prefix, &Value::Null)
+        );
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        let output = command
+            .args(["acquire", lock, "--json", "--url", &url])
+            .output()
+            .unwrap();
+        let claim: Value = serde_json::from_slice(&output.stdout).expect("a claim");
+        assert!(
+            lease_ms.contains(&claim["expires_in_ms"].as_u64().unwrap()),
+            "{claim}"
+        );
+    }
 }

@@ -8,9 +8,13 @@ use sidelock::sidecar::service::{
     ReleaseAnswer, Sidecar, TraceContext,
 };
 use sidelock_testkit::cluster::http;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::proxied_node::{
     ProxiedNode, claim_granted, exclusive, id, in_time, name, until,
 };
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 
 use super::{TestFleet, patient_sidecar, until_asked};
 
@@ -75,6 +79,52 @@ async fn requests_do_not_wait_out_the_outage_of_another_cluster() {
     assert_eq!(locks.value.items.len(), 2);
     assert_eq!(locks.missing_clusters, [Arc::from("second")]);
     assert_eq!(consents.unwrap().1, locks.missing_clusters);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_at_a_node_names_a_cluster_that_hangs() {
+    let fleet = TestFleet::start().await;
+    claim_granted(&fleet.main.sidecar("first"), ID, durable("a")).await;
+    let address = fleet.second.node.http_addr();
+    fleet.second.node.shutdown().await;
+    // The kernel accepts connections, and nobody answers. Another test may have got the port, and is no cluster either.
+    let _hung = std::net::TcpListener::bind(address);
+    let url = format!("http://{}", fleet.main.node.http_addr());
+    let mut list = tokio::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
+    list.args(["locks", "list", "--json", "--core-url", &url]);
+    let output = in_time(list.output()).await.unwrap();
+    let list: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(list["items"][0]["name"], "a");
+    assert_eq!(list["missing_clusters"], serde_json::json!(["second"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redis_client_is_told_to_try_again_during_a_move() {
+    let fleet = TestFleet::start().await;
+    let redis = format!("127.0.0.1:{}", free_port());
+    let core = fleet.main.node.grpc_addr().to_string();
+    let _pod = Pod::start(&core, &["--redis", &redis]).await;
+    let holder = patient_sidecar(&fleet.main, "holder", OUTAGE_TIMEOUT);
+    let request = ClaimRequest {
+        ttl: Duration::from_secs(600),
+        ..exclusive("{a}/1")
+    };
+    in_time(holder.claim(id("holder"), request, TraceContext::default()))
+        .await
+        .unwrap();
+    let options = ["move", "{a}", "--to", "second", "--max-closed", "20s"];
+    tokio::join!(fleet.run(&options), async {
+        until_asked(&*holder, "holder").await;
+        let mut connection = BufReader::new(TcpStream::connect(&redis).await.unwrap());
+        let words = ["SET", "{a}/2", "me", "NX", "PX", "60000"];
+        let words = words.map(|word| format!("${}\r\n{word}\r\n", word.len()));
+        let command = format!("*{}\r\n{}", words.len(), words.concat());
+        connection.write_all(command.as_bytes()).await.unwrap();
+        let mut reply = String::new();
+        in_time(connection.read_line(&mut reply)).await.unwrap();
+        assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
+        in_time(holder.release(&id("holder"))).await.unwrap();
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]

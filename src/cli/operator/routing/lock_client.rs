@@ -106,7 +106,7 @@ async fn follow<T>(
             Ok(node) => request(&node).await,
             Err(error) => Err(error),
         };
-        if let Err(ClientError::Unreachable(text)) = &mut answer {
+        if let Err(ClientError::NotConnected(text) | ClientError::Unreachable(text)) = &mut answer {
             *text = format!("cluster {} serves the lock: {text}", next.cluster);
         }
     }

@@ -1,5 +1,7 @@
 //! The clusters that a command covers, and reads and changes at all of them.
 
+use std::time::Duration;
+
 use futures::{StreamExt, stream};
 
 use super::coverage::note_missing;
@@ -13,6 +15,8 @@ use crate::views::fleet::directory::{FleetDirectory, partial_change_text};
 
 /// How many clusters are called at once. Each takes a connection to each of its nodes.
 const CONCURRENT_CLUSTERS_MAX: usize = 32;
+/// How long a list waits for each answer of another cluster. It asks twice: the leader, and then any node.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
 pub struct ClusterChoice {
@@ -51,6 +55,16 @@ impl Targets {
             directory => directory?,
         };
         Self::new(node, &directory, only)
+    }
+
+    /// All clusters, for a list that can name those that it lacks. So a cluster that hangs does not hold it up for long.
+    pub async fn for_lists(node: &Client) -> Result<Self, Failure> {
+        let mut targets = Self::for_reads(node, None).await?;
+        let others = targets.covered.iter_mut().skip(1);
+        for node in others.flat_map(|target| &mut target.nodes) {
+            *node = node.with_read_timeout(LIST_TIMEOUT);
+        }
+        Ok(targets)
     }
 
     /// Asks the leader, so that the change misses no cluster that has just joined.

@@ -103,7 +103,7 @@ fn missing_files_and_headings_are_noticed() {
 /// `scripts/alerts` checks the links of alerts.
 #[test]
 fn pages_that_released_programs_name_exist() {
-    for page in ["docs/problems.md", "docs/telemetry.md"] {
+    for page in ["docs/fleets.md", "docs/problems.md", "docs/telemetry.md"] {
         assert!(root().join(page).exists(), "{page} is missing");
     }
 }

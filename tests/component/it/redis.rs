@@ -26,7 +26,7 @@ pub struct Redis {
 }
 
 impl Redis {
-    async fn start(sidecar: Arc<dyn Sidecar>, token: Option<&str>) -> Self {
+    pub async fn start(sidecar: Arc<dyn Sidecar>, token: Option<&str>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("a bound listener");
         let closing = CancellationToken::new();

@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use sidelock::config::limits::{
     REDIS_CURSORS_MAX, REDIS_REQUEST_BYTES_MAX, REDIS_SUBSCRIPTIONS_MAX,
 };
+use sidelock_testkit::cluster::proxied_node::ProxiedNode;
 use tokio::time::timeout;
 
-use crate::redis::{Client, Setup};
+use crate::redis::{Client, Redis, Setup};
 
 /// Returns the count, or 0 if the lock is held.
 const ENTER: &str = "local lock, thread = KEYS[1], ARGV[1]
@@ -137,6 +138,23 @@ async fn a_subscriber_that_reconnects_learns_of_a_release_in_between() {
         subscriber.call(&subscribe).await;
         assert_eq!(subscriber.reply().await, message);
     }
+}
+
+#[tokio::test]
+async fn a_waiter_learns_of_a_release_while_its_sidecar_was_cut_off() {
+    let cluster = ProxiedNode::start().await;
+    let session_ttl = Duration::from_secs(60);
+    let (sidecar, proxy) = cluster.patient_sidecar_behind_proxy(session_ttl).await;
+    let near = Redis::start(cluster.sidecar("holder"), None).await;
+    let far = Redis::start(sidecar, None).await;
+    let (mut holder, mut waiter) = (near.client().await, far.client().await);
+    assert_eq!(holder.enter("a", "holder").await, 1);
+    assert_eq!(waiter.call(&["SUBSCRIBE", CHANNEL]).await[0], "subscribe");
+    assert_eq!(far.client().await.enter("a", "waiter").await, 0);
+    proxy.cut();
+    assert_eq!(holder.run("DEL a").await, 1);
+    proxy.restore();
+    assert_eq!(waiter.reply().await, json!(["message", CHANNEL, "0"]));
 }
 
 #[tokio::test]

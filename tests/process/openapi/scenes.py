@@ -73,7 +73,7 @@ OTHERWISE = [
 
 # Responses that one healthy sidecar does not return, and the tests that check them.
 NOT_HERE = {
-    ("releaseClaim", "202"): "the cluster must be unreachable: tests/process/pods",
+    ("releaseClaim", "202"): "the cluster must be unreachable, or the lock not delegated: tests/process/pods, tests/process/contract",
     ("createClaim", "410"): "the claim must end between two steps of one request: tests/component/it",
     ("getPolicy", "200"): "an operator must have set a policy: tests/process/tls",
     ("giveConsent", "204"): "the policy must demand consent: tests/process/tls",

@@ -61,7 +61,8 @@ impl ProxiedCluster {
         let (mut proxies, mut peers) = (Vec::new(), Vec::new());
         for node in 1..=3 {
             let address = format!("127.0.0.1:{}", free_port());
-            proxies.push(Proxy::at(&address, cluster.grpc(node).parse().unwrap()).await);
+            proxies
+                .push(Proxy::at(&address, cluster.grpc(node).parse().expect("an address")).await);
             peers.push(format!("{node}={address}"));
         }
         for node in 1..=3 {
@@ -76,7 +77,7 @@ impl ProxiedCluster {
 
     async fn start_proxy(&mut self, node: u16) {
         let proxy = &mut self.proxies[usize::from(node) - 1];
-        let target = self.cluster.grpc(node).parse().unwrap();
+        let target = self.cluster.grpc(node).parse().expect("an address");
         *proxy = Proxy::at(&proxy.address.to_string(), target).await;
     }
 }

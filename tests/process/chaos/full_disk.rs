@@ -15,14 +15,15 @@ use crate::test_cluster::TestCluster;
 
 const CLAIMS: usize = 30;
 
-/// A small disk for the data of a node.
+/// A small disk for the data of a node. It has less room than all memtables. Otherwise RocksDB would reserve that much for its
+/// write-ahead log, and go on writing for long when the disk is full.
 struct Disk(PathBuf);
 
 impl Disk {
     fn mount(at: PathBuf) -> Self {
         std::fs::create_dir_all(&at).expect("the directory can be made");
         let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"])
+            .args(["-t", "tmpfs", "-o", "size=16m", "tmpfs"])
             .arg(&at)
             .status();
         assert!(mounted.is_ok_and(|it| it.success()), "mount (as root?)");

@@ -296,28 +296,6 @@ fn parts(criterion: &mut Criterion) {
             holder = next;
         });
     });
-    const OWNERS: usize = 3_000;
-    let (mut test, s) = LargeTable::with_sessions(1);
-    let ring = locks("ring", OWNERS, Mode::Exclusive);
-    let owner = |at: usize| format!("o{at}");
-    for at in 0..OWNERS {
-        test.granted(s[0], waits(&ring[at..=at]).of(&owner(at)));
-    }
-    let next = |at: usize| waits(std::slice::from_ref(&ring[(at + 1) % OWNERS]));
-    let mut claims: Vec<ClaimRef> = (0..OWNERS - 1)
-        .map(|at| test.queued(s[0], next(at).of(&owner(at))))
-        .collect();
-    group.bench_function("resolve_deadlock_of_3000", |bencher| {
-        bencher.iter(|| {
-            let last = test.queued(s[0], next(OWNERS - 1).of(&owner(OWNERS - 1)));
-            claims.push(last);
-            let resolve = Command::ResolveDeadlock {
-                claims: claims.clone(),
-            };
-            claims.pop();
-            test.apply(&resolve)
-        });
-    });
     group.finish();
 }
 

@@ -68,8 +68,10 @@ pub enum Command {
     },
     /// Continues with queues that earlier commands had no time to serve completely.
     ServeQueues,
-    /// Ends the youngest of some claims that wait for each other, if they still do. See
-    /// [`super::deadlock::background_search`].
+    /// Ends the victim of a deadlock that [`super::deadlock::background_search`] has found. Needs
+    /// [`crate::version::Feature::BoundedDeadlocks`].
+    EndDeadlock(EndDeadlock),
+    /// The same for tables without that feature: checks the whole cycle again, and ends its youngest claim.
     ResolveDeadlock {
         /// One waiting claim of each owner in the deadlock. The owner of the first one is on the cycle.
         claims: Vec<ClaimRef>,
@@ -124,6 +126,24 @@ impl Command {
             _ => Vec::new(),
         }
     }
+}
+
+/// The end of a deadlock that the leader has checked; see [`crate::deadlock::found_deadlock`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EndDeadlock {
+    /// The command has an effect only in the entry with this index.
+    pub log_index: u64,
+    pub victim: ClaimRef,
+    /// At most [`crate::state::history::CYCLE_EDGES_MAX`] edges.
+    pub cycle: Vec<CycleEdge>,
+}
+
+/// A claim that waits for a lock, and a claim that holds this lock or is ahead in its queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CycleEdge {
+    pub lock: LockName,
+    pub waiter: ClaimRef,
+    pub blocker: ClaimRef,
 }
 
 /// A request for a durable claim.

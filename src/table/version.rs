@@ -55,6 +55,9 @@ pub enum Feature {
     /// A closing slot serves its waiting claims, is in use while claims await consent, and keeps the tokens of free locks until
     /// it leaves. Before, it refused the waiting claims, and forgot the rest.
     SlotsDrain,
+    /// The command [`crate::command::Command::EndDeadlock`], in place of [`crate::command::Command::ResolveDeadlock`]. A
+    /// search that is left to the background costs the command no steps.
+    BoundedDeadlocks,
 }
 
 impl Feature {
@@ -74,6 +77,7 @@ impl Feature {
             | Self::LongTransactions
             | Self::ComparedTokens
             | Self::SlotsDrain
+            | Self::BoundedDeadlocks
             | Self::RecordDetails
             | Self::ReservedPlaces => 2,
         }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use crate::storage::state_machine::AppliedTable;
-use sidelock_table::command::Command;
 use sidelock_table::deadlock::background_search::BackgroundSearch;
+use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 
 /// Pause between two steps. A step takes less time, so that a search leaves most of a processor core to others.
 pub const SEARCH_PAUSE: Duration = Duration::from_millis(10);
@@ -32,17 +32,20 @@ impl DeadlockSearch {
         self.running.is_some()
     }
 
-    /// Does one step, and returns the commands that resolve the deadlocks found.
-    pub fn step(&mut self, table: &AppliedTable) -> Vec<Command> {
+    /// Does one step, and returns the deadlocks found.
+    pub fn step(&mut self, table: &AppliedTable) -> Vec<FoundDeadlock> {
         let Some(running) = &mut self.running else {
-            let abandoned_count = table.read(|table, _| table.abandoned_searches());
-            self.running = (abandoned_count > self.completed).then(|| RunningSearch {
-                abandoned_count,
-                search: BackgroundSearch::default(),
-                is_copied: false,
+            self.running = table.read(|table, _| {
+                let abandoned_count = table.abandoned_searches();
+                (abandoned_count > self.completed).then(|| RunningSearch {
+                    abandoned_count,
+                    search: BackgroundSearch::begin(table),
+                    is_copied: false,
+                })
             });
             return Vec::new();
         };
+        table.read(|table, _| running.search.follow_changes(table));
         if !running.is_copied {
             running.is_copied = table.read(|table, _| running.search.copy(table, STEP_BUDGET));
             return Vec::new();
@@ -54,7 +57,6 @@ impl DeadlockSearch {
         let search_again = u64::from(!found.is_empty());
         self.completed = running.abandoned_count - search_again;
         self.running = None;
-        let resolve = |claims| Command::ResolveDeadlock { claims };
-        found.into_iter().map(resolve).collect()
+        found
     }
 }

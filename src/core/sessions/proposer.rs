@@ -13,9 +13,11 @@ use super::leader_telemetry::{self, LeaderTelemetry};
 use super::stream_outbox::StreamOutbox;
 use crate::raft::group::{ProposeError, RaftGroup};
 use sidelock_platform::clock::Instant;
+use sidelock_table::collections::work_budget::VALUE_RENEWALS_MAX;
 use sidelock_table::command::{
     Acquire, Change, Command, LeaseRenewal, Operation, Renewal, SequencedOperation,
 };
+use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::{ClaimRef, Seq};
 use sidelock_table::reply::{RenewalReply, RenewedLease, Reply};
 use sidelock_table::version::Feature;
@@ -55,6 +57,8 @@ struct ProposalQueue {
     renewals: VecDeque<(Renewal, Arc<StreamOutbox>)>,
     lease_renewals: VecDeque<(LeaseRenewal, LeaseCaller)>,
     commands: VecDeque<(Command, ReplyTo)>,
+    /// Each entry begins with the end of one of them.
+    deadlocks: VecDeque<FoundDeadlock>,
     /// The Raft group has stopped, so nothing is accepted any more.
     closed: bool,
 }
@@ -88,7 +92,9 @@ struct PendingOperation {
 /// A log entry, and the receivers of its replies.
 struct ProposedEntry {
     commands: Vec<Command>,
-    /// The renewals in the first command, if there are any.
+    /// Whether the first command ends a deadlock. Nobody gets its reply.
+    ends_deadlock: bool,
+    /// The renewals in the next command, if there are any.
     renewals: VecDeque<(Renewal, Arc<StreamOutbox>)>,
     /// One for each of the other commands.
     reply_to: VecDeque<ReplyTo>,
@@ -185,6 +191,12 @@ impl Proposer {
         self.0.wake.notify_one();
     }
 
+    /// Queues the results of a search, in place of those of an earlier one.
+    pub(super) fn enqueue_deadlocks(&self, deadlocks: Vec<FoundDeadlock>) {
+        self.lock().deadlocks = deadlocks.into();
+        self.0.wake.notify_one();
+    }
+
     /// Queues a command and waits for its reply.
     ///
     /// # Errors
@@ -247,7 +259,7 @@ impl Proposer {
                 self.reject_all();
             }
             while serving && in_flight.len() < IN_FLIGHT_MAX {
-                let Some(mut entry) = self.next_entry() else {
+                let Some(mut entry) = self.next_entry(&group) else {
                     break;
                 };
                 remove_newer_fields(&group, &mut entry.commands);
@@ -276,11 +288,24 @@ impl Proposer {
         self.reject_all();
     }
 
-    /// Builds an entry from the queue: all renewals as one command, then the other commands in order.
-    fn next_entry(&self) -> Option<ProposedEntry> {
+    /// The command for the next deadlock that still exists. The table must have applied all entries that are proposed.
+    fn next_deadlock(&self, group: &RaftGroup) -> Option<Command> {
+        loop {
+            let deadlock = self.lock().deadlocks.pop_front()?;
+            let table = group.applied_table();
+            if let Some(command) = table.read(|table, index| deadlock.into_command(table, index)) {
+                return Some(command);
+            }
+        }
+    }
+
+    /// Builds an entry from the queue: the end of a deadlock, all renewals as one command, then the other commands in order.
+    fn next_entry(&self, group: &RaftGroup) -> Option<ProposedEntry> {
+        let deadlock = self.next_deadlock(group);
         let mut queue = self.lock();
         let mut entry = ProposedEntry {
-            commands: Vec::new(),
+            ends_deadlock: deadlock.is_some(),
+            commands: Vec::from_iter(deadlock),
             renewals: VecDeque::new(),
             reply_to: VecDeque::new(),
             span: Arc::default(),
@@ -344,7 +369,7 @@ impl Proposer {
                 return entry.fail(&error);
             }
         };
-        let mut replies = replies.into_iter();
+        let mut replies = replies.into_iter().skip(entry.ends_deadlock.into());
         if !entry.renewals.is_empty() {
             let renewed = match replies.next() {
                 Some(Reply::Renewed(renewed)) => renewed,
@@ -366,6 +391,7 @@ impl Proposer {
     fn reject_all(&self) {
         let (renewals, lease_renewals, commands) = {
             let mut queue = self.lock();
+            queue.deadlocks.clear();
             (
                 std::mem::take(&mut queue.renewals),
                 std::mem::take(&mut queue.lease_renewals),
@@ -391,7 +417,13 @@ impl Proposer {
 
 impl ProposalQueue {
     fn take_lease_renewals(&mut self) -> Option<(Command, ReplyTo)> {
-        let count = self.lease_renewals.len().min(ENTRY_LEASE_RENEWALS_MAX);
+        let mut value_count = 0;
+        let first = self.lease_renewals.iter().take(ENTRY_LEASE_RENEWALS_MAX);
+        let fitting = first.take_while(|(renewal, _)| {
+            value_count += usize::from(renewal.value.is_some());
+            value_count <= VALUE_RENEWALS_MAX
+        });
+        let count = fitting.count();
         let renewals = self.lease_renewals.drain(..count);
         let waiting = renewals.filter(|(_, caller)| !caller.is_closed());
         let (renewals, callers): (Vec<_>, Vec<_>) = waiting.unzip();
@@ -595,6 +627,10 @@ fn estimate_bytes(command: &Command) -> usize {
         Command::ReplacePolicies(_) => ENTRY_BYTES_MAX,
         Command::Fleet(_) => FLEET_BYTES_MAX,
         Command::Renew(renewals) => renewals.len() * 20,
+        Command::EndDeadlock(command) => {
+            let locks = command.cycle.iter().map(|edge| edge.lock.as_str().len());
+            locks.map(|bytes| bytes + 32).sum()
+        }
         Command::ResolveDeadlock { claims } => claims.len() * 12,
         Command::Take(take) => estimate_acquire_bytes(&take.acquire),
         Command::RenewLeases(renewals) => {

@@ -138,7 +138,7 @@ impl ReplicatedTable {
             let found = search.step(self.0.group.applied_table());
             if !found.is_empty() {
                 tracing::debug!(deadlocks = found.len(), "background search found deadlocks");
-                self.0.proposer.enqueue(found);
+                self.0.proposer.enqueue_deadlocks(found);
             }
         }
     }

@@ -309,6 +309,7 @@ impl Table {
             Some(_) | None => None,
         };
         let claim = self.remove_claim(claim_ref);
+        let mut was_contended = false;
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
         if let Some((summary, end)) = ended_lease {
             self.remove_lease(context, summary, EndedLease { revision, ..end });
@@ -318,7 +319,10 @@ impl Table {
             let limit = self.policy_limit_of(&request.name);
             let lock = self.lock_or_insert(&request.name);
             let first_blocked = lock.first_blocked_position(limit);
+            was_contended |= !lock.queue.is_empty();
+            let smallest_limit = lock.limits.smallest();
             lock.limits.remove(request.mode);
+            let has_limit_grown = lock.limits.smallest() > smallest_limit;
             let makes_room = match claim.stage {
                 ClaimStage::Waiting { position, .. } => {
                     lock.queue.remove(position);
@@ -336,12 +340,18 @@ impl Table {
                     true
                 }
             };
+            if has_limit_grown && limit.is_none() {
+                self.wait_changes.record_all();
+            }
             self.mark_changed(context, &request.name, revision);
             if self.rules.are_first() {
                 context.schedule_queue(&request.name, QueuePosition::FIRST);
             } else if makes_room {
                 context.schedule_queue(&request.name, first_blocked);
             }
+        }
+        if was_contended {
+            self.wait_changes.record(claim_ref);
         }
         revision
     }
@@ -355,6 +365,7 @@ impl Table {
             .locks
             .clone();
         let (grant, has_promoted) = self.grant(context, claim_ref);
+        self.wait_changes.record(claim_ref);
         self.start_lease(context, claim_ref, grant.revision);
         let effect = match self.grant_delegation(&grant, &locks) {
             Some(delegated) => Effect::Delegated(delegated),

@@ -107,6 +107,10 @@ impl Table {
                 self.continue_slot_reviews(context);
                 Reply::Done
             }
+            Command::EndDeadlock(command) => {
+                self.end_deadlock(context, command);
+                Reply::Done
+            }
             Command::ResolveDeadlock { claims } => {
                 self.resolve_deadlock(context, claims);
                 Reply::Done

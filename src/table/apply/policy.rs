@@ -13,6 +13,7 @@ use crate::id::{ClaimRef, LockName, Seq, SessionId};
 use crate::reply::{PolicyError, Refusal};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{Lock, OwnerClaim, OwnerKey, QuotaKey, StoredKey, Table};
+use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many claims may wait for one lock, unless a policy sets another bound. A waiting claim needs about 1 KiB, so a
@@ -116,6 +117,7 @@ impl Table {
         changes: impl IntoIterator<Item = (&'a Arc<str>, Option<&'a Policy>)>,
     ) {
         context.effects.push(Effect::PoliciesChanged);
+        self.wait_changes.record_all();
         // Unless the review of a closure is incomplete, all holders of closed locks know of it.
         context.holders_are_asked = self.policy_reviews.is_empty();
         for (prefix, policy) in changes {
@@ -340,7 +342,12 @@ impl Table {
         let Some(lock) = self.locks.get(name) else {
             return;
         };
-        if !context.budget.spend(lock.queue.len()) {
+        // Older tables count these steps even if they leave them to the background search.
+        let fits = lock.queue.len() < context.budget.remaining();
+        if fits || !self.has(Feature::BoundedDeadlocks) {
+            context.budget.spend(lock.queue.len());
+        }
+        if !fits {
             self.abandoned_searches += 1;
             return;
         }

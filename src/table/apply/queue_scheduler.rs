@@ -243,6 +243,7 @@ impl Table {
             self.mark_changed(context, &request.name, revision);
         }
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
+        self.wait_changes.record(claim_ref);
         let owner = self.owner_of(claim_ref);
         context.deadlock_suspects.insert(owner);
     }

@@ -5,6 +5,10 @@
 /// need as many steps again.
 pub const COMMAND_STEPS_MAX: usize = 8_192;
 
+/// Renewals with a new value in one [`crate::command::Command::RenewLeases`]. Each changes up to 64 locks, and cannot be
+/// deferred.
+pub const VALUE_RENEWALS_MAX: usize = COMMAND_STEPS_MAX / 64;
+
 /// After this many steps of one log entry, every further command of the entry defers its work early. Thousands of
 /// expensive commands in one entry would stop the cluster for seconds.
 const ENTRY_STEPS_MAX: usize = 16 * COMMAND_STEPS_MAX;
@@ -61,6 +65,10 @@ impl WorkBudget {
 
     pub(crate) fn has_remaining(&self) -> bool {
         self.used < self.limit
+    }
+
+    pub(crate) fn remaining(&self) -> usize {
+        self.limit.saturating_sub(self.used)
     }
 
     pub(crate) fn used(&self) -> usize {

@@ -2,8 +2,12 @@
 //!
 //! The search works on a copy of all waits, which it makes in parts. A real deadlock does not end by itself, so one
 //! that existed when the copy began is in it. The copy may also show cycles that never existed at one moment.
-//! [`crate::command::Command::ResolveDeadlock`] therefore checks each result in the table before it ends a claim.
+//! Therefore the search also collects the claims that change meanwhile; see [`super::found_deadlock`].
 
+use std::collections::BTreeSet;
+
+use super::found_deadlock::FoundDeadlock;
+use super::wait_changes::ChangeMark;
 use super::wait_graph::WaitGraph;
 use crate::collections::work_budget::WorkBudget;
 use crate::id::ClaimRef;
@@ -12,10 +16,14 @@ use crate::state::lock_table::Table;
 /// How many deadlocks one search reports. The next search finds the rest.
 pub const SEARCH_DEADLOCKS_MAX: usize = 64;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct BackgroundSearch {
     graph: WaitGraph,
     stage: SearchStage,
+    /// The claims that have changed since the search began, up to `followed_until`.
+    changed: BTreeSet<ClaimRef>,
+    /// `None` if the search has missed changes.
+    followed_until: Option<ChangeMark>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -27,13 +35,24 @@ enum SearchStage {
     Copied,
 }
 
-impl Default for SearchStage {
-    fn default() -> Self {
-        Self::Claims(None)
-    }
-}
-
 impl BackgroundSearch {
+    pub fn begin(table: &Table) -> Self {
+        Self {
+            graph: WaitGraph::default(),
+            stage: SearchStage::Claims(None),
+            changed: BTreeSet::new(),
+            followed_until: Some(table.wait_changes.end()),
+        }
+    }
+
+    /// Collects the changes since the last call. Call it before each step: the table keeps only the latest ones.
+    pub fn follow_changes(&mut self, table: &Table) {
+        self.followed_until = self.followed_until.and_then(|mark| {
+            self.changed.extend(table.wait_changes.after(mark)?);
+            Some(table.wait_changes.end())
+        });
+    }
+
     /// Copies more of the table, for about `steps` steps. Returns whether the copy is complete.
     pub fn copy(&mut self, table: &Table, steps: usize) -> bool {
         let mut budget = WorkBudget::with_limit(steps);
@@ -68,8 +87,15 @@ impl BackgroundSearch {
     }
 
     /// Searches the copy, for about `steps` steps. `None` until the search is complete.
-    pub fn search(&mut self, steps: usize) -> Option<Vec<Vec<ClaimRef>>> {
-        let done = self.graph.reduce(&mut WorkBudget::with_limit(steps));
-        done.then(|| self.graph.deadlocked_groups(SEARCH_DEADLOCKS_MAX))
+    pub fn search(&mut self, steps: usize) -> Option<Vec<FoundDeadlock>> {
+        if !self.graph.reduce(&mut WorkBudget::with_limit(steps)) {
+            return None;
+        }
+        let mut found = self.graph.deadlocks(SEARCH_DEADLOCKS_MAX);
+        for deadlock in &mut found {
+            let is_unchanged = deadlock.proof.is_disjoint(&self.changed);
+            deadlock.unchanged_until = self.followed_until.filter(|_| is_unchanged);
+        }
+        Some(found)
     }
 }

@@ -16,11 +16,12 @@ use crate::claim::{Mode, WaitEdge};
 use crate::collections::holders::RecallState;
 use crate::collections::lock_queue::QueuePosition;
 use crate::collections::work_budget::WorkBudget;
+use crate::command::{CycleEdge, EndDeadlock};
 use crate::id::{ClaimRef, LockName, Seq};
 use crate::state::apply_context::ApplyContext;
-use crate::state::history::CYCLE_EDGES_MAX;
 use crate::state::lock_table::CLAIM_IS_LIVE;
 use crate::state::lock_table::{ClaimStage, OwnerClaim, OwnerKey, Table};
+use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many claims of an owner are checked for waiters behind them. For more claims, a search is cheaper.
@@ -111,6 +112,9 @@ impl Table {
     /// Ends the victim of a deadlock that [`super::background_search`] has found, if the deadlock still exists.
     /// `claims` has one waiting claim of each owner in the deadlock.
     pub(crate) fn resolve_deadlock(&mut self, context: &mut ApplyContext, claims: &[ClaimRef]) {
+        if self.has(Feature::BoundedDeadlocks) {
+            return; // proposed just before the version was raised; the leader searches again
+        }
         let live = claims
             .iter()
             .filter(|claim| self.claims.contains_key(claim));
@@ -126,6 +130,34 @@ impl Table {
             self.end_deadlock_victim(context, deadlock);
             context.deadlock_suspects.insert(first);
         }
+    }
+
+    /// Ends the victim of a deadlock that the leader has checked; see [`super::found_deadlock`].
+    pub(crate) fn end_deadlock(&mut self, context: &mut ApplyContext, command: &EndDeadlock) {
+        let stage = self.claim(command.victim).map(|victim| &victim.stage);
+        let is_waiting = matches!(stage, Some(ClaimStage::Waiting { .. }));
+        if !is_waiting || !is_next_entry(context, command) {
+            return;
+        }
+        context.budget.spend(command.cycle.len());
+        let edges = command.cycle.iter().map(|edge| self.wait_edge(edge));
+        let Some(cycle) = edges.collect() else {
+            return;
+        };
+        let victim = command.victim;
+        self.end_deadlock_victim(context, Deadlock { victim, cycle });
+    }
+
+    /// `None` unless both claims are live.
+    fn wait_edge(&self, edge: &CycleEdge) -> Option<WaitEdge> {
+        self.claim(edge.waiter)?;
+        let blocker = self.claim(edge.blocker)?;
+        Some(WaitEdge {
+            lock: edge.lock.clone(),
+            waiter: self.claim_summary(edge.waiter),
+            blocker: self.claim_summary(edge.blocker),
+            blocker_holds: matches!(blocker.stage, ClaimStage::Holding { .. }),
+        })
     }
 
     /// Whether these owners wait for each other for ever. The first one must be on a cycle. `None` if the check needs
@@ -146,24 +178,11 @@ impl Table {
         let Some(cycle) = graph.shortest_cycle() else {
             return Some(DetectionResult::NoDeadlock);
         };
-        let waiting = cycle.iter().flat_map(|edge| {
-            let blocker = (!edge.blocker_holds).then_some(edge.blocker);
-            std::iter::once(graph.claim_and_lock(edge).0).chain(blocker)
-        });
-        let victim = self.youngest(waiting)?;
-        let edges = cycle.iter().take(CYCLE_EDGES_MAX).map(|edge| {
-            let (waiter, lock) = graph.claim_and_lock(edge);
-            WaitEdge {
-                lock: lock.clone(),
-                waiter: self.claim_summary(waiter),
-                blocker: self.claim_summary(edge.blocker),
-                blocker_holds: edge.blocker_holds,
-            }
-        });
-        Some(DetectionResult::Deadlock(Deadlock {
-            victim,
-            cycle: edges.collect(),
-        }))
+        let victim = self.youngest(graph.waiting_claims(&cycle))?;
+        let edges = graph.reported_edges(&cycle);
+        let edges = edges.iter().map(|edge| self.wait_edge(edge));
+        let cycle = edges.collect::<Option<_>>().expect(CLAIM_IS_LIVE);
+        Some(DetectionResult::Deadlock(Deadlock { victim, cycle }))
     }
 
     fn build_wait_graph(&self, owners: &[OwnerKey], budget: &mut WorkBudget) -> Option<WaitGraph> {
@@ -404,4 +423,9 @@ impl Table {
         }
         Some(owners.ordered)
     }
+}
+
+/// An entry in between, such as one of another leader, may have ended the deadlock.
+fn is_next_entry(context: &ApplyContext, command: &EndDeadlock) -> bool {
+    context.log_index == command.log_index || mutants::is_active(Mutant::LateDeadlockHasVictim)
 }

@@ -8,12 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::found_deadlock::FoundDeadlock;
 use crate::claim::Mode;
 use crate::collections::holders::{Holder, RecallState};
 use crate::collections::lock_queue::QueuePosition;
 use crate::collections::occupancy::Occupancy;
 use crate::collections::work_budget::WorkBudget;
+use crate::command::CycleEdge;
 use crate::id::{ClaimRef, LockName};
+use crate::state::history::CYCLE_EDGES_MAX;
 use crate::state::lock_table::{ClaimStage, OwnerKey, Table};
 
 /// An index into one of the lists of [`WaitGraph`]. A graph may have millions of waits.
@@ -83,8 +86,8 @@ struct LockNode {
 pub(crate) struct Edge {
     from: NodeIndex,
     wait: NodeIndex,
-    pub(crate) blocker: ClaimRef,
-    pub(crate) blocker_holds: bool,
+    blocker: ClaimRef,
+    blocker_holds: bool,
 }
 
 /// A claim that blocks a wait.
@@ -93,7 +96,19 @@ struct Blocker {
     owner: NodeIndex,
     claim: ClaimRef,
     mode: Mode,
-    is_holder: bool,
+    /// `None` for a holder.
+    arrival: Option<u64>,
+}
+
+impl Blocker {
+    fn edge(self, from: NodeIndex, wait: NodeIndex) -> Edge {
+        Edge {
+            from,
+            wait,
+            blocker: self.claim,
+            blocker_holds: self.arrival.is_none(),
+        }
+    }
 }
 
 /// How much of each lock's queue a search has read, for shared requests (`true`) and for others. Without this, a
@@ -265,12 +280,7 @@ impl WaitGraph {
                 for blocker in self.blockers(wait, &mut visited) {
                     let to = &mut reached[blocker.owner as usize];
                     if to.is_none() {
-                        *to = Some(Edge {
-                            from,
-                            wait,
-                            blocker: blocker.claim,
-                            blocker_holds: blocker.is_holder,
-                        });
+                        *to = Some(blocker.edge(from, wait));
                         queue.push(blocker.owner);
                     }
                 }
@@ -286,15 +296,33 @@ impl WaitGraph {
         Some(edges)
     }
 
-    pub(crate) fn claim_and_lock(&self, edge: &Edge) -> (ClaimRef, &LockName) {
-        let wait = &self.waits[edge.wait as usize];
-        let claim = &self.claims[wait.claim as usize];
-        (claim.claim, &self.locks[wait.lock as usize].name)
+    /// The waiting claims on a cycle.
+    pub(crate) fn waiting_claims(&self, cycle: &[Edge]) -> impl Iterator<Item = ClaimRef> {
+        cycle.iter().flat_map(|edge| {
+            let blocker = (!edge.blocker_holds).then_some(edge.blocker);
+            std::iter::once(self.claim_of(edge.wait).claim).chain(blocker)
+        })
     }
 
-    /// Finds groups of owners that wait for each other, `limit` at most. A group has one waiting claim of each owner.
-    /// The first claim is on a cycle, and the group alone is enough to prove the deadlock.
-    pub(crate) fn deadlocked_groups(&self, limit: usize) -> Vec<Vec<ClaimRef>> {
+    /// The edges of a cycle that are reported: of a very long one, the first.
+    pub(crate) fn reported_edges(&self, cycle: &[Edge]) -> Vec<CycleEdge> {
+        let edges = cycle.iter().take(CYCLE_EDGES_MAX).map(|edge| {
+            let lock = self.waits[edge.wait as usize].lock;
+            CycleEdge {
+                lock: self.locks[lock as usize].name.clone(),
+                waiter: self.claim_of(edge.wait).claim,
+                blocker: edge.blocker,
+            }
+        });
+        edges.collect()
+    }
+
+    fn claim_of(&self, wait: NodeIndex) -> &WaitingClaim {
+        &self.claims[self.waits[wait as usize].claim as usize]
+    }
+
+    /// Finds groups of owners that wait for each other, `limit` at most.
+    pub(crate) fn deadlocks(&self, limit: usize) -> Vec<FoundDeadlock> {
         let mut groups = Vec::new();
         let mut cache = BlockerCache::new();
         // The start of the walk that reached each owner.
@@ -309,7 +337,7 @@ impl WaitGraph {
                 }
             }
             if !self.owners[owner].is_finished && reached[owner] == Some(start) {
-                groups.push(self.deadlocked_group(to_index(owner), &mut cache));
+                groups.extend(self.deadlock_of(to_index(owner), &mut cache));
                 if groups.len() >= limit {
                     break;
                 }
@@ -318,33 +346,67 @@ impl WaitGraph {
         groups
     }
 
-    /// The given owner and all owners that together keep each other from finishing.
-    fn deadlocked_group(&self, first: NodeIndex, cache: &mut BlockerCache) -> Vec<ClaimRef> {
+    /// The deadlock of an owner to which its first blockers lead back. `None` if they end at a claim that nobody blocks.
+    fn deadlock_of(&self, first: NodeIndex, cache: &mut BlockerCache) -> Option<FoundDeadlock> {
+        let mut cycle = Vec::new();
+        let mut youngest = (0, None);
+        let mut from = first;
+        while cycle.is_empty() || from != first {
+            let (wait, blocker) = self.first_blocker(from, cache)?;
+            let waiter = self.claim_of(wait);
+            youngest = youngest.max((waiter.position.arrival, Some(waiter.claim)));
+            if let Some(arrival) = blocker.arrival {
+                youngest = youngest.max((arrival, Some(blocker.claim)));
+            }
+            cycle.push(blocker.edge(from, wait));
+            from = blocker.owner;
+        }
+        let (members, proof) = self.deadlocked_group(first, cache);
+        Some(FoundDeadlock {
+            members,
+            proof,
+            victim: youngest.1?,
+            cycle: self.reported_edges(&cycle),
+            unchanged_until: None,
+        })
+    }
+
+    /// One waiting claim of the given owner, and of all owners that together keep each other from finishing. Also the
+    /// claims that are enough to prove this.
+    fn deadlocked_group(
+        &self,
+        first: NodeIndex,
+        cache: &mut BlockerCache,
+    ) -> (Vec<ClaimRef>, BTreeSet<ClaimRef>) {
         let mut members = vec![first];
         let mut known = BTreeSet::from([first]);
+        let mut proof = BTreeSet::new();
+        let mut visited = VisitedWaits::new();
         let mut next = 0;
         while let Some(member) = members.get(next).copied() {
             next += 1;
             let Some((wait, blocker)) = self.first_blocker(member, cache) else {
+                let blocked = self.blocked_waits(member);
+                proof.extend(blocked.map(|wait| self.claim_of(wait).claim));
                 continue;
             };
-            let mut add = |owner: NodeIndex| {
-                if known.insert(owner) {
-                    members.push(owner);
+            proof.insert(self.claim_of(wait).claim);
+            let mut add = |blocker: Blocker| {
+                proof.insert(blocker.claim);
+                if known.insert(blocker.owner) {
+                    members.push(blocker.owner);
                 }
             };
-            add(blocker.owner);
+            add(blocker);
             // All holders of permits block a semaphore together.
             let permits = |mode: Mode| mode.limit().is_some();
             if permits(self.waits[wait as usize].mode) && permits(blocker.mode) {
-                let mut visited = VisitedWaits::new();
-                let all = self.blockers(wait, &mut visited);
-                all.for_each(|blocker| add(blocker.owner));
+                self.blockers(wait, &mut visited).for_each(add);
             }
         }
         let claim =
             |owner: NodeIndex| self.claims[self.owners[owner as usize].claims[0] as usize].claim;
-        members.into_iter().map(claim).collect()
+        (members.into_iter().map(claim).collect(), proof)
     }
 
     /// The first wait of an owner that does not fit, and a claim that blocks it.
@@ -416,7 +478,7 @@ impl WaitGraph {
             owner: claim.owner,
             claim: claim.claim,
             mode: wait.mode,
-            is_holder: false,
+            arrival: Some(claim.position.arrival),
         }
     }
 
@@ -436,7 +498,7 @@ fn holders_of(lock: &LockNode) -> impl Iterator<Item = Blocker> {
         owner: *owner,
         claim: *claim,
         mode: *mode,
-        is_holder: true,
+        arrival: None,
     })
 }
 

@@ -383,6 +383,7 @@ impl Table {
             seq: claim_ref.seq,
         });
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
+        self.wait_changes.record(claim_ref);
         if position.rank > 0 {
             self.change_priority(context, claim_ref, info.priority);
         }

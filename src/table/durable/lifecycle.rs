@@ -317,6 +317,7 @@ impl Table {
             ..lease
         };
         self.set_lease(context, claim_ref, lease);
+        self.wait_changes.record(claim_ref);
     }
 
     fn set_lease(&mut self, context: &mut ApplyContext, claim: ClaimRef, lease: Lease) {

@@ -15,6 +15,7 @@ use crate::collections::lock_queue::QueuePosition;
 use crate::collections::occupancy::SemaphoreLimits;
 use crate::collections::work_budget::EntryBudget;
 use crate::command::{Closure, Policy};
+use crate::deadlock::wait_changes::WaitChanges;
 use crate::durable::ended_ids::{EndedId, EndedIds};
 use crate::durable::lease::{Lease, Leases};
 use crate::durable::pending_consent::PendingConsent;
@@ -81,6 +82,8 @@ pub struct Table {
     pub(crate) placement: Placement,
     /// Not replicated: how many deadlock searches were left to [`crate::deadlock::background_search`].
     pub(crate) abandoned_searches: u64,
+    /// Not replicated: what may have ended a deadlock during a background search.
+    pub(crate) wait_changes: WaitChanges,
     /// Not replicated: the steps of the current log entry.
     pub(crate) entry_budget: EntryBudget,
     /// Not replicated: the rules of the command that is being applied.
@@ -438,6 +441,7 @@ impl PartialEq for Table {
             origin,
             placement,
             abandoned_searches: _,
+            wait_changes: _,
             entry_budget: _,
             rules: _,
             dirty_keys: _,

@@ -6,6 +6,7 @@ use super::lock_table::{
 };
 use crate::collections::holders::{Holder, RecallState};
 use crate::collections::lock_queue::QueuedClaim;
+use crate::deadlock::wait_changes::WaitChanges;
 use crate::id::{ClaimRef, LockName, SessionId};
 use crate::state::delegation_state::{DelegationState, Recall, WaitReason};
 use crate::state::lock_table::owner_claim;
@@ -249,6 +250,7 @@ impl Table {
         table.reported_revision = table.counters.revision;
         // The storage does not know whether a deadlock search was abandoned, so a search must run.
         table.abandoned_searches = 1;
+        table.wait_changes = WaitChanges::of_loaded_table(table.counters.revision);
         Ok(table)
     }
 

@@ -313,6 +313,7 @@ impl From<&Command> for disk::Command {
                 up_to: up_to.0,
             }),
             Command::ServeQueues => Wire::ServeQueues(disk::ServeQueues {}),
+            Command::EndDeadlock(command) => Wire::EndDeadlock(command.into()),
             Command::ResolveDeadlock { claims } => {
                 let claims = claims.iter().map(|claim| (claim.session.0, claim.seq.0));
                 let (sessions, seqs) = claims.unzip();
@@ -394,6 +395,7 @@ impl TryFrom<disk::Command> for Command {
                 up_to: Revision(limit.up_to),
             },
             Wire::ServeQueues(disk::ServeQueues {}) => Self::ServeQueues,
+            Wire::EndDeadlock(command) => Self::EndDeadlock(command.try_into()?),
             Wire::ResolveDeadlock(disk::ResolveDeadlock { sessions, seqs }) => {
                 if sessions.len() != seqs.len() {
                     return invalid("ResolveDeadlock.seqs", FieldProblem::Missing);

@@ -6,6 +6,7 @@
 mod claim;
 mod consent;
 mod contention;
+mod deadlock;
 mod delegation;
 mod diagnostics;
 pub mod disk;

@@ -7,7 +7,7 @@ use sidelock_table::id::*;
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
 use crate::large_table::*;
-use crate::largest_commands::{CLAIMS, LARGEST_COMMANDS};
+use crate::largest_commands::LARGEST_COMMANDS;
 use crate::test_table::{S, X, permits};
 
 /// A command checks its budget between two claims, and the last claim may free as much work again.
@@ -20,10 +20,7 @@ fn every_command_takes_few_steps_at_its_largest_size() {
         let mut table = largest.table.clone();
         largest.apply(&mut table);
         let steps = table.last_command_steps();
-        // The check of a deadlock is linear in the length of its cycle.
-        let is_linear = name == "resolve_deadlock";
-        let limit = if is_linear { 5 * CLAIMS } else { STEPS_MAX };
-        assert!(steps <= limit, "{name}: {steps} steps");
+        assert!(steps <= STEPS_MAX, "{name}: {steps} steps");
         assert!(
             steps > 64,
             "{name} has less work than expected: {steps} steps"
@@ -141,8 +138,7 @@ fn a_deadlock_among_thousands_of_claims_is_found_by_the_background_search() {
         "the youngest claim is the victim"
     );
     assert_eq!(test.table.sizes().waiting, OWNERS - 1);
-    // The work is linear in the length of the cycle.
-    test.assert_steps_below(8 * OWNERS);
+    test.assert_steps_below(STEPS_MAX);
 }
 
 #[test]

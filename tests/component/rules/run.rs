@@ -1,5 +1,6 @@
 //! Tests of the protocol rules that the lock table keeps. `docs/internals/protocol.md` names the tests of each rule.
 
+mod background_deadlocks;
 mod bounded_work;
 mod closures;
 mod deadlocks;

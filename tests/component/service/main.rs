@@ -2,6 +2,7 @@
 
 mod client;
 mod convert;
+mod deadlocks;
 mod expiry;
 mod leases;
 mod messages;

@@ -4,67 +4,109 @@ use sidelock_table::Table;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::Command;
 use sidelock_table::deadlock::background_search::BackgroundSearch;
+use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimRef, OwnerId};
 use sidelock_table::invariants::checker;
 use sidelock_table::state::lock_table::{ClaimStage, StoredObject};
+use sidelock_table::version::NEWEST;
 
 use super::comparison::Run;
 use super::reference_model::{Claim, ReferenceModel};
-use super::schedule::{command, schedule_of_single_claims};
+use super::schedule::{COMMANDS, RandomNumbers, command, schedule_of_single_claims};
+
+/// Beyond the log of any schedule.
+const INDEX: u64 = 1_000_000;
 
 #[test]
 fn a_sweep_ends_the_deadlocks_that_stand_and_nobody_else() {
-    let mut deadlock_count = 0;
-    for seed in 0..120 {
-        let (profile, steps) = schedule_of_single_claims(seed);
-        let mut run = Run::default();
-        for step in steps {
-            let command = command(&profile, &run.model, step);
-            run.step(&command);
-        }
-        let mut table = of_few_owners(&run.table);
-        loop {
-            let deadlocks = search(&table);
-            if deadlocks.is_empty() {
-                break;
+    for version in [1, NEWEST] {
+        let mut deadlock_count = 0;
+        for seed in 0..120 {
+            let (profile, steps) = schedule_of_single_claims(seed);
+            let mut run = Run::default();
+            for step in steps {
+                let command = command(&profile, &run.model, step);
+                run.step(&command);
             }
-            let before = deadlock_count;
-            for claims in deadlocks {
-                let model = model_of(&table);
-                let resolve = Command::ResolveDeadlock { claims };
-                let effects = table.apply(1_000_000, &resolve).1;
-                if let Some(Effect::ClaimEnded { claim, cycle, .. }) =
-                    effects.iter().find(is_victim)
-                {
-                    super::deadlock::check_victim(&model, *claim, cycle);
-                    deadlock_count += 1;
+            let mut table = of_few_owners(&run.table, version);
+            loop {
+                let deadlocks = search(&mut table, |_| {});
+                if deadlocks.is_empty() {
+                    break;
                 }
+                let ended = end_deadlocks(&mut table, deadlocks);
+                assert!(
+                    ended > 0,
+                    "seed {seed}: the search reported no real deadlock"
+                );
+                deadlock_count += ended;
             }
-            assert!(
-                deadlock_count > before,
-                "seed {seed}: the search reported no real deadlock"
-            );
+            checker::check(&table).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+            // Claims that are in no deadlock stay.
+            let claims: Vec<ClaimRef> = table
+                .waiting_claims_after(None)
+                .map(|(name, _)| name)
+                .collect();
+            let resolve = Command::ResolveDeadlock { claims };
+            let effects = table.apply(INDEX, &resolve).1;
+            assert!(!effects.iter().any(|it| is_victim(&it)));
         }
-        checker::check(&table).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
-        // Claims that are in no deadlock stay.
-        let claims: Vec<ClaimRef> = table
-            .waiting_claims_after(None)
-            .map(|(name, _)| name)
-            .collect();
-        let resolve = Command::ResolveDeadlock { claims };
         assert!(
-            !table
-                .apply(1_000_000, &resolve)
-                .1
-                .iter()
-                .any(|it| is_victim(&it))
+            deadlock_count > 100,
+            "only {deadlock_count} deadlocks occurred"
         );
     }
+}
+
+/// The schedule goes on during the search and after it.
+#[test]
+fn a_deadlock_that_ends_during_the_search_has_no_victim() {
+    let (mut found_count, mut ended_count) = (0, 0);
+    for seed in 0..400 {
+        let (profile, steps) = schedule_of_single_claims(seed);
+        let mut run = Run::default();
+        let mut steps = steps.into_iter().map(|step| {
+            let command = command(&profile, &run.model, step);
+            run.step(&command);
+            (command, run.table.clone())
+        });
+        let (_, start) = steps.nth(COMMANDS / 2).expect("a long schedule");
+        let mut table = of_few_owners(&start, NEWEST);
+        let mut random = RandomNumbers::new(seed);
+        let mut go_on = |table: &mut Table, percent| {
+            if random.percent(percent)
+                && let Some((command, _)) = steps.next()
+            {
+                table.apply(INDEX, &command);
+            }
+        };
+        let deadlocks = search(&mut table, |table| go_on(table, 25));
+        (0..8).for_each(|_| go_on(&mut table, 50));
+        found_count += deadlocks.len();
+        ended_count += end_deadlocks(&mut table, deadlocks);
+    }
     assert!(
-        deadlock_count > 100,
-        "only {deadlock_count} deadlocks occurred"
+        ended_count > 50 && found_count > ended_count + 50,
+        "{ended_count} of {found_count} deadlocks had a victim"
     );
+}
+
+/// Compares each victim with the model. Returns their number.
+fn end_deadlocks(table: &mut Table, deadlocks: Vec<FoundDeadlock>) -> usize {
+    let mut count = 0;
+    for deadlock in deadlocks {
+        let Some(command) = deadlock.into_command(table, INDEX) else {
+            continue;
+        };
+        let model = model_of(table);
+        let effects = table.apply(INDEX + 1, &command).1;
+        if let Some(Effect::ClaimEnded { claim, cycle, .. }) = effects.iter().find(is_victim) {
+            super::deadlock::check_victim(&model, *claim, cycle);
+            count += 1;
+        }
+    }
+    count
 }
 
 fn is_victim(effect: &&Effect) -> bool {
@@ -72,18 +114,25 @@ fn is_victim(effect: &&Effect) -> bool {
     matches!(effect, Effect::ClaimEnded { cause: it, .. } if *it == cause)
 }
 
-fn search(table: &Table) -> Vec<Vec<ClaimRef>> {
-    let mut search = BackgroundSearch::default();
-    while !search.copy(table, 3) {}
+/// Calls `between` between all steps.
+fn search(table: &mut Table, mut between: impl FnMut(&mut Table)) -> Vec<FoundDeadlock> {
+    let mut search = BackgroundSearch::begin(table);
     loop {
-        if let Some(deadlocks) = search.search(3) {
+        between(table);
+        search.follow_changes(table);
+        if search.copy(table, 3)
+            && let Some(deadlocks) = search.search(3)
+        {
             return deadlocks;
         }
     }
 }
 
-fn of_few_owners(table: &Table) -> Table {
+fn of_few_owners(table: &Table, version: u32) -> Table {
     let objects = table.objects().map(|(key, mut object)| {
+        if let StoredObject::Counters(counters) = &mut object {
+            counters.table_version = version;
+        }
         if let StoredObject::Claim(claim) = &mut object {
             let number = claim
                 .info

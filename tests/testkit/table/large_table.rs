@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use sidelock_table::Table;
 use sidelock_table::deadlock::background_search::BackgroundSearch;
+use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::*;
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
@@ -76,6 +77,7 @@ impl ClaimRequest {
 impl LargeTable {
     pub fn with_sessions(count: u128) -> (Self, Vec<SessionId>) {
         let mut test = Self::default();
+        test.apply(&Command::SetTableVersion(sidelock_table::version::NEWEST));
         let sessions = (1..=count).map(|key| test.open(key)).collect();
         (test, sessions)
     }
@@ -193,20 +195,40 @@ impl LargeTable {
     pub fn search_deadlocks(&mut self) -> Vec<Effect> {
         let mut effects = Vec::new();
         loop {
-            let mut search = BackgroundSearch::default();
-            while !search.copy(&self.table, 1_000) {}
-            let found = loop {
-                if let Some(found) = search.search(1_000) {
-                    break found;
-                }
-            };
+            let found = self.find_deadlocks();
             if found.is_empty() {
                 return effects;
             }
-            for claims in found {
-                effects.extend(self.apply(&Command::ResolveDeadlock { claims }).1);
+            for deadlock in found {
+                if let Some(command) = self.command_for(deadlock) {
+                    effects.extend(self.apply(&command).1);
+                }
             }
         }
+    }
+
+    /// The results of one background search.
+    pub fn find_deadlocks(&self) -> Vec<FoundDeadlock> {
+        let mut search = BackgroundSearch::begin(&self.table);
+        while !search.copy(&self.table, 1_000) {}
+        loop {
+            if let Some(found) = search.search(1_000) {
+                return found;
+            }
+        }
+    }
+
+    /// The command that the leader would propose next to end this deadlock.
+    pub fn command_for(&self, deadlock: FoundDeadlock) -> Option<Command> {
+        deadlock.into_command(&self.table, self.index)
+    }
+
+    /// Takes a durable claim with this id.
+    pub fn durable(&mut self, session: SessionId, id: &str, request: ClaimRequest) -> ClaimRef {
+        let take = durable_request(session, id, request);
+        let id = take.id().clone();
+        self.apply(&Command::Take(take));
+        self.table.durable_claim(&id).expect("it holds or waits")
     }
 
     /// Panics if any command took more than `limit` steps.
@@ -214,6 +236,19 @@ impl LargeTable {
         let (steps, command) = &self.longest_command;
         assert!(*steps <= limit, "{steps} steps for {command}");
     }
+}
+
+pub fn durable_request(session: SessionId, id: &str, request: ClaimRequest) -> Box<Take> {
+    let mut acquire = request.acquire(0);
+    acquire.info.claim_id = ClaimId::parse(id).expect("a claim id");
+    Box::new(Take {
+        session,
+        attempt: 1,
+        fingerprint: 1,
+        acquire,
+        ttl_ms: 60_000,
+        min_hold_ms: 0,
+    })
 }
 
 pub fn release(claim: ClaimRef) -> Operation {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use sidelock_table::Table;
+use sidelock_table::collections::work_budget::VALUE_RENEWALS_MAX;
 use sidelock_table::id::*;
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
@@ -28,7 +29,7 @@ pub struct LargestCommand {
 type Maker = fn() -> LargestCommand;
 
 /// The name of each command, and a function that prepares it. Each table needs some 100 MB, so use one at a time.
-pub const LARGEST_COMMANDS: [(&str, Maker); 15] = [
+pub const LARGEST_COMMANDS: [(&str, Maker); 20] = [
     ("open_session", open_session),
     ("renew", renew),
     ("expire", expire),
@@ -39,11 +40,16 @@ pub const LARGEST_COMMANDS: [(&str, Maker); 15] = [
     ("trim_history", trim_history),
     ("serve_queues", serve_queues),
     ("serve_queues_of_many_locks", serve_queues_of_many_locks),
-    ("resolve_deadlock", resolve_deadlock),
+    ("end_deadlock", end_deadlock),
     ("acquire", acquire),
     ("delegate", delegate),
     ("return_delegation", return_delegation),
     ("report_in_use", report_in_use),
+    ("renew_leases", renew_leases),
+    ("expire_leases", expire_leases),
+    ("transact", transact),
+    ("set_closure", set_closure),
+    ("set_policy", set_policy),
 ];
 
 impl LargestCommand {
@@ -227,14 +233,97 @@ fn serve_queues_of_many_locks() -> LargestCommand {
 }
 
 /// A hundred thousand owners wait for each other in a circle.
-fn resolve_deadlock() -> LargestCommand {
+fn end_deadlock() -> LargestCommand {
     let (mut test, s) = LargeTable::with_sessions(1);
     let ring = locks("ring", CLAIMS, Mode::Exclusive);
-    let of = |lock: usize, owner: usize| waits(&ring[lock..=lock]).of(&format!("o{owner}"));
-    (0..CLAIMS).for_each(|at| _ = test.granted(s[0], of(at, at)));
-    let claims = (0..CLAIMS).map(|at| test.queued(s[0], of((at + 1) % CLAIMS, at)));
+    let of = |locks: &[LockRequest], owner: usize| waits(locks).of(&format!("o{owner}"));
+    (0..CLAIMS).for_each(|at| _ = test.granted(s[0], of(&ring[at..=at], at)));
+    (1..CLAIMS).for_each(|at| _ = test.queued(s[0], of(&ring[at..=at], at - 1)));
+    test.queued(s[0], of(&ring[..LOCKS], CLAIMS - 1));
+    let deadlock = test.find_deadlocks().pop().expect("a deadlock");
+    let command = deadlock.into_command(&test.table, u64::MAX - 1);
+    LargestCommand::new(test, command.expect("nothing has changed"))
+}
+
+/// Durable claims, each over as many locks as possible.
+fn large_durable_claims(count: usize) -> (LargeTable, Vec<ClaimRef>) {
+    let (mut test, [session, _]) = crowded_table();
+    let claims = (0..count).map(|at| {
+        let id = format!("durable-{at}");
+        let request = waits(&locks(&id, LOCKS, Mode::Exclusive)).of(&id);
+        test.durable(session, &id, request)
+    });
     let claims = claims.collect();
-    LargestCommand::new(test, Command::ResolveDeadlock { claims })
+    (test, claims)
+}
+
+/// As many renewals as the leader puts into one command, and as many of them with a new value.
+fn renew_leases() -> LargestCommand {
+    let (test, claims) = large_durable_claims(1_024);
+    let renewals = claims.into_iter().enumerate();
+    let renewals = renewals.map(|(at, claim)| LeaseRenewal {
+        claim,
+        ttl_ms: 60_000,
+        based_on: RenewalNumber(1),
+        value: (at < VALUE_RENEWALS_MAX).then(|| "here".into()),
+        is_last: false,
+    });
+    LargestCommand::new(test, Command::RenewLeases(renewals.collect()))
+}
+
+fn expire_leases() -> LargestCommand {
+    let (test, claims) = large_durable_claims(256);
+    let expiries = claims.into_iter().map(|claim| (claim, RenewalNumber(1)));
+    LargestCommand::new(test, Command::ExpireLeases(expiries.collect()))
+}
+
+/// A Redis client takes as many keys as a request can name.
+fn transact() -> LargestCommand {
+    let (test, [session, _]) = crowded_table();
+    let keys = locks("key", 1_024, Mode::Exclusive);
+    let compares = keys.iter();
+    let compares = compares.map(|key| Compare::new(key.name.clone(), Revision(0)));
+    let changes = (0..keys.len()).map(|at| {
+        let id = format!("key-{at}");
+        Change::Take(durable_request(session, &id, waits(&keys[at..=at]).of(&id)))
+    });
+    let transaction = Transaction {
+        session,
+        attempt: 1,
+        compares: compares.collect(),
+        changes: changes.collect(),
+    };
+    LargestCommand::new(test, Command::Transact(Box::new(transaction)))
+}
+
+/// An operator closes all locks.
+fn set_closure() -> LargestCommand {
+    let closure = Some(Closure {
+        reason: "maintenance".into(),
+        operator: "ops".into(),
+        grace_ms: 1_000,
+        revokes: true,
+        reopens: false,
+        since: Revision(0),
+        is_revoking: false,
+    });
+    let prefix = "".into();
+    LargestCommand::new(crowded_table().0, Command::SetClosure { prefix, closure })
+}
+
+/// A new limit lets ten thousand waiters of a semaphore in.
+fn set_policy() -> LargestCommand {
+    let (mut test, [session, _]) = crowded_table();
+    let (permits, limit) = (1, 1);
+    let pool = locks("pool", 1, Mode::Semaphore { permits, limit });
+    test.granted(session, waits(&pool));
+    (0..WAITERS).for_each(|_| _ = test.queued(session, waits(&pool)));
+    let policy = Some(Policy {
+        semaphore_limit: Some(1_000_000),
+        ..Policy::default()
+    });
+    let prefix = "".into();
+    LargestCommand::new(test, Command::SetPolicy { prefix, policy })
 }
 
 /// A writer closes a deadlock with one of very many readers.

@@ -1,0 +1,95 @@
+//! What has changed since the storage last wrote the table, and when that is worth a write. None of it is replicated.
+//!
+//! A reply need not wait for this write: the log holds every command, and a restart replays those whose effects are not on
+//! disk. Most objects are deleted before the next write, so they are never written at all.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Bound;
+
+use super::lock_table::{StoredKey, Table};
+use crate::id::Revision;
+use sidelock_mutants::{self as mutants, Mutant};
+
+/// With more objects, a write would take longer than a few milliseconds.
+const UNSTORED_OBJECTS_MAX: usize = 2_048;
+/// More than the default length of the history, so that most records of a busy cluster are dropped before they are written.
+const UNSTORED_RECORDS_MAX: u64 = 12_288;
+/// Limits how much of the log a restart replays.
+const UNSTORED_REVISIONS_MAX: u64 = 65_536;
+
+/// The changes that the storage must write to have the present table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StateChanges {
+    /// The changed objects. If [`Table::object`] returns `None` for a key, the storage deletes the object.
+    pub keys: Vec<StoredKey>,
+    /// The storage deletes the history up to this revision. Records are added and dropped in order, so this number
+    /// replaces a key for each record.
+    pub history_dropped: Revision,
+}
+
+/// The keys of all changed objects except history records.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DirtyKeys(BTreeMap<StoredKey, OnDisk>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OnDisk {
+    Perhaps,
+    No,
+}
+
+impl DirtyKeys {
+    /// Records any change of an object. The other two methods only save work.
+    pub(crate) fn insert(&mut self, key: StoredKey) {
+        self.0.entry(key).or_insert(OnDisk::Perhaps);
+    }
+
+    /// Records that an object was put into the table. `is_new` if it has replaced none.
+    pub(crate) fn record_put(&mut self, key: StoredKey, is_new: bool) {
+        let on_disk = if is_new { OnDisk::No } else { OnDisk::Perhaps };
+        self.0.entry(key).or_insert(on_disk);
+    }
+
+    /// Records that an object is gone. The storage never hears of one that came and went between two writes.
+    pub(crate) fn record_removal(&mut self, key: StoredKey) {
+        match self.0.entry(key) {
+            Entry::Occupied(entry) if is_unwritten(*entry.get()) => _ = entry.remove(),
+            entry => _ = entry.or_insert(OnDisk::Perhaps),
+        }
+    }
+}
+
+fn is_unwritten(on_disk: OnDisk) -> bool {
+    on_disk == OnDisk::No || mutants::is_active(Mutant::StoredObjectNotDeleted)
+}
+
+impl Table {
+    /// Whether the storage should call [`Self::take_changes`] now.
+    pub fn is_worth_storing(&self) -> bool {
+        let revisions = self.counters.revision.0 - self.reported_revision.0;
+        let records = revisions.min(self.history.len() as u64);
+        self.dirty_keys.0.len() >= UNSTORED_OBJECTS_MAX
+            || records >= UNSTORED_RECORDS_MAX
+            || revisions >= UNSTORED_REVISIONS_MAX
+    }
+
+    /// The changes since the last call.
+    pub fn take_changes(&mut self) -> StateChanges {
+        let mut keys: Vec<StoredKey> = std::mem::take(&mut self.dirty_keys.0).into_keys().collect();
+        keys.extend(self.new_history_keys());
+        self.reported_revision = self.counters.revision;
+        StateChanges {
+            keys,
+            history_dropped: self.history_dropped,
+        }
+    }
+
+    /// The storage gets every new history record that is still kept.
+    fn new_history_keys(&self) -> impl Iterator<Item = StoredKey> {
+        let range = (Bound::Excluded(self.reported_revision), Bound::Unbounded);
+        let records = self.history.range(range);
+        records
+            .filter(|_| !mutants::is_active(Mutant::HistoryNotStored))
+            .map(|(revision, _)| StoredKey::History(*revision))
+    }
+}

@@ -83,8 +83,8 @@ pub(crate) struct ClaimBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 10000)]
     expires_in_ms: Option<u64>,
-    /// For how long nobody else can get the locks, even if the sidecar never reaches the cluster again. 0 for a durable claim
-    /// that another sidecar has taken, or renewed last.
+    /// For how long nobody else can get the locks, even if the sidecar never reaches the cluster again. Only an operator
+    /// who breaks a lock can end this time early. 0 for a durable claim that another sidecar has taken, or renewed last.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 9650)]
     safe_for_ms: Option<u64>,

@@ -91,7 +91,7 @@ impl ClaimSpec<'_> {
         }
     }
 
-    /// The body of the request that claims the lock. It has only what the user has stated, so that policies set the rest.
+    /// The body of the request that claims the lock. It has no defaults of this program, so that policies can set them.
     pub fn body(&self, wait: Option<Duration>) -> Value {
         let mut body = self.shared_fields();
         body["app"] = json!({ "program": self.program, "pid": std::process::id() });

@@ -121,7 +121,7 @@ pub struct Args {
     )]
     token_audience: String,
     /// How many history records the cluster keeps, up to 1000000. Use the same value on all nodes: that of the leader counts.
-    /// With a million, each node needs some 500 MB more memory
+    /// Each node keeps them in memory
     #[arg(long, value_name = "N", env = "SIDELOCK_HISTORY_RECORDS", default_value_t = HISTORY_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(HISTORY_MAX)))]
     history_records: u32,

@@ -61,7 +61,7 @@ async fn record_drill(
 /// Download a backup
 ///
 /// A node writes one backup at a time. A backup contains the ids and values of all claims, so reading it needs the
-/// right `admin`.
+/// right `admin`, and `read` on all locks.
 #[utoipa::path(
     get, path = "/v1/backup", operation_id = "getBackup", tag = "backup",
     params(("drill" = inline(Option<bool>), Query, description = "True if the file will not be kept. It then does not count as the last backup")),

@@ -166,7 +166,6 @@ pub fn report(raw: &Raw, plots: &[String]) -> String {
         raw.facts.date, raw.facts.form
     );
     text.push_str("Medians over the rounds, in parentheses the least and the greatest. Compare only within this run.\n");
-    text.push_str(&targets_table(&table));
     for scenario in table.scenarios() {
         write!(
             text,
@@ -195,10 +194,10 @@ pub fn report(raw: &Raw, plots: &[String]) -> String {
 
 const TO_STRING: &str = "writing to a String cannot fail";
 
-fn targets_table(table: &Table) -> String {
-    let mut text =
-        "\n## Targets\n\n| figure | target | measured | reached |\n|---|---|---|---|\n".to_owned();
-    for target in targets(table) {
+/// The comparison with the project's targets. It is for those who work on speed, and not part of the report.
+pub fn targets_table(raw: &Raw) -> String {
+    let mut text = "| figure | target | measured | reached |\n|---|---|---|---|\n".to_owned();
+    for target in targets(&Table::new(&raw.runs)) {
         let measured = target.measured.map_or_else(|| "-".to_owned(), digits);
         let reached = match target.reached {
             Some(true) => "yes",
@@ -450,11 +449,12 @@ mod tests {
             text.contains("| 64 workers | sidelock | 450 (400–600) |  | 5 |  |"),
             "{text}"
         );
+        let targets = targets_table(&raw);
         assert!(
-            text.contains(
+            targets.contains(
                 "| pairs through the cluster, 64 workers, times etcd's gRPC lock | ≥ 4 | 5 | yes |"
             ),
-            "{text}"
+            "{targets}"
         );
         assert!(text.contains("- dapr: not built"), "{text}");
         assert!(

@@ -73,7 +73,7 @@ impl TestTable {
         let command = self.command(operation);
         self.index += 1;
         black_box(self.table.apply(self.index, &command));
-        if self.table.changes_len() > 2_048 {
+        if self.table.is_worth_storing() {
             black_box(self.table.take_changes());
         }
         Seq(self.seq)

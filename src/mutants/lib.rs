@@ -202,6 +202,8 @@ mutants! {
     TruncatedStayCached by "storage openraft_suite_passes",
     /// The storage does not get new history records.
     HistoryNotStored by "model",
+    /// An object that changes and then ends between two writes stays on the disk.
+    StoredObjectNotDeleted by "model",
     /// Objects that an installed snapshot does not contain stay on the disk.
     InstallKeepsOld by "quorum",
     // Failover.

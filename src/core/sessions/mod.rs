@@ -2,6 +2,7 @@
 
 mod applied_times;
 mod attempt_log;
+pub mod command_bytes;
 mod deadlock_search;
 mod durable_requests;
 mod effect_dispatcher;

@@ -9,14 +9,13 @@ use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use tokio::sync::{Notify, oneshot};
 
+use super::command_bytes::{ENTRY_BYTES_MAX, estimate_bytes};
 use super::leader_telemetry::{self, LeaderTelemetry};
 use super::stream_outbox::StreamOutbox;
 use crate::raft::group::{ProposeError, RaftGroup};
 use sidelock_platform::clock::Instant;
 use sidelock_table::collections::work_budget::VALUE_RENEWALS_MAX;
-use sidelock_table::command::{
-    Acquire, Change, Command, LeaseRenewal, Operation, Renewal, SequencedOperation,
-};
+use sidelock_table::command::{Command, LeaseRenewal, Operation, Renewal, SequencedOperation};
 use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::{ClaimRef, Seq};
 use sidelock_table::reply::{RenewalReply, RenewedLease, Reply};
@@ -27,8 +26,6 @@ use sidelock_wire::convert;
 
 /// Commands of one entry. All renewals together count as one command.
 const ENTRY_COMMANDS_MAX: usize = 4_096;
-/// Estimated bytes of one entry, which is replicated and applied as a whole.
-pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Renewals of one entry. To apply so many takes some milliseconds.
 const ENTRY_RENEWALS_MAX: usize = 8_192;
 /// Renewals of durable claims in one entry. Each costs a few microseconds.
@@ -560,16 +557,6 @@ impl ReplyTo {
     }
 }
 
-fn estimate_acquire_bytes(acquire: &Acquire) -> usize {
-    let locks = acquire.locks.iter();
-    let locks: usize = locks.map(|lock| lock.name.as_str().len() + 16).sum();
-    let metadata = acquire.metadata.iter();
-    let metadata: usize = metadata.map(|(key, text)| key.len() + text.len() + 8).sum();
-    let value = acquire.value.as_ref().map_or(0, |value| value.len());
-    let app = acquire.info.app.as_ref().map_or(0, |app| app.text_bytes());
-    locks + metadata + value + app + acquire.info.claim_id.as_str().len() + 64
-}
-
 /// Nodes of an earlier release drop the fields that they do not know, and would get another table.
 fn remove_newer_fields(group: &RaftGroup, commands: &mut [Command]) {
     if !group
@@ -580,84 +567,4 @@ fn remove_newer_fields(group: &RaftGroup, commands: &mut [Command]) {
             info.app = None;
         }
     }
-}
-
-/// Estimated bytes of a command in the log.
-fn estimate_bytes(command: &Command) -> usize {
-    const FIXED: usize = 48;
-    /// Most fleets are small, and these commands are rare.
-    const FLEET_BYTES_MAX: usize = 64 * 1_024;
-    let text = match command {
-        Command::Operate(operate) => match &operate.operation {
-            Operation::Acquire(acquire)
-            | Operation::AcquireReserved { acquire, .. }
-            | Operation::Delegate { acquire, .. } => estimate_acquire_bytes(acquire),
-            Operation::SetValue { value, .. } => value.len(),
-            Operation::ReturnDelegation(returned) => {
-                let claims = returned.retained.iter().map(|claim| {
-                    let metadata = &claim.metadata;
-                    let pairs = metadata.iter().map(|(k, v)| k.len() + v.len() + 8);
-                    let app = claim.info.app.as_ref().map_or(0, |app| app.text_bytes());
-                    pairs.sum::<usize>() + app + 128
-                });
-                claims.sum()
-            }
-            Operation::ReportInUse { .. } | Operation::ReassignWaiter { .. } => 128,
-            Operation::Denied(lock) => lock.as_str().len(),
-            Operation::Release(_) | Operation::RefillTokens { .. } | Operation::CloseSession => 0,
-        },
-        Command::OpenSession(open) => {
-            open.identity.len()
-                + open
-                    .principal
-                    .as_ref()
-                    .map_or(0, |principal| principal.len())
-        }
-        Command::EndLockDelay { lock, .. } => lock.as_str().len(),
-        Command::Break(request) => {
-            request.lock.as_str().len() + request.reason.len() + request.operator.len()
-        }
-        Command::SetPolicy { prefix, .. } | Command::EndClosureGrace { prefix, .. } => prefix.len(),
-        Command::SetClosure { prefix, closure } => {
-            prefix.len()
-                + closure
-                    .as_ref()
-                    .map_or(0, |it| it.reason.len() + it.operator.len())
-        }
-        Command::ReplacePolicies(_) => ENTRY_BYTES_MAX,
-        Command::Fleet(_) => FLEET_BYTES_MAX,
-        Command::Renew(renewals) => renewals.len() * 20,
-        Command::EndDeadlock(command) => {
-            let locks = command.cycle.iter().map(|edge| edge.lock.as_str().len());
-            locks.map(|bytes| bytes + 32).sum()
-        }
-        Command::ResolveDeadlock { claims } => claims.len() * 12,
-        Command::Take(take) => estimate_acquire_bytes(&take.acquire),
-        Command::RenewLeases(renewals) => {
-            let values = renewals.iter().filter_map(|renewal| renewal.value.as_ref());
-            renewals.len() * 24 + values.map(|value| value.len()).sum::<usize>()
-        }
-        Command::Transact(transaction) => {
-            let changes = transaction.changes.iter().map(|change| match change {
-                Change::Take(take) => estimate_acquire_bytes(&take.acquire),
-                Change::Replace { id, value, .. } => id.as_str().len() + value.len(),
-                Change::Renew { id, .. } | Change::Release { id } => id.as_str().len(),
-            });
-            let compares = transaction.compares.iter();
-            let compares = compares.map(|compare| compare.lock.as_str().len() + 16);
-            compares.chain(changes).sum()
-        }
-        Command::Vote(vote) => vote.identity.len() + vote.reason.len(),
-        Command::ReleaseDurable(release) => release.id.as_str().len(),
-        Command::ExpireLeases(expiries) => expiries.len() * 20,
-        Command::Expire { .. }
-        | Command::FirstFormat(_)
-        | Command::EndConsent { .. }
-        | Command::TrimHistory { .. }
-        | Command::LimitHistory { .. }
-        | Command::ServeQueues
-        | Command::AdvanceClock { .. }
-        | Command::SetTableVersion(_) => 0,
-    };
-    FIXED + text
 }

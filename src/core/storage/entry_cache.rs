@@ -7,7 +7,7 @@ use crate::raft_types::LogEntry;
 /// A follower that keeps up needs only the last few entries. One that was away reads from the disk.
 const ENTRIES_MAX: usize = 1024;
 /// Stored size of all cached entries; decoded, they take several times as much. The newest entry stays even if it is larger.
-const BYTES_MAX: usize = 2 << 20;
+const BYTES_MAX: usize = 1 << 20;
 
 /// The last entries of the log, without a gap.
 #[derive(Default)]

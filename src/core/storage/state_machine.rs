@@ -1,6 +1,5 @@
 //! Step 8 of a claim: applies committed log entries to the lock table, and stores the objects that they change.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -22,17 +21,12 @@ use crate::raft_types::{
 };
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::storage_engine::{Keyspace, WriteBatch};
-use sidelock_table::id::{Revision, Seq, SessionId};
+use sidelock_table::id::Revision;
 use sidelock_table::state::lock_table::{StoredKey, StoredObject};
 use sidelock_table::{Command, Effect, Table};
 use sidelock_telemetry::names;
 use sidelock_telemetry::traces::SpanHandle;
 use sidelock_wire::disk;
-
-/// Changed objects that are collected before they are written. A reply need not wait for this write: the log holds every
-/// command, and a restart replays those whose effects are not on disk. Most objects are deleted before the next write, so
-/// they are never written at all. With more objects, a write would take longer than a few milliseconds.
-const UNWRITTEN_OBJECTS_MAX: usize = 2048;
 
 /// Receives every applied entry in log order. The state machine calls it while it holds the table's lock, so it must be
 /// quick and must not call [`AppliedTable::read`].
@@ -83,68 +77,8 @@ pub struct StateMachine {
     last_applied: Option<LogId>,
     membership: StoredMembership,
     current_snapshot: CurrentSnapshot,
-    persisted: PersistedObjects,
-}
-
-/// Records which objects may be on disk, so that deleting one that was never written costs nothing.
-#[derive(Default)]
-struct PersistedObjects {
-    /// History up to this revision is deleted.
+    /// History up to this revision is deleted from the disk.
     history_dropped: Revision,
-    /// The last operation of each stored session.
-    sessions: BTreeMap<SessionId, Seq>,
-}
-
-impl PersistedObjects {
-    fn from_table(table: &Table) -> Self {
-        let sessions = table.sessions().map(|(id, session)| (id, session.last_seq));
-        Self {
-            history_dropped: Revision::default(),
-            sessions: sessions.collect(),
-        }
-    }
-
-    /// Records a write of these objects.
-    fn update(&mut self, changed: &[(StoredKey, Option<StoredObject>)]) {
-        for (key, object) in changed {
-            match (key, object) {
-                (StoredKey::Session(id), Some(StoredObject::Session(session))) => {
-                    self.sessions.insert(*id, session.last_seq);
-                }
-                (StoredKey::Session(id), None) => {
-                    self.sessions.remove(id);
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// Whether a deleted object may be on disk. Objects that are newer than the last write are not.
-    fn may_contain(&self, key: &StoredKey) -> bool {
-        let is_older = |session, seq| self.sessions.get(&session).is_some_and(|last| seq <= *last);
-        match key {
-            StoredKey::Reply(session, seq) => is_older(*session, *seq),
-            StoredKey::Claim(claim) | StoredKey::Delegation(claim) => {
-                claim.is_durable() || is_older(claim.session, claim.seq)
-            }
-            // History is deleted by range, see `delete_history`.
-            StoredKey::History(_) => false,
-            StoredKey::Session(session) => self.sessions.contains_key(session),
-            StoredKey::Counters
-            | StoredKey::Lock(_)
-            | StoredKey::Policy(_)
-            | StoredKey::LockOrder(..)
-            | StoredKey::Lease(_)
-            | StoredKey::EndedId(_)
-            | StoredKey::PolicyReview(_)
-            | StoredKey::Closure(_)
-            | StoredKey::PendingConsent(_)
-            | StoredKey::Origin
-            | StoredKey::Fleet
-            | StoredKey::Slot(_)
-            | StoredKey::JointClaim(_) => true,
-        }
-    }
 }
 
 impl StateMachine {
@@ -160,7 +94,6 @@ impl StateMachine {
         let table = load_table(&what, &read_objects(disk.engine(), &what)?)?;
         let index = last_applied.map_or(0, |id| id.index);
         let current_snapshot = CurrentSnapshot::open(&disk.dir, index)?;
-        let persisted = PersistedObjects::from_table(&table);
         let table = AppliedTable(Arc::new(Mutex::new(AppliedTableInner {
             table,
             index,
@@ -172,13 +105,13 @@ impl StateMachine {
             last_applied,
             membership,
             current_snapshot,
-            persisted,
+            history_dropped: Revision::default(),
         };
         Ok((machine, table))
     }
 
-    /// Returns the replies to the entry, and how many changed objects are not written yet.
-    fn apply_entry(&mut self, entry: &LogEntry) -> (BatchReply, usize) {
+    /// Returns the replies to the entry, and whether the table should be written now.
+    fn apply_entry(&mut self, entry: &LogEntry) -> (BatchReply, bool) {
         self.last_applied = Some(entry.log_id);
         let (commands, unix_ms): (&[Command], u64) = match &entry.payload {
             EntryPayload::Blank => (&[], 0),
@@ -202,7 +135,7 @@ impl StateMachine {
         if let Some(listener) = &shared.listener {
             listener.on_applied(&shared.table, unix_ms, &effects);
         }
-        (BatchReply(replies), shared.table.changes_len())
+        (BatchReply(replies), shared.table.is_worth_storing())
     }
 
     /// Writes all objects that changed since the last call, and the index of the last applied entry, as one batch.
@@ -220,16 +153,11 @@ impl StateMachine {
         };
         self.delete_history(&mut batch, dropped);
         for (key, object) in &changed {
-            let stored_key = keys::object(key);
             match object {
                 Some(object) => put_object(&mut batch, key, object),
-                None if self.persisted.may_contain(key) => {
-                    batch.delete(Keyspace::State, stored_key)
-                }
-                None => {}
+                None => batch.delete(Keyspace::State, keys::object(key)),
             }
         }
-        self.persisted.update(&changed);
         self.put_applied(&mut batch);
         // No fsync: the batch comes after its entries in the same write-ahead log. So a crash leaves the state after some
         // entry, and Raft replays the later ones.
@@ -244,13 +172,13 @@ impl StateMachine {
 
     /// Deletes the dropped history as one range.
     fn delete_history(&mut self, batch: &mut WriteBatch, dropped: Revision) {
-        if dropped <= self.persisted.history_dropped {
+        if dropped <= self.history_dropped {
             return;
         }
-        let from = keys::object(&StoredKey::History(self.persisted.history_dropped));
+        let from = keys::object(&StoredKey::History(self.history_dropped));
         let to = keys::object(&StoredKey::History(Revision(dropped.0 + 1)));
         batch.delete_range(Keyspace::State, from, to);
-        self.persisted.history_dropped = dropped;
+        self.history_dropped = dropped;
     }
 
     fn put_applied(&self, batch: &mut WriteBatch) {
@@ -276,7 +204,7 @@ impl StateMachine {
         self.disk.writer.write(&batch)?;
         // Raft purges the log up to the snapshot next, so the state must be durable by then.
         self.disk.writer.wait_until_durable().await?;
-        self.persisted = PersistedObjects::from_table(&table);
+        self.history_dropped = Revision::default();
         let mut shared = self.table.lock();
         shared.table = table;
         shared.index = self.last_applied.map_or(0, |id| id.index);
@@ -302,11 +230,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
             self.disk.writer.check_failure()?;
-            let (reply, unwritten) = self.apply_entry(&entry);
+            let (reply, is_worth_storing) = self.apply_entry(&entry);
             if let Some(responder) = responder {
                 responder.send(reply);
             }
-            if unwritten >= UNWRITTEN_OBJECTS_MAX {
+            if is_worth_storing {
                 self.write_changes()?;
             }
         }

@@ -145,7 +145,6 @@ impl Table {
             self.counters.last_arrival = position.arrival;
             self.recall_requests_before(context, &acquire.locks, position);
         }
-        self.dirty_keys.insert(StoredKey::Claim(claim_ref));
         let revision = self.record_event(context, claim_ref, HistoryEvent::Queued);
         for request in &acquire.locks {
             self.mark_changed(context, &request.name, revision);
@@ -310,7 +309,6 @@ impl Table {
         };
         let claim = self.remove_claim(claim_ref);
         let mut was_contended = false;
-        self.dirty_keys.insert(StoredKey::Claim(claim_ref));
         if let Some((summary, end)) = ended_lease {
             self.remove_lease(context, summary, EndedLease { revision, ..end });
         }
@@ -433,12 +431,15 @@ impl Table {
         for quota in &claim.quotas {
             *self.claim_counts.entry(quota.clone()).or_default() += 1;
         }
-        self.claims.insert(claim_ref, Box::new(claim));
+        let is_new = self.claims.insert(claim_ref, Box::new(claim)).is_none();
+        self.dirty_keys
+            .record_put(StoredKey::Claim(claim_ref), is_new);
     }
 
     /// Removes a claim from all maps except the queues and holders of its locks.
     fn remove_claim(&mut self, claim_ref: ClaimRef) -> Box<ClaimRecord> {
         let claim = self.claims.remove(&claim_ref).expect(CLAIM_IS_LIVE);
+        self.dirty_keys.record_removal(StoredKey::Claim(claim_ref));
         self.claims_by_owner.remove(&owner_claim(claim_ref, &claim));
         for quota in &claim.quotas {
             if let Some(count) = self.claim_counts.get_mut(quota) {

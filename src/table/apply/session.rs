@@ -229,9 +229,9 @@ impl Table {
             } else {
                 OperationReply::Acknowledged
             };
-            self.replies.insert((operation.session, Seq(seq)), reply);
-            self.dirty_keys
-                .insert(StoredKey::Reply(operation.session, Seq(seq)));
+            let before = self.replies.insert((operation.session, Seq(seq)), reply);
+            let key = StoredKey::Reply(operation.session, Seq(seq));
+            self.dirty_keys.record_put(key, before.is_none());
         }
     }
 
@@ -309,7 +309,8 @@ impl Table {
         self.dirty_keys.insert(StoredKey::Session(id));
         for seq in from.0 + 1..=acked.0 {
             if self.replies.remove(&(id, Seq(seq))).is_some() {
-                self.dirty_keys.insert(StoredKey::Reply(id, Seq(seq)));
+                self.dirty_keys
+                    .record_removal(StoredKey::Reply(id, Seq(seq)));
             }
         }
         usize::try_from(acked.0 - from.0).unwrap_or(usize::MAX)

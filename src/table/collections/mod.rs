@@ -1,3 +1,4 @@
+pub(crate) mod dirty_keys;
 pub mod holders;
 pub mod lock_queue;
 pub mod occupancy;

@@ -128,7 +128,8 @@ impl Table {
         let before = self.delegation_states.insert(claim_ref, delegation_state);
         let was_granted = matches!(before, Some(DelegationState::Granted { .. }));
         self.delegation_count += usize::from(state != RecallState::NotDelegated && !was_granted);
-        self.dirty_keys.insert(StoredKey::Delegation(claim_ref));
+        self.dirty_keys
+            .record_put(StoredKey::Delegation(claim_ref), before.is_none());
     }
 
     pub(crate) fn remove_delegation_state(
@@ -139,7 +140,8 @@ impl Table {
         self.delegation_count -=
             usize::from(matches!(delegation_state, DelegationState::Granted { .. }));
         self.recalled_delegations.remove(&claim_ref);
-        self.dirty_keys.insert(StoredKey::Delegation(claim_ref));
+        self.dirty_keys
+            .record_removal(StoredKey::Delegation(claim_ref));
         Some(delegation_state)
     }
 

@@ -330,8 +330,9 @@ impl Table {
             },
         };
         self.claims_by_owner.insert(owner_claim(claim_ref, &claim));
-        self.claims.insert(claim_ref, Box::new(claim));
-        self.dirty_keys.insert(StoredKey::Claim(claim_ref));
+        let is_new = self.claims.insert(claim_ref, Box::new(claim)).is_none();
+        self.dirty_keys
+            .record_put(StoredKey::Claim(claim_ref), is_new);
         context.budget.spend(1);
         let revision = if is_recorded {
             let tokens = Arc::new([retained.token]);

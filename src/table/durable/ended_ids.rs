@@ -1,9 +1,9 @@
 //! The ids of durable claims that have ended, so that a repeated request gets the same answer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crc::{CRC_32_ISO_HDLC, Crc};
+use crc::{CRC_32_ISO_HDLC, Crc, Table as CrcTable};
 
 use crate::claim::{ClaimSummary, EndCause, LockRequest};
 use crate::id::{ClaimId, Revision};
@@ -12,14 +12,10 @@ use crate::reply::Refusal;
 /// How many ended ids are kept, some 50 MB. The oldest is forgotten first.
 pub const ENDED_IDS_MAX: usize = 131_072;
 
-const CHECKSUM: Crc<u32> = Crc::<u32>::new(&CRC_32_ISO_HDLC);
+static CHECKSUM: Crc<u32, CrcTable<16>> = Crc::<u32, CrcTable<16>>::new(&CRC_32_ISO_HDLC);
 
-/// An id with its checksum. Checksums are compared first: among so many ids, comparing texts took a tenth of a node's time.
-type IdKey = (u32, ClaimId);
-
-fn key(id: &ClaimId) -> IdKey {
-    (checksum(id.as_str()), id.clone())
-}
+/// Lists over which the ids are spread, some eight in each. In one tree of so many ids, look-ups took a tenth of a node's time.
+const BUCKETS: usize = 16_384;
 
 pub(super) fn checksum(text: &str) -> u32 {
     CHECKSUM.checksum(text.as_bytes())
@@ -42,47 +38,129 @@ pub struct EndedId {
     pub is_used_up: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct EndedIds {
-    by_id: BTreeMap<IdKey, Box<EndedId>>,
-    /// Derived from `by_id`.
+    /// Empty, or [`BUCKETS`] lists. Each is sorted by checksum and id, so that ids with equal checksums are found quickly too.
+    buckets: Vec<Vec<BucketEntry>>,
+    /// Derived from `buckets`.
     by_age: BTreeSet<(Revision, ClaimId)>,
+}
+
+#[derive(Debug, Clone)]
+struct BucketEntry {
+    checksum: u32,
+    ended: Box<(ClaimId, EndedId)>,
+}
+
+impl PartialEq for EndedIds {
+    fn eq(&self, other: &Self) -> bool {
+        let mut ids = self.by_age.iter();
+        self.by_age == other.by_age && ids.all(|(_, id)| self.get(id) == other.get(id))
+    }
 }
 
 impl EndedIds {
     pub(crate) fn get(&self, id: &ClaimId) -> Option<&EndedId> {
-        self.by_id.get(&key(id)).map(Box::as_ref)
+        let (bucket, place) = self.find(checksum(id.as_str()), id);
+        place.ok().map(|at| &self.buckets[bucket][at].ended.1)
     }
 
     /// All ids in their order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClaimId, &EndedId)> {
-        let all = self.by_id.iter();
-        let mut all: Vec<_> = all.map(|((_, id), ended)| (id, ended.as_ref())).collect();
+        let ids = self.by_age.iter();
+        let mut all: Vec<_> = ids
+            .filter_map(|(_, id)| Some((id, self.get(id)?)))
+            .collect();
         all.sort_unstable_by_key(|(id, _)| *id);
         all.into_iter()
     }
 
     pub(crate) fn insert(&mut self, id: ClaimId, ended: EndedId) -> Option<EndedId> {
         let old = self.remove(&id);
+        self.buckets.resize_with(BUCKETS, Vec::new);
         self.by_age.insert((ended.revision, id.clone()));
-        self.by_id.insert(key(&id), Box::new(ended));
+        let checksum = checksum(id.as_str());
+        let (bucket, Ok(at) | Err(at)) = self.find(checksum, &id);
+        let ended = Box::new((id, ended));
+        self.buckets[bucket].insert(at, BucketEntry { checksum, ended });
         old
     }
 
     pub(crate) fn remove(&mut self, id: &ClaimId) -> Option<EndedId> {
-        let ended = self.by_id.remove(&key(id))?;
-        self.by_age.remove(&(ended.revision, id.clone()));
-        Some(*ended)
+        let (bucket, place) = self.find(checksum(id.as_str()), id);
+        let at = place.ok()?;
+        let (id, ended) = *self.buckets[bucket].remove(at).ended;
+        self.by_age.remove(&(ended.revision, id));
+        Some(ended)
+    }
+
+    /// Sets [`EndedId::is_used_up`]. Returns whether the id is known.
+    pub(crate) fn set_used_up(&mut self, id: &ClaimId, is_used_up: bool) -> bool {
+        let (bucket, place) = self.find(checksum(id.as_str()), id);
+        if let Ok(at) = place {
+            self.buckets[bucket][at].ended.1.is_used_up = is_used_up;
+        }
+        place.is_ok()
+    }
+
+    /// The bucket of an id, and where the id is or belongs there.
+    fn find(&self, checksum: u32, id: &ClaimId) -> (usize, Result<usize, usize>) {
+        let bucket = checksum as usize % BUCKETS;
+        let entries = self.buckets.get(bucket).map_or(&[][..], Vec::as_slice);
+        let place = entries.binary_search_by(|entry| {
+            let by_checksum = entry.checksum.cmp(&checksum);
+            by_checksum.then_with(|| entry.ended.0.cmp(id))
+        });
+        (bucket, place)
     }
 
     /// Removes the oldest id if there are too many, or if it ended at or before `up_to`.
     pub(crate) fn pop_outdated(&mut self, up_to: Revision) -> Option<ClaimId> {
         let (revision, id) = self.by_age.first()?;
-        if *revision > up_to && self.by_id.len() <= ENDED_IDS_MAX {
+        if *revision > up_to && self.by_age.len() <= ENDED_IDS_MAX {
             return None;
         }
         let id = id.clone();
         self.remove(&id);
         Some(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::ClaimInfo;
+    use crate::id::{ClaimRef, Seq, SessionId};
+
+    fn ended(id: &ClaimId, revision: u64) -> EndedId {
+        let (session, seq) = (SessionId(1), Seq(revision));
+        EndedId {
+            claim: ClaimSummary {
+                claim: ClaimRef { session, seq },
+                info: ClaimInfo::new(id.clone()),
+                identity: "pod".into(),
+            },
+            locks: [].into(),
+            attempt: 1,
+            cause: EndCause::Released,
+            refusal: None,
+            revision: Revision(revision),
+            is_used_up: false,
+        }
+    }
+
+    #[test]
+    fn ids_with_equal_checksums_stay_apart() {
+        let [one, other] = ["plumless", "buckeroo"].map(|id| ClaimId::parse(id).unwrap());
+        assert_eq!(checksum(one.as_str()), checksum(other.as_str()));
+        let mut ids = EndedIds::default();
+        ids.insert(one.clone(), ended(&one, 1));
+        assert_eq!(ids.get(&other), None);
+        ids.insert(other.clone(), ended(&other, 2));
+        assert!(ids.set_used_up(&one, true));
+        assert_eq!(ids.get(&other), Some(&ended(&other, 2)));
+        assert_eq!(ids.pop_outdated(Revision(1)), Some(one));
+        assert_eq!(ids.remove(&other), Some(ended(&other, 2)));
+        assert_eq!(ids, EndedIds::default());
     }
 }

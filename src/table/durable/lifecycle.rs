@@ -259,7 +259,7 @@ impl Table {
         let Some(lease) = self.leases.remove(claim_ref) else {
             return;
         };
-        self.dirty_keys.insert(StoredKey::Lease(claim_ref));
+        self.dirty_keys.record_removal(StoredKey::Lease(claim_ref));
         // The id of a claim in its minimum hold is remembered already, and may be in use again.
         if !matches!(lease.state, LeaseState::MinHold(_)) {
             self.remember_id(claim, &lease, end);
@@ -321,8 +321,9 @@ impl Table {
     }
 
     fn set_lease(&mut self, context: &mut ApplyContext, claim: ClaimRef, lease: Lease) {
-        self.leases.insert(claim, lease);
-        self.dirty_keys.insert(StoredKey::Lease(claim));
+        let had_lease = self.leases.insert(claim, lease);
+        self.dirty_keys
+            .record_put(StoredKey::Lease(claim), !had_lease);
         context.effects.push(Effect::DurableChanged(claim));
     }
 
@@ -348,12 +349,7 @@ impl Table {
 
     /// See [`EndedId::is_used_up`].
     fn set_used_up(&mut self, id: &ClaimId, is_used_up: bool) {
-        if let Some(ended) = self.ended_ids.remove(id) {
-            let ended = EndedId {
-                is_used_up,
-                ..ended
-            };
-            self.ended_ids.insert(id.clone(), ended);
+        if self.ended_ids.set_used_up(id, is_used_up) {
             self.dirty_keys.insert(StoredKey::EndedId(id.clone()));
         }
     }

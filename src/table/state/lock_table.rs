@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::deferred_queues::{DeferredQueue, DeferredQueues};
 use crate::claim::{ClaimInfo, EndCause, LockRequest, Mode, WaitEdge};
+use crate::collections::dirty_keys::DirtyKeys;
 use crate::collections::holders::Holders;
 use crate::collections::lock_queue::LockQueue;
 use crate::collections::lock_queue::QueuePosition;
@@ -30,7 +31,6 @@ use crate::reply::OperationReply;
 use crate::rules::Rules;
 use crate::state::delegation_state::DelegationState;
 use crate::state::record_details::RecordDetails;
-use sidelock_mutants::{self as mutants, Mutant};
 
 /// The replicated lock table. Equal logs give equal tables, byte for byte.
 ///
@@ -89,21 +89,11 @@ pub struct Table {
     /// Not replicated: the rules of the command that is being applied.
     pub(crate) rules: Rules,
     /// Not replicated: all changed objects except history records since the last [`Table::take_changes`].
-    pub(crate) dirty_keys: BTreeSet<StoredKey>,
+    pub(crate) dirty_keys: DirtyKeys<StoredKey>,
     /// Not replicated: the newest history record that [`Table::take_changes`] has returned.
     pub(crate) reported_revision: Revision,
     /// Not replicated: history records up to this revision are dropped.
     pub(crate) history_dropped: Revision,
-}
-
-/// The changes that the storage must write to have the present table.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StateChanges {
-    /// The changed objects. If [`Table::object`] returns `None` for a key, the storage deletes the object.
-    pub keys: Vec<StoredKey>,
-    /// The storage deletes the history up to this revision. Records are added and dropped in order, so this number
-    /// replaces a key for each record.
-    pub history_dropped: Revision,
 }
 
 /// The number of objects in the table.
@@ -482,32 +472,6 @@ impl PartialEq for Table {
 impl Eq for Table {}
 
 impl Table {
-    /// An upper bound for the number of keys that [`Table::take_changes`] returns.
-    pub fn changes_len(&self) -> usize {
-        let new_records = self.counters.revision.0 - self.reported_revision.0;
-        self.dirty_keys.len() + usize::try_from(new_records).unwrap_or(usize::MAX)
-    }
-
-    /// The changes since the last call.
-    pub fn take_changes(&mut self) -> StateChanges {
-        let mut keys: Vec<StoredKey> = std::mem::take(&mut self.dirty_keys).into_iter().collect();
-        keys.extend(self.new_history_keys());
-        self.reported_revision = self.counters.revision;
-        StateChanges {
-            keys,
-            history_dropped: self.history_dropped,
-        }
-    }
-
-    /// The storage gets every new history record.
-    fn new_history_keys(&self) -> impl Iterator<Item = StoredKey> {
-        let range = (Bound::Excluded(self.reported_revision), Bound::Unbounded);
-        let records = self.history.range(range);
-        records
-            .filter(|_| !mutants::is_active(Mutant::HistoryNotStored))
-            .map(|(revision, _)| StoredKey::History(*revision))
-    }
-
     /// The session with this id, unless it has ended.
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         let session = self.sessions.get(&id);

@@ -5,3 +5,4 @@ pub mod history;
 pub mod lock_table;
 pub mod record_details;
 pub mod stored_objects;
+pub mod unstored_changes;

@@ -3,8 +3,6 @@
 //! A reply need not wait for this write: the log holds every command, and a restart replays those whose effects are not on
 //! disk. Most objects are deleted before the next write, so they are never written at all.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use super::lock_table::{StoredKey, Table};
@@ -28,54 +26,19 @@ pub struct StateChanges {
     pub history_dropped: Revision,
 }
 
-/// The keys of all changed objects except history records.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct DirtyKeys(BTreeMap<StoredKey, OnDisk>);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OnDisk {
-    Perhaps,
-    No,
-}
-
-impl DirtyKeys {
-    /// Records any change of an object. The other two methods only save work.
-    pub(crate) fn insert(&mut self, key: StoredKey) {
-        self.0.entry(key).or_insert(OnDisk::Perhaps);
-    }
-
-    /// Records that an object was put into the table. `is_new` if it has replaced none.
-    pub(crate) fn record_put(&mut self, key: StoredKey, is_new: bool) {
-        let on_disk = if is_new { OnDisk::No } else { OnDisk::Perhaps };
-        self.0.entry(key).or_insert(on_disk);
-    }
-
-    /// Records that an object is gone. The storage never hears of one that came and went between two writes.
-    pub(crate) fn record_removal(&mut self, key: StoredKey) {
-        match self.0.entry(key) {
-            Entry::Occupied(entry) if is_unwritten(*entry.get()) => _ = entry.remove(),
-            entry => _ = entry.or_insert(OnDisk::Perhaps),
-        }
-    }
-}
-
-fn is_unwritten(on_disk: OnDisk) -> bool {
-    on_disk == OnDisk::No || mutants::is_active(Mutant::StoredObjectNotDeleted)
-}
-
 impl Table {
     /// Whether the storage should call [`Self::take_changes`] now.
     pub fn is_worth_storing(&self) -> bool {
         let revisions = self.counters.revision.0 - self.reported_revision.0;
         let records = revisions.min(self.history.len() as u64);
-        self.dirty_keys.0.len() >= UNSTORED_OBJECTS_MAX
+        self.dirty_keys.len() >= UNSTORED_OBJECTS_MAX
             || records >= UNSTORED_RECORDS_MAX
             || revisions >= UNSTORED_REVISIONS_MAX
     }
 
     /// The changes since the last call.
     pub fn take_changes(&mut self) -> StateChanges {
-        let mut keys: Vec<StoredKey> = std::mem::take(&mut self.dirty_keys.0).into_keys().collect();
+        let mut keys = self.dirty_keys.take();
         keys.extend(self.new_history_keys());
         self.reported_revision = self.counters.revision;
         StateChanges {

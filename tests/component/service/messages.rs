@@ -1,7 +1,7 @@
 //! Messages of the greatest size that the API permits. A stream ends if it gets a frame of more than 4 MiB.
 
 use sidelock::core::raft::network::MESSAGE_BYTES_MAX;
-use sidelock::core::sessions::proposer::ENTRY_BYTES_MAX;
+use sidelock::core::sessions::command_bytes::ENTRY_BYTES_MAX;
 use sidelock::sidecar::cluster_client::codec::SessionSnapshotParts;
 use sidelock::wire::v1;
 use sidelock::wire::v1::diagnostic_query::Query as DiagnosticQuery;

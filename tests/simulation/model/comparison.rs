@@ -33,6 +33,8 @@ pub struct Run {
     pub stored: BTreeMap<StoredKey, StoredObject>,
     /// Applies the same log. Sometimes it is loaded again from the stored objects.
     replica: Table,
+    /// Updated only now and then, as on a real node, so that objects come and go in between.
+    stored_by_replica: BTreeMap<StoredKey, StoredObject>,
     index: u64,
     pub outcome_counts: OutcomeCounts,
 }
@@ -62,6 +64,17 @@ fn is_history_up_to(key: &StoredKey, dropped: Revision) -> bool {
     matches!(key, StoredKey::History(revision) if *revision <= dropped)
 }
 
+fn store_changes(table: &mut Table, stored: &mut BTreeMap<StoredKey, StoredObject>) {
+    let changes = table.take_changes();
+    stored.retain(|key, _| !is_history_up_to(key, changes.history_dropped));
+    for key in changes.keys {
+        match table.object(&key) {
+            Some(object) => stored.insert(key, object),
+            None => stored.remove(&key),
+        };
+    }
+}
+
 impl Run {
     /// Applies one command to the table, the replica and the model, and compares the results.
     pub fn step(&mut self, command: &Command) -> Reply {
@@ -74,14 +87,9 @@ impl Run {
             (reply.clone(), effects.clone()),
             "the replica gave another result"
         );
-        let changes = self.table.take_changes();
-        self.stored
-            .retain(|key, _| !is_history_up_to(key, changes.history_dropped));
-        for key in changes.keys {
-            match self.table.object(&key) {
-                Some(object) => self.stored.insert(key, object),
-                None => self.stored.remove(&key),
-            };
+        store_changes(&mut self.table, &mut self.stored);
+        if self.index.is_multiple_of(23) {
+            store_changes(&mut self.replica, &mut self.stored_by_replica);
         }
         let mut outcome = Outcome::new(reply, effects, self.table.counters().revision);
         outcome.refused_with_consent = self.refusal_with_consent(command);
@@ -104,6 +112,11 @@ impl Run {
     fn restart(&mut self) {
         let objects: BTreeMap<StoredKey, StoredObject> = self.table.objects().collect();
         assert_eq!(objects, self.stored, "take_changes() missed a change");
+        store_changes(&mut self.replica, &mut self.stored_by_replica);
+        assert_eq!(
+            objects, self.stored_by_replica,
+            "a late write missed a change"
+        );
         let loaded = Table::load(self.stored.clone());
         self.replica = loaded.expect("stored objects can be loaded");
         assert!(

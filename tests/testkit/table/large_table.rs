@@ -103,7 +103,7 @@ impl LargeTable {
         if steps > self.longest_command.0 {
             self.longest_command = (steps, format!("{command:?}").chars().take(300).collect());
         }
-        if self.table.changes_len() > 2_048 {
+        if self.table.is_worth_storing() {
             self.table.take_changes(); // as the storage does
         }
         result

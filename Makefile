@@ -76,7 +76,7 @@ demo: build ## Run a demo: twelve workers, a leader that is killed, a late write
 	@demo/run bin/sidelock
 
 .PHONY: release
-release: build ## Build bin/sidelock-release, fully optimised (some 7 minutes)
+release: build ## Build bin/sidelock-release, fully optimised (some 20 minutes; SIDELOCK_PGO=no halves that)
 	@scripts/release
 
 .PHONY: dist
@@ -116,7 +116,7 @@ test-k8s: build ## Test the chart and the injector with a real Kubernetes API se
 	@scripts/k8s bin/sidelock
 
 .PHONY: bench
-bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|full
+bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|figures|full
 	@scripts/bench $(or $(FORM),quick)
 
 .PHONY: openapi

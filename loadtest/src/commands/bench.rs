@@ -28,7 +28,7 @@ pub struct Args {
     /// Compare only these peers
     #[arg(long, value_delimiter = ',')]
     peers: Vec<String>,
-    /// Rounds of each run [default: 1, 3 or 5, depending on the form]
+    /// Rounds of each run [default: 3, or 1 in the form smoke]
     #[arg(long)]
     rounds: Option<usize>,
     /// Duration of the long run in seconds
@@ -69,8 +69,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     }))?;
     let rounds = args.rounds.unwrap_or(match args.form {
         Form::Smoke => 1,
-        Form::Quick => 3,
-        Form::Full => 5,
+        Form::Quick | Form::Full => 3,
     });
     let peers = match (args.form, args.peers.is_empty()) {
         (Form::Smoke, true) => SMOKE.map(str::to_owned).to_vec(),

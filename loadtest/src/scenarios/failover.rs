@@ -22,7 +22,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 const ETCD_ATTEMPTS: u32 = 500;
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let kills = bench.by_form(1, 3, 20);
+    let kills = bench.by_form(1, 3, 9);
     let has_etcd = !bench.contestants(&["etcd-gateway"]).await?.is_empty();
     bench.systems.clear();
     let mut cluster = Cluster::start(&bench.systems.binaries().sidelock).await?;

@@ -39,9 +39,9 @@ pub use bench::{Bench, Case};
 pub enum Form {
     /// Half a minute, to see whether everything works.
     Smoke,
-    /// About 8 minutes, for the table in docs/performance.md.
+    /// About 8 minutes, for a comparison with the other services.
     Quick,
-    /// About 100 minutes with all scenarios, including the long run of 20 minutes.
+    /// About 90 minutes with all scenarios, including the long run of 20 minutes.
     Full,
 }
 

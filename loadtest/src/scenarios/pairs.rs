@@ -6,7 +6,7 @@ use super::{Bench, Case};
 use crate::measure::load::{Locks, Plan};
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let measured = Duration::from_millis(bench.by_form(500, 1_000, 3_000));
+    let measured = Duration::from_millis(bench.by_form(500, 1_000, 2_000));
     let workers: &[usize] = bench.by_form(&[16], &[1, 64], &[1, 16, 64, 256]);
     let contestants = bench.contestants(&[]).await?;
     for workers in workers {

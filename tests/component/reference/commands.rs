@@ -1,5 +1,7 @@
 //! The pages of commands and settings, from the definition of the command line.
 
+use std::cmp::Reverse;
+
 use clap::{Arg, Command};
 use sidelock::config::duration;
 
@@ -89,15 +91,16 @@ fn options(command: &Command) -> impl Iterator<Item = &Arg> {
         .filter(move |arg| !arg.is_hide_set() && !is_everywhere(arg))
 }
 
-/// One row for each flag at most, so that its name identifies the row.
+/// The most frequent row of each flag, and no other, so that its name identifies the row.
 fn shared_rows(commands: &[&Command]) -> Vec<String> {
     let all = commands.iter().copied().flat_map(options);
     let flags: Vec<(&str, String)> = all
         .filter_map(|arg| Some((arg.get_long()?, option_row(arg))))
         .collect();
     let mut shared = flags.clone();
-    shared.retain(|flag| flags.iter().filter(|other| *other == flag).count() >= SHARED_FROM);
-    shared.sort();
+    let count = |flag: &(&str, String)| flags.iter().filter(|other| *other == flag).count();
+    shared.retain(|flag| count(flag) >= SHARED_FROM);
+    shared.sort_by_key(|flag| (flag.0, Reverse(count(flag))));
     shared.dedup_by_key(|(name, _)| *name);
     shared.into_iter().map(|(_, row)| row).collect()
 }

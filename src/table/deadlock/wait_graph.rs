@@ -132,9 +132,12 @@ impl WaitGraph {
         let (claim_index, first_wait) = (to_index(self.claims.len()), self.waits.len());
         for request in claim.locks.iter() {
             let lock_index = self.lock_node(table, &request.name);
-            self.locks[lock_index as usize]
-                .queue
-                .push(to_index(self.waits.len()));
+            let lock = &mut self.locks[lock_index as usize];
+            lock.queue.push(to_index(self.waits.len()));
+            // Between two parts of a copy, all claims of a semaphore may end, and new ones state another limit.
+            if request.mode.limit().is_some() {
+                lock.limit = table.limit_of(&request.name, table.lock(&request.name));
+            }
             self.waits.push(Wait {
                 claim: claim_index,
                 lock: lock_index,

@@ -1,5 +1,6 @@
 //! A deadlock that the background search has found has a victim only while it exists.
 
+use sidelock_table::deadlock::background_search::BackgroundSearch;
 use sidelock_table::id::*;
 use sidelock_table::{claim::*, command::*, effect::*};
 
@@ -102,6 +103,32 @@ fn claims_that_come_and_go_beside_a_deadlock_do_not_keep_it_alive() {
     let command = ring.test.command_for(deadlock).expect("it still exists");
     let effects = ring.test.apply(&command).1;
     assert_eq!(victims(&effects), [ring.waiters[OWNERS - 1]]);
+}
+
+#[test]
+fn a_semaphore_that_gets_another_limit_during_the_copy_shows_no_deadlock() {
+    let (mut test, s) = LargeTable::with_sessions(1);
+    let pool = |count, limit| waits(&locks("pool", 1, permits(count, limit)));
+    let first = test.granted(s[0], pool(2, 2));
+    let copied = test.queued(s[0], pool(1, 2));
+    let mut search = BackgroundSearch::begin(&test.table);
+    assert!(!search.copy(&test.table, 1));
+
+    test.release(copied);
+    test.release(first);
+    let other = waits(&locks("other", 1, X));
+    test.granted(s[0], other.clone().of("waiter"));
+    test.granted(s[0], pool(1, 5).of("holder"));
+    test.queued(s[0], other.of("holder"));
+    // The waiter gets its two permits when these three are released.
+    test.granted(s[0], pool(3, 5));
+    test.queued(s[0], pool(2, 5).of("waiter"));
+
+    search.follow_changes(&test.table);
+    assert!(search.copy(&test.table, 1_000));
+    let found = search.search(1_000).expect("a small graph");
+    let commands = found.into_iter().filter_map(|it| test.command_for(it));
+    assert_eq!(commands.count(), 0);
 }
 
 #[test]

@@ -146,7 +146,7 @@ mutants! {
     /// The victim of a deadlock is its oldest waiting claim instead of the youngest.
     OldestIsVictim by "model",
     /// The leader ends a claim for a deadlock that has ended during the background search.
-    EndedDeadlockHasVictim by "model a_deadlock_that_ends_during_the_search_has_no_victim",
+    EndedDeadlockHasVictim by "rules each_way_out_of_a_deadlock_saves_its_victim",
     /// The victim of a deadlock ends although other entries have come since the leader's check.
     LateDeadlockHasVictim by "rules a_deadlock_has_no_victim_if_another_entry_follows_the_check",
     /// The table does not report contradicting lock orders.

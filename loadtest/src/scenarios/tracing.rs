@@ -69,7 +69,8 @@ async fn measure(
         let which = (turn + round) % pods.len();
         let case = Case::new("tracing", SHARES[which].0, 0.0);
         let plan = Plan {
-            locks: Locks::Own(format!("tracing/{which}")),
+            // The sidecars of the set before were killed, and keep their delegations until their sessions expire.
+            locks: Locks::Own(format!("tracing/{round}/{which}")),
             ..Plan::closed(WORKERS, measured)
         };
         let pods = &pods[which..=which];

@@ -178,7 +178,7 @@ impl Table {
         let Some(cycle) = graph.shortest_cycle() else {
             return Some(DetectionResult::NoDeadlock);
         };
-        let victim = self.youngest(graph.waiting_claims(&cycle))?;
+        let victim = graph.victim(&cycle)?;
         let edges = graph.reported_edges(&cycle);
         let edges = edges.iter().map(|edge| self.wait_edge(edge));
         let cycle = edges.collect::<Option<_>>().expect(CLAIM_IS_LIVE);
@@ -307,21 +307,6 @@ impl Table {
                 session,
                 seq: entry.seq,
             })
-    }
-
-    /// The victim of a deadlock: the claim that has waited for the shortest time.
-    fn youngest(&self, waiting: impl Iterator<Item = ClaimRef>) -> Option<ClaimRef> {
-        if mutants::is_active(Mutant::OldestIsVictim) {
-            return waiting.min_by_key(|claim| self.arrival_of(*claim));
-        }
-        waiting.max_by_key(|claim| self.arrival_of(*claim))
-    }
-
-    fn arrival_of(&self, claim: ClaimRef) -> u64 {
-        match self.claims.get(&claim).expect(CLAIM_IS_LIVE).stage {
-            ClaimStage::Waiting { position, .. } => position.arrival,
-            ClaimStage::Holding { .. } => 0,
-        }
     }
 
     /// Finds an owner and all waiting owners that it waits for, directly or through others. `None` if there are too

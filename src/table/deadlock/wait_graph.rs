@@ -18,6 +18,7 @@ use crate::command::CycleEdge;
 use crate::id::{ClaimRef, LockName};
 use crate::state::history::CYCLE_EDGES_MAX;
 use crate::state::lock_table::{ClaimStage, OwnerKey, Table};
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// An index into one of the lists of [`WaitGraph`]. A graph may have millions of waits.
 type NodeIndex = u32;
@@ -86,8 +87,7 @@ struct LockNode {
 pub(crate) struct Edge {
     from: NodeIndex,
     wait: NodeIndex,
-    blocker: ClaimRef,
-    blocker_holds: bool,
+    blocker: Blocker,
 }
 
 /// A claim that blocks a wait.
@@ -96,19 +96,8 @@ struct Blocker {
     owner: NodeIndex,
     claim: ClaimRef,
     mode: Mode,
-    /// `None` for a holder.
+    /// See [`QueuePosition::arrival`]. `None` for a holder.
     arrival: Option<u64>,
-}
-
-impl Blocker {
-    fn edge(self, from: NodeIndex, wait: NodeIndex) -> Edge {
-        Edge {
-            from,
-            wait,
-            blocker: self.claim,
-            blocker_holds: self.arrival.is_none(),
-        }
-    }
 }
 
 /// How much of each lock's queue a search has read, for shared requests (`true`) and for others. Without this, a
@@ -283,7 +272,11 @@ impl WaitGraph {
                 for blocker in self.blockers(wait, &mut visited) {
                     let to = &mut reached[blocker.owner as usize];
                     if to.is_none() {
-                        *to = Some(blocker.edge(from, wait));
+                        *to = Some(Edge {
+                            from,
+                            wait,
+                            blocker,
+                        });
                         queue.push(blocker.owner);
                     }
                 }
@@ -299,22 +292,28 @@ impl WaitGraph {
         Some(edges)
     }
 
-    /// The waiting claims on a cycle.
-    pub(crate) fn waiting_claims(&self, cycle: &[Edge]) -> impl Iterator<Item = ClaimRef> {
-        cycle.iter().flat_map(|edge| {
-            let blocker = (!edge.blocker_holds).then_some(edge.blocker);
-            std::iter::once(self.claim_of(edge.wait).claim).chain(blocker)
-        })
+    /// The victim of a deadlock: the claim on its cycle that has waited for the shortest time.
+    pub(crate) fn victim(&self, cycle: &[Edge]) -> Option<ClaimRef> {
+        let waiting = cycle.iter().flat_map(|edge| {
+            let (waiter, blocker) = (self.claim_of(edge.wait), edge.blocker);
+            let waiting_blocker = blocker.arrival.map(|arrival| (arrival, blocker.claim));
+            std::iter::once((waiter.position.arrival, waiter.claim)).chain(waiting_blocker)
+        });
+        let victim = match mutants::is_active(Mutant::OldestIsVictim) {
+            true => waiting.min_by_key(|(arrival, _)| *arrival),
+            false => waiting.max_by_key(|(arrival, _)| *arrival),
+        };
+        victim.map(|(_, claim)| claim)
     }
 
-    /// The edges of a cycle that are reported: of a very long one, the first.
+    /// The first [`CYCLE_EDGES_MAX`] edges of a cycle, which the victim and the history get.
     pub(crate) fn reported_edges(&self, cycle: &[Edge]) -> Vec<CycleEdge> {
         let edges = cycle.iter().take(CYCLE_EDGES_MAX).map(|edge| {
             let lock = self.waits[edge.wait as usize].lock;
             CycleEdge {
                 lock: self.locks[lock as usize].name.clone(),
                 waiter: self.claim_of(edge.wait).claim,
-                blocker: edge.blocker,
+                blocker: edge.blocker.claim,
             }
         });
         edges.collect()
@@ -349,33 +348,30 @@ impl WaitGraph {
         groups
     }
 
-    /// The deadlock of an owner to which its first blockers lead back. `None` if they end at a claim that nobody blocks.
+    /// Follows first blockers from an owner around its cycle. `None` if they lead to a claim without a blocker instead.
     fn deadlock_of(&self, first: NodeIndex, cache: &mut BlockerCache) -> Option<FoundDeadlock> {
         let mut cycle = Vec::new();
-        let mut youngest = (0, None);
         let mut from = first;
         while cycle.is_empty() || from != first {
             let (wait, blocker) = self.first_blocker(from, cache)?;
-            let waiter = self.claim_of(wait);
-            youngest = youngest.max((waiter.position.arrival, Some(waiter.claim)));
-            if let Some(arrival) = blocker.arrival {
-                youngest = youngest.max((arrival, Some(blocker.claim)));
-            }
-            cycle.push(blocker.edge(from, wait));
+            cycle.push(Edge {
+                from,
+                wait,
+                blocker,
+            });
             from = blocker.owner;
         }
         let (members, proof) = self.deadlocked_group(first, cache);
         Some(FoundDeadlock {
             members,
             proof,
-            victim: youngest.1?,
+            victim: self.victim(&cycle)?,
             cycle: self.reported_edges(&cycle),
             unchanged_until: None,
         })
     }
 
-    /// One waiting claim of the given owner, and of all owners that together keep each other from finishing. Also the
-    /// claims that are enough to prove this.
+    /// Returns [`FoundDeadlock::members`] and [`FoundDeadlock::proof`] for the deadlock of an owner.
     fn deadlocked_group(
         &self,
         first: NodeIndex,

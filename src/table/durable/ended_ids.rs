@@ -14,7 +14,7 @@ pub const ENDED_IDS_MAX: usize = 131_072;
 
 static CHECKSUM: Crc<u32, CrcTable<16>> = Crc::<u32, CrcTable<16>>::new(&CRC_32_ISO_HDLC);
 
-/// Lists over which the ids are spread, some eight in each. In one tree of so many ids, look-ups took a tenth of a node's time.
+/// Hash buckets, with about eight ids each at the limit. A single tree would cost a cache miss on each of its levels.
 const BUCKETS: usize = 16_384;
 
 pub(super) fn checksum(text: &str) -> u32 {
@@ -49,7 +49,13 @@ pub(crate) struct EndedIds {
 #[derive(Debug, Clone)]
 struct BucketEntry {
     checksum: u32,
-    ended: Box<(ClaimId, EndedId)>,
+    record: Box<IdRecord>,
+}
+
+#[derive(Debug, Clone)]
+struct IdRecord {
+    id: ClaimId,
+    ended: EndedId,
 }
 
 impl PartialEq for EndedIds {
@@ -62,15 +68,13 @@ impl PartialEq for EndedIds {
 impl EndedIds {
     pub(crate) fn get(&self, id: &ClaimId) -> Option<&EndedId> {
         let (bucket, place) = self.find(checksum(id.as_str()), id);
-        place.ok().map(|at| &self.buckets[bucket][at].ended.1)
+        place.ok().map(|at| &self.buckets[bucket][at].record.ended)
     }
 
     /// All ids in their order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClaimId, &EndedId)> {
-        let ids = self.by_age.iter();
-        let mut all: Vec<_> = ids
-            .filter_map(|(_, id)| Some((id, self.get(id)?)))
-            .collect();
+        let records = self.buckets.iter().flatten().map(|entry| &entry.record);
+        let mut all: Vec<_> = records.map(|record| (&record.id, &record.ended)).collect();
         all.sort_unstable_by_key(|(id, _)| *id);
         all.into_iter()
     }
@@ -81,15 +85,15 @@ impl EndedIds {
         self.by_age.insert((ended.revision, id.clone()));
         let checksum = checksum(id.as_str());
         let (bucket, Ok(at) | Err(at)) = self.find(checksum, &id);
-        let ended = Box::new((id, ended));
-        self.buckets[bucket].insert(at, BucketEntry { checksum, ended });
+        let record = Box::new(IdRecord { id, ended });
+        self.buckets[bucket].insert(at, BucketEntry { checksum, record });
         old
     }
 
     pub(crate) fn remove(&mut self, id: &ClaimId) -> Option<EndedId> {
         let (bucket, place) = self.find(checksum(id.as_str()), id);
         let at = place.ok()?;
-        let (id, ended) = *self.buckets[bucket].remove(at).ended;
+        let IdRecord { id, ended } = *self.buckets[bucket].remove(at).record;
         self.by_age.remove(&(ended.revision, id));
         Some(ended)
     }
@@ -98,18 +102,18 @@ impl EndedIds {
     pub(crate) fn set_used_up(&mut self, id: &ClaimId, is_used_up: bool) -> bool {
         let (bucket, place) = self.find(checksum(id.as_str()), id);
         if let Ok(at) = place {
-            self.buckets[bucket][at].ended.1.is_used_up = is_used_up;
+            self.buckets[bucket][at].record.ended.is_used_up = is_used_up;
         }
         place.is_ok()
     }
 
-    /// The bucket of an id, and where the id is or belongs there.
+    /// The bucket of an id, and the result of a binary search in it.
     fn find(&self, checksum: u32, id: &ClaimId) -> (usize, Result<usize, usize>) {
         let bucket = checksum as usize % BUCKETS;
         let entries = self.buckets.get(bucket).map_or(&[][..], Vec::as_slice);
         let place = entries.binary_search_by(|entry| {
             let by_checksum = entry.checksum.cmp(&checksum);
-            by_checksum.then_with(|| entry.ended.0.cmp(id))
+            by_checksum.then_with(|| entry.record.id.cmp(id))
         });
         (bucket, place)
     }

@@ -1,6 +1,6 @@
 //! The binary `sidelock`. All code is in the library.
 
-/// Decision 15 has the reason.
+/// Takes about half the processor time of glibc's allocator on the path of a claim.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

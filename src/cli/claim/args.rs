@@ -91,7 +91,7 @@ impl ClaimSpec<'_> {
         }
     }
 
-    /// The body of the request that claims the lock. It has no defaults of this program, so that policies can set them.
+    /// The body of the request that claims the lock. It leaves out unset fields, so that a policy's defaults apply.
     pub fn body(&self, wait: Option<Duration>) -> Value {
         let mut body = self.shared_fields();
         body["app"] = json!({ "program": self.program, "pid": std::process::id() });

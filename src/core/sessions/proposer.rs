@@ -54,7 +54,7 @@ struct ProposalQueue {
     renewals: VecDeque<(Renewal, Arc<StreamOutbox>)>,
     lease_renewals: VecDeque<(LeaseRenewal, LeaseCaller)>,
     commands: VecDeque<(Command, ReplyTo)>,
-    /// Each entry begins with the end of one of them.
+    /// Results of the background search. An entry ends at most one deadlock, with its first command.
     deadlocks: VecDeque<FoundDeadlock>,
     /// The Raft group has stopped, so nothing is accepted any more.
     closed: bool,

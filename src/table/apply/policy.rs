@@ -342,7 +342,7 @@ impl Table {
         let Some(lock) = self.locks.get(name) else {
             return;
         };
-        // Older tables count these steps even if they leave them to the background search.
+        // Without the feature, the command also pays for a search that it leaves to the background.
         let fits = lock.queue.len() < context.budget.remaining();
         if fits || !self.has(Feature::BoundedDeadlocks) {
             context.budget.spend(lock.queue.len());

@@ -10,7 +10,7 @@ pub(crate) struct DirtyKeys<K>(BTreeMap<K, OnDisk>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OnDisk {
-    Perhaps,
+    Maybe,
     No,
 }
 
@@ -29,22 +29,23 @@ impl<K: Ord> DirtyKeys<K> {
         std::mem::take(&mut self.0).into_keys().collect()
     }
 
-    /// Records any change of an object. [`Self::record_put`] and [`Self::record_removal`] only save work.
+    /// Records any change of an object. Always correct, but [`Self::record_put`] and [`Self::record_removal`] can save a
+    /// delete.
     pub(crate) fn insert(&mut self, key: K) {
-        self.0.entry(key).or_insert(OnDisk::Perhaps);
+        self.0.entry(key).or_insert(OnDisk::Maybe);
     }
 
     /// Records that an object was put into the table. `is_new` if it has replaced none.
     pub(crate) fn record_put(&mut self, key: K, is_new: bool) {
-        let on_disk = if is_new { OnDisk::No } else { OnDisk::Perhaps };
+        let on_disk = if is_new { OnDisk::No } else { OnDisk::Maybe };
         self.0.entry(key).or_insert(on_disk);
     }
 
-    /// Records that an object is gone. The storage never hears of one that came and went between two writes.
+    /// Records a removal. An object that was created since the last write needs no delete.
     pub(crate) fn record_removal(&mut self, key: K) {
         match self.0.entry(key) {
             Entry::Occupied(entry) if is_unwritten(*entry.get()) => _ = entry.remove(),
-            entry => _ = entry.or_insert(OnDisk::Perhaps),
+            entry => _ = entry.or_insert(OnDisk::Maybe),
         }
     }
 }

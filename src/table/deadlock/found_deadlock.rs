@@ -13,7 +13,7 @@ use crate::state::lock_table::Table;
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
-/// A deadlock in the copy of a search.
+/// A deadlock in a search's copy of the wait-for graph. It may have ended in the table.
 #[derive(Debug, Clone)]
 pub struct FoundDeadlock {
     /// One waiting claim of each owner. The first owner is on the cycle.
@@ -23,7 +23,7 @@ pub struct FoundDeadlock {
     pub(super) victim: ClaimRef,
     /// The first edges of the cycle.
     pub(super) cycle: Vec<CycleEdge>,
-    /// Up to here, no claim of the proof has changed. `None` if one has.
+    /// Up to this mark, no claim of the proof has changed. `None` if one may have.
     pub(super) unchanged_until: Option<ChangeMark>,
 }
 

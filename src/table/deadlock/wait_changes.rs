@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::id::{ClaimRef, Revision};
 
-/// A search reads the changes every few milliseconds. If it misses some, it starts again.
+/// A search reads the changes every few milliseconds. If it misses some, its results are discarded and another search follows.
 const CHANGES_MAX: usize = 16_384;
 
 /// Claims that no longer wait or block others as they did: they ended, were granted, moved in their queues, got another

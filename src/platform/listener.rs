@@ -6,13 +6,18 @@ use std::net::{Ipv4Addr, SocketAddr};
 use rustix::io::Errno;
 use tokio::net::TcpListener;
 
+/// Connections that the kernel queues until they are accepted; it lowers this to `net.core.somaxconn`. If the queue is
+/// full, a caller gets no answer and tries again after a second. Tokio's default of 128 overflows when thousands of
+/// sidecars connect to a restarted node, or when an app fills its connection pool.
+const BACKLOG: i32 = 65_535;
+
 /// Binds an address. Kernels booted with `ipv6.disable=1` do not know `[::]`, and a Helm chart cannot detect that. There,
 /// 0.0.0.0 is all that `[::]` could mean.
 ///
 /// # Errors
 /// If the system refuses the address.
 pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let bound = TcpListener::bind(address).await;
+    let bound = listen(address).await;
     match bound
         .as_ref()
         .err()
@@ -20,10 +25,17 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     {
         Some(any) => {
             tracing::info!(%address, fallback = %any, "this host has no IPv6; listening on the fallback");
-            TcpListener::bind(any).await
+            listen(any).await
         }
         None => bound,
     }
+}
+
+async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address).await?;
+    // On a socket that already listens, Linux only changes the backlog.
+    rustix::net::listen(&listener, BACKLOG)?;
+    Ok(listener)
 }
 
 /// The address to use instead, if there is one for this error.
@@ -36,7 +48,23 @@ fn ipv4_fallback(address: SocketAddr, error: &io::Error) -> Option<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use tokio::net::TcpStream;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_connections_waits_until_it_is_accepted() {
+        let listener = bind((Ipv4Addr::LOCALHOST, 0).into())
+            .await
+            .expect("a free port");
+        let address = listener.local_addr().expect("its address");
+        let burst = futures::future::try_join_all((0..300).map(|_| TcpStream::connect(address)));
+        // Nothing accepts, so a connection that does not fit into the queue is never established.
+        let connected = tokio::time::timeout(Duration::from_secs(30), burst).await;
+        assert!(matches!(connected, Ok(Ok(_))), "{connected:?}");
+    }
 
     #[test]
     fn only_the_ipv6_wildcard_has_a_fallback() {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use sidelock_table::claim::CLAIM_LOCKS_MAX;
 use sidelock_table::views::contention::CONTENDED_LOCKS_MAX;
 use sidelock_table::views::diagnostics::DEADLOCKS_SHOWN_MAX;
 use sidelock_table::views::locks;
@@ -71,7 +72,7 @@ pub const LONG_POLL_MS_DEFAULT: u64 = 25_000;
 /// How long a cluster node waits for a change before it answers a read. The sidecar repeats the read for longer waits.
 pub const NODE_LONG_POLL_MAX: Duration = Duration::from_secs(60);
 /// Locks in one claim. Each takes a place in a wait queue and in the search for deadlocks.
-pub const LOCKS_MAX: usize = 64;
+pub const LOCKS_MAX: usize = CLAIM_LOCKS_MAX;
 /// Claim ids in one renewal of a client. So many ids of 32 characters fill half a body.
 pub const CLIENT_RENEWAL_IDS_MAX: usize = 1_000;
 /// Events that wait until a client reads its stream.

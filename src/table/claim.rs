@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use crate::id::{ClaimId, ClaimRef, LockName, OwnerId};
 
+/// Locks in one claim. The APIs refuse more, and the bounds on the work of a command rely on that.
+pub const CLAIM_LOCKS_MAX: usize = 64;
+
 /// The data that describes a claim in requests, in the lock table, in history and in the messages between processes. A
 /// field that is added here reaches all of them.
 ///

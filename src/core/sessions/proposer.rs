@@ -568,3 +568,44 @@ fn remove_newer_fields(group: &RaftGroup, commands: &mut [Command]) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use sidelock_table::id::{RenewalNumber, SessionId};
+
+    use super::*;
+
+    /// The number of renewals in each command, if every `value_every`th of `count` renewals has a value.
+    fn command_sizes(count: usize, value_every: usize) -> Vec<usize> {
+        let mut queue = ProposalQueue::default();
+        let mut receivers = Vec::new();
+        for number in 1..=count {
+            let renewal = LeaseRenewal {
+                claim: ClaimRef {
+                    session: SessionId(1),
+                    seq: Seq(number as u64),
+                },
+                ttl_ms: 0,
+                based_on: RenewalNumber(1),
+                value: (number % value_every == 0).then(|| "value".into()),
+                is_last: false,
+            };
+            let (caller, receiver) = oneshot::channel();
+            queue.lease_renewals.push_back((renewal, caller));
+            receivers.push(receiver);
+        }
+        std::iter::from_fn(|| queue.take_lease_renewals())
+            .map(|(command, _)| match command {
+                Command::RenewLeases(renewals) => renewals.len(),
+                other => panic!("not renewals: {other:?}"),
+            })
+            .collect()
+    }
+
+    #[test]
+    fn renewals_beyond_a_limit_go_into_the_next_command() {
+        assert_eq!(command_sizes(300, 1), [128, 128, 44]);
+        assert_eq!(command_sizes(300, 2), [257, 43]);
+        assert_eq!(command_sizes(1_500, 100), [1_024, 476]);
+    }
+}

@@ -1,13 +1,15 @@
 //! Limits the work of a command. Work is counted in steps, not in time, so that every replica stops at the same point.
 
+use crate::claim::CLAIM_LOCKS_MAX;
+
 /// After this many steps, a command defers the work that can wait. One step is a look-up or a change of one lock of
 /// one claim and takes less than a microsecond. The command still finishes the action that it has begun, which can
 /// need as many steps again.
 pub const COMMAND_STEPS_MAX: usize = 8_192;
 
-/// Renewals with a new value in one [`crate::command::Command::RenewLeases`]. Each changes up to 64 locks, and cannot be
-/// deferred.
-pub const VALUE_RENEWALS_MAX: usize = COMMAND_STEPS_MAX / 64;
+/// Renewals with a new value in one [`crate::command::Command::RenewLeases`]. Each changes all locks of its claim,
+/// and cannot be deferred.
+pub const VALUE_RENEWALS_MAX: usize = COMMAND_STEPS_MAX / CLAIM_LOCKS_MAX;
 
 /// After this many steps of one log entry, every further command of the entry defers its work early. Thousands of
 /// expensive commands in one entry would stop the cluster for seconds.

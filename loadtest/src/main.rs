@@ -26,6 +26,8 @@ enum Command {
     Load(commands::load::Args),
     /// Draw where the processor time goes (needs Linux's perf)
     Flame(commands::flame::Args),
+    /// Run typical load through an instrumented binary, for the profile of a release build
+    Train(commands::train::Args),
     /// Write the report again from raw data
     Report(commands::report::Args),
     /// Run the echo server
@@ -44,6 +46,7 @@ async fn main() -> anyhow::Result<()> {
             Command::Bench(args) => commands::bench::run(args).await,
             Command::Load(args) => commands::load::run(args).await,
             Command::Flame(args) => commands::flame::run(args).await,
+            Command::Train(args) => commands::train::run(args).await,
             Command::Report(args) => commands::report::run(&args),
             Command::Echo(args) => commands::echo::run(args).await,
             Command::Sessions(args) => commands::sessions::run(args).await,

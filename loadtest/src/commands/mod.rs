@@ -6,3 +6,4 @@ pub mod flame;
 pub mod load;
 pub mod report;
 pub mod sessions;
+pub mod train;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use rand::Rng;
 use rustix::process::{Pid, Signal, kill_process};
 use sidelock::platform::clock::{BootClock, Clock};
@@ -46,6 +46,14 @@ impl Process {
         if let Err(error) = self.child.wait() {
             eprintln!("waiting for {}: {error}", self.child.id());
         }
+    }
+
+    /// Ends the process with SIGTERM, and fails unless it exits with 0.
+    pub fn terminate(&mut self) -> anyhow::Result<()> {
+        self.signal(Signal::TERM);
+        let status = self.child.wait()?;
+        ensure!(status.success(), "process {}: {status}", self.pid());
+        Ok(())
     }
 
     fn signal(&self, signal: Signal) {

@@ -1,7 +1,7 @@
 //! A simulated idle sidecar: a stream to every node, and renewals to the leader. It counts deadlines that passed.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -21,14 +21,18 @@ use tonic::transport::Endpoint;
 pub const TTL: Duration = Duration::from_secs(10);
 const LEASE_MS: u64 = 10_000;
 const MARGIN_MS: u64 = 100;
+const RECONNECT_AFTER: Duration = Duration::from_millis(250);
 /// The default of a sidecar for the keep-alive interval.
 pub const PING_EVERY: Duration = sidelock::sidecar::cluster_client::connection::PING_INTERVAL;
 
 /// Counts of all sessions.
 #[derive(Debug, Default)]
 pub struct Counts {
+    /// Sessions that were attached. Attaching again after an election does not count.
     pub attached: AtomicU64,
     pub acknowledged: AtomicU64,
+    /// Attempts to connect that failed and were repeated.
+    pub failed_connects: AtomicU64,
     /// Ended streams, and sessions that the cluster no longer knew.
     pub lost: AtomicU64,
     /// How often a safe deadline passed before the next acknowledgement.
@@ -54,6 +58,7 @@ impl Counts {
 struct Safety {
     /// In milliseconds since boot. 0 before the session is open and after a missed deadline.
     until_ms: AtomicU64,
+    was_attached: AtomicBool,
 }
 
 impl Safety {
@@ -109,13 +114,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Connects to all nodes and opens the session at the leader.
-    pub async fn open(
-        cores: &[String],
-        number: usize,
-        way: &Way,
-        counts: Arc<Counts>,
-    ) -> anyhow::Result<Self> {
+    /// Connects to all nodes and opens the session at the leader. Like a sidecar, it tries until each node answers.
+    pub async fn open(cores: &[String], number: usize, way: &Way, counts: Arc<Counts>) -> Self {
         let key: [u8; 16] = rand::rng().random();
         let safety = Arc::new(Safety::default());
         {
@@ -125,7 +125,13 @@ impl Session {
         }
         let mut streams = JoinSet::new();
         for core in cores {
-            let stream = Stream::connect(core, number, way, key, Arc::clone(&safety)).await?;
+            let stream = loop {
+                match Stream::connect(core, number, way, key, Arc::clone(&safety)).await {
+                    Ok(stream) => break stream,
+                    Err(_) => counts.failed_connects.fetch_add(1, Ordering::Relaxed),
+                };
+                tokio::time::sleep(RECONNECT_AFTER).await;
+            };
             let counts = Arc::clone(&counts);
             streams.spawn(async move {
                 if stream.live(&counts).await.is_err() {
@@ -133,7 +139,7 @@ impl Session {
                 }
             });
         }
-        Ok(Self { _streams: streams })
+        Self { _streams: streams }
     }
 }
 
@@ -202,7 +208,9 @@ impl Stream {
             self.session = Some((attached.session, attached.generation));
             self.last = attached.last_renewal;
             self.acked = attached.last_renewal;
-            counts.attached.fetch_add(1, Ordering::Relaxed);
+            if !self.safety.was_attached.swap(true, Ordering::Relaxed) {
+                counts.attached.fetch_add(1, Ordering::Relaxed);
+            }
             // The lease counts from the first opening. Attaching again after an election does not renew it.
             let opened = self.sent.remove(&0);
             if let Some(sent) = opened.filter(|_| attached.last_renewal == 0) {

@@ -42,11 +42,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         .map(|number| Session::open(&args.core, number, &way, Arc::clone(&counts)))
         .buffer_unordered(OPENING_MAX);
     let opened = async {
-        let all: Vec<_> = opening.collect().await;
-        let all: anyhow::Result<Vec<Session>> = all.into_iter().collect();
         // The sessions last until the process is stopped.
-        let _sessions = all?;
-        std::future::pending::<anyhow::Result<()>>().await
+        let _sessions: Vec<Session> = opening.collect().await;
+        std::future::pending::<()>().await;
     };
     let report = async {
         for round in 1_u64.. {
@@ -57,10 +55,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             }
         }
     };
-    tokio::select! {
-        failed = opened => failed,
-        () = report => Ok(()),
-    }
+    tokio::join!(opened, report);
+    Ok(())
 }
 
 pub fn credentials(paths: &[PathBuf]) -> anyhow::Result<Credentials> {
@@ -79,6 +75,7 @@ fn line(counts: &Counts) -> serde_json::Value {
     json!({
         "attached": counts.attached.load(Ordering::Relaxed),
         "acknowledged": counts.acknowledged.load(Ordering::Relaxed),
+        "failed_connects": counts.failed_connects.load(Ordering::Relaxed),
         "lost": counts.lost.load(Ordering::Relaxed),
         "jeopardies": counts.jeopardies.load(Ordering::Relaxed),
     })

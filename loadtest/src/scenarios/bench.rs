@@ -227,7 +227,9 @@ impl Bench {
     }
 
     /// Adds a run to the raw data.
-    pub fn record(&mut self, run: Run) -> anyhow::Result<()> {
+    pub fn record(&mut self, mut run: Run) -> anyhow::Result<()> {
+        // A ratio to a run without grants is not a number, which JSON cannot store.
+        run.figures.retain(|_, value| value.is_finite());
         self.runs += 1;
         if let Some(bar) = &self.bar {
             bar.inc(1);

@@ -23,6 +23,7 @@ pub struct Fleet {
 pub struct Seen {
     pub attached: u64,
     pub acknowledged: u64,
+    pub failed_connects: u64,
     pub lost: u64,
     pub jeopardies: u64,
 }
@@ -48,7 +49,8 @@ impl Fleet {
             tokio::time::sleep(Duration::from_millis(500)).await;
             fleet.seen().is_ok_and(|seen| seen.attached >= wanted)
         })
-        .await?;
+        .await
+        .with_context(|| format!("{:?}", fleet.seen()))?;
         Ok(fleet)
     }
 
@@ -71,6 +73,7 @@ impl Seen {
         let of = |name: &str| seen[name].as_u64().unwrap_or(0);
         self.attached += of("attached");
         self.acknowledged += of("acknowledged");
+        self.failed_connects += of("failed_connects");
         self.lost += of("lost");
         self.jeopardies += of("jeopardies");
         Ok(())

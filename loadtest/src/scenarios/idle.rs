@@ -41,6 +41,7 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         // With fewer renewals, the machine was overloaded and the processor time is a lower limit.
         ("wanted_per_s", number(sidecars) * 3.0 / TTL.as_secs_f64()),
         ("elections", after.2 - before.2),
+        ("failed_connects", f64_of(after.1.failed_connects)),
         ("lost_streams", since(|seen| seen.lost)),
         ("node_rss_mb", memory),
     ]);

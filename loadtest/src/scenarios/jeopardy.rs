@@ -1,4 +1,4 @@
-//! The leader is killed while 10,000 simulated sidecars are connected with mutual TLS. No session may come near
+//! The leader is killed while thousands of simulated sidecars are connected with mutual TLS. No session may come near
 //! its deadline.
 
 use std::process::Command;
@@ -15,8 +15,12 @@ use crate::peers::process::wait_for;
 use crate::peers::scratch;
 use crate::peers::sidelock::Cluster;
 
+/// The simulated sidecars run on the processors of the nodes. Twice as many saturate them before the leader is killed.
+const SIDECARS_PER_PROCESSOR: usize = 2_500;
+
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let sidecars: usize = bench.by_form(50, 500, 10_000);
+    let fitting = SIDECARS_PER_PROCESSOR * std::thread::available_parallelism()?.get();
+    let sidecars: usize = bench.by_form(50, 500, fitting.min(10_000));
     let folder = scratch("certificates")?;
     let binary = &bench.systems.binaries().sidelock;
     let made = Command::new(binary)
@@ -65,6 +69,7 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
             "renewals_per_s",
             f64_of(after.acknowledged - before.acknowledged) / (TTL + TTL / 2).as_secs_f64(),
         ),
+        ("failed_connects", f64_of(after.failed_connects)),
         ("lost_streams", f64_of(after.lost - before.lost)),
     ]);
     bench.record(run)?;

@@ -19,6 +19,8 @@ from kinds import DurableClaim, HttpClaim, RedisLock, equal
 
 ARRIVAL_GAP = 0.06  # seconds; the order is promised for claims that arrive more than 50 ms apart
 SHORT_TTL_MS = 1_500
+LOCKS_MAX = 64
+RING_OWNERS = 40  # with LOCKS_MAX holds and waits each, more than the 4,096 that a command checks
 
 
 def waiting_promise(name):
@@ -199,6 +201,31 @@ def deadlock(cell):
     equal({edge["lock"] for edge in younger.answer["cycle"]}, {one.lock, two.lock})
     assert two.owner in str(cell.a.read("/v1/deadlocks")["items"]), "the deadlock is not listed"
     cell.pass_on(two, older)
+
+
+@waiting_promise("large deadlock")
+def large_deadlock(cell):
+    """Too large for the check within a command, so the leader's background search ends it."""
+
+    def for_many_locks(owner, number):
+        claim = cell.waiter(owner=owner, queue=True)
+        del claim.body["lock"]
+        claim.body["locks"] = [{"name": f"{cell.prefix}{number}/{at}"} for at in range(LOCKS_MAX)]
+        return claim
+
+    first = cell.take()
+    owners = [first.owner, *(f"{first.owner}-{number}" for number in range(RING_OWNERS))]
+    holders = [for_many_locks(owner, number) for number, owner in enumerate(owners[1:])]
+    waiters = [for_many_locks(owner, number) for number, owner in enumerate(owners[:-1])]
+    equal({claim.request() for claim in holders}, {"granted"})
+    equal({claim.request() for claim in waiters}, {"queued"})
+    youngest = cell.waiter(owner=owners[-1], queue=True)
+    outcome = youngest.request()
+    assert outcome in ("queued", "deadlock"), outcome
+    becomes(youngest.state, ("cancelled", "deadlock"))
+    equal({claim.state() for claim in waiters}, {("queued", None)})
+    cell.pass_on(holders.pop(), waiters[-1])
+    equal({claim.release() for claim in [*waiters, *holders, first]}, {"released"})
 
 
 @promise("verify")

@@ -61,7 +61,8 @@ NO_IDS = Difference(
     ["Redis"], ["ids", "repeats"],
     "There are no claim ids. A value can be used again, and a repeated `SET NX` or release finds nothing to do.")
 NEVER_WAITS = Difference(
-    ["Redis"], ["queue order", "wait timeout", "abandoned waiters", "queue limit", "deadlock", "waited_ms"],
+    ["Redis"],
+    ["queue order", "wait timeout", "abandoned waiters", "queue limit", "deadlock", "large deadlock", "waited_ms"],
     "A client never waits. It is refused at once, and never passes a claim that waits.")
 CLOSED_IS_TAKEN = Difference(
     ["Redis"], ["closure"],

@@ -58,6 +58,9 @@ pub enum Feature {
     /// The command [`crate::command::Command::EndDeadlock`], in place of [`crate::command::Command::ResolveDeadlock`]. A
     /// search that is left to the background costs the command no steps.
     BoundedDeadlocks,
+    /// A review of locks, after a change of a policy, a closure or a slot, counts holders and recalls as steps, and stops when
+    /// the command has none left.
+    BoundedReviews,
 }
 
 impl Feature {
@@ -78,6 +81,7 @@ impl Feature {
             | Self::ComparedTokens
             | Self::SlotsDrain
             | Self::BoundedDeadlocks
+            | Self::BoundedReviews
             | Self::RecordDetails
             | Self::ReservedPlaces => 2,
         }

@@ -134,6 +134,9 @@ impl Table {
         let holders = self.locks.get(name).map(|lock| lock.holders.claims());
         let holders = holders.into_iter().flatten().copied();
         let holders: Vec<ClaimRef> = holders.take(NOTIFIED_HOLDERS_MAX).collect();
+        if !closure.is_revoking {
+            self.spend_review_steps(context, holders.len());
+        }
         for holder in holders {
             if !context.budget.has_remaining() && closure.is_revoking {
                 return false;

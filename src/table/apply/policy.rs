@@ -179,8 +179,9 @@ impl Table {
     /// wait for, so the queue is served. Returns false if the budget of the command does not suffice.
     fn review_lock(&mut self, context: &mut ApplyContext, name: &LockName) -> bool {
         self.placement.index_lock(name);
-        if self.delegation_count > 0 {
-            self.recall_forbidden_delegations(context, name);
+        if self.review_steps_left(context) == 0 || !self.recall_forbidden_delegations(context, name)
+        {
+            return false;
         }
         if self.contended_locks.contains(name) {
             context.schedule_queue(name, QueuePosition::FIRST);
@@ -188,6 +189,20 @@ impl Table {
             self.mark_deadlock_suspects(context, name);
         }
         self.review_closed_lock(context, name)
+    }
+
+    /// The steps that a review of locks may still take in this command.
+    pub(crate) fn review_steps_left(&self, context: &ApplyContext) -> usize {
+        match self.has(Feature::BoundedReviews) {
+            true => context.budget.remaining(),
+            false => usize::MAX,
+        }
+    }
+
+    pub(crate) fn spend_review_steps(&self, context: &mut ApplyContext, steps: usize) {
+        if self.has(Feature::BoundedReviews) {
+            context.budget.spend(steps);
+        }
     }
 
     /// Why the policies of the requested locks do not allow a claim. The sidecar checks the lease and the wait.

@@ -5,7 +5,7 @@
 //! claim, so a claim that uses the lock waits for nothing. When such an owner requests more, its sidecar first returns
 //! the delegation together with the claims that still hold, and the table then knows all of them.
 
-use crate::claim::{ClaimInfo, ClaimSummary, LockRequest};
+use crate::claim::{ClaimInfo, ClaimSummary, LockRequest, Mode};
 use crate::collections::holders::RecallState;
 use crate::collections::lock_queue::QueuePosition;
 use crate::effect::Effect;
@@ -235,31 +235,42 @@ impl Table {
     }
 
     /// Recalls the delegations of a lock that its policy forbids, and those of semaphore permits that were granted under
-    /// another limit. Their sidecars would grant more permits under the old limit.
+    /// another limit. Their sidecars would grant more permits under the old limit. Returns false if the budget of the
+    /// command does not suffice for all.
     pub(crate) fn recall_forbidden_delegations(
         &mut self,
         context: &mut ApplyContext,
         name: &LockName,
-    ) {
+    ) -> bool {
+        let holders = self.locks.get(name).map(|lock| &lock.holders);
+        let Some(holders) = holders.filter(|holders| holders.any_needs_recall(false)) else {
+            return true;
+        };
         let limit = self.policy_limit_of(name);
         let is_allowed = self.can_be_delegated(name);
-        for holder in self.delegations_of(name) {
-            let mode = self.mode_of(holder, name).expect(CLAIM_IS_LIVE);
-            let Some(DelegationState::Granted {
-                block,
-                recall: Recall::None,
-            }) = self.delegation_states.get(&holder)
-            else {
-                continue;
-            };
-            let has_other_limit =
-                limit.is_some() && mode.limit().is_some_and(|it| Some(it) != limit);
-            if has_other_limit || !is_allowed {
+        if is_allowed && limit.is_none() {
+            return true;
+        }
+        let has_other_limit = |mode: Mode| mode.limit().is_some_and(|it| Some(it) != limit);
+        let mut forbidden = holders
+            .entries()
+            .filter(|it| it.needs_recall(false) && (!is_allowed || has_other_limit(it.mode)))
+            .map(|holder| holder.claim);
+        let recalls_max = self.review_steps_left(context);
+        let recalled: Vec<ClaimRef> = forbidden.by_ref().take(recalls_max).collect();
+        let is_complete = forbidden.next().is_none();
+        drop(forbidden);
+        self.spend_review_steps(context, recalled.len());
+        for holder in recalled {
+            if let Some(DelegationState::Granted { block, .. }) =
+                self.delegation_states.get(&holder)
+            {
                 let (block, recall) = (*block, Recall::Requested);
                 self.set_delegation_state(holder, DelegationState::Granted { block, recall });
                 self.send_recall(context, holder);
             }
         }
+        is_complete
     }
 
     /// Repeats the recalls of a session; see [`UNACKED_RENEWALS_MAX`]. Returns whether there are any.

@@ -297,8 +297,9 @@ impl Table {
     /// Recalls the delegations of a lock that is about to move, and asks its holders to leave.
     /// Returns false if the budget of the command does not suffice.
     fn review_leaving_lock(&mut self, context: &mut ApplyContext, name: &LockName) -> bool {
-        if self.delegation_count > 0 {
-            self.recall_forbidden_delegations(context, name);
+        if self.review_steps_left(context) == 0 || !self.recall_forbidden_delegations(context, name)
+        {
+            return false;
         }
         if self.is_evicted(name) {
             if !self.evict_lock(context, name) {
@@ -313,6 +314,7 @@ impl Table {
             return true;
         };
         let holders: Vec<ClaimRef> = lock.holders.claims().copied().take(64).collect();
+        self.spend_review_steps(context, holders.len());
         if let Some(notice) = self.move_notice(name) {
             for holder in holders {
                 self.ask_to_leave(context, holder, &notice);

@@ -15,8 +15,8 @@ impl Table {
     /// a semaphore token is granted. A semaphore token is current while its claim holds.
     ///
     /// A number between two tokens of the lock may look current although it was never granted on it. After locks were
-    /// forgotten, an older token is current only while its claim holds, or as the newest token of a lock that is still
-    /// kept.
+    /// forgotten, an older token is current only while its claim holds, or as the newest exclusive token of a lock that
+    /// is still kept.
     pub fn verify_token(&self, name: &LockName, token: Token) -> TokenStatus {
         let Some(lock) = self.lock(name) else {
             return TokenStatus {

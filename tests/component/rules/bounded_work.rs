@@ -7,7 +7,7 @@ use sidelock_table::id::*;
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
 use crate::large_table::*;
-use crate::largest_commands::LARGEST_COMMANDS;
+use crate::largest_commands::{CLAIMS, LARGEST_COMMANDS};
 use crate::test_table::{S, X, permits};
 
 /// A command checks its budget between two claims, and the last claim may free as much work again.
@@ -18,14 +18,40 @@ fn every_command_takes_few_steps_at_its_largest_size() {
     for (name, prepare) in LARGEST_COMMANDS {
         let largest = prepare();
         let mut table = largest.table.clone();
-        largest.apply(&mut table);
+        let effects = largest.apply(&mut table).1.len();
         let steps = table.last_command_steps();
-        assert!(steps <= STEPS_MAX, "{name}: {steps} steps");
-        assert!(
-            steps > 64,
-            "{name} has less work than expected: {steps} steps"
-        );
+        // Effects and changed objects show work that the command does not count.
+        let changes = table.take_changes().keys.len();
+        let work = format!("{name}: {steps} steps, {effects} effects, {changes} changes");
+        assert!(steps.max(effects) <= STEPS_MAX, "{work}");
+        // A step can change a claim and add a history record.
+        assert!(changes <= 2 * STEPS_MAX, "{work}");
+        assert!(steps.max(changes) > 64, "less work than expected in {work}");
     }
+}
+
+#[test]
+fn a_review_in_parts_reaches_every_holder_and_delegation() {
+    const NAMES: [&str; 3] = [
+        "set_closure_of_readers",
+        "set_policy_of_delegations",
+        "fleet_close",
+    ];
+    let chosen = LARGEST_COMMANDS.iter().filter(|it| NAMES.contains(&it.0));
+    let notified = chosen.map(|(_, prepare)| {
+        let largest = prepare();
+        let mut test = LargeTable::default();
+        test.table = largest.table;
+        let mut effects = test.apply(&largest.command).1;
+        assert!(test.table.has_deferred_queues());
+        effects.extend(test.serve_deferred_queues());
+        test.assert_steps_below(STEPS_MAX);
+        let is_notice =
+            |it: &&Effect| matches!(it, Effect::Recalled { .. } | Effect::LeaveRequested { .. });
+        effects.iter().filter(is_notice).count()
+    });
+    // A slot that closes asks 64 holders of each lock.
+    assert_eq!(notified.collect::<Vec<_>>(), [CLAIMS, CLAIMS, 64_000]);
 }
 
 #[test]

@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 
 use sidelock_table::Table;
+use sidelock_table::apply::policy_set::{self, POLICIES_MAX};
 use sidelock_table::collections::work_budget::VALUE_RENEWALS_MAX;
 use sidelock_table::id::*;
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
 use super::large_table::*;
+use super::largest_fleet_commands as fleet;
 
 /// The number of claims that hold one lock or that wait for each other. The API does not limit it.
 pub const CLAIMS: usize = 100_000;
@@ -29,7 +31,7 @@ pub struct LargestCommand {
 type Maker = fn() -> LargestCommand;
 
 /// The name of each command, and a function that prepares it. Each table needs some 100 MB, so use one at a time.
-pub const LARGEST_COMMANDS: [(&str, Maker); 20] = [
+pub const LARGEST_COMMANDS: [(&str, Maker); 31] = [
     ("open_session", open_session),
     ("renew", renew),
     ("expire", expire),
@@ -49,11 +51,22 @@ pub const LARGEST_COMMANDS: [(&str, Maker); 20] = [
     ("expire_leases", expire_leases),
     ("transact", transact),
     ("set_closure", set_closure),
+    ("set_closure_of_readers", set_closure_of_readers),
     ("set_policy", set_policy),
+    ("set_policy_of_delegations", set_policy_of_delegations),
+    ("replace_policies", replace_policies),
+    ("end_closure_grace", end_closure_grace),
+    ("limit_history", limit_history),
+    ("take_durable", take_durable),
+    ("release_durable", release_durable),
+    ("fleet_update", fleet::update),
+    ("fleet_close", fleet::close),
+    ("fleet_give_away", fleet::give_away),
+    ("fleet_open", fleet::open),
 ];
 
 impl LargestCommand {
-    fn new(mut test: LargeTable, command: Command) -> Self {
+    pub(super) fn new(mut test: LargeTable, command: Command) -> Self {
         test.table.take_changes();
         Self {
             table: test.table,
@@ -68,7 +81,7 @@ impl LargestCommand {
 }
 
 /// A table with two sessions of its own, where 90,000 claims of another session wait.
-fn crowded_table() -> (LargeTable, [SessionId; 2]) {
+pub(super) fn crowded_table() -> (LargeTable, [SessionId; 2]) {
     let (mut test, s) = LargeTable::with_sessions(3);
     for lock in locks("single", 9, Mode::Exclusive) {
         let lock = [lock];
@@ -298,6 +311,23 @@ fn transact() -> LargestCommand {
 
 /// An operator closes all locks.
 fn set_closure() -> LargestCommand {
+    LargestCommand::new(crowded_table().0, closure_of_all_locks())
+}
+
+/// The same, while a thousand locks have a hundred readers each.
+fn set_closure_of_readers() -> LargestCommand {
+    let (mut test, s) = LargeTable::with_sessions(1);
+    read_by_many(&mut test, s[0], "read");
+    LargestCommand::new(test, closure_of_all_locks())
+}
+
+pub(super) fn read_by_many(test: &mut LargeTable, session: SessionId, prefix: &str) {
+    for lock in locks(prefix, 1_000, Mode::Shared).chunks(1) {
+        (0..CLAIMS / 1_000).for_each(|_| _ = test.granted(session, waits(lock)));
+    }
+}
+
+fn closure_of_all_locks() -> Command {
     let closure = Some(Closure {
         reason: "maintenance".into(),
         operator: "ops".into(),
@@ -308,7 +338,7 @@ fn set_closure() -> LargestCommand {
         is_revoking: false,
     });
     let prefix = "".into();
-    LargestCommand::new(crowded_table().0, Command::SetClosure { prefix, closure })
+    Command::SetClosure { prefix, closure }
 }
 
 /// A new limit lets ten thousand waiters of a semaphore in.
@@ -324,6 +354,82 @@ fn set_policy() -> LargestCommand {
     });
     let prefix = "".into();
     LargestCommand::new(test, Command::SetPolicy { prefix, policy })
+}
+
+/// A policy forbids delegations while very many permits of a semaphore are delegated.
+fn set_policy_of_delegations() -> LargestCommand {
+    let (mut test, s) = LargeTable::with_sessions(1);
+    (0..CLAIMS).for_each(|_| delegate_permit(&mut test, s[0]));
+    let policy = Some(Policy {
+        delegation_disabled: true,
+        ..Policy::default()
+    });
+    let prefix = "".into();
+    LargestCommand::new(test, Command::SetPolicy { prefix, policy })
+}
+
+/// The change of [`set_policy`], in a set with as many policies and orders as possible.
+fn replace_policies() -> LargestCommand {
+    let LargestCommand { table, command } = set_policy();
+    let Command::SetPolicy { prefix, policy } = command else {
+        panic!("not a policy: {command:?}");
+    };
+    let ordered = (1..POLICIES_MAX).map(|number| {
+        let after = (0..16).map(|at| format!("earlier-{number}-{at}/").into());
+        let policy = Policy {
+            after: after.collect(),
+            order_enforced: true,
+            ..Policy::default()
+        };
+        (format!("later-{number}/").into(), policy)
+    });
+    let policies = ordered.chain(policy.map(|it| (prefix, it))).collect();
+    policy_set::check(&policies).expect("a valid set");
+    let command = Command::ReplacePolicies(policies);
+    LargestCommand { table, command }
+}
+
+/// A closure revokes the claims of thousands of readers, which hold 64 locks each.
+fn end_closure_grace() -> LargestCommand {
+    let (mut test, [readers, _]) = crowded_table();
+    let many = locks("many", LOCKS, Mode::Shared);
+    (0..2_000).for_each(|_| _ = test.granted(readers, waits(&many)));
+    test.apply(&closure_of_all_locks());
+    test.serve_deferred_queues();
+    let (prefix, closure) = test.table.closures().next().expect("a closure");
+    let (prefix, since) = (prefix.clone(), closure.since);
+    LargestCommand::new(test, Command::EndClosureGrace { prefix, since })
+}
+
+/// A full history is cut to one record.
+fn limit_history() -> LargestCommand {
+    let (records, up_to) = (1, Revision(0));
+    LargestCommand::new(crowded_table().0, Command::LimitHistory { records, up_to })
+}
+
+/// A durable claim joins the longest queues of 64 locks.
+fn take_durable() -> LargestCommand {
+    let (mut test, [session, other]) = crowded_table();
+    let many = locks("many", LOCKS, Mode::Exclusive);
+    test.granted(other, waits(&many));
+    (1..WAITERS).for_each(|_| _ = test.queued(other, waits(&many)));
+    let take = durable_request(session, "durable", waits(&many));
+    LargestCommand::new(test, Command::Take(take))
+}
+
+/// A durable writer lets in ten thousand readers of 64 locks.
+fn release_durable() -> LargestCommand {
+    let (mut test, [writer, readers]) = crowded_table();
+    let write = waits(&locks("many", LOCKS, Mode::Exclusive));
+    test.durable(writer, "writer", write);
+    let many = locks("many", LOCKS, Mode::Shared);
+    (0..WAITERS).for_each(|_| _ = test.queued(readers, waits(&many)));
+    let release = DurableRelease {
+        id: ClaimId::parse("writer").expect("a claim id"),
+        attempt: None,
+        cause: EndCause::Released,
+    };
+    LargestCommand::new(test, Command::ReleaseDurable(release))
 }
 
 /// A writer closes a deadlock with one of very many readers.

@@ -2,5 +2,6 @@
 
 pub mod large_table;
 pub mod largest_commands;
+mod largest_fleet_commands;
 mod output;
 pub mod script;

@@ -26,7 +26,13 @@ fn every_command_takes_few_steps_at_its_largest_size() {
         assert!(steps.max(effects) <= STEPS_MAX, "{work}");
         // A step can change a claim and add a history record.
         assert!(changes <= 2 * STEPS_MAX, "{work}");
-        assert!(steps.max(changes) > 64, "less work than expected in {work}");
+        // Giving a slot away counts no steps: it removes a fixed number of free locks.
+        let done = if name == "fleet_give_away" {
+            changes
+        } else {
+            steps
+        };
+        assert!(done > 64, "less work than expected in {work}");
     }
 }
 

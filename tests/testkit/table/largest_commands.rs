@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use sidelock_table::Table;
 use sidelock_table::apply::policy_set::{self, POLICIES_MAX};
 use sidelock_table::collections::work_budget::VALUE_RENEWALS_MAX;
 use sidelock_table::id::*;
@@ -11,6 +10,8 @@ use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
 use super::large_table::*;
 use super::largest_fleet_commands as fleet;
+pub use super::largest_setup::LargestCommand;
+use super::largest_setup::{crowded_table, read_by_many};
 
 /// The number of claims that hold one lock or that wait for each other. The API does not limit it.
 pub const CLAIMS: usize = 100_000;
@@ -20,12 +21,6 @@ const RETURNED: usize = 256;
 const REPLIES: usize = 16_384;
 /// The number of renewals in one log entry.
 const RENEWALS: u128 = 8_192;
-
-/// A command, and the table that it is applied to.
-pub struct LargestCommand {
-    pub table: Table,
-    pub command: Command,
-}
 
 /// Makes a table, and a command that has the most work there.
 type Maker = fn() -> LargestCommand;
@@ -64,32 +59,6 @@ pub const LARGEST_COMMANDS: [(&str, Maker); 31] = [
     ("fleet_give_away", fleet::give_away),
     ("fleet_open", fleet::open),
 ];
-
-impl LargestCommand {
-    pub(super) fn new(mut test: LargeTable, command: Command) -> Self {
-        test.table.take_changes();
-        Self {
-            table: test.table,
-            command,
-        }
-    }
-
-    /// Applies the command to a copy of its table.
-    pub fn apply(&self, table: &mut Table) -> (Reply, Vec<Effect>) {
-        table.apply(u64::MAX, &self.command)
-    }
-}
-
-/// A table with two sessions of its own, where 90,000 claims of another session wait.
-pub(super) fn crowded_table() -> (LargeTable, [SessionId; 2]) {
-    let (mut test, s) = LargeTable::with_sessions(3);
-    for lock in locks("single", 9, Mode::Exclusive) {
-        let lock = [lock];
-        test.granted(s[2], waits(&lock));
-        (0..WAITERS).for_each(|_| _ = test.queued(s[2], waits(&lock)));
-    }
-    (test, [s[0], s[1]])
-}
 
 /// Another process takes over a session, and the table drops the replies to the first one.
 fn open_session() -> LargestCommand {
@@ -319,12 +288,6 @@ fn set_closure_of_readers() -> LargestCommand {
     let (mut test, s) = LargeTable::with_sessions(1);
     read_by_many(&mut test, s[0], "read");
     LargestCommand::new(test, closure_of_all_locks())
-}
-
-pub(super) fn read_by_many(test: &mut LargeTable, session: SessionId, prefix: &str) {
-    for lock in locks(prefix, 1_000, Mode::Shared).chunks(1) {
-        (0..CLAIMS / 1_000).for_each(|_| _ = test.granted(session, waits(lock)));
-    }
 }
 
 fn closure_of_all_locks() -> Command {

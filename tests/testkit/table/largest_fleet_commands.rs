@@ -12,7 +12,7 @@ use sidelock_table::reply::Reply;
 use sidelock_table::views::verify_token::FREE_LOCKS_MAX;
 
 use super::large_table::*;
-use super::largest_commands::{LargestCommand, crowded_table, read_by_many};
+use super::largest_setup::{LargestCommand, crowded_table, read_by_many};
 
 /// All locks with this prefix are in one slot.
 const TAG: &str = "{busy}";

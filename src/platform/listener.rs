@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use rustix::io::Errno;
 use tokio::net::TcpListener;
 
-/// Connections that the kernel queues until they are accepted; it lowers this to `net.core.somaxconn`. If the queue is
-/// full, a caller gets no answer and tries again after a second. Tokio's default of 128 overflows when thousands of
+/// The listen backlog, which the kernel caps at `net.core.somaxconn`. If the backlog is full, the kernel drops SYNs, and
+/// clients retransmit after a second. Tokio's default of 128 overflows when thousands of
 /// sidecars connect to a restarted node, or when an app fills its connection pool.
 const BACKLOG: i32 = 65_535;
 

@@ -58,8 +58,9 @@ pub enum Feature {
     /// The command [`crate::command::Command::EndDeadlock`], in place of [`crate::command::Command::ResolveDeadlock`]. A
     /// search that is left to the background costs the command no steps.
     BoundedDeadlocks,
-    /// A review of locks, after a change of a policy, a closure or a slot, counts holders and recalls as steps, and stops when
-    /// the command has none left.
+    /// After a policy, a closure or a slot has changed, the table reviews the locks concerned. Each holder and each recall
+    /// costs a step, and the review continues in the next command when the steps are used up. That command may ask a holder
+    /// of several locks to leave again.
     BoundedReviews,
 }
 

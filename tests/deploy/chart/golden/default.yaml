@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -68,9 +68,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -95,9 +95,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -119,9 +119,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -143,9 +143,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -167,9 +167,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -191,9 +191,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   minAvailable: 1
   selector:
@@ -214,9 +214,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -231,9 +231,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -248,9 +248,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -266,9 +266,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   ca.crt: <made by Helm>
   ca.key: <made by Helm>
@@ -286,9 +286,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     sidelock.dev/certificate-id: "<made by Helm>"
     sidelock.dev/valid-until: "<made by Helm>"
@@ -310,9 +310,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     sidelock.dev/certificate-id: "<made by Helm>"
     sidelock.dev/valid-until: "<made by Helm>"
@@ -333,9 +333,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -377,9 +377,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   rules.yaml: |
     rules:
@@ -416,9 +416,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   keeper.sh: |
     <files/keeper.sh>
@@ -436,9 +436,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -510,9 +510,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -534,9 +534,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -565,9 +565,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -600,9 +600,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -626,9 +626,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 2
   selector:
@@ -671,14 +671,14 @@ spec:
                     app.kubernetes.io/component: injector
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.2.0
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.2.0
+            - --image=ghcr.io/sidelock/sidelock:0.3.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -756,9 +756,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 1
   strategy:
@@ -858,9 +858,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -925,7 +925,7 @@ spec:
               app.kubernetes.io/component: core
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.2.0
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1063,9 +1063,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 webhooks:
   - name: pods.inject.sidelock.dev
     admissionReviewVersions: [v1]
@@ -1151,9 +1151,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1172,9 +1172,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1193,9 +1193,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1217,9 +1217,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1295,9 +1295,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1323,9 +1323,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
     sidelock.dev/inject: "false"
   annotations:
     helm.sh/hook: test
@@ -1347,7 +1347,7 @@ spec:
       type: RuntimeDefault
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.2.0
+      image: ghcr.io/sidelock/sidelock:0.3.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -1388,7 +1388,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.2.0
+      image: ghcr.io/sidelock/sidelock:0.3.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -1437,9 +1437,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"

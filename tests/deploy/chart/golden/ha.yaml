@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -83,9 +83,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -110,9 +110,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -134,9 +134,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -158,9 +158,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -182,9 +182,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -206,9 +206,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -230,9 +230,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -254,9 +254,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   minAvailable: 1
   selector:
@@ -277,9 +277,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -294,9 +294,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -311,9 +311,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -328,9 +328,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -372,9 +372,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   rules.yaml: |
     rules:
@@ -411,9 +411,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   keeper.sh: |
     <files/keeper.sh>
@@ -431,9 +431,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
     grafana_dashboard: "1"
 data:
   sidelock.json: |
@@ -452,9 +452,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -475,9 +475,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -549,9 +549,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -573,9 +573,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -604,9 +604,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -639,9 +639,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -665,9 +665,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 3
   selector:
@@ -708,14 +708,14 @@ spec:
                   app.kubernetes.io/component: injector
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.2.0
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.2.0
+            - --image=ghcr.io/sidelock/sidelock:0.3.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -793,9 +793,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 1
   strategy:
@@ -895,9 +895,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -960,7 +960,7 @@ spec:
               app.kubernetes.io/component: core
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.2.0
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1097,9 +1097,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1129,7 +1129,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: backup
-          image: ghcr.io/sidelock/sidelock:0.2.0
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - backup
@@ -1184,9 +1184,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1216,7 +1216,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: drill
-          image: ghcr.io/sidelock/sidelock:0.2.0
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - drill
@@ -1267,9 +1267,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   schedule: "0 2 * * *"
   timeZone: Etc/UTC
@@ -1304,7 +1304,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: ghcr.io/sidelock/sidelock:0.2.0
+              image: ghcr.io/sidelock/sidelock:0.3.0
               imagePullPolicy: IfNotPresent
               args:
                 - backup
@@ -1358,9 +1358,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   schedule: "0 3 * * 0"
   timeZone: Etc/UTC
@@ -1395,7 +1395,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: drill
-              image: ghcr.io/sidelock/sidelock:0.2.0
+              image: ghcr.io/sidelock/sidelock:0.3.0
               imagePullPolicy: IfNotPresent
               args:
                 - drill
@@ -1448,9 +1448,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     cert-manager.io/inject-ca-from: locks/sidelock-injector
 webhooks:
@@ -1537,9 +1537,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   isCA: true
   commonName: sidelock-ca
@@ -1569,9 +1569,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   commonName: sidelock-core
   secretName: sidelock-core-tls
@@ -1613,9 +1613,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   commonName: sidelock-injector
   secretName: sidelock-injector-tls
@@ -1650,9 +1650,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   selfSigned: {}
 
@@ -1668,9 +1668,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   ca:
     secretName: sidelock-ca
@@ -1687,9 +1687,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: sidecar
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1723,9 +1723,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   <files/rules.yaml>
 
@@ -1753,9 +1753,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   selector:
     matchLabels:
@@ -1797,9 +1797,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   selector:
     matchLabels:
@@ -1836,9 +1836,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1857,9 +1857,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1878,9 +1878,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1902,9 +1902,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1980,9 +1980,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2008,9 +2008,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
     sidelock.dev/inject: "false"
   annotations:
     helm.sh/hook: test
@@ -2032,7 +2032,7 @@ spec:
       type: RuntimeDefault
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.2.0
+      image: ghcr.io/sidelock/sidelock:0.3.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -2073,7 +2073,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.2.0
+      image: ghcr.io/sidelock/sidelock:0.3.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -2122,9 +2122,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"

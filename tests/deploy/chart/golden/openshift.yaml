@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -71,9 +71,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -98,9 +98,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -122,9 +122,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -146,9 +146,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -170,9 +170,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -194,9 +194,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   minAvailable: 1
   selector:
@@ -217,9 +217,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -234,9 +234,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -251,9 +251,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -269,9 +269,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   ca.crt: <made by Helm>
   ca.key: <made by Helm>
@@ -289,9 +289,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     sidelock.dev/certificate-id: "<made by Helm>"
     sidelock.dev/valid-until: "<made by Helm>"
@@ -313,9 +313,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     sidelock.dev/certificate-id: "<made by Helm>"
     sidelock.dev/valid-until: "<made by Helm>"
@@ -336,9 +336,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -380,9 +380,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   rules.yaml: |
     rules:
@@ -419,9 +419,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 data:
   keeper.sh: |
     <files/keeper.sh>
@@ -439,9 +439,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -513,9 +513,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -537,9 +537,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -568,9 +568,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -603,9 +603,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -629,9 +629,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 2
   selector:
@@ -669,14 +669,14 @@ spec:
                     app.kubernetes.io/component: injector
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.2.0
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.2.0
+            - --image=ghcr.io/sidelock/sidelock:0.3.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -755,9 +755,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 1
   strategy:
@@ -852,9 +852,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -914,7 +914,7 @@ spec:
               app.kubernetes.io/component: core
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.2.0
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1052,9 +1052,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 webhooks:
   - name: pods.inject.sidelock.dev
     admissionReviewVersions: [v1]
@@ -1151,9 +1151,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: sidecar
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1187,9 +1187,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   <files/rules.yaml>
 
@@ -1206,9 +1206,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   selector:
     matchLabels:
@@ -1250,9 +1250,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
 spec:
   selector:
     matchLabels:
@@ -1289,9 +1289,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1310,9 +1310,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1331,9 +1331,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1355,9 +1355,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1433,9 +1433,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1461,9 +1461,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
     sidelock.dev/inject: "false"
   annotations:
     helm.sh/hook: test
@@ -1480,7 +1480,7 @@ spec:
       type: RuntimeDefault
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.2.0
+      image: ghcr.io/sidelock/sidelock:0.3.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -1521,7 +1521,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.2.0
+      image: ghcr.io/sidelock/sidelock:0.3.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -1570,9 +1570,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.2.0
+    helm.sh/chart: sidelock-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"

@@ -1,6 +1,6 @@
 //! The types that openraft works with: log entries, replies, nodes and votes. Their encoding is in `raft_codec.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -179,6 +179,15 @@ impl Member {
     pub fn raft_id(&self) -> u64 {
         raft_id(self.node_id, self.incarnation)
     }
+}
+
+/// Whether the nodes for which `is_included` holds are a majority in each set of voters. There are two sets while the
+/// membership changes.
+pub fn is_quorum(voter_sets: &[BTreeSet<u64>], is_included: impl Fn(&u64) -> bool) -> bool {
+    let has_majority = |voters: &BTreeSet<u64>| {
+        voters.iter().filter(|id| is_included(id)).count() > voters.len() / 2
+    };
+    voter_sets.iter().all(has_majority)
 }
 
 /// The Raft id of one incarnation of a node: `node_id << 16 | incarnation`.

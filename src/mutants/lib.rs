@@ -209,6 +209,8 @@ mutants! {
     // Failover.
     /// A follower starts an early election although only a minority suspects the leader.
     MinorityDeposes by "cluster a_leader_that_only_one_follower_has_lost_stays",
+    /// openraft alone confirms reads, so a reply that a follower wrote before a read began can count for it.
+    LateReplyConfirms by "quorum",
     // Claims.
     /// The sidecar keeps a grant that arrives after its claim has stopped waiting.
     LateGrantKept by "sim",

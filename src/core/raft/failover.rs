@@ -19,7 +19,7 @@ use super::group::RaftGroup;
 use super::leader_evidence::Suspicion;
 use super::messages::parse_leader_down_reply;
 use crate::raft_codec::vote_to_proto;
-use crate::raft_types::{LogId, Membership, Vote};
+use crate::raft_types::{LogId, Membership, Vote, is_quorum};
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// The pause before each attempt. The kernel closes the sockets of a process one by one, so the followers do not notice its
@@ -153,13 +153,10 @@ impl Follower {
 
 impl Confirmations {
     /// The voter that is to start an election: the one with the longest log, so that the others can vote for it. `None`
-    /// without a majority in each set of voters. There are two sets while the membership changes.
+    /// unless a quorum suspects the leader.
     fn successor(&self, voter_sets: &[BTreeSet<u64>]) -> Option<u64> {
-        let has_majority = |voters: &BTreeSet<u64>| {
-            let suspecting = voters.iter().filter(|id| self.suspecting.contains_key(id));
-            suspecting.count() > voters.len() / 2
-        };
-        if !voter_sets.iter().all(has_majority) && !mutants::is_active(Mutant::MinorityDeposes) {
+        let is_confirmed = is_quorum(voter_sets, |id| self.suspecting.contains_key(id));
+        if !is_confirmed && !mutants::is_active(Mutant::MinorityDeposes) {
             return None;
         }
         let candidates = self.suspecting.iter();

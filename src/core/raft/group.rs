@@ -9,17 +9,21 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::{LinearizerOption, ReadPolicy, SnapshotPolicy};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::leader_evidence::LeaderEvidence;
 use super::leadership::{Leadership, publish_leadership};
 use super::network::ReplicaId;
-use crate::raft_types::{CommandBatch, Member, StoredMembership, TypeConfig};
+use super::read_confirmation::{Deposed, HeartbeatNetwork, ReadConfirmer};
+use crate::raft_types::{
+    CommandBatch, LogId, Member, Membership, StoredMembership, TypeConfig, Vote,
+};
 use crate::storage::data_dir::Storage;
 use crate::storage::error::StorageError;
 use crate::storage::snapshot_file::SnapshotFile;
 use crate::storage::state_machine::{AppliedTable, StateMachine};
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::command::Command;
 use sidelock_table::reply::Reply;
 use sidelock_telemetry::traces::SpanHandle;
@@ -139,6 +143,7 @@ struct RaftGroupInner {
     is_migrated: bool,
     leadership: watch::Receiver<Leadership>,
     leader_evidence: LeaderEvidence,
+    read_confirmer: Mutex<ReadConfirmer>,
 }
 
 impl RaftGroup {
@@ -155,7 +160,7 @@ impl RaftGroup {
         network: N,
     ) -> Result<(Self, BoxFuture<'static, ()>), GroupError>
     where
-        N: RaftNetworkFactory<TypeConfig>,
+        N: RaftNetworkFactory<TypeConfig> + HeartbeatNetwork + Clone,
         N::Network: NetSnapshot<TypeConfig, SnapshotData = SnapshotFile>,
     {
         let (state_machine, applied_table) = storage.state_machine()?;
@@ -164,7 +169,7 @@ impl RaftGroup {
         let raft = openraft::Raft::build(
             replica_id.raft_id,
             config,
-            network,
+            network.clone(),
             log_store,
             state_machine,
         )
@@ -179,6 +184,7 @@ impl RaftGroup {
             is_migrated: storage.is_migrated(),
             leadership,
             leader_evidence: LeaderEvidence::default(),
+            read_confirmer: Mutex::new(ReadConfirmer::new(network)),
         }));
         Ok((group, Box::pin(publisher)))
     }
@@ -239,18 +245,50 @@ impl RaftGroup {
     /// # Errors
     /// See [`ReadError`].
     pub async fn read_index(&self) -> Result<u64, ReadError> {
-        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_TIMEOUT);
-        let confirmed = async {
-            let linearizer = self.0.raft.get_read_linearizer(option).await;
-            let linearizer = linearizer.map_err(read_error)?;
-            let ready = linearizer.await_ready(&self.0.raft).await;
-            ready.map_err(|fatal| ReadError::Stopped(fatal_reason(&fatal)))
-        };
-        match timeout(READ_TIMEOUT, confirmed).await {
-            Err(_elapsed) => Err(ReadError::NoQuorum),
-            Ok(Ok(state)) => Ok(state.read_log_id().index()),
-            Ok(Err(error)) => Err(error),
+        let read = timeout(READ_TIMEOUT, self.confirmed_read_position()).await;
+        read.unwrap_or(Err(ReadError::NoQuorum)).map(|id| id.index)
+    }
+
+    async fn confirmed_read_position(&self) -> Result<LogId, ReadError> {
+        if mutants::is_active(Mutant::LateReplyConfirms) {
+            return self.read_position(ReadPolicy::ReadIndex.into()).await;
         }
+        // Within the lease, openraft names the position at once. Our own heartbeats then confirm it.
+        let within_lease = LinearizerOption::new(None, true);
+        let position = self.read_position(within_lease).await?;
+        let (vote, membership) = self.vote_and_membership().await?;
+        if vote.leader_id.term != position.leader_id.term {
+            return Err(ReadError::NotLeader);
+        }
+        let mut confirmer = self.0.read_confirmer.lock().await;
+        let confirmed = confirmer.confirm(vote, &membership).await;
+        confirmed.map_err(|Deposed| ReadError::NotLeader)?;
+        Ok(position)
+    }
+
+    /// Returns the last committed entry of this leader, or else the first of its term, once the entry is applied.
+    async fn read_position(&self, option: LinearizerOption) -> Result<LogId, ReadError> {
+        let option = option.with_wait_timeout(READ_TIMEOUT);
+        let linearizer = self.0.raft.get_read_linearizer(option).await;
+        let ready = linearizer
+            .map_err(read_error)?
+            .await_ready(&self.0.raft)
+            .await;
+        let state = ready.map_err(|fatal| ReadError::Stopped(fatal_reason(&fatal)))?;
+        Ok(*state.read_log_id().log_id())
+    }
+
+    /// The vote of this node, and the membership after the last change in its log.
+    ///
+    /// # Errors
+    /// If the group has stopped.
+    pub async fn vote_and_membership(&self) -> Result<(Vote, Membership), ReadError> {
+        let state = self.0.raft.with_raft_state(|state| {
+            let membership = state.membership_state.effective().membership();
+            (*state.vote_ref(), membership.clone())
+        });
+        let state = state.await;
+        state.map_err(|fatal| ReadError::Stopped(fatal_reason(&fatal)))
     }
 
     /// Waits until this node has applied the log up to an index.

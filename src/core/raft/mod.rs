@@ -9,5 +9,6 @@ pub mod leadership;
 pub mod messages;
 pub mod network;
 pub mod peer_addresses;
+pub mod read_confirmation;
 pub mod service;
 pub mod status;

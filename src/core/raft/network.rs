@@ -24,6 +24,7 @@ use super::commit_merger;
 use super::failover_network::{FailoverNetwork, ProbeOutcome};
 use super::messages::{self, MalformedMessage};
 use super::peer_addresses::PeerAddresses;
+use super::read_confirmation::HeartbeatNetwork;
 use crate::raft_codec::vote_to_proto;
 use crate::raft_types::{Member, TypeConfig, Vote, split_raft_id};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
@@ -34,7 +35,8 @@ use sidelock_wire::v1::raft_client::RaftClient;
 
 /// Bytes of a message between nodes. The log reader returns far less.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// A stream on which a reply is due ends after this time without any reply. openraft then opens another one.
+/// A stream on which a reply is due ends after this time without any reply. openraft then opens another one. The heartbeat
+/// for a read has the same time.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection without any incoming data is probed after this time, and closed if the probe gets no answer within the
 /// same time.
@@ -170,6 +172,23 @@ impl FailoverNetwork for Network {
         let (route, leader) = (Some(link.route), Some(leader));
         let reply = client.confirm_leader_down(v1::LeaderDownRequest { route, leader });
         Some(reply.await.ok()?.into_inner())
+    }
+}
+
+impl HeartbeatNetwork for Network {
+    fn heartbeat(
+        &self,
+        id: u64,
+        member: &Member,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> BoxFuture<'static, Option<AppendEntriesResponse<TypeConfig>>> {
+        let link = self.link(id, member, LinkPurpose::Heartbeat);
+        Box::pin(async move {
+            let mut client = link.client().ok()?;
+            let call = client.heartbeat(messages::append_to_proto(link.route, &request));
+            let reply = timeout(REPLY_TIMEOUT, call).await.ok()?.ok()?;
+            messages::append_reply_from_proto(reply.get_ref()).ok()
+        })
     }
 }
 

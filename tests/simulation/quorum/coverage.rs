@@ -14,11 +14,15 @@ const FREQUENT: &[&str] = &[
     "messages_duplicated",
     "updates",
     "durable_steps",
+    "reads_at_nodes",
+    "reads_at_sidecars",
 ];
 /// Events that must happen in at least one run.
 const OCCASIONAL: &[&str] = &[
     "disks_failed",
     "leader_suspicions",
+    "replies_held",
+    "reads_at_deposed_leaders",
     "resumed_claims",
     "snapshots_sent",
     "updates_refused",

@@ -23,6 +23,10 @@ pub struct Faults {
     slow_until: Vec<u64>,
     /// Until when the address of each node refuses calls, although the node runs.
     refusing_until: Vec<u64>,
+    /// For each sender and receiver, until when the network holds back replies.
+    replies_held_until: Vec<Vec<u64>>,
+    /// The later steps of faults: when, at which node, and what.
+    planned: Vec<(u64, usize, FaultStep)>,
     /// Until when the network loses some messages.
     lossy_until: u64,
     /// Until when the network delivers some messages twice.
@@ -37,6 +41,7 @@ pub struct Faults {
 }
 
 type Fault = fn(&mut World);
+type FaultStep = fn(&mut World, usize);
 
 pub const FAULTS: &[(&str, Fault)] = &[
     ("kill_node", kill_node),
@@ -53,6 +58,7 @@ pub const FAULTS: &[(&str, Fault)] = &[
     ("one_way_partition", one_way_partition),
     ("isolate_all_nodes", isolate_all_nodes),
     ("proxy_restart", proxy_restart),
+    ("late_replies", late_replies),
     ("slow_network", slow_network),
     ("message_loss", message_loss),
     ("message_duplication", message_duplication),
@@ -76,6 +82,8 @@ impl Faults {
             blocked_until: vec![vec![0; endpoints]; endpoints],
             slow_until: vec![0; endpoints],
             refusing_until: vec![0; nodes],
+            replies_held_until: vec![vec![0; nodes]; nodes],
+            planned: Vec::new(),
             lossy_until: 0,
             duplicating_until: 0,
             down_until: vec![0; nodes],
@@ -91,6 +99,10 @@ impl Faults {
 
     pub fn blocked_until(&self, from: usize, to: usize) -> u64 {
         self.blocked_until[from][to]
+    }
+
+    pub fn replies_held_until(&self, from: usize, to: usize) -> u64 {
+        self.replies_held_until[from][to]
     }
 
     pub fn refuses_connections(&self, now_us: u64, node: usize) -> bool {
@@ -129,6 +141,15 @@ impl World {
         inject(self);
         self.coverage.add(name, 1);
         self.coverage.add("faults", 1);
+    }
+
+    /// Takes the steps of faults that are due.
+    pub fn continue_faults(&mut self) {
+        let now = self.now_us;
+        let due = self.faults.planned.extract_if(.., |(at, ..)| *at <= now);
+        for (_, node, step) in due.collect::<Vec<_>>() {
+            step(self, node);
+        }
     }
 
     /// Starts nodes whose downtime is over, and continues the rolling restart.
@@ -293,6 +314,33 @@ fn proxy_restart(world: &mut World) {
     world.close_peer_connections(leader);
 }
 
+/// The followers replace the leader while their last replies to it are on their way. Somebody reads from the old leader
+/// just before these replies arrive, one follower's after the other's.
+fn late_replies(world: &mut World) {
+    let (leader, now) = (world.leader_or_random_node(), world.now_us);
+    let read_at = now + world.rng.random_range(250_000..500_000);
+    let mut arrival = read_at;
+    for follower in (0..world.nodes.len()).filter(|node| *node != leader) {
+        arrival += world.rng.random_range(20_000..60_000);
+        world.faults.replies_held_until[follower][leader] = arrival;
+    }
+    let later: [(u64, usize, FaultStep); 2] = [
+        (now + 50_000, leader, cut_off_leader),
+        (read_at, leader, World::read_at_node),
+    ];
+    world.faults.planned.extend(later);
+}
+
+/// The node looks dead to the others, and learns nothing of their election.
+fn cut_off_leader(world: &mut World, leader: usize) {
+    let until = world.now_us + 1_000_000;
+    world.faults.refusing_until[leader] = until;
+    world.close_peer_connections(leader);
+    for follower in (0..world.nodes.len()).filter(|node| *node != leader) {
+        world.faults.blocked_until[leader][follower] = until;
+    }
+}
+
 fn slow_network(world: &mut World) {
     let endpoint = world.rng.random_range(0..world.nodes.len() + PODS);
     world.faults.slow_until[endpoint] = world.random_end(4_000);
@@ -396,6 +444,7 @@ fn restart_process(world: &mut World, pod: usize, seed: Option<[u8; 32]>) -> usi
             world.close_stream(crate::node::StreamId { pod, node, number });
         }
     }
+    world.readers.forget_reads_at(pod);
     let resumed = world.pods[pod].restart(world.now_us, seed);
     world.pods[pod].paused_until = world.random_end(1_500);
     resumed

@@ -18,6 +18,7 @@ mod pod;
 mod raft_network;
 use sidelock_testkit::sidecar::random_claims;
 mod randomness;
+mod readers;
 mod recovery;
 mod restored;
 mod run;
@@ -40,6 +41,9 @@ const ACTIVITY_CHANGE_US: u64 = 3_000_000;
 
 /// Average time between two requests about durable claims, in microseconds.
 const DURABLE_REQUEST_INTERVAL_US: u64 = 300_000;
+
+/// Average time between two linearizable reads, in microseconds.
+const READ_INTERVAL_US: u64 = 150_000;
 
 /// Average time between two faults, in microseconds.
 const FAULT_INTERVAL_US: u64 = 1_500_000;
@@ -80,6 +84,9 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
             == 0
         {
             world.request_durable_claim();
+        }
+        if world.rng.random_range(0..READ_INTERVAL_US / STEP_US) == 0 {
+            world.read_lock();
         }
         world.write_backup();
         world.restart_nodes();

@@ -1,5 +1,5 @@
-//! The simulated network delays, loses and duplicates calls between nodes, and may change their order. Frames of a
-//! sidecar's stream arrive once and in order.
+//! The simulated network delays, loses and duplicates calls between nodes, and may change their order, except that of
+//! appends. Frames of a sidecar's stream arrive once and in order.
 
 use rand::Rng;
 use sidelock::wire::v1;
@@ -74,7 +74,12 @@ impl World {
             }
             self.coverage
                 .add("messages_duplicated", u64::from(duplicated));
-            let delivery = self.now_us + self.delay(from, to);
+            let mut delivery = self.now_us + self.delay(from, to);
+            if call.method == Method::Append {
+                let last = self.last_append.entry((from, to)).or_default();
+                delivery = delivery.max(*last);
+                *last = delivery;
+            }
             self.schedule(delivery, Message::Call { call, duplicated });
         }
         let replies = std::mem::take(&mut *lock(&self.outputs.replies));
@@ -90,7 +95,10 @@ impl World {
                 self.faults.unanswered.push(caller);
                 continue;
             }
-            let delivery = self.now_us + self.delay(from, to_node);
+            let held_until = self.faults.replies_held_until(from, to_node);
+            self.coverage
+                .add("replies_held", u64::from(held_until > self.now_us));
+            let delivery = self.now_us.max(held_until) + self.delay(from, to_node);
             self.schedule(delivery, Message::Reply { to, caller, reply });
         }
         let frames = std::mem::take(&mut *lock(&self.outputs.frames));

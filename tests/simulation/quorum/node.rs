@@ -260,7 +260,7 @@ impl Node {
         let (Some(running), Some(process)) = (self.running(), &mut self.process) else {
             return; // This drops `call.caller`, so the caller sees a broken connection.
         };
-        if call.method == Method::Append {
+        if matches!(call.method, Method::Append | Method::Heartbeat) {
             let open = || running.group.leader_evidence().open_stream(call.from);
             process.append_streams.entry(call.from).or_insert_with(open);
         }

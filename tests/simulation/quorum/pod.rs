@@ -8,8 +8,8 @@ use sidelock::sidecar::cluster_client::cluster_identity::{
     ClusterIdentity, ClusterLineage, NodeOrigin,
 };
 use sidelock::sidecar::cluster_client::codec;
-use sidelock::sidecar::cluster_client::frame::OutgoingFrame;
-use sidelock::sidecar::ids::StreamRef;
+use sidelock::sidecar::cluster_client::frame::{OutgoingFrame, ReadReply};
+use sidelock::sidecar::ids::{CallerId, StreamRef};
 use sidelock::sidecar::lock_manager::state::{CallerResponse, LockManager, LockManagerConfig};
 use sidelock::sidecar::recovery::record::SavedState;
 use sidelock::sidecar::recovery::record_codec;
@@ -39,6 +39,8 @@ pub struct Pod {
     pub inbox: VecDeque<(StreamId, Option<v1::CoreFrame>)>,
     pub claims: Vec<ClaimId>,
     pub durable_claims: DurableClaims,
+    /// Answers to reads that the simulation has not checked yet.
+    pub read_answers: Vec<(CallerId, ReadReply)>,
     /// News about other clusters of the fleet.
     pub fleet_news: Vec<FleetNews>,
     read_only_check: ReadOnlyCheck,
@@ -87,6 +89,7 @@ impl Pod {
             inbox: VecDeque::new(),
             claims: Vec::new(),
             durable_claims: DurableClaims::default(),
+            read_answers: Vec::new(),
             fleet_news: Vec::new(),
             read_only_check: ReadOnlyCheck::default(),
         }
@@ -185,6 +188,8 @@ impl Pod {
                     "a grant was reported after its deadline"
                 ),
                 CallerResponse::Read(reply) => {
+                    let answer = reply.as_ref().ok().map(|it| (caller, it.value.clone()));
+                    self.read_answers.extend(answer);
                     let margin = self.config.clock_margin;
                     self.durable_claims.receive(caller, reply, margin);
                 }

@@ -1,11 +1,12 @@
 //! Passes Raft messages between nodes as bytes, which the simulation delays, duplicates or loses. They are the same
 //! bytes that gRPC would send.
 
+use std::future::ready;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::Stream;
+use futures::stream::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
@@ -17,6 +18,7 @@ use prost::Message;
 use sidelock::core::raft::failover_network::{FailoverNetwork, ProbeOutcome};
 use sidelock::core::raft::group::CurrentGroup;
 use sidelock::core::raft::network::{AppendReplies, ReplicaId};
+use sidelock::core::raft::read_confirmation::HeartbeatNetwork;
 use sidelock::core::raft::service::{RaftService, check_route};
 use sidelock::core::raft::{commit_merger, messages};
 use sidelock::core::raft_codec::vote_to_proto;
@@ -30,7 +32,9 @@ use tonic::{Request, Response, Status};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
+    /// A message of the stream of appends, which keeps their order.
     Append,
+    Heartbeat,
     Vote,
     PreVote,
     Snapshot,
@@ -41,6 +45,11 @@ pub enum Method {
 
 /// Calls fail after this time, as with gRPC's keep-alive.
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
+
+/// Time for the reply to an append, or to the heartbeat for a read. Longer than the leader's lease, as in the real network.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Appends that are sent without waiting for a reply.
+const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
 /// The encoded reply, or the error status.
 pub type Reply = Result<Vec<u8>, String>;
@@ -80,7 +89,26 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, _node: &Member) -> Link {
+        Link {
+            is_pipelined: true,
+            ..self.link(target)
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, _node: &Member) -> Link {
         self.link(target)
+    }
+}
+
+impl HeartbeatNetwork for Network {
+    fn heartbeat(
+        &self,
+        id: u64,
+        _member: &Member,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> BoxFuture<'static, Option<AppendEntriesResponse<TypeConfig>>> {
+        let (link, option) = (self.link(id), RPCOption::new(REPLY_TIMEOUT));
+        Box::pin(async move { link.append(Method::Heartbeat, &request, &option).await.ok() })
     }
 }
 
@@ -89,6 +117,7 @@ impl Network {
         Link {
             network: self.clone(),
             to,
+            is_pipelined: false,
         }
     }
 }
@@ -119,6 +148,8 @@ impl FailoverNetwork for Network {
 pub struct Link {
     network: Network,
     to: u64,
+    /// Whether appends are sent without waiting for the reply to each.
+    is_pipelined: bool,
 }
 
 impl Link {
@@ -155,6 +186,36 @@ impl Link {
         R::decode(&*bytes).map_err(|error| failed(&error.to_string()))
     }
 
+    async fn append(
+        &self,
+        method: Method,
+        rpc: &AppendEntriesRequest<TypeConfig>,
+        option: &RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = messages::append_to_proto(self.route(), rpc);
+        let reply: v1::AppendReply = self.call(method, &request, option).await?;
+        messages::append_reply_from_proto(&reply).map_err(malformed)
+    }
+
+    /// The replies come in the order of the requests, and end with the first failure.
+    fn pipeline_appends<'s>(
+        &'s self,
+        input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
+    ) -> AppendReplies<'s> {
+        let calls = commit_merger::merge_commits(input).map(move |rpc| async move {
+            let option = RPCOption::new(REPLY_TIMEOUT);
+            let response = self.append(Method::Append, &rpc, &option).await?;
+            let last = rpc.entries.last().map(|entry| entry.log_id);
+            Ok(response.into_stream_result(rpc.prev_log_id, last.or(rpc.prev_log_id)))
+        });
+        let replies = calls.buffered(APPENDS_IN_FLIGHT_MAX);
+        let until_failure = replies.scan(true, |goes_on, reply| {
+            let is_wanted = std::mem::replace(goes_on, matches!(reply, Ok(Ok(_))));
+            ready(is_wanted.then_some(reply))
+        });
+        Box::pin(until_failure)
+    }
+
     async fn request_vote(
         &self,
         method: Method,
@@ -183,9 +244,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = messages::append_to_proto(self.route(), &rpc);
-        let reply: v1::AppendReply = self.call(Method::Append, &request, &option).await?;
-        messages::append_reply_from_proto(&reply).map_err(malformed)
+        self.append(Method::Heartbeat, &rpc, &option).await
     }
 
     fn stream_append<'s, S>(
@@ -196,7 +255,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        stream_append_sequential(self, commit_merger::merge_commits(input), option)
+        match self.is_pipelined {
+            true => Box::pin(ready(Ok(self.pipeline_appends(input)))),
+            false => stream_append_sequential(self, input, option),
+        }
     }
 
     async fn vote(
@@ -274,7 +336,7 @@ impl Receiver {
     async fn dispatch(&self, method: Method, body: &[u8]) -> Result<Vec<u8>, Status> {
         let service = &self.service;
         Ok(match method {
-            Method::Append => encoded(service.heartbeat(decoded(body)?).await?),
+            Method::Append | Method::Heartbeat => encoded(service.heartbeat(decoded(body)?).await?),
             Method::Vote => encoded(service.vote(decoded(body)?).await?),
             Method::PreVote => encoded(service.pre_vote(decoded(body)?).await?),
             Method::Transfer => encoded(service.transfer_leader(decoded(body)?).await?),

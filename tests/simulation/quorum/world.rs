@@ -21,6 +21,7 @@ use crate::invariants::{agreement, belief::Beliefs, sessions};
 use crate::network::Message;
 use crate::node::{ClockDrift, Node, NodeOutputs, StreamId};
 use crate::pod::Pod;
+use crate::readers::Readers;
 use crate::restored::Restores;
 use crate::trace::Trace;
 
@@ -50,12 +51,15 @@ pub struct World {
     pub message_count: u64,
     /// The delivery time of the last frame of each stream and direction. `true` is the direction to the node.
     pub last_delivery: BTreeMap<(StreamId, bool), u64>,
+    /// The delivery time of the last append, by sender and receiver.
+    pub last_append: BTreeMap<(usize, usize), u64>,
     /// The open streams at the nodes.
     pub upstreams: BTreeMap<StreamId, Upstream>,
     pub faults: Faults,
     pub restores: Restores,
     pub apps: Apps,
     pub durable_apps: DurableApps,
+    pub readers: Readers,
     pub beliefs: Beliefs,
     pub leader: Option<usize>,
     /// The index of the last log entry that any node has applied so far.
@@ -111,11 +115,13 @@ impl World {
             messages: BTreeMap::new(),
             message_count: 0,
             last_delivery: BTreeMap::new(),
+            last_append: BTreeMap::new(),
             upstreams: BTreeMap::new(),
             faults: Faults::new(count),
             restores: Restores::new(cluster_id),
             apps: Apps::default(),
             durable_apps: DurableApps::new(cluster_id),
+            readers: Readers::default(),
             beliefs: Beliefs::default(),
             leader: None,
             greatest_applied_index: 0,
@@ -161,6 +167,7 @@ impl World {
     pub fn step(&mut self) {
         self.now_us += STEP_US;
         self.steps += 1;
+        self.continue_faults();
         self.deliver();
         for node in 0..self.nodes.len() {
             self.run_node(node);
@@ -250,6 +257,8 @@ impl World {
             self.coverage
                 .add("local_grants", u64::from(view.granted_locally));
         }
+        self.check_reads();
+        self.readers.record_grants(&new, &durable);
         self.apps.plan_updates(now, &new, &mut self.rng);
         self.apps.run_updates(now);
         let lost = self.apps.lost();

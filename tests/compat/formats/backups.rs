@@ -7,14 +7,16 @@ use sidelock::core::backup::reader::BackupReader;
 use crate::fixture::{Fixture, assert_unknown_format};
 
 #[test]
-fn a_backup_of_da611dc_has_its_whole_table() {
-    let fixture = Fixture::unpack("da611dc");
-    let (table, summary) = BackupReader::open(&fixture.path("backup"))
-        .unwrap()
-        .finish()
-        .unwrap();
-    fixture.assert_content(&table);
-    assert_eq!(fixture.expected["cluster_id"], *summary.cluster_id);
+fn a_backup_of_each_release_has_its_whole_table() {
+    for name in ["da611dc", "60998d2"] {
+        let fixture = Fixture::unpack(name);
+        let (table, summary) = BackupReader::open(&fixture.path("backup"))
+            .unwrap()
+            .finish()
+            .unwrap();
+        fixture.assert_content(&table);
+        assert_eq!(fixture.expected["cluster_id"], *summary.cluster_id);
+    }
 }
 
 #[test]

@@ -143,3 +143,8 @@ async fn a_cluster_of_7d63024_continues() {
 async fn a_cluster_of_da611dc_continues() {
     cluster_continues("da611dc").await;
 }
+
+#[tokio::test]
+async fn a_cluster_of_60998d2_continues() {
+    cluster_continues("60998d2").await;
+}

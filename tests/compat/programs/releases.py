@@ -43,6 +43,14 @@ class Release:
         return found
 
 
+SOURCES_SINCE_DA611DC = {
+    "python": ["tests/conformance.py", "examples/leader.py", "examples/pool.py"],
+    "go": ["internal/conformance/main.go", "examples/*/main.go"],
+    "java": ["client/src/test/java/dev/sidelock/Conformance.java", "examples/*.java"],
+    "typescript": ["tests/conformance.ts", "examples/*.ts"],
+    "rust": ["examples/*.rs"],
+}
+
 RELEASES = [
     Release(
         "30decd0",
@@ -71,15 +79,6 @@ RELEASES = [
              "fields": {"ttl_ms": 1}, "expect": {"code": "invalid-request"}},
         ),
     ),
-    Release(
-        "da611dc",
-        readme="README.md",
-        sources={
-            "python": ["tests/conformance.py", "examples/leader.py", "examples/pool.py"],
-            "go": ["internal/conformance/main.go", "examples/*/main.go"],
-            "java": ["client/src/test/java/dev/sidelock/Conformance.java", "examples/*.java"],
-            "typescript": ["tests/conformance.ts", "examples/*.ts"],
-            "rust": ["examples/*.rs"],
-        },
-    ),
+    Release("da611dc", readme="README.md", sources=SOURCES_SINCE_DA611DC),
+    Release("60998d2", readme="README.md", sources=SOURCES_SINCE_DA611DC),
 ]

@@ -23,7 +23,7 @@ pub enum DurationError {
 }
 
 /// Formats a duration as [`parse`] reads it.
-fn exact(duration: Duration) -> String {
+pub fn exact(duration: Duration) -> String {
     let ms = duration.as_millis();
     let mut units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")].into_iter();
     let unit = units.find(|(size, _)| ms > 0 && ms.is_multiple_of(*size));

@@ -13,6 +13,7 @@ pub mod raft_codec;
 pub mod raft_types;
 pub mod replay_server;
 pub mod sessions;
+pub mod settings;
 pub mod storage;
 
 pub use admin::openapi::openapi_text;

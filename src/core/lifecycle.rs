@@ -13,7 +13,9 @@ use super::membership::finalize;
 use super::membership::local_node::LocalNode;
 use super::membership::preferred_leader;
 use super::membership::self_check;
+use super::membership::settings_check;
 use super::node_config::Config;
+use super::raft::candidacy::{ElectionHold, ServingPermit};
 use super::raft::failover;
 use super::raft::group::{GroupError, RaftGroup};
 use super::raft::network::{Network, PeerChannels, ReplicaId};
@@ -135,7 +137,11 @@ impl NodeLifecycle {
         self.table.send_replace(Some(table));
         self.group.send_replace(Some(group.clone()));
         // `self_check` permits elections when no other process runs from a copy of this disk.
-        group.raft().runtime_config().elect(false);
+        group.hold_elections(ElectionHold::CopyCheck, true);
+        if self.local_node.settings().controls_access() {
+            // `settings_check` gives the permit for each term.
+            group.set_serving_permit(ServingPermit::Never);
+        }
         group.run();
         // Dropping the set aborts the tasks.
         let mut tasks: JoinSet<()> = tasks.into_iter().chain([leadership]).collect();
@@ -157,11 +163,12 @@ impl NodeLifecycle {
     }
 
     /// Gives a new group its members and its table version, replaces dead leaders, and lets preferred nodes lead. Keeps the
-    /// addresses of the members and the age of the table up to date. Never ends.
+    /// addresses and settings of the members and the age of the table up to date. Never ends.
     async fn support_group(&self, group: &RaftGroup, reader: &TableReader, network: &Network) {
         tokio::join!(
             bootstrap::initialize_group(&self.local_node, group),
             finalize::finalize_new_cluster(&self.local_node, group),
+            settings_check::monitor(&self.local_node, group),
             failover::replace_dead_leaders(group, network),
             preferred_leader::give_way(&self.local_node, group),
             update_peer_addresses(group, self.local_node.peer_addresses()),

@@ -181,7 +181,14 @@ pub(super) async fn serve_grpc(
     let nodes_only = access.nodes_only();
     let raft = raft_server(services.group, services.storage);
     let region = &services.local_node.config().region;
-    let sessions = session_server(services.table, region, access, services.sessions_max);
+    let settings = services.local_node.settings().clone();
+    let sessions = session_server(
+        services.table,
+        region,
+        access,
+        settings,
+        services.sessions_max,
+    );
     let membership = membership_server(services.local_node);
     let served = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))

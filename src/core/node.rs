@@ -22,6 +22,8 @@ use super::membership::peer_client::PeerClient;
 pub use super::node_config::{Config, StartError};
 use super::node_config::{check_peers, check_plaintext, local_node_config};
 use super::raft::network::PeerChannels;
+use super::settings::known::KnownSettings;
+use super::settings::setting::OwnSettings;
 use super::storage::data_dir::Storage;
 use sidelock_config::limits;
 use sidelock_platform::clock::SharedClock;
@@ -72,9 +74,16 @@ impl CoreNode {
         let (table_sender, table) = watch::channel(None);
         let (reason_sender, stop_reason) = watch::channel(None);
         let shutdown_token = CancellationToken::new();
+        let own_settings = OwnSettings {
+            access_control: access_control.clone(),
+            history_records: config.history.records,
+            history_age: config.history.age,
+        };
+        let settings = KnownSettings::load(own_settings, storage.clone())?;
         let local_node = LocalNode::new(
             node_config,
             storage.clone(),
+            settings.clone(),
             group.clone(),
             PeerClient::new(peer_channels.clone()),
             clock.clone(),
@@ -87,6 +96,7 @@ impl CoreNode {
                 &metrics,
                 &storage,
                 &table,
+                settings,
                 access_control.credentials.clone(),
             ),
             shutdown_token: shutdown_token.clone(),

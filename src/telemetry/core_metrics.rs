@@ -19,6 +19,7 @@ pub struct CoreMetrics {
     gauges: BTreeMap<&'static str, PlainGauge>,
     claims: Family<ClaimStateLabels, IntegerGauge>,
     replica_lag: Family<NodeLabels, IntegerGauge>,
+    setting_differences: Family<SettingLabels, IntegerGauge>,
     operations: Family<KindLabels, Counter>,
     refusals: Family<CodeLabels, Counter>,
     counters: BTreeMap<&'static str, Counter>,
@@ -98,6 +99,11 @@ struct NodeLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct SettingLabels {
+    setting: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct KindLabels {
     kind: &'static str,
 }
@@ -116,6 +122,8 @@ pub struct CoreStats {
     pub claims_queued: u64,
     /// For each other node, the number of entries that it does not have yet. Only the leader knows.
     pub replica_lag: Vec<(u16, u64)>,
+    /// For each setting that the nodes must agree on, the number of nodes with another value.
+    pub setting_differences: Vec<(&'static str, u64)>,
     /// Seconds until the certificate expires, if there is one.
     pub certificate_seconds: Option<f64>,
 }
@@ -160,6 +168,8 @@ impl Default for CoreMetrics {
             counters,
             claims: registry.register("sidelock_core_claims", Family::default()),
             replica_lag: registry.register("sidelock_raft_replica_lag_entries", Family::default()),
+            setting_differences: registry
+                .register("sidelock_setting_differences", Family::default()),
             operations,
             refusals,
             sync: registry.seconds_histogram("sidelock_log_sync_seconds"),
@@ -240,6 +250,10 @@ impl CoreMetrics {
                 .set(count);
         }
         self.certificate.set(stats.certificate_seconds);
+        for &(setting, nodes) in &stats.setting_differences {
+            let labels = SettingLabels { setting };
+            self.setting_differences.get_or_create(&labels).set(nodes);
+        }
         self.replica_lag.clear();
         for (node, lag) in &stats.replica_lag {
             let labels = NodeLabels { node: *node };

@@ -88,6 +88,8 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_raft_replica_lag_entries", Gauge, &["node"], "Log entries that another node does not have yet; only on the leader"),
     metric(Core, "sidelock_raft_voters", Gauge, &[], "Voters in the cluster"),
     metric(Core, "sidelock_raft_learners", Gauge, &[], "Learners in the cluster"),
+    metric(Core, "sidelock_setting_differences", Gauge, &["setting"], "Other nodes that answer and have another value of a setting that all must agree on"),
+    metric(Core, "sidelock_may_lead", Gauge, &[], "1 if this node's settings let it become the leader, else 0"),
     metric(Core, "sidelock_elections", Counter, &[], "Times that this node followed a new leader"),
     metric(Core, "sidelock_log_syncs", Counter, &[], "Syncs of the log to disk"),
     metric(Core, "sidelock_log_sync_seconds", Histogram, &[], "Duration of a sync of the log to disk"),

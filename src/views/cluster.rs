@@ -1,5 +1,7 @@
 //! JSON of the nodes of a cluster. The command line reads it from older nodes too, so a new field must be optional.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -54,6 +56,10 @@ pub struct ClusterStatusBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub finalize_due: Option<bool>,
+    /// The keys of `settings` in which the members that answer differ. Absent if they agree.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub different_settings: Option<Vec<String>>,
     /// The voters and learners.
     pub members: Vec<MemberBody>,
 }
@@ -104,6 +110,14 @@ pub struct MemberBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub table_version_max: Option<u32>,
+    /// Its values of the settings that all nodes must agree on, by the name of the flag. A digest stands for a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub settings: Option<BTreeMap<String, String>>,
+    /// Why its settings do not let it become the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub cannot_lead: Option<String>,
 }
 
 /// A node with an empty data directory that has asked to join.

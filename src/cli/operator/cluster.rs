@@ -1,6 +1,7 @@
 //! `sidelock cluster`: shows and changes the nodes of the cluster. Only the leader makes changes. Other nodes redirect the
 //! request to it, and the client follows.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -34,7 +35,7 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show all nodes: the leader, how up to date each node is, and who waits to join
+    /// Show all nodes: the leader, how up to date each node is, whose settings differ, and who waits to join
     Status,
     /// Add a new node as a learner. Start the node with --join first
     Add {
@@ -154,7 +155,34 @@ fn print_table(status: &ClusterStatusBody) -> CommandResult {
     let headings = [
         "NODE", "ROLE", "STATE", "APPLIED", "LAG", "GRPC", "HTTP", "VERSION",
     ];
-    print::table(&headings, rows, "no known nodes")
+    print::table(&headings, rows, "no known nodes")?;
+    let different = status.different_settings.iter().flatten();
+    let differences = different.map(|setting| describe_difference(setting, members));
+    let obstacles = members.iter().filter_map(|member| {
+        let reason = member.cannot_lead.as_ref()?;
+        Some(format!("node {} cannot lead: {reason}", member.node))
+    });
+    for line in differences.chain(obstacles) {
+        print::line(&print::sanitize(&line))?;
+    }
+    Ok(exit::OK)
+}
+
+/// For example `--history-age differs: 1h at node 3; 24h at nodes 1, 2`.
+fn describe_difference(setting: &str, members: &[MemberBody]) -> String {
+    let mut nodes_by_value: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for member in members {
+        if let Some(value) = member.settings.as_ref().and_then(|it| it.get(setting)) {
+            let nodes = nodes_by_value.entry(value).or_default();
+            nodes.push(member.node.to_string());
+        }
+    }
+    let groups = nodes_by_value.iter().map(|(value, nodes)| {
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        format!("{value} at {noun} {}", nodes.join(", "))
+    });
+    let groups: Vec<String> = groups.collect();
+    format!("--{setting} differs: {}", groups.join("; "))
 }
 
 fn member_row(member: &MemberBody) -> Vec<String> {

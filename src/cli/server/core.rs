@@ -93,8 +93,8 @@ pub struct Args {
     prefer_leader: bool,
     #[command(flatten)]
     tls: TlsArgs,
-    /// Access rules, YAML, reloaded when the file changes. Without rules, every client with a certificate may take locks, but
-    /// none may break locks or change the cluster
+    /// Access rules, YAML, reloaded when the file changes. All nodes need the same. Without rules, every client with a
+    /// certificate may take locks, but none may break locks or change the cluster
     #[arg(long, value_name = "FILE", env = "SIDELOCK_RULES")]
     rules: Option<PathBuf>,
     /// Public keys for sidecar tokens, a JSON Web Key Set, reloaded when the file changes. Sidecars can then identify
@@ -120,6 +120,10 @@ pub struct Args {
         default_value = "sidelock"
     )]
     token_audience: String,
+    /// Stay ready without --token-issuer although the other nodes accept tokens. Use it to turn tokens off, one node after
+    /// the other
+    #[arg(long, env = "SIDELOCK_ALLOW_NO_TOKENS", value_parser = BoolishValueParser::new())]
+    allow_no_tokens: bool,
     /// How many history records the cluster keeps, up to 1000000. Use the same value on all nodes: that of the leader counts.
     /// Each node keeps them in memory
     #[arg(long, value_name = "N", env = "SIDELOCK_HISTORY_RECORDS", default_value_t = HISTORY_DEFAULT,
@@ -221,6 +225,7 @@ fn load_access(args: &Args) -> Result<AccessControl, Failure> {
         credentials,
         rules,
         jwt_verifier: load_token_keys(args)?,
+        allows_no_tokens: args.allow_no_tokens,
     })
 }
 
@@ -290,6 +295,26 @@ fn node_id_from_host(host: &str) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::settings::setting::Setting;
+
+    /// A new flag needs a decision: if the leader's value counts for the cluster, it is a [`Setting`].
+    #[test]
+    fn each_flag_is_compared_between_nodes_or_belongs_to_one() {
+        let of_one_node = "node-id data-dir grpc http join advertise region prefer-leader tls-cert tls-key \
+                           token-issuer-ca allow-no-tokens insecure-plaintext trace-url";
+        let of_a_new_cluster = "peers restore quarantine token-floor";
+        let known = [of_one_node, of_a_new_cluster].map(str::split_whitespace);
+        let mut known: Vec<&str> = known.into_iter().flatten().collect();
+        known.extend(Setting::ALL.map(Setting::name));
+        known.sort_unstable();
+        let command = <Args as clap::Args>::augment_args(clap::Command::new("core"));
+        let mut flags: Vec<&str> = command
+            .get_arguments()
+            .filter_map(clap::Arg::get_long)
+            .collect();
+        flags.sort_unstable();
+        assert_eq!(flags, known);
+    }
 
     #[test]
     fn node_ids_are_numbers_from_1_or_auto() {

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::context::{AdminContext, Server};
+use super::problem::unavailable;
 use crate::auth::access::Rights;
 use crate::auth::rules::Right;
 use sidelock_config::limits;
@@ -111,12 +112,18 @@ pub(super) fn check_origin(request: &Request) -> Result<(), Problem> {
 fn check_request(admin: &AdminContext, request: &Request) -> Result<(), Problem> {
     check_origin(request)?;
     let path = request.uri().path();
+    if PUBLIC_PATHS.contains(&path) {
+        return Ok(());
+    }
+    if let Some(obstacle) = admin.refusal() {
+        return Err(unavailable(ProblemCode::NotReady, obstacle));
+    }
     let caller = request.extensions().get::<ConnectionInfo>();
     // Handlers check changes and reads of locks, because they know the lock. Everything else shows the whole cluster, also
     // to HEAD requests, whose response has the length of the body.
     let is_about_locks = ["/v1/locks", "/v1/history", "/v1/fleet/clusters"].contains(&path)
         || path.starts_with("/v1/locks/");
-    if PUBLIC_PATHS.contains(&path) || is_about_locks || !request.method().is_safe() {
+    if is_about_locks || !request.method().is_safe() {
         return Ok(());
     }
     authorize_read(&admin.access_control.rights(caller), caller, "")

@@ -5,6 +5,7 @@ use futures::future::join_all;
 use crate::membership::local_node::LocalNode;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
+use crate::settings::setting::Setting;
 use sidelock_views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody};
 use sidelock_wire::v1::IdentifyReply;
 
@@ -70,6 +71,15 @@ async fn add_group(body: &mut ClusterStatusBody, local_node: &LocalNode, group: 
     body.applied = Some(own.applied);
     body.table_version = Some(table_version);
     body.finalize_due = Some(finalize_due);
+    body.different_settings = Some(different_settings(&reports)).filter(|it| !it.is_empty());
+}
+
+fn different_settings(reports: &[Option<IdentifyReply>]) -> Vec<String> {
+    let reports = reports.iter().flatten();
+    let nodes: Vec<_> = reports.filter_map(|it| it.settings.as_ref()).collect();
+    let differs = |setting: &Setting| nodes.windows(2).any(|it| setting.differs(it[0], it[1]));
+    let different = Setting::ALL.into_iter().filter(differs);
+    different.map(|it| it.name().to_owned()).collect()
 }
 
 /// `report` is `None` if the node does not answer.
@@ -101,5 +111,9 @@ fn member_body(
             .map(|it| it.region.clone())
             .filter(|region| !region.is_empty()),
         table_version_max: report.map(|it| it.table_version),
+        settings: report.and_then(|it| Some(it.settings.as_ref()?.values.clone())),
+        cannot_lead: report
+            .map(|it| it.cannot_lead.clone())
+            .filter(|reason| !reason.is_empty()),
     }
 }

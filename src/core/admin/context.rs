@@ -14,6 +14,7 @@ use crate::backup::replay::Replay;
 use crate::membership::local_node::LocalNode;
 use crate::raft::group::RaftGroup;
 use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
+use crate::settings::eligibility::Obstacle;
 use sidelock_table::command::Command;
 use sidelock_table::reply::Reply;
 use sidelock_views::fleet::directory::FleetDirectory;
@@ -91,6 +92,14 @@ impl AdminContext {
         let table = self.table()?;
         let id = table.group().cluster_id();
         Ok(table.reader().read(|it| FleetDirectory::new(it, id)))
+    }
+
+    /// Why this node answers only probes and scrapers.
+    pub(super) fn refusal(&self) -> Option<Obstacle> {
+        let obstacle = self.local_node.settings().obstacle()?;
+        let group = self.local_node.group();
+        let must_hand_over = group.is_some_and(|group| group.leads_without_permit());
+        (obstacle.stops_serving() || must_hand_over).then_some(obstacle)
     }
 
     /// The value of `sidelock_mode`.

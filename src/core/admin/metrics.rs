@@ -7,6 +7,7 @@ use crate::backup::last_success::RecoveryTask;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
+use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
 use sidelock_platform::clock::{BootClock, Clock, RawClock};
 use sidelock_telemetry::core_metrics::{CoreMetrics, CoreStats};
@@ -19,6 +20,7 @@ pub struct MetricsCollector {
     metrics: Arc<CoreMetrics>,
     storage: Storage,
     table: CurrentTable,
+    settings: KnownSettings,
     credentials: Option<Credentials>,
     clock_rate: Arc<Mutex<ClockRate>>,
 }
@@ -28,12 +30,14 @@ impl MetricsCollector {
         metrics: &Arc<CoreMetrics>,
         storage: &Storage,
         table: &CurrentTable,
+        settings: KnownSettings,
         credentials: Option<Credentials>,
     ) -> Self {
         Self {
             metrics: Arc::clone(metrics),
             storage: storage.clone(),
             table: table.clone(),
+            settings,
             credentials,
             clock_rate: Arc::default(),
         }
@@ -52,6 +56,10 @@ impl MetricsCollector {
         let mut set = |name, value| stats.gauges.push((name, value));
         set("sidelock_core_formed", flag(table.is_some()));
         set("sidelock_storage_failed", flag(self.has_failed_disk()));
+        set(
+            "sidelock_may_lead",
+            flag(self.settings.obstacle().is_none()),
+        );
         self.sample_clocks();
         let rate = self
             .clock_rate
@@ -93,6 +101,7 @@ impl MetricsCollector {
         }
         let credentials = self.credentials.as_ref();
         stats.certificate_seconds = credentials.and_then(Credentials::certificate_seconds_left);
+        stats.setting_differences = self.settings.difference_counts();
         self.metrics.set_stats(&stats);
         self.metrics.registry()
     }

@@ -40,7 +40,7 @@ async fn livez() -> Response {
 
 /// Check whether the node is ready
 ///
-/// A node is ready if it knows a leader and is not far behind it.
+/// A node is ready if it knows a leader, is not far behind it, and has the cluster's access rules and keys for tokens.
 #[utoipa::path(
     get, path = "/readyz", operation_id = "getReadiness", tag = "node",
     responses(
@@ -49,6 +49,9 @@ async fn livez() -> Response {
     ),
 )]
 async fn readyz(State(admin): AdminState) -> Result<Response, Problem> {
+    if let Some(obstacle) = admin.refusal() {
+        return Err(unavailable(ProblemCode::NotReady, obstacle));
+    }
     match find_obstacle(&admin) {
         None => Ok(json_response(OK, &HealthBody { status: "ready" })),
         Some(obstacle) => {

@@ -7,7 +7,7 @@ use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
 use super::issuer_keys::IssuerKeys;
-use super::jwt::JwtVerifier;
+use super::jwt::{JwtIssuer, JwtVerifier};
 use super::rules::{AccessRules, Right};
 use sidelock_config::watched_file::WatchedFile;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -23,6 +23,8 @@ pub struct AccessControl {
     pub rules: Option<Arc<WatchedFile<AccessRules>>>,
     /// Lets sidecars use a token instead of a certificate.
     pub jwt_verifier: Option<TokenKeys>,
+    /// Whether a missing `jwt_verifier` is on purpose, even if other nodes have one.
+    pub allows_no_tokens: bool,
 }
 
 /// The source of the keys that verify tokens.
@@ -30,6 +32,23 @@ pub struct AccessControl {
 pub enum TokenKeys {
     File(Arc<WatchedFile<JwtVerifier>>),
     Issuer(Arc<IssuerKeys>),
+}
+
+impl TokenKeys {
+    pub(crate) fn issuer(&self) -> JwtIssuer {
+        match self {
+            Self::File(file) => file.current().issuer().clone(),
+            Self::Issuer(keys) => keys.issuer().clone(),
+        }
+    }
+
+    /// False until the issuer has answered.
+    pub(crate) fn has_keys(&self) -> bool {
+        match self {
+            Self::File(_) => true,
+            Self::Issuer(keys) => keys.has_keys(),
+        }
+    }
 }
 
 impl AccessControl {

@@ -80,6 +80,14 @@ impl IssuerKeys {
         })
     }
 
+    pub(super) fn issuer(&self) -> &JwtIssuer {
+        &self.issuer
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        self.verifier.borrow().is_some()
+    }
+
     /// Waits briefly for new keys if the token's key is unknown. `None` if the issuer has never answered.
     pub(super) async fn verifier_for(&self, token: &str) -> Option<Arc<JwtVerifier>> {
         let mut updates = self.verifier.subscribe();

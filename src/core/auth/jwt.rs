@@ -51,6 +51,16 @@ impl JwtVerifier {
         Ok(Self { keys, issuer })
     }
 
+    pub(super) fn issuer(&self) -> &JwtIssuer {
+        &self.issuer
+    }
+
+    /// Each key in a form that does not depend on how the file was written.
+    pub(crate) fn canonical_keys(&self) -> impl Iterator<Item = String> {
+        let keys = self.keys.keys.iter();
+        keys.filter_map(|key| serde_json::to_string(key).ok())
+    }
+
     /// Whether the token names a key that is not in this set.
     pub(super) fn lacks_key_of(&self, token: &str) -> bool {
         let id = decode_header(token).ok().and_then(|header| header.kid);

@@ -1,10 +1,12 @@
 //! Access rules from a YAML file: which rights an identity has for which locks.
 
-use serde::Deserialize;
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
 
 use sidelock_config::yaml::Document;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Right {
     /// See locks, their holders, queues and history.
@@ -99,6 +101,16 @@ impl AccessRules {
                 .prefixes(identity, right)
                 .flatten()
                 .any(|all| all.iter().any(|it| it.starts_with(prefix)))
+    }
+
+    /// Each rule in a form that does not depend on how the file was written.
+    pub(crate) fn canonical_rules(&self) -> impl Iterator<Item = String> {
+        self.rules.iter().filter_map(|rule| {
+            let identities = BTreeSet::from_iter(&rule.identities);
+            let prefixes = BTreeSet::from_iter(&rule.prefixes);
+            let rights = BTreeSet::from_iter(&rule.may);
+            serde_json::to_string(&(identities, prefixes, rights)).ok()
+        })
     }
 
     /// The prefixes of each rule that gives the identity this right; `None` if names do not matter for it.

@@ -15,6 +15,9 @@ use super::peer_client::PeerCallError;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::MemberStatus;
 use crate::raft_types::{Member, TypeConfig};
+use crate::settings::eligibility::Obstacle;
+use crate::settings::setting::Setting;
+use sidelock_wire::v1::NodeSettings;
 
 /// Time to commit one change of the membership.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -200,18 +203,7 @@ impl MembershipManager {
     async fn transfer_to(&self, node_id: Option<u16>) -> Result<(), MembershipError> {
         let target = match node_id {
             Some(node_id) => self.find_member(node_id)?,
-            None => {
-                self.wait_for_alive(|alive| alive.len() > 1).await;
-                let alive = self.alive_nodes();
-                let others = MemberStatus::list(&self.group).into_iter().filter(|node| {
-                    node.is_voter
-                        && node.raft_id != self.group.raft_id()
-                        && alive.contains(&node.raft_id)
-                });
-                others
-                    .max_by_key(|node| node.match_index)
-                    .ok_or_else(|| MembershipError::Rejected("no other voter is running".into()))?
-            }
+            None => self.best_successor().await?,
         };
         if !target.is_voter {
             return Err(MembershipError::Rejected(format!(
@@ -231,6 +223,7 @@ impl MembershipManager {
                 "node {node_id} does not answer"
             )));
         }
+        self.check_may_lead(&target).await?;
         let mut leadership = self.group.leadership();
         let started = self
             .group
@@ -259,6 +252,55 @@ impl MembershipManager {
             Err(_elapsed) => Err(MembershipError::UnknownOutcome(
                 "no other node leads yet".into(),
             )),
+        }
+    }
+
+    /// The running voter with the most entries, of those whose settings let them lead.
+    async fn best_successor(&self) -> Result<MemberStatus, MembershipError> {
+        let mut voters = MemberStatus::list(&self.group);
+        voters.retain(|node| node.is_voter && node.raft_id != self.group.raft_id());
+        let settings = self.local_node.settings();
+        let may_lead = |node: &MemberStatus| settings.obstacle_of_voter(node.raft_id).is_none();
+        let best = |alive: &BTreeSet<u64>| {
+            let running = voters.iter().filter(|node| alive.contains(&node.raft_id));
+            running.max_by_key(|node| (may_lead(node), node.match_index))
+        };
+        self.wait_for_alive(|alive| best(alive).is_some_and(may_lead))
+            .await;
+        let best = best(&self.alive_nodes()).cloned();
+        best.ok_or_else(|| MembershipError::Rejected("no other voter is running".into()))
+    }
+
+    /// Asks the node anew, because it may have restarted with other settings since its last report.
+    async fn check_may_lead(&self, node: &MemberStatus) -> Result<(), MembershipError> {
+        let settings = self.local_node.settings();
+        if settings.controls_access()
+            && let Some(reply) = self.local_node.identify_member(node).await
+        {
+            settings.record_answer(node.raft_id, reply.settings);
+        }
+        match settings.obstacle_of_voter(node.raft_id) {
+            Some(obstacle) => Err(MembershipError::Rejected(format!(
+                "node {} cannot lead: {obstacle}",
+                node.member.node_id
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// A member gets the whole table, and serves cached reads by its own rules. Other settings may differ: they change
+    /// only with a restart, for which a rollout first needs the new node.
+    fn check_applicant(
+        &self,
+        node_id: u16,
+        settings: &NodeSettings,
+    ) -> Result<(), MembershipError> {
+        match self.local_node.settings().obstacle_for(settings) {
+            Some(Obstacle::Differs(settings)) if !settings.contains(&Setting::Rules) => Ok(()),
+            Some(obstacle) => Err(MembershipError::Rejected(format!(
+                "node {node_id} cannot join: {obstacle}"
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -293,10 +335,13 @@ impl MembershipManager {
         };
         let raft_id = member.raft_id();
         let client = self.local_node.peer_client();
-        let newest = client.identify(&member.grpc_address).await?.table_version;
+        let report = client.identify(&member.grpc_address).await?;
+        if let Some(settings) = &report.settings {
+            self.check_applicant(node_id, settings)?;
+        }
         let table = self.group.applied_table();
         let needed = table.read(|table, _| table.counters().table_version);
-        if newest < needed {
+        if report.table_version < needed {
             return Err(MembershipError::Rejected(format!(
                 "node {node_id} cannot apply table version {needed}, which this cluster has: start it with the version of Sidelock that the others have"
             )));

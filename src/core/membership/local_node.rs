@@ -13,6 +13,7 @@ use crate::raft::group::{CurrentGroup, RaftGroup};
 use crate::raft::peer_addresses::PeerAddresses;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::raft_types::{Member, Membership, split_raft_id};
+use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
 use crate::storage::disk_identity::{ClusterBinding, Departure, DiskIdentity};
 use crate::storage::state_machine::InitialState;
@@ -53,6 +54,7 @@ pub struct LocalNode(Arc<LocalNodeInner>);
 struct LocalNodeInner {
     config: LocalNodeConfig,
     storage: Storage,
+    settings: KnownSettings,
     group: CurrentGroup,
     /// A random number of this process. If another process answers with the same disk id, one of the two runs from a copy.
     process_nonce: u128,
@@ -71,6 +73,7 @@ impl LocalNode {
     pub fn new(
         config: LocalNodeConfig,
         storage: Storage,
+        settings: KnownSettings,
         group: CurrentGroup,
         peer_client: PeerClient,
         clock: SharedClock,
@@ -78,6 +81,7 @@ impl LocalNode {
         Self(Arc::new(LocalNodeInner {
             config,
             storage,
+            settings,
             group,
             process_nonce: rand::random(),
             clock,
@@ -97,6 +101,10 @@ impl LocalNode {
 
     pub fn storage(&self) -> &Storage {
         &self.0.storage
+    }
+
+    pub fn settings(&self) -> &KnownSettings {
+        &self.0.settings
     }
 
     /// The running Raft group, if this node takes part in a cluster.
@@ -156,6 +164,7 @@ impl LocalNode {
             .peers
             .iter()
             .map(|peer| format!("{}={}", peer.node_id, peer.address));
+        let obstacle = self.0.settings.obstacle();
         v1::IdentifyReply {
             node_id: u32::from(info.node_id),
             disk_id: info.disk_id.0.to_be_bytes().to_vec(),
@@ -173,6 +182,8 @@ impl LocalNode {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             region: self.0.config.region.clone(),
             prefers_leading: self.0.config.prefers_leading,
+            settings: Some(self.0.settings.own()),
+            cannot_lead: obstacle.map(|it| it.to_string()).unwrap_or_default(),
         }
     }
 
@@ -182,9 +193,19 @@ impl LocalNode {
         if own.raft_id == member.raft_id {
             return Some(own);
         }
-        let reply = self.0.peer_client.identify(&member.member.grpc_address);
-        let reply = reply.await.ok();
-        reply.filter(|reply| reply.raft_id == member.raft_id)
+        self.identify_peer(member.raft_id, &member.member).await
+    }
+
+    /// What another member reports about itself. `None` if the member does not answer.
+    pub(super) async fn identify_peer(
+        &self,
+        raft_id: u64,
+        member: &Member,
+    ) -> Option<v1::IdentifyReply> {
+        let moved = self.0.peer_addresses.get(raft_id);
+        let address = moved.as_deref().unwrap_or(&member.grpc_address);
+        let reply = self.0.peer_client.identify(address).await.ok();
+        reply.filter(|reply| reply.raft_id == raft_id)
     }
 
     /// This node as a member of its cluster. The incarnation is 0 before the node belongs to one.

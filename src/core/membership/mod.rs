@@ -11,3 +11,4 @@ pub mod peer_client;
 pub mod preferred_leader;
 pub mod self_check;
 pub mod service;
+pub mod settings_check;

@@ -51,7 +51,8 @@ async fn preferred_voter(node: &LocalNode, group: &RaftGroup) -> Option<u16> {
     let reports = voters.iter().zip(join_all(reports).await);
     let ready = reports.filter_map(|(member, report)| {
         let report = report?;
-        let is_ready = report.prefers_leading && report.applied + CATCH_UP_LAG_MAX >= committed;
+        let wants_to_lead = report.prefers_leading && report.cannot_lead.is_empty();
+        let is_ready = wants_to_lead && report.applied + CATCH_UP_LAG_MAX >= committed;
         is_ready.then_some((report.applied, member.member.node_id))
     });
     ready.max().map(|(_, node_id)| node_id)

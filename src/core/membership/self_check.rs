@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::bootstrap_plan::address_conflict;
 use super::local_node::LocalNode;
+use crate::raft::candidacy::ElectionHold;
 use crate::raft::group::RaftGroup;
 use crate::raft::leadership::Leadership;
 use crate::raft_codec::member_to_proto;
@@ -80,7 +81,7 @@ async fn check(node: &LocalNode, group: &RaftGroup, is_first: bool) -> Option<De
     if join_all(copies).await.contains(&true) {
         return Some(Departure::Copied);
     }
-    group.raft().runtime_config().elect(true);
+    group.hold_elections(ElectionHold::CopyCheck, false);
     if members.is_empty() {
         return None;
     }

@@ -36,14 +36,15 @@ struct Follower {
     own_id: u64,
     leader: Vote,
     last_log: Option<LogId>,
+    can_lead: bool,
     membership: Membership,
 }
 
 /// The answers of the voters, by Raft id.
 #[derive(Debug, Default)]
 struct Confirmations {
-    /// The last entry of each voter that suspects the leader.
-    suspecting: BTreeMap<u64, Option<LogId>>,
+    /// Each voter that suspects the leader: its last entry, and whether it stands for election.
+    suspecting: BTreeMap<u64, (Option<LogId>, bool)>,
     /// Whether a voter has answered that it does not.
     has_objection: bool,
 }
@@ -81,6 +82,7 @@ async fn check_leader(group: &RaftGroup, network: &impl FailoverNetwork, leader:
             ProbeOutcome::Refused => evidence.set_suspicion(Some(Suspicion {
                 leader,
                 last_log: follower.last_log,
+                can_lead: follower.can_lead,
             })),
         }
         let confirmations = follower.ask_voters(network).await;
@@ -105,11 +107,12 @@ async fn check_leader(group: &RaftGroup, network: &impl FailoverNetwork, leader:
 impl Follower {
     /// `None` if this node leads, knows no leader, does not vote, or has stopped.
     async fn read(group: &RaftGroup) -> Option<Self> {
-        let own_id = group.raft_id();
+        let (own_id, can_lead) = (group.raft_id(), group.stands_for_election());
         let follower = group.raft().with_raft_state(move |state| Self {
             own_id,
             leader: *state.vote_ref(),
             last_log: state.log_ids.last().copied(),
+            can_lead,
             membership: state.membership_state.effective().membership().clone(),
         });
         follower.await.ok().filter(|it| {
@@ -140,10 +143,15 @@ impl Follower {
             Some((id, timeout(CALL_TIMEOUT, call).await.ok()??))
         });
         let mut confirmations = Confirmations::default();
-        confirmations.suspecting.insert(self.own_id, self.last_log);
+        let own = (self.last_log, self.can_lead);
+        confirmations.suspecting.insert(self.own_id, own);
         for (id, reply) in join_all(calls).await.into_iter().flatten() {
             match parse_leader_down_reply(self.leader, &reply) {
-                Some(suspicion) => drop(confirmations.suspecting.insert(id, suspicion.last_log)),
+                Some(it) => drop(
+                    confirmations
+                        .suspecting
+                        .insert(id, (it.last_log, it.can_lead)),
+                ),
                 None => confirmations.has_objection = true,
             }
         }
@@ -160,7 +168,7 @@ impl Confirmations {
             return None;
         }
         let candidates = self.suspecting.iter();
-        let best = candidates.max_by_key(|(id, last_log)| (**last_log, Reverse(**id)));
+        let best = candidates.max_by_key(|(id, candidate)| (**candidate, Reverse(**id)));
         best.map(|(id, _)| *id)
     }
 }
@@ -171,11 +179,14 @@ mod tests {
 
     use super::*;
 
+    /// This voter does not stand for election.
+    const HELD_BACK: u64 = 0;
+
     /// Each suspecting voter has an id, and the term and index of its last entry.
     fn successor(suspecting: &[(u64, u64, u64)], voter_sets: &[&[u64]]) -> Option<u64> {
         let suspecting = suspecting.iter().map(|&(id, term, index)| {
             let leader_id = CommittedLeaderId::new(term);
-            (id, Some(LogId { leader_id, index }))
+            (id, (Some(LogId { leader_id, index }), id != HELD_BACK))
         });
         let confirmations = Confirmations {
             suspecting: suspecting.collect(),
@@ -191,6 +202,14 @@ mod tests {
         assert_eq!(successor(&[(2, 1, 7), (3, 1, 8)], three), Some(3));
         assert_eq!(successor(&[(2, 1, 9), (3, 2, 8)], three), Some(3));
         assert_eq!(successor(&[(2, 1, 8), (3, 1, 8)], three), Some(2));
+    }
+
+    #[test]
+    fn a_voter_that_may_not_lead_succeeds_only_with_a_longer_log() {
+        let three: &[&[u64]] = &[&[HELD_BACK, 1, 2]];
+        assert_eq!(successor(&[(HELD_BACK, 1, 8), (2, 1, 8)], three), Some(2));
+        let longer = successor(&[(HELD_BACK, 1, 9), (2, 1, 8)], three);
+        assert_eq!(longer, Some(HELD_BACK));
     }
 
     #[test]

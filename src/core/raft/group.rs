@@ -1,7 +1,7 @@
 //! The Raft group of this node: proposes log entries, confirms that this node leads, and stops.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -12,6 +12,7 @@ use openraft::{LinearizerOption, ReadPolicy, SnapshotPolicy};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
+use super::candidacy::{ElectionHold, ElectionHolds, ServingPermit};
 use super::leader_evidence::LeaderEvidence;
 use super::leadership::{Leadership, publish_leadership};
 use super::network::ReplicaId;
@@ -144,6 +145,8 @@ struct RaftGroupInner {
     leadership: watch::Receiver<Leadership>,
     leader_evidence: LeaderEvidence,
     read_confirmer: Mutex<ReadConfirmer>,
+    election_holds: std::sync::Mutex<ElectionHolds>,
+    serving_permit: watch::Sender<ServingPermit>,
 }
 
 impl RaftGroup {
@@ -176,7 +179,9 @@ impl RaftGroup {
         .await
         .map_err(|fatal| GroupError::Raft(Box::new(fatal)))?;
         let (sender, leadership) = watch::channel(Leadership::default());
-        let publisher = publish_leadership(raft.clone(), sender, timings.election_timeout_max);
+        let (serving_permit, permit) = watch::channel(ServingPermit::Always);
+        let lease = timings.election_timeout_max;
+        let publisher = publish_leadership(raft.clone(), sender, permit, lease);
         let group = Self(Arc::new(RaftGroupInner {
             replica_id,
             raft,
@@ -185,6 +190,8 @@ impl RaftGroup {
             leadership,
             leader_evidence: LeaderEvidence::default(),
             read_confirmer: Mutex::new(ReadConfirmer::new(network)),
+            election_holds: std::sync::Mutex::default(),
+            serving_permit,
         }));
         Ok((group, Box::pin(publisher)))
     }
@@ -192,6 +199,34 @@ impl RaftGroup {
     /// Starts to take part: from now on the node may vote, store entries and lead.
     pub fn run(&self) {
         self.0.raft.run();
+    }
+
+    /// The node starts elections only while no hold is set.
+    pub fn hold_elections(&self, hold: ElectionHold, is_held: bool) {
+        let holds = self.0.election_holds.lock();
+        let mut holds = holds.unwrap_or_else(PoisonError::into_inner);
+        match is_held {
+            true => holds.insert(hold),
+            false => holds.remove(&hold),
+        };
+        self.0.raft.runtime_config().elect(holds.is_empty());
+    }
+
+    pub fn stands_for_election(&self) -> bool {
+        let holds = self.0.election_holds.lock();
+        holds.unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
+    pub fn set_serving_permit(&self, permit: ServingPermit) {
+        let known = &self.0.serving_permit;
+        known.send_if_modified(|known| std::mem::replace(known, permit) != permit);
+    }
+
+    /// Whether this node has won an election, but may not serve.
+    pub fn leads_without_permit(&self) -> bool {
+        let metrics = self.0.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.state.is_leader() && !self.0.serving_permit.borrow().covers(metrics.current_term)
     }
 
     /// Proposes commands as one entry. Returns their replies, in order, once this node has applied the entry. If the future
@@ -215,6 +250,9 @@ impl RaftGroup {
     ) -> Result<Vec<Reply>, ProposeError> {
         if let Err(fatal) = &self.0.raft.metrics().borrow_watched().running_state {
             return Err(ProposeError::Stopped(fatal_reason(fatal)));
+        }
+        if self.leads_without_permit() {
+            return Err(ProposeError::NotLeader);
         }
         let count = commands.len();
         let _commit_span = span.child("raft.commit", None);

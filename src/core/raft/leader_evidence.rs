@@ -23,6 +23,8 @@ pub struct Suspicion {
     pub leader: Vote,
     /// The last entry of this node.
     pub last_log: Option<LogId>,
+    /// Whether this node stands for election.
+    pub can_lead: bool,
 }
 
 /// Counts as an open stream of appends until it is dropped.

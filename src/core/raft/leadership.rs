@@ -7,6 +7,7 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use super::candidacy::ServingPermit;
 use crate::raft_types::{Member, TypeConfig};
 use crate::storage::state_machine::StateMachine;
 
@@ -16,7 +17,7 @@ pub struct Leadership {
     pub leader: Option<(u64, Member)>,
     /// The current term.
     pub term: u64,
-    /// This node leads, has applied an entry of its term, and a quorum has answered it within its lease.
+    /// This node leads with a permit, has applied an entry of its term, and a quorum has answered it within its lease.
     pub serving: bool,
     /// For at least this time, this node has seen no sign of a quorum.
     pub quorum_silence: Duration,
@@ -48,6 +49,7 @@ impl Drop for ResetOnDrop<'_> {
 pub(super) async fn publish_leadership(
     raft: openraft::Raft<TypeConfig, StateMachine>,
     sender: watch::Sender<Leadership>,
+    mut permit: watch::Receiver<ServingPermit>,
     lease: Duration,
 ) {
     let _reset = ResetOnDrop(&sender);
@@ -69,8 +71,9 @@ pub(super) async fn publish_leadership(
             .filter(|_| last_contact != loaded)
             .map(|at| at.elapsed());
         let server_now = server.borrow_watched().clone();
-        let now =
+        let mut now =
             leadership_from_metrics(&server_now, &metrics.borrow_watched(), lease, contact_age);
+        now.serving &= permit.borrow_and_update().covers(now.term);
         let is_new_leader = server_now.state == ServerState::Leader && !now.serving;
         publish_change(&sender, now);
         tokio::select! {
@@ -84,6 +87,7 @@ pub(super) async fn publish_leadership(
                 Ok(()) => continue,
                 Err(_) => break,
             },
+            Ok(()) = permit.changed() => {}
             _ = probe.tick() => {}
         }
         match last_vote_change().await {

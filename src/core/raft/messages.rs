@@ -198,6 +198,7 @@ pub fn leader_down_reply(suspicion: Option<Suspicion>) -> v1::LeaderDownReply {
     v1::LeaderDownReply {
         confirmed: suspicion.is_some(),
         last_log: suspicion.and_then(|it| it.last_log.as_ref().map(log_id_to_proto)),
+        cannot_lead: suspicion.is_some_and(|it| !it.can_lead),
     }
 }
 
@@ -206,6 +207,7 @@ pub fn parse_leader_down_reply(leader: Vote, reply: &v1::LeaderDownReply) -> Opt
     reply.confirmed.then(|| Suspicion {
         leader,
         last_log: reply.last_log.as_ref().map(log_id_from_proto),
+        can_lead: !reply.cannot_lead,
     })
 }
 

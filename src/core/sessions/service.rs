@@ -3,13 +3,15 @@
 
 use std::sync::Arc;
 
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, StreamExt};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::replicated_table::CurrentTable;
 use super::sidecar_stream::{ConnectedSidecar, SidecarStream};
 use crate::auth::access::AccessControl;
+use crate::settings::eligibility::Obstacle;
+use crate::settings::known::KnownSettings;
 use sidelock_wire::v1::cluster_server::{Cluster, ClusterServer};
 use sidelock_wire::{FRAME_BYTES_MAX, v1};
 
@@ -18,12 +20,14 @@ pub fn session_server(
     table: CurrentTable,
     region: &str,
     access_control: AccessControl,
+    settings: KnownSettings,
     sessions_max: usize,
 ) -> ClusterServer<SessionService> {
     let service = SessionService {
         table,
         region: region.into(),
         access_control,
+        settings,
         session_permits: Arc::new(Semaphore::new(sessions_max)),
     };
     ClusterServer::new(service)
@@ -35,6 +39,7 @@ pub struct SessionService {
     table: CurrentTable,
     region: Arc<str>,
     access_control: AccessControl,
+    settings: KnownSettings,
     /// One permit for each stream, so that some connections remain for the other nodes.
     session_permits: Arc<Semaphore>,
 }
@@ -50,6 +55,9 @@ impl Cluster for SessionService {
         let table = self.table.borrow().clone();
         let table =
             table.ok_or_else(|| Status::unavailable("this node belongs to no cluster yet"))?;
+        if let Some(obstacle) = self.settings.obstacle().filter(Obstacle::stops_serving) {
+            return Err(Status::unavailable(obstacle.to_string()));
+        }
         let (caller, headers) = (request.extensions().get(), request.metadata());
         let rights = self.access_control.authenticate(caller, headers).await?;
         let credentials = self.access_control.credentials.clone();
@@ -65,6 +73,8 @@ impl Cluster for SessionService {
             permit: Some(Arc::new(permit)),
         };
         let stream = SidecarStream::new(table, sidecar, request.into_inner());
-        Ok(Response::new(stream.frames()))
+        let settings = self.settings.clone();
+        let stopped = async move { settings.serving_stopped().await };
+        Ok(Response::new(stream.frames().take_until(stopped).boxed()))
     }
 }

@@ -10,15 +10,18 @@ use tokio::sync::watch;
 use super::disk_identity::{self, DiskIdentity};
 use super::error::StorageError;
 use super::fsync::{DurableWriter, MetricsSlot, SyncThread};
+use super::keys;
 use super::log_store::LogStore;
 use super::migration;
 use super::open_disk::OpenDisk;
 use super::rocksdb_engine::RocksDbEngine;
 use super::snapshot_file::{IncomingSnapshot, SnapshotDir};
 use super::state_machine::{self, AppliedTable, InitialState, StateMachine};
+use super::stored_messages::{put_message, read_message};
 use crate::raft_types::Membership;
-use sidelock_platform::storage_engine::{Engine, SnapshotJob, Syncer};
+use sidelock_platform::storage_engine::{Engine, Keyspace, SnapshotJob, Syncer, WriteBatch};
 use sidelock_telemetry::core_metrics::CoreMetrics;
+use sidelock_wire::disk::VoterSettings;
 
 /// An open data directory. It stays locked against other processes until the last clone, log store and state machine
 /// are dropped.
@@ -169,6 +172,26 @@ impl Storage {
         writer.wait_until_durable().await?;
         self.identity.send_replace(identity);
         Ok(())
+    }
+
+    /// Empty if none were stored.
+    ///
+    /// # Errors
+    /// If they are damaged.
+    pub fn voter_settings(&self) -> Result<VoterSettings, StorageError> {
+        let (key, what) = (keys::voter_settings(), self.disk.describe("settings"));
+        let stored = read_message(self.disk.engine(), Keyspace::Meta, &key, &what)?;
+        Ok(stored.unwrap_or_default())
+    }
+
+    /// The settings become durable with the next log entry or vote.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn set_voter_settings(&self, settings: &VoterSettings) -> io::Result<()> {
+        let mut batch = WriteBatch::default();
+        put_message(&mut batch, Keyspace::Meta, keys::voter_settings(), settings);
+        self.disk.writer.write(&batch)
     }
 
     /// Runs a job in a thread of its own, with a fixed view of the stored data.

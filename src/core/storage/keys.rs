@@ -8,6 +8,7 @@
 //! | meta | 0, 3 | sidelock.v1.LogId: last purged entry | permanent, overwritten |
 //! | meta | 0xffffffff, 1 | Identity | permanent, overwritten |
 //! | meta | 0xffffffff, 2 | MigrationMark | permanent, overwritten |
+//! | meta | 0xffffffff, 3 | VoterSettings | permanent, overwritten |
 //! | state | 0, 0 | Applied | permanent, overwritten by each write of state |
 //! | state | 0, 1 | Counters | as in the lock table |
 //! | state | 0, 2, session | Session | as in the lock table |
@@ -73,6 +74,11 @@ pub fn identity() -> Vec<u8> {
 /// The progress of the migration from the first format.
 pub(super) fn migration() -> Vec<u8> {
     [&NODE_PREFIX.to_be_bytes()[..], &[2]].concat()
+}
+
+/// The last known settings of the voters.
+pub(super) fn voter_settings() -> Vec<u8> {
+    [&NODE_PREFIX.to_be_bytes()[..], &[3]].concat()
 }
 
 /// A log entry.

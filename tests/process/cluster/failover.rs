@@ -112,3 +112,31 @@ async fn restarting_proxies_cause_no_early_election() {
     replicating_leader(&proxied.cluster, 3).await;
     assert_eq!(count_in_logs(&proxied.cluster, 3, EARLY_ELECTION), 0);
 }
+
+/// Without pre-votes, the follower would raise its term at each timeout, and depose the leader when it returns.
+#[tokio::test]
+async fn a_follower_that_hears_no_leader_does_not_raise_the_term() {
+    let mut proxied = ProxiedCluster::start().await;
+    let follower = replicating_leader(&proxied.cluster, 3).await % 3 + 1;
+    proxied.stop_proxy(follower).await;
+    let cluster = &proxied.cluster;
+    // The node says so only after its first election timeout.
+    cluster.not_ready(follower, "nobody answers there").await;
+    let term = async |node| cluster.status(node).await?["term"].as_u64();
+    let own = term(follower).await.expect("a term");
+    assert!(Some(own) <= term(cluster.leader().await).await);
+}
+
+/// It may have lost the end of its log, and must not write other entries with the same term and index.
+#[tokio::test]
+async fn a_restarted_leader_leads_only_in_a_new_term() {
+    let mut cluster = TestCluster::new(1);
+    let mut terms = Vec::new();
+    for _ in 0..2 {
+        cluster.start_founders(1);
+        cluster.leader().await;
+        terms.push(cluster.status(1).await.and_then(|it| it["term"].as_u64()));
+        cluster.kill(1);
+    }
+    assert!(terms[0].is_some() && terms[0] < terms[1], "{terms:?}");
+}

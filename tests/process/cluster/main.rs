@@ -3,6 +3,7 @@
 mod backup;
 mod backup_files;
 mod claim_ids;
+mod deposed_leader;
 mod failover;
 mod forming;
 mod http_api;
@@ -11,6 +12,7 @@ mod membership;
 mod operator;
 mod policies;
 mod presence;
+mod relay;
 mod restores;
 use sidelock_testkit::cluster::processor;
 mod rolling;

@@ -1,5 +1,6 @@
 //! Starts a cluster and sidecars with certificates, as processes.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -125,51 +126,34 @@ fn replace(path: &Path, text: &str) {
     fs::rename(&new, path).expect("renamed");
 }
 
-/// Three nodes with certificates, and their sidecars.
+/// Three nodes with certificates, room for a fourth, and their sidecars.
 pub struct Cluster {
     pub certificates: Certificates,
-    /// The nodes first, in their order.
-    children: Vec<Child>,
-    args: Vec<Vec<String>>,
-    grpc: Vec<u16>,
-    http: Vec<u16>,
+    /// The running nodes, by node id.
+    nodes: BTreeMap<usize, Child>,
+    /// The further flags with which the nodes were started first.
+    node_flags: Vec<String>,
+    sidecars: Vec<Child>,
+    grpc: [u16; 4],
+    http: [u16; 4],
     plain: reqwest::Client,
 }
 
 impl Cluster {
-    /// Starts the nodes and waits for a leader.
+    /// Starts the nodes and waits for a leader. In their flags, `{node}` stands for the node id.
     pub async fn start(certificates: Certificates, more: &[&str]) -> Self {
+        let node_flags: Vec<String> = more.iter().map(|more| (*more).to_owned()).collect();
         let mut cluster = Self {
             certificates,
-            children: Vec::new(),
-            args: Vec::new(),
-            grpc: (0..3).map(|_| free_port()).collect(),
-            http: (0..3).map(|_| free_port()).collect(),
+            nodes: BTreeMap::new(),
+            node_flags: node_flags.clone(),
+            sidecars: Vec::new(),
+            grpc: [(); 4].map(|()| free_port()),
+            http: [(); 4].map(|()| free_port()),
             plain: plain(),
         };
         for node in 1..=3 {
-            let peers: Vec<String> = (1..=3)
-                .map(|peer| format!("{peer}=127.0.0.1:{}", cluster.grpc[peer - 1]))
-                .collect();
-            let mut args = vec!["core".to_owned(), "--node-id".to_owned(), node.to_string()];
-            for (flag, value) in [
-                ("--grpc", format!("127.0.0.1:{}", cluster.grpc[node - 1])),
-                ("--http", format!("127.0.0.1:{}", cluster.http[node - 1])),
-                ("--peers", peers.join(",")),
-                (
-                    "--data-dir",
-                    cluster
-                        .certificates
-                        .path(&format!("data{node}"))
-                        .display()
-                        .to_string(),
-                ),
-            ] {
-                args.extend([flag.to_owned(), value]);
-            }
-            args.extend(cluster.certificates.flags("core"));
-            args.extend(more.iter().map(|more| (*more).to_owned()));
-            cluster.spawn(&args);
+            cluster.start_node(node, &node_flags);
         }
         let nobody = cluster.certificates.credentials(None);
         for node in 1..=3 {
@@ -183,8 +167,60 @@ impl Cluster {
         cluster
     }
 
+    /// Starts a node that does not run. Node 4 asks to join.
+    pub fn start_node(&mut self, node: usize, more: &[String]) {
+        let peers: Vec<String> = (1..=3)
+            .map(|peer| format!("{peer}={}", self.grpc(peer)))
+            .collect();
+        let data_dir = self.certificates.path(&format!("data{node}"));
+        let mut args = vec!["core".to_owned(), "--node-id".to_owned(), node.to_string()];
+        for (flag, value) in [
+            ("--grpc", self.grpc(node)),
+            ("--http", format!("127.0.0.1:{}", self.http[node - 1])),
+            ("--data-dir", data_dir.display().to_string()),
+            match node {
+                4 => ("--join", self.grpc(1)),
+                _ => ("--peers", peers.join(",")),
+            },
+        ] {
+            args.extend([flag.to_owned(), value]);
+        }
+        args.extend(self.certificates.flags("core"));
+        args.extend(
+            more.iter()
+                .map(|it| it.replace("{node}", &node.to_string())),
+        );
+        let child = self.start_process(&format!("node-{node}"), &args);
+        assert!(self.nodes.insert(node, child).is_none(), "node {node} runs");
+    }
+
+    /// Kills a node.
+    pub fn stop_node(&mut self, node: usize) {
+        end(&mut self.nodes.remove(&node).expect("the node runs"));
+    }
+
+    /// Waits for a leader that serves.
+    pub async fn leader(&self) -> usize {
+        self.leader_seen_with(&self.certificates.credentials(None))
+            .await
+    }
+
+    async fn leader_seen_with(&self, probe: &Credentials) -> usize {
+        until("a leader", async || {
+            for node in self.nodes.keys() {
+                let url = self.operator(*node, "/metrics");
+                let metrics = send_to_node(probe, Method::GET, &url, None).await;
+                if metrics.is_some_and(|(_, text)| text.contains("sidelock_raft_serving 1\n")) {
+                    return Some(*node);
+                }
+            }
+            None
+        })
+        .await
+    }
+
     pub fn cores(&self) -> String {
-        let cores = self.grpc.iter().map(|port| format!("127.0.0.1:{port}"));
+        let cores = (1..=3).map(|node| self.grpc(node));
         cores.collect::<Vec<_>>().join(",")
     }
 
@@ -204,7 +240,8 @@ impl Cluster {
             .map(str::to_owned)
             .into();
         args.extend_from_slice(flags);
-        self.spawn(&args);
+        let name = format!("sidecar-{}", self.sidecars.len());
+        self.sidecars.push(self.start_process(&name, &args));
         let url = format!("http://{http}");
         until("a sidecar", async || {
             self.plain.get(format!("{url}/livez")).send().await.ok()
@@ -255,43 +292,21 @@ impl Cluster {
         let probe = self
             .certificates
             .credentials_trusting("watcher", "next-ca.pem");
-        let leader = until("a leader", async || {
-            for node in 1..=3 {
-                let url = self.operator(node, "/metrics");
-                let (_, metrics) = send_to_node(&probe, Method::GET, &url, None).await?;
-                if metrics.contains("sidelock_raft_serving 1\n") {
-                    return Some(node);
-                }
-            }
-            None
-        })
-        .await;
-        let child = &mut self.children[leader - 1];
-        child.kill().expect("the process is ours");
-        child.wait().expect("the process is ours");
-        let args = self.args[leader - 1].clone();
-        self.children[leader - 1] = self.start_process(leader - 1, &args);
+        let leader = self.leader_seen_with(&probe).await;
+        self.stop_node(leader);
+        self.start_node(leader, &self.node_flags.clone());
     }
 
-    /// Kills the process that was started last.
+    /// Kills the sidecar that was started last.
     pub fn end_last(&mut self) {
-        self.args.pop();
-        let mut child = self.children.pop().expect("one was started");
-        child.kill().expect("the process is ours");
-        child.wait().expect("the process is ours");
+        end(&mut self.sidecars.pop().expect("one was started"));
     }
 
-    fn spawn(&mut self, args: &[String]) {
-        let child = self.start_process(self.children.len(), args);
-        self.children.push(child);
-        self.args.push(args.to_vec());
-    }
-
-    fn start_process(&self, number: usize, args: &[String]) -> Child {
+    fn start_process(&self, name: &str, args: &[String]) -> Child {
         let log = fs::File::options()
             .create(true)
             .append(true)
-            .open(self.certificates.path(&format!("{number}.log")))
+            .open(self.certificates.path(&format!("{name}.log")))
             .expect("a log");
         Command::new(env!("CARGO_BIN_EXE_sidelock"))
             .args(args)
@@ -303,22 +318,26 @@ impl Cluster {
     }
 }
 
+/// The process may have ended by itself.
+fn end(child: &mut Child) {
+    child.kill().ok();
+    child.wait().ok();
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for child in &mut self.children {
-            // It may have ended by itself.
-            child.kill().ok();
-            child.wait().ok();
-        }
-        for number in 0..self.children.len() {
-            panics::none_in(&self.certificates.path(&format!("{number}.log")));
-        }
-        if std::thread::panicking() {
-            for number in 0..self.children.len() {
-                let log = fs::read_to_string(self.certificates.path(&format!("{number}.log")));
-                let log = log.unwrap_or_default();
-                let lines: Vec<&str> = log.lines().rev().take(8).collect();
-                eprintln!("-- process {number}\n{}", lines.join("\n"));
+        self.nodes
+            .values_mut()
+            .chain(&mut self.sidecars)
+            .for_each(end);
+        let files = fs::read_dir(&self.certificates.dir).expect("the folder exists");
+        let files = files.filter_map(|file| Some(file.ok()?.path()));
+        for log in files.filter(|path| path.extension().is_some_and(|it| it == "log")) {
+            panics::none_in(&log);
+            if std::thread::panicking() {
+                let text = fs::read_to_string(&log).unwrap_or_default();
+                let lines: Vec<&str> = text.lines().rev().take(8).collect();
+                eprintln!("-- {}\n{}", log.display(), lines.join("\n"));
             }
         }
     }

@@ -8,4 +8,5 @@ mod operators;
 mod reach;
 mod rotation;
 mod rules;
+mod settings;
 mod tokens;

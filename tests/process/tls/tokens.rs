@@ -8,7 +8,7 @@ use sidelock::platform::clock;
 
 use crate::cluster::{Certificates, Cluster, until};
 
-const ISSUER: &str = "https://kubernetes.default.svc";
+pub const ISSUER: &str = "https://kubernetes.default.svc";
 const POD: &str = "system:serviceaccount:shop:till";
 
 /// Signs tokens like a Kubernetes API server.

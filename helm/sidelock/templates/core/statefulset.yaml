@@ -117,6 +117,11 @@ spec:
                   name: {{ include "sidelock.tokensConfigMap" . }}
                   key: issuer
             {{- end }}
+            {{- if and .Values.tls.enabled (not .Values.tokens.enabled) }}
+            # Without it, a rollout that turns tokens off would stop at its first node.
+            - name: SIDELOCK_ALLOW_NO_TOKENS
+              value: "true"
+            {{- end }}
             {{- with $core.log }}
             - name: SIDELOCK_LOG
               value: {{ . | quote }}

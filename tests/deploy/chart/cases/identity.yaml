@@ -38,6 +38,7 @@
 - {name: keys from the values, values: {tokens: {source: values, issuer: 'https://a', jwks: '{}'}}, of: ConfigMap/sidelock-tokens, at: data, is: {issuer: 'https://a', jwks.json: '{}'}}
 - {name: keys from your config map, values: {tokens: {source: configMap, configMap: mine}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.volumes[name=tokens].configMap.name', is: mine}
 - {name: no tokens in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', lacks: --token-audience=sidelock}
+- {name: a rollout can turn tokens off, values: {tokens: {enabled: false}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].env[name=SIDELOCK_ALLOW_NO_TOKENS].value', is: 'true'}
 - {name: tokens need TLS, values: {tls: {enabled: false}}, refused: tokens.enabled needs tls.enabled}
 - {name: keys from Kubernetes need the keeper, values: {keeper: {enabled: false}}, refused: needs keeper.enabled}
 - {name: keys from the values need an issuer, values: {tokens: {source: values, jwks: '{}'}}, refused: tokens.issuer is required}

@@ -1,0 +1,5 @@
+//! The settings that all nodes of a cluster must agree on, and which nodes may lead while they differ.
+
+pub mod eligibility;
+pub mod known;
+pub mod setting;

@@ -1,0 +1,151 @@
+//! Lists the settings that all nodes must agree on, and describes this node's values for the others.
+
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+
+use crate::auth::access::{AccessControl, TokenKeys};
+use sidelock_config::duration;
+use sidelock_tls::credentials::Credentials;
+use sidelock_tls::pem;
+use sidelock_wire::v1::NodeSettings;
+
+/// The value of a setting that the node does not have.
+const NONE: &str = "none";
+
+/// A setting of which the leader's value counts for the whole cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Setting {
+    Rules,
+    Authorities,
+    TokenIssuer,
+    TokenAudience,
+    TokenKeys,
+    HistoryRecords,
+    HistoryAge,
+}
+
+impl Setting {
+    pub const ALL: [Self; 7] = [
+        Self::Rules,
+        Self::Authorities,
+        Self::TokenIssuer,
+        Self::TokenAudience,
+        Self::TokenKeys,
+        Self::HistoryRecords,
+        Self::HistoryAge,
+    ];
+
+    /// The flag of `sidelock core`, without its dashes. Messages between nodes, the API and metrics use this name too.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Rules => "rules",
+            Self::Authorities => "tls-ca",
+            Self::TokenIssuer => "token-issuer",
+            Self::TokenAudience => "token-audience",
+            Self::TokenKeys => "token-jwks",
+            Self::HistoryRecords => "history-records",
+            Self::HistoryAge => "history-age",
+        }
+    }
+
+    /// Whether the setting decides who may do what.
+    pub fn controls_access(self) -> bool {
+        !matches!(self, Self::HistoryRecords | Self::HistoryAge)
+    }
+
+    pub fn is_set_in(self, settings: &NodeSettings) -> bool {
+        self.value_in(settings) != NONE
+    }
+
+    pub fn differs(self, one: &NodeSettings, other: &NodeSettings) -> bool {
+        self.value_in(one) != self.value_in(other)
+    }
+
+    fn value_in(self, settings: &NodeSettings) -> &str {
+        let value = settings.values.get(self.name());
+        value.map_or(NONE, String::as_str)
+    }
+}
+
+/// The source of this node's values. Those from files change while the node runs.
+#[derive(Debug, Clone)]
+pub struct OwnSettings {
+    pub access_control: AccessControl,
+    pub history_records: u32,
+    pub history_age: Duration,
+}
+
+impl OwnSettings {
+    /// The present values, without `rules_in_force`, which depends on the other nodes.
+    pub(super) fn describe(&self) -> NodeSettings {
+        let values = Setting::ALL.into_iter().map(|setting| {
+            let value = self.value(setting).unwrap_or_else(|| NONE.to_owned());
+            (setting.name().to_owned(), value)
+        });
+        let keys = self.access_control.jwt_verifier.as_ref();
+        NodeSettings {
+            values: values.collect(),
+            has_token_keys: keys.is_some_and(TokenKeys::has_keys),
+            allows_no_tokens: self.access_control.allows_no_tokens,
+            rules_in_force: false,
+        }
+    }
+
+    fn value(&self, setting: Setting) -> Option<String> {
+        let access = &self.access_control;
+        let keys = access.jwt_verifier.as_ref();
+        Some(match setting {
+            Setting::Rules => digest(access.rules.as_ref()?.current().canonical_rules()),
+            Setting::Authorities => authorities_digest(access.credentials.as_ref()?),
+            Setting::TokenIssuer => keys?.issuer().issuer,
+            Setting::TokenAudience => keys?.issuer().audience,
+            Setting::TokenKeys => match keys? {
+                TokenKeys::File(file) => digest(file.current().canonical_keys()),
+                // Each node fetches the issuer's keys at a time of its own.
+                TokenKeys::Issuer(_) => return None,
+            },
+            Setting::HistoryRecords => self.history_records.to_string(),
+            Setting::HistoryAge => duration::exact(self.history_age),
+        })
+    }
+}
+
+fn authorities_digest(credentials: &Credentials) -> String {
+    let authorities = pem::parse_certificates(&credentials.trust_bundle());
+    digest(authorities.unwrap_or_default())
+}
+
+/// Stands for the content of a file. The order of the items and repeated items do not count.
+fn digest(items: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+    let mut hashes: Vec<_> = items.into_iter().map(Sha256::digest).collect();
+    hashes.sort();
+    hashes.dedup();
+    let hex = format!("{:x}", Sha256::digest(hashes.concat()));
+    format!("digest {}", &hex[..16])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::rules::AccessRules;
+
+    fn rules_digest(text: &str) -> String {
+        let rules = AccessRules::parse(text.as_bytes()).unwrap();
+        digest(rules.canonical_rules())
+    }
+
+    #[test]
+    fn only_the_meaning_of_a_rules_file_counts() {
+        let shop = "{identities: [a, b], prefixes: [shop/], may: [read, claim]}";
+        let ops = "{identities: [ops], may: [admin]}";
+        let original = rules_digest(&format!("rules: [{shop}, {ops}]"));
+        let reordered = "{may: [claim, read], prefixes: ['shop/'], identities: [b, a]}";
+        let saved_again = format!("# ours\r\nrules:\r\n  - {ops}\r\n  - {reordered}\r\n");
+        assert_eq!(rules_digest(&saved_again), original);
+        for (from, to) in [("shop/", "shop"), (", claim", ""), ("a, b", "'a, b'")] {
+            let changed = format!("rules: [{}, {ops}]", shop.replace(from, to));
+            assert_ne!(rules_digest(&changed), original, "{changed}");
+        }
+    }
+}

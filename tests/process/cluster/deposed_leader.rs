@@ -1,0 +1,319 @@
+//! A leader is replaced while the last replies of its followers are on their way. They reach it after a read has begun, and
+//! must not confirm that read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+use sidelock::core::node::{Config, CoreNode};
+use sidelock::core::raft::group::RaftTimings;
+use sidelock::platform::clock::BootClock;
+use sidelock_testkit::cluster::http;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::ports::free_port;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::relay::{Phase, Relay};
+use crate::test_cluster::until;
+
+const FIRST: &str = "first-holder-0123456789abcdef";
+const SECOND: &str = "second-holder-0123456789abcdef";
+/// The old leader gives up on delayed replies after this time.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// A busy machine can take longer than that to replace the leader. Such an attempt proves nothing, and is repeated.
+const ATTEMPTS: usize = 10;
+
+#[derive(Debug, Clone, Copy)]
+enum Server {
+    Node,
+    Sidecar,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Request {
+    Verify(Server),
+    Lock(Server),
+    List(Server),
+    DurableClaim,
+    DurableRenewal,
+    RedisKey,
+}
+
+/// Node 1 leads.
+struct Scene {
+    nodes: Vec<CoreNode>,
+    relays: Vec<Relay>,
+    /// Reaches all nodes directly.
+    app: Pod,
+    /// Reaches only node 1 directly.
+    old_sidecar: Pod,
+    redis: String,
+    first_token: Value,
+    _dir: tempfile::TempDir,
+}
+
+/// Node 1 has a long lease. The others elect only if they ignore theirs, as decision 16 has them do.
+fn timings(node_id: u16) -> RaftTimings {
+    let seconds = if node_id == 1 { 4 } else { 3_600 };
+    RaftTimings {
+        election_timeout_min: Duration::from_secs(seconds - 1),
+        election_timeout_max: Duration::from_secs(seconds),
+        ..RaftTimings::default()
+    }
+}
+
+impl Scene {
+    async fn start() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let direct = [(); 3].map(|()| ([127, 0, 0, 1], free_port()).into());
+        let mut relays = Vec::new();
+        for (node_id, address) in (1..).zip(direct) {
+            relays.push(Relay::to(node_id, address).await);
+        }
+        let addresses = relays.iter().map(|relay| relay.address.to_string());
+        let peers: Vec<_> = (1..).zip(addresses).collect();
+        let mut nodes = Vec::new();
+        for (node_id, grpc_listen) in (1..).zip(direct) {
+            let config = Config {
+                node_id,
+                grpc_listen,
+                peers: peers.clone(),
+                single_node: false,
+                timings: timings(node_id),
+                ..Config::single_node(dir.path().join(node_id.to_string()))
+            };
+            let node = CoreNode::start(config, Arc::new(BootClock)).await;
+            nodes.push(node.expect("starts"));
+        }
+        let (cores, redis) = (
+            direct.map(|it| it.to_string()),
+            format!("127.0.0.1:{}", free_port()),
+        );
+        let app = Pod::start(&cores.join(","), &[]).await;
+        let old_sidecar = Pod::start(&cores[0], &["--redis", &redis]).await;
+        let first = json!({"lock": "orders", "durable": true, "ttl_ms": 60_000, "wait_ms": 10_000});
+        let first = app.put(FIRST, first).await;
+        assert_eq!(first.status, 201, "{first:?}");
+        Self {
+            nodes,
+            relays,
+            app,
+            old_sidecar,
+            redis,
+            first_token: first.body["token"].clone(),
+            _dir: dir,
+        }
+    }
+
+    async fn metric(&self, node_id: usize, name: &str) -> Option<u64> {
+        let url = format!("http://{}/metrics", self.nodes[node_id - 1].http_addr());
+        let text = http::client()
+            .get(url)
+            .send()
+            .await
+            .ok()?
+            .text()
+            .await
+            .ok()?;
+        let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+        value.trim().parse().ok()
+    }
+
+    /// `None` if the metric does not exceed `floor` in time.
+    async fn wait_until_above(&self, node_id: usize, name: &str, floor: u64) -> Option<()> {
+        let is_above = async || self.metric(node_id, name).await.filter(|it| *it > floor);
+        let reached = timeout(PATIENCE, until(name, is_above, String::new));
+        reached.await.map(drop).ok()
+    }
+
+    /// The body of a successful response.
+    async fn call(
+        &self,
+        server: Server,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Option<Value> {
+        match server {
+            Server::Sidecar => {
+                let answer = self.old_sidecar.send(method, path, body).await;
+                (answer.status == 200).then_some(answer.body)
+            }
+            Server::Node => {
+                let url = format!("http://{}{path}", self.nodes[0].http_addr());
+                let request = http::client().request(method, url);
+                let request = body
+                    .iter()
+                    .fold(request, |request, body| request.json(body));
+                let answer = request.send().await.ok()?.error_for_status().ok()?;
+                answer.json().await.ok()
+            }
+        }
+    }
+
+    /// Whether node 1 answers the request, and answers it as if the first claim still held its lock.
+    async fn shows_first_holder(&self, request: Request) -> bool {
+        let get = async |server, path: &str| self.call(server, Method::GET, path, None).await;
+        let post = async |server, path: &str, body| {
+            self.call(server, Method::POST, path, Some(body)).await
+        };
+        let claim = format!("/v1/claims/{FIRST}");
+        match request {
+            Request::Verify(server) => {
+                let token = json!({ "token": self.first_token });
+                let answer = post(server, "/v1/locks/orders/verify", token).await;
+                answer.is_some_and(|it| it["current"] == true)
+            }
+            Request::Lock(server) => {
+                let answer = get(server, "/v1/locks/orders?consistency=linearizable").await;
+                answer.is_some_and(|it| it["token"] == self.first_token)
+            }
+            Request::List(server) => {
+                let answer = get(server, "/v1/locks?prefix=orders&consistency=linearizable").await;
+                answer.is_some_and(|it| it["items"][0]["token"] == self.first_token)
+            }
+            Request::DurableClaim => {
+                let answer = get(Server::Sidecar, &claim).await;
+                answer.is_some_and(|it| it["state"] == "granted")
+            }
+            Request::DurableRenewal => {
+                let answer = post(Server::Sidecar, &format!("{claim}/renew"), json!({})).await;
+                answer.is_some_and(|it| it["state"] == "granted")
+            }
+            Request::RedisKey => {
+                let mut connection = TcpStream::connect(&self.redis).await.expect("connects");
+                let command = b"*2\r\n$6\r\nEXISTS\r\n$5\r\nlater\r\n";
+                connection.write_all(command).await.expect("is sent");
+                let line = BufReader::new(connection).lines().next_line().await;
+                line.expect("a reply").as_deref() == Some(":0")
+            }
+        }
+    }
+
+    /// The followers store an entry, elect one of them, and give the lock to the next holder. Node 1 hears of none of it.
+    /// Returns the last entry that node 1 knows as committed.
+    async fn replace_leader(&mut self) -> Option<u64> {
+        self.relays[1..]
+            .iter()
+            .for_each(|it| it.enter(Phase::Delaying));
+        let committed = self.metric(1, "sidelock_raft_last_index ").await?;
+        let entry = self.call(
+            Server::Node,
+            Method::POST,
+            "/v1/locks/other/break",
+            Some(json!({"reason": "an entry"})),
+        );
+        let stored = async {
+            for follower in [2, 3] {
+                self.wait_until_above(follower, "sidelock_raft_last_index ", committed)
+                    .await?;
+            }
+            // No event shows that the followers have replied. If they have not, the attempt is repeated.
+            sleep(Duration::from_millis(50)).await;
+            Some(())
+        };
+        tokio::select! {
+            _ = entry => return None,
+            stored = stored => stored?,
+        }
+        self.relays[0].close().await;
+        self.relays[1..]
+            .iter()
+            .for_each(|it| it.enter(Phase::CutOff));
+        let hand_over = async {
+            let path = format!("/v1/claims/{FIRST}");
+            self.app.send(Method::DELETE, &path, None).await;
+            let locks = json!([{"name": "orders"}, {"name": "later"}]);
+            self.app
+                .put(
+                    SECOND,
+                    json!({"locks": locks, "durable": true, "ttl_ms": 60_000}),
+                )
+                .await
+        };
+        let second = timeout(PATIENCE, hand_over).await.ok()?;
+        (second.status == 201).then_some(committed)
+    }
+
+    /// The first reply commits the entry. The leader reports that to the other follower, whose old reply then arrives.
+    async fn deliver_replies(&self, committed: u64) -> Option<()> {
+        // No event shows that the read has begun. If it has not, the test is only easier to pass.
+        sleep(Duration::from_millis(100)).await;
+        self.relays[1].enter(Phase::Delivering);
+        let seen = self.wait_until_above(1, "sidelock_raft_committed_index ", committed);
+        let seen = seen.await;
+        self.relays[2].enter(Phase::Delivering);
+        seen
+    }
+}
+
+/// Whether the answer was stale. `None` unless node 1 still served when it was asked, and has taken the delayed replies.
+async fn attempt(request: Request) -> Option<bool> {
+    let mut scene = Scene::start().await;
+    assert!(
+        scene.shows_first_holder(request).await,
+        "{request:?} before the fault"
+    );
+    let committed = scene.replace_leader().await?;
+    scene
+        .metric(1, "sidelock_raft_serving ")
+        .await
+        .filter(|it| *it == 1)?;
+    let (is_stale, delivered) = tokio::join!(
+        scene.shows_first_holder(request),
+        scene.deliver_replies(committed)
+    );
+    (is_stale || delivered.is_some()).then_some(is_stale)
+}
+
+async fn assert_never_stale(requests: &[Request]) {
+    let mut stale = Vec::new();
+    for request in requests {
+        let mut outcome = None;
+        for _ in 0..ATTEMPTS {
+            outcome = attempt(*request).await;
+            if outcome.is_some() {
+                break;
+            }
+        }
+        if outcome.unwrap_or_else(|| panic!("{request:?}: the leader was never replaced in time")) {
+            stale.push(request);
+        }
+    }
+    assert!(stale.is_empty(), "stale answers to {stale:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deposed_leader_confirms_no_read_of_its_own_api() {
+    let node = Server::Node;
+    assert_never_stale(&[
+        Request::Verify(node),
+        Request::Lock(node),
+        Request::List(node),
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deposed_leader_confirms_no_read_of_a_sidecar() {
+    let sidecar = Server::Sidecar;
+    assert_never_stale(&[
+        Request::Verify(sidecar),
+        Request::Lock(sidecar),
+        Request::List(sidecar),
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deposed_leader_confirms_no_durable_claim_and_no_redis_key() {
+    assert_never_stale(&[
+        Request::DurableClaim,
+        Request::DurableRenewal,
+        Request::RedisKey,
+    ])
+    .await;
+}

@@ -14,6 +14,8 @@ mod full_disk;
 use sidelock_testkit::sidecar::guarded;
 mod held;
 mod linearizability;
+mod preload;
+mod stalled_sync;
 mod stopped_leader;
 
 use std::sync::Arc;

@@ -26,6 +26,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// A busy machine can take longer than that to replace the leader. Such an attempt proves nothing, and is repeated.
 const ATTEMPTS: usize = 10;
 
+/// The step of an attempt that did not happen in time.
+type Missed = &'static str;
+
 #[derive(Debug, Clone, Copy)]
 enum Server {
     Node,
@@ -46,7 +49,7 @@ enum Request {
 struct Scene {
     nodes: Vec<CoreNode>,
     relays: Vec<Relay>,
-    /// Reaches all nodes directly.
+    /// Reaches only nodes 2 and 3 directly.
     app: Pod,
     /// Reaches only node 1 directly.
     old_sidecar: Pod,
@@ -92,7 +95,8 @@ impl Scene {
             direct.map(|it| it.to_string()),
             format!("127.0.0.1:{}", free_port()),
         );
-        let app = Pod::start(&cores.join(","), &[]).await;
+        let app = format!("{},{},{}", relays[0].address, cores[1], cores[2]);
+        let app = Pod::start(&app, &[]).await;
         let old_sidecar = Pod::start(&cores[0], &["--redis", &redis]).await;
         let first = json!({"lock": "orders", "durable": true, "ttl_ms": 60_000, "wait_ms": 10_000});
         let first = app.put(FIRST, first).await;
@@ -122,11 +126,15 @@ impl Scene {
         value.trim().parse().ok()
     }
 
-    /// `None` if the metric does not exceed `floor` in time.
-    async fn wait_until_above(&self, node_id: usize, name: &str, floor: u64) -> Option<()> {
+    async fn wait_until_above(
+        &self,
+        node_id: usize,
+        name: &'static str,
+        floor: u64,
+    ) -> Result<(), Missed> {
         let is_above = async || self.metric(node_id, name).await.filter(|it| *it > floor);
         let reached = timeout(PATIENCE, until(name, is_above, String::new));
-        reached.await.map(drop).ok()
+        reached.await.map(drop).map_err(|_| name)
     }
 
     /// The body of a successful response.
@@ -195,17 +203,14 @@ impl Scene {
 
     /// The followers store an entry, elect one of them, and give the lock to the next holder. Node 1 hears of none of it.
     /// Returns the last entry that node 1 knows as committed.
-    async fn replace_leader(&mut self) -> Option<u64> {
+    async fn replace_leader(&mut self) -> Result<u64, Missed> {
         self.relays[1..]
             .iter()
             .for_each(|it| it.enter(Phase::Delaying));
-        let committed = self.metric(1, "sidelock_raft_last_index ").await?;
-        let entry = self.call(
-            Server::Node,
-            Method::POST,
-            "/v1/locks/other/break",
-            Some(json!({"reason": "an entry"})),
-        );
+        let committed = self.metric(1, "sidelock_raft_last_index ").await;
+        let committed = committed.expect("node 1 has a log");
+        let entry = json!({"lock": "other", "queue": true, "wait_ms": 10_000});
+        let entry = self.app.put("other", entry);
         let stored = async {
             for follower in [2, 3] {
                 self.wait_until_above(follower, "sidelock_raft_last_index ", committed)
@@ -213,10 +218,10 @@ impl Scene {
             }
             // No event shows that the followers have replied. If they have not, the attempt is repeated.
             sleep(Duration::from_millis(50)).await;
-            Some(())
+            Ok::<(), Missed>(())
         };
         tokio::select! {
-            _ = entry => return None,
+            _ = entry => return Err("the delay"),
             stored = stored => stored?,
         }
         self.relays[0].close().await;
@@ -234,12 +239,16 @@ impl Scene {
                 )
                 .await
         };
-        let second = timeout(PATIENCE, hand_over).await.ok()?;
-        (second.status == 201).then_some(committed)
+        let second = timeout(PATIENCE, hand_over)
+            .await
+            .map_err(|_| "the election")?;
+        (second.status == 201)
+            .then_some(committed)
+            .ok_or("the next grant")
     }
 
     /// The first reply commits the entry. The leader reports that to the other follower, whose old reply then arrives.
-    async fn deliver_replies(&self, committed: u64) -> Option<()> {
+    async fn deliver_replies(&self, committed: u64) -> Result<(), Missed> {
         // No event shows that the read has begun. If it has not, the test is only easier to pass.
         sleep(Duration::from_millis(100)).await;
         self.relays[1].enter(Phase::Delivering);
@@ -250,38 +259,42 @@ impl Scene {
     }
 }
 
-/// Whether the answer was stale. `None` unless node 1 still served when it was asked, and has taken the delayed replies.
-async fn attempt(request: Request) -> Option<bool> {
+/// Whether the answer was stale. Fails unless node 1 still served when it was asked, and has taken the delayed replies.
+async fn attempt(request: Request) -> Result<bool, Missed> {
     let mut scene = Scene::start().await;
     assert!(
         scene.shows_first_holder(request).await,
         "{request:?} before the fault"
     );
     let committed = scene.replace_leader().await?;
-    scene
-        .metric(1, "sidelock_raft_serving ")
-        .await
-        .filter(|it| *it == 1)?;
+    if scene.metric(1, "sidelock_raft_serving ").await != Some(1) {
+        return Err("the read within the lease");
+    }
     let (is_stale, delivered) = tokio::join!(
         scene.shows_first_holder(request),
         scene.deliver_replies(committed)
     );
-    (is_stale || delivered.is_some()).then_some(is_stale)
+    match is_stale {
+        true => Ok(true),
+        false => delivered.map(|()| false),
+    }
 }
 
 async fn assert_never_stale(requests: &[Request]) {
-    let mut stale = Vec::new();
+    let mut stale: Vec<&Request> = Vec::new();
     for request in requests {
-        let mut outcome = None;
-        for _ in 0..ATTEMPTS {
-            outcome = attempt(*request).await;
-            if outcome.is_some() {
-                break;
+        let mut missed = Vec::new();
+        let is_stale = loop {
+            match attempt(*request).await {
+                Ok(is_stale) => break is_stale,
+                Err(step) => missed.push(step),
             }
-        }
-        if outcome.unwrap_or_else(|| panic!("{request:?}: the leader was never replaced in time")) {
-            stale.push(request);
-        }
+            assert!(
+                missed.len() < ATTEMPTS,
+                "{request:?}: too late for {missed:?}"
+            );
+        };
+        stale.extend(is_stale.then_some(request));
     }
     assert!(stale.is_empty(), "stale answers to {stale:?}");
 }

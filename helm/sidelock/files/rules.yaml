@@ -202,6 +202,16 @@ groups:
           summary: A node stops running for moments
           description: '{{ $labels.instance }} stalled {{ $value | humanize }} times in 15 minutes. The locks of dead holders stay closed for longer.'
           runbook: https://sidelock.dev/docs/runbooks/node-stalling.md
+      # Nodes differ for a few minutes while a change goes from one to the next.
+      - alert: SidelockSettingsDiffer
+        expr: max by (cluster, cell, setting) (sidelock_setting_differences) > 0
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: The nodes of a cluster have different settings
+          description: 'The nodes differ in --{{ $labels.setting }}. The cluster follows the value of its leader, and some nodes may be unable to lead.'
+          runbook: https://sidelock.dev/docs/runbooks/settings-differ.md
       # Covers all processes: nodes, sidecars and the injector. Every panic is a bug in Sidelock, so one is enough.
       - alert: SidelockPanicked
         expr: increase(sidelock_panics_total[1h]) > 0

@@ -314,6 +314,32 @@ tests:
               description: 1 stalled 15 times in 15 minutes. The locks of dead holders stay closed for longer.
               runbook: https://sidelock.dev/docs/runbooks/node-stalling.md
 
+  # New authorities reach all nodes within five minutes. Node 3 lacks the rules from 5 to 25 min.
+  - name: a difference fires only if it stays
+    interval: 1m
+    input_series:
+      - series: sidelock_setting_differences{setting="tls-ca", instance="1"}
+        values: 0x4 2x2 1x1 0x30
+      - series: sidelock_setting_differences{setting="rules", instance="1"}
+        values: 0x4 1x19 0x15
+      - series: sidelock_setting_differences{setting="rules", instance="3"}
+        values: 0x4 2x19 0x15
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: SidelockSettingsDiffer
+        exp_alerts: []
+      - eval_time: 16m
+        alertname: SidelockSettingsDiffer
+        exp_alerts:
+          - exp_labels: {severity: ticket, setting: rules}
+            exp_annotations:
+              summary: The nodes of a cluster have different settings
+              description: The nodes differ in --rules. The cluster follows the value of its leader, and some nodes may be unable to lead.
+              runbook: https://sidelock.dev/docs/runbooks/settings-differ.md
+      - eval_time: 26m
+        alertname: SidelockSettingsDiffer
+        exp_alerts: []
+
   # The panic is at 11 min.
   - name: panic fires for an hour
     interval: 1m

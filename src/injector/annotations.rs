@@ -3,6 +3,7 @@
 
 use super::pod::Pod;
 use super::quantity::Quantity;
+use super::settings::SIDECAR_PORTS;
 use super::warnings::{Warnings, quoted};
 use sidelock_config::duration;
 
@@ -121,7 +122,7 @@ impl PodOptions {
         Self {
             ttl: ttl.filter(|text| is_valid_ttl(text, warnings)),
             socket: socket.and_then(|text| SidecarSocket::parse(&text, warnings)),
-            redis_port: value(REDIS).and_then(|text| parse_redis_port(&text, warnings)),
+            redis_port: value(REDIS).and_then(|text| parse_redis_port(&text, pod, warnings)),
             log_filter: log_filter.filter(|text| is_valid_log_filter(text, warnings)),
             cpu: resource_requirement(pod, &CPU, warnings),
             memory: resource_requirement(pod, &MEMORY, warnings),
@@ -182,17 +183,28 @@ fn is_valid_ttl(text: &str, warnings: &mut Warnings) -> bool {
     ttl.is_ok()
 }
 
-fn parse_redis_port(text: &str, warnings: &mut Warnings) -> Option<u16> {
+fn parse_redis_port(text: &str, pod: &Pod<'_>, warnings: &mut Warnings) -> Option<u16> {
     let port = match text {
         "true" => Some(REDIS_PORT_DEFAULT),
         "false" => return None,
         port => port.parse().ok().filter(|port| *port >= PORT_MIN),
     };
-    if port.is_none() {
-        let reason = format!("expected true, or a port from {PORT_MIN} to 65535");
-        warn_about_invalid(warnings, REDIS, text, reason);
-    }
-    port
+    let mut used = pod.all_containers().flat_map(|container| container.ports());
+    let reason = match port {
+        None => format!("expected true, or a port from {PORT_MIN} to 65535"),
+        Some(_) if pod.has_host_network() => {
+            "with hostNetwork, everybody on the machine could use the port".to_owned()
+        }
+        Some(port) if SIDECAR_PORTS.contains(&port) => {
+            format!("the sidecar needs port {port} for HTTP; choose another one")
+        }
+        Some(port) if used.any(|it| it == i32::from(port)) => {
+            format!("the pod uses port {port}; choose another one")
+        }
+        Some(port) => return Some(port),
+    };
+    warn_about_invalid(warnings, REDIS, text, reason);
+    None
 }
 
 /// A filter is a list of levels, each for all modules or for one: `info,sidelock::sidecar=debug`.

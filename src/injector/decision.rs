@@ -8,7 +8,7 @@ use super::annotations::{INJECT_LABEL, PodOptions};
 use super::kubernetes_version::NATIVE_SIDECARS_SINCE;
 use super::pod::Pod;
 use super::pod_changes;
-use super::settings::Settings;
+use super::settings::{SIDECAR_PORTS, Settings};
 use super::sidecar_spec;
 use super::sidecar_spec::SidecarSpec;
 use super::telemetry;
@@ -185,6 +185,6 @@ fn conflict(pod: &Pod<'_>) -> Option<String> {
         return None; // the sidecar uses no port
     }
     let mut ports = pod.all_containers().flat_map(|container| container.ports());
-    let port = ports.find(|port| sidecar_spec::PORTS.map(i32::from).contains(port))?;
+    let port = ports.find(|port| SIDECAR_PORTS.map(i32::from).contains(port))?;
     Some(format!("the pod uses port {port}, which the sidecar needs"))
 }

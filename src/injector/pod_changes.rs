@@ -7,7 +7,7 @@ use super::annotations;
 use super::annotations::PodOptions;
 use super::mesh;
 use super::pod::{Container, Pod};
-use super::settings::{CaSource, Settings};
+use super::settings::{ADMIN_PORT, CaSource, Settings};
 use super::sidecar_spec;
 use super::sidecar_spec::SidecarSpec;
 use super::warnings::Warnings;
@@ -152,7 +152,7 @@ fn extend_annotations(
         }
         let ports = match exclusion.inbound {
             true if pod.has_host_network() => continue, // the sidecar uses no port
-            true => vec![sidecar_spec::ADMIN_PORT],
+            true => vec![ADMIN_PORT],
             false => core_ports(settings),
         };
         let default = exclusion.default_ports(&settings.default_exclusions);

@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 
 use super::kubernetes_version::KubernetesVersion;
 
+/// The sidecar's port for probes and metrics.
+pub(super) const ADMIN_PORT: u16 = 5628;
+/// The ports on which every sidecar listens.
+pub(super) const SIDECAR_PORTS: [u16; 2] = [5625, ADMIN_PORT];
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// The container image of the sidecars. Its entry point must be `sidelock`.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::annotations;
 use super::annotations::{PodOptions, ResourceRequirement};
 use super::pod::Pod;
-use super::settings::{CaSource, Settings, TelemetrySettings};
+use super::settings::{ADMIN_PORT, CaSource, Settings, TelemetrySettings};
 use super::telemetry;
 
 pub(super) const CONTAINER_NAME: &str = "sidelock";
@@ -23,10 +23,6 @@ pub(super) const VOLUME_NAMES: [&str; 4] =
 
 /// The address of the local API.
 pub(super) const API_URL: &str = "http://127.0.0.1:5625";
-/// For probes and metrics.
-pub(super) const ADMIN_PORT: u16 = 5628;
-/// All ports on which the sidecar listens.
-pub(super) const PORTS: [u16; 2] = [5625, ADMIN_PORT];
 
 /// The path of the program in the sidecar's image.
 const BINARY_PATH: &str = "/sidelock";

@@ -38,6 +38,53 @@ fn annotations_set_ttl_log_level_and_socket() {
 }
 
 #[test]
+fn a_redis_port_that_the_sidecar_cannot_have_causes_a_warning() {
+    let with_port = |port| json!([{"name": "cache", "ports": [{"containerPort": port}]}]);
+    for (value, field, content, words) in [
+        (
+            "true",
+            "containers",
+            with_port(6379),
+            "the pod uses port 6379",
+        ),
+        (
+            "7000",
+            "initContainers",
+            with_port(7000),
+            "the pod uses port 7000",
+        ),
+        (
+            "5625",
+            "containers",
+            with_port(80),
+            "the sidecar needs port 5625",
+        ),
+        (
+            "5628",
+            "containers",
+            with_port(80),
+            "the sidecar needs port 5628",
+        ),
+        ("true", "hostNetwork", json!(true), "with hostNetwork"),
+    ] {
+        let mut original = annotated_pod("sidelock.dev/redis", value);
+        original["metadata"]["annotations"]["sidelock.dev/socket"] = json!("true");
+        original["spec"]["dnsPolicy"] = json!("ClusterFirstWithHostNet");
+        original["spec"][field] = content;
+        let reviewed = submit(&review(&original, "shop"), &settings());
+        assert_eq!(reviewed.outcome, InjectionOutcome::Injected, "{words}");
+        assert_eq!(option(&reviewed.pod, "--redis"), None, "{words}");
+        let [warning] = &reviewed.warnings[..] else {
+            panic!("{words}: {:?}", reviewed.warnings);
+        };
+        assert!(
+            warning.contains("sidelock.dev/redis ignored") && warning.contains(words),
+            "{warning}"
+        );
+    }
+}
+
+#[test]
 fn annotations_set_resources() {
     let plain = injected(&pod(Some("true")));
     assert_eq!(

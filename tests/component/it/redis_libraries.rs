@@ -152,6 +152,7 @@ async fn a_waiter_learns_of_a_release_while_its_sidecar_was_cut_off() {
     assert_eq!(waiter.call(&["SUBSCRIBE", CHANNEL]).await[0], "subscribe");
     assert_eq!(far.client().await.enter("a", "waiter").await, 0);
     proxy.cut();
+    proxy.until_called().await;
     assert_eq!(holder.run("DEL a").await, 1);
     proxy.restore();
     assert_eq!(waiter.reply().await, json!(["message", CHANNEL, "0"]));

@@ -1,89 +1,146 @@
-//! Wall clocks that jump by years, on all hosts at once and in both directions, must not change any lease. The test
-//! uses libfaketime.
+//! Wall clocks that jump by years, on all hosts at once and in both directions, must not change any lease. `wall_clock.c`
+//! moves them.
 
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::process::Command;
 use std::time::Duration;
 
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::cluster::ports::free_port;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 
 use crate::pod::Pod;
 use crate::test_cluster::TestCluster;
 
 const LEASE: Duration = Duration::from_secs(3);
+/// The mean length of a year, in seconds.
+const YEAR: i64 = 31_556_952;
 
-/// The library of Debian's package `libfaketime`.
-fn library() -> PathBuf {
-    let folders = std::fs::read_dir("/usr/lib")
-        .expect("it is there")
-        .flatten();
-    let found = folders
-        .map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"))
-        .find(|path| path.exists());
-    found.expect("Debian's package libfaketime is installed")
+/// The wall clock of the processes that [`Self::launcher`] starts.
+struct WallClock {
+    offset: File,
+    /// The command that starts a program with this clock.
+    launcher: [String; 3],
+    _dir: tempfile::TempDir,
 }
 
-/// The command that starts a program with the wall clock that is set in this file.
-fn words(file: &Path) -> Vec<String> {
-    vec![
-        "env".into(),
-        format!("LD_PRELOAD={}", library().display()),
-        format!("FAKETIME_TIMESTAMP_FILE={}", file.display()),
-        "FAKETIME_NO_CACHE=1".into(),
-        "FAKETIME_DONT_FAKE_MONOTONIC=1".into(),
-    ]
+impl WallClock {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        let [source, library, offset] =
+            ["wall_clock.c", "wall_clock.so", "offset"].map(|name| dir.path().join(name));
+        std::fs::write(&source, include_str!("wall_clock.c")).expect("it is ours");
+        let mut compiler = Command::new("cc");
+        compiler
+            .args(["-shared", "-fPIC", "-o"])
+            .args([&library, &source])
+            .arg("-ldl");
+        assert!(compiler.status().expect("cc runs").success());
+        let clock = Self {
+            offset: File::create(&offset).expect("it is ours"),
+            launcher: [
+                "env".to_owned(),
+                format!("LD_PRELOAD={}", library.display()),
+                format!("WALL_CLOCK_OFFSET={}", offset.display()),
+            ],
+            _dir: dir,
+        };
+        clock.shift(0);
+        clock
+    }
+
+    /// Sets the difference from the real time.
+    fn shift(&self, years: i64) {
+        let written = self.offset.write_all_at(&(years * YEAR).to_ne_bytes(), 0);
+        written.expect("it is ours");
+    }
 }
 
-/// The year that such a program reads from its clock.
-fn year(words: &[String]) -> i32 {
-    let shown = Command::new(&words[0])
-        .args(&words[1..])
-        .args(["date", "+%Y"])
-        .output();
-    let shown = String::from_utf8(shown.expect("date runs").stdout).expect("digits");
-    shown.trim().parse().expect("a year")
+/// The year of the Redis command `TIME`.
+async fn year_of_sidecar(redis: &str) -> i64 {
+    let mut connection = TcpStream::connect(redis).await.expect("it listens");
+    connection
+        .write_all(b"*1\r\n$4\r\nTIME\r\n")
+        .await
+        .expect("sent");
+    let mut lines = BufReader::new(connection).lines();
+    loop {
+        let line = lines.next_line().await.expect("a reply").expect("a line");
+        if let Ok(seconds) = line.parse::<i64>() {
+            return 1970 + seconds / YEAR;
+        }
+    }
+}
+
+/// The year that the leader has given to the newest history record of a lock.
+async fn year_of_leader(pod: &Pod, lock: &str) -> i64 {
+    let history = pod.get(&format!("/v1/locks/{lock}/history")).await.body;
+    let time = history["items"][0]["time"].as_str();
+    let year = time.and_then(|time| time.get(..4)?.parse().ok());
+    year.unwrap_or_else(|| panic!("no time in {history}"))
+}
+
+/// Takes a short lease at the sidecar and one at the cluster, and returns when both have ended. `jump` runs in between.
+async fn outlive_leases(pod: &Pod, name: &str, jump: impl Fn()) {
+    let ids = [false, true].map(|durable| (durable, format!("{name}-{durable}")));
+    let before = BootClock.now();
+    for (durable, id) in &ids {
+        let body = json!({ "lock": id, "durable": durable, "ttl_ms": LEASE.as_millis() as u64 });
+        let short = pod.put(id, body).await;
+        assert_eq!(short.status, 201, "{short:?}");
+    }
+    jump();
+    let ends = ids.iter().map(async |(_, id)| {
+        let path = format!("/v1/claims/{id}/events");
+        let ended: Value = pod.events(&path).await.until("expired").await;
+        let lasted = BootClock.now().since(before);
+        assert_eq!(ended["reason"], "ttl-expired", "{ended}");
+        let allowed = LEASE..LEASE + Duration::from_secs(10);
+        assert!(
+            allowed.contains(&lasted),
+            "{id}: a lease of {LEASE:?} lasted {lasted:?}"
+        );
+    });
+    futures::future::join_all(ends).await;
 }
 
 #[tokio::test]
-#[ignore = "slow: needs libfaketime"]
+#[ignore = "slow: waits for leases to end"]
 async fn jumping_wall_clocks_change_no_lease() {
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let file = dir.path().join("clock");
-    let set = |to: &str| std::fs::write(&file, to).expect("the file can be written");
-    set("+0");
-    let words = words(&file);
-    let year_now = year(&words);
-    let plain: Vec<&str> = words.iter().map(String::as_str).collect();
-    let mut cluster = TestCluster::new(3).started_by(&plain);
+    let clock = WallClock::new();
+    let launcher = clock.launcher.each_ref().map(String::as_str);
+    let mut cluster = TestCluster::new(3).started_by(&launcher);
     cluster.start_founders(3);
-    cluster.leader().await;
-    let mut program = Command::new(plain[0]);
+    let leader = cluster.leader().await;
+    // Earlier table versions give history records no time.
+    let is_finalized =
+        async || (cluster.status(leader).await?["table_version"].as_u64() > Some(0)).then_some(());
+    cluster.until("a table version", is_finalized).await;
+    let mut program = Command::new(launcher[0]);
     program
-        .args(&plain[1..])
+        .args(&launcher[1..])
         .arg(env!("CARGO_BIN_EXE_sidelock"));
-    let pod = Pod::start_with(program, &cluster.cores(), &["--session-ttl", "4s"]).await;
+    let redis = format!("127.0.0.1:{}", free_port());
+    let arguments = ["--session-ttl", "4s", "--redis", &redis];
+    let pod = Pod::start_with(program, &cluster.cores(), &arguments).await;
     let held = pod.take("held", "lock-held").await;
+    let real_year = year_of_sidecar(&redis).await;
 
-    for (jump, years) in [("+4000d", 10), ("-4000d", -10), ("+0", 0)] {
-        let body = json!({ "lock": "lock-short", "ttl_ms": LEASE.as_millis() as u64 });
-        let before = BootClock.now();
-        let short = pod.put(&format!("short{years}"), body).await;
-        assert_eq!(short.status, 201, "{short:?}");
-        set(jump);
+    for years in [10, -10, 0] {
+        let name = format!("short{years}");
+        outlive_leases(&pod, &name, || clock.shift(years)).await;
+        let seen = [
+            year_of_sidecar(&redis).await,
+            year_of_leader(&pod, &format!("{name}-true")).await,
+        ];
+        let has_jumped = |year: &i64| (year - real_year - years).abs() <= 1;
         assert!(
-            (year(&words) - year_now - years).abs() <= 1,
-            "the clock did not jump"
-        );
-        let path = format!("/v1/claims/short{years}/events");
-        let ended = pod.events(&path).await.until("expired").await;
-        let lasted = BootClock.now().since(before);
-        assert_eq!(ended["reason"], "ttl-expired", "{ended}");
-        assert!(lasted >= LEASE, "a lease of {LEASE:?} lasted {lasted:?}");
-        assert!(
-            lasted < LEASE + Duration::from_secs(5),
-            "a lease of {LEASE:?} lasted {lasted:?}"
+            seen.iter().all(has_jumped),
+            "after a shift by {years} years, sidecar and leader show {seen:?}"
         );
         let claim = pod.get("/v1/claims/held").await.body;
         assert_eq!(

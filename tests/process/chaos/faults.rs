@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::process::Signal;
@@ -74,6 +75,20 @@ async fn sleep_for(ms: std::ops::Range<u64>, rng: &mut StdRng) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
 
+async fn session_of(pod: &Pod) -> u64 {
+    let session = async || pod.get("/v1/mode").await.body["sessions"][0]["session"].as_u64();
+    pod.until("a session", session).await
+}
+
+/// Waits until a new process answers.
+async fn restart_pod(pod: &mut Pod) {
+    let started = BootClock.now();
+    pod.restart();
+    let status = async || pod.try_send(reqwest::Method::GET, "/v1/status", None).await;
+    let uptime_ms = pod.until("the new process", status).await.body["uptime_ms"].as_u64();
+    assert!(Duration::from_millis(uptime_ms.expect("a number")) <= BootClock.now().since(started));
+}
+
 impl Setup {
     pub async fn start(pods: usize) -> Self {
         let cluster = TestCluster::of_three().await;
@@ -124,32 +139,44 @@ impl Setup {
                 .get(turn)
                 .unwrap_or(&FAULTS[rng.random_range(0..FAULTS.len())]);
             println!("{:>4} s  {fault:?}", BootClock.now().since(start).as_secs());
-            self.cause(fault, &mut rng).await;
+            self.cause(fault, turn < FAULTS.len(), &mut rng).await;
             *counts.entry(fault).or_insert(0) += 1;
             turn += 1;
         }
         FaultCounts(counts)
     }
 
-    async fn cause(&mut self, fault: Fault, rng: &mut StdRng) {
+    /// Waits until a process reports the fault. A short pause leaves no trace, so only the first one of a kind lasts until then.
+    async fn cause(&mut self, fault: Fault, is_first: bool, rng: &mut StdRng) {
         let leader = self.cluster.leader().await;
+        let term = self.cluster.term_above(leader, 0).await;
         let pod = rng.random_range(0..self.pods.len());
         match fault {
-            Fault::LeaderKilled => self.restart_node(leader, rng).await,
+            Fault::LeaderKilled => {
+                self.restart_node(leader, rng).await;
+                self.cluster.term_above(leader, term).await;
+            }
             Fault::FollowerKilled => self.restart_node(leader % CORES + 1, rng).await,
             Fault::LeaderStopped => {
                 self.cluster.signal(leader, Signal::STOP);
                 sleep_for(500..5_000, rng).await;
+                if is_first {
+                    self.cluster.leader_other_than(leader).await;
+                }
                 self.cluster.signal(leader, Signal::CONT);
             }
             Fault::SidecarKilled => {
                 self.pods[pod].kill();
                 sleep_for(0..1_500, rng).await;
-                self.pods[pod].restart();
+                restart_pod(&mut self.pods[pod]).await;
             }
             Fault::SidecarStopped => {
+                let session = session_of(&self.pods[pod]).await;
                 self.pods[pod].signal(Signal::STOP);
                 sleep_for(500..6_000, rng).await;
+                if is_first {
+                    self.until_expired(session).await;
+                }
                 self.pods[pod].signal(Signal::CONT);
             }
             Fault::TenLeadersKilled => self.kill_ten_leaders().await,
@@ -157,9 +184,20 @@ impl Setup {
                 (1..=CORES).for_each(|place| self.cluster.kill(place));
                 self.pods.iter_mut().for_each(Pod::kill);
                 (1..=CORES).for_each(|place| self.cluster.start(place, &[]));
-                self.pods.iter_mut().for_each(Pod::restart);
+                join_all(self.pods.iter_mut().map(restart_pod)).await;
+                self.cluster.term_above(leader, term).await;
             }
         }
+    }
+
+    async fn until_expired(&self, session: u64) {
+        let is_gone = async || {
+            let leader = self.cluster.leader().await;
+            let (_, sessions) = self.cluster.get(leader, "/v1/sessions").await?;
+            let mut sessions = sessions["items"].as_array()?.iter();
+            sessions.all(|it| it["session"] != session).then_some(())
+        };
+        self.cluster.until("the end of a session", is_gone).await;
     }
 
     async fn kill_ten_leaders(&mut self) {
@@ -173,6 +211,9 @@ impl Setup {
 
     async fn restart_node(&mut self, place: u16, rng: &mut StdRng) {
         self.cluster.kill(place);
+        self.cluster
+            .until_reachable(place % CORES + 1, place, false)
+            .await;
         sleep_for(0..2_000, rng).await;
         self.cluster.start(place, &[]);
     }

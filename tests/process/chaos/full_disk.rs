@@ -132,7 +132,7 @@ async fn full_disks_lose_nothing_and_claims_are_refused_with_an_error() {
     cluster.start(leader, &[]);
     cluster
         .until("the node with room again", async || {
-            (cluster.members(leader).await.len() == 3).then_some(())
+            (cluster.get(leader, "/readyz").await?.0 == 200).then_some(())
         })
         .await;
 
@@ -140,6 +140,11 @@ async fn full_disks_lose_nothing_and_claims_are_refused_with_an_error() {
     disks.iter().for_each(Disk::fill);
     let refused = write_until_refused(&pod).await;
     assert!(refused["code"].is_string() && refused["retry_after_ms"].as_u64() > Some(0));
+    let failure = async || {
+        let failed = futures::future::join_all((1..=3).map(|place| cluster.has_failed_disk(place)));
+        failed.await.contains(&true).then_some(())
+    };
+    cluster.until("a failed write", failure).await;
     held.check(&pod).await;
 
     // All disks have free space again.

@@ -8,6 +8,7 @@ use sidelock_testkit::cluster::test_cluster;
 
 mod app;
 mod client;
+#[cfg(target_arch = "x86_64")] // the machine code in wall_clock.c
 mod clocks;
 mod faults;
 mod full_disk;

@@ -21,18 +21,15 @@ async fn a_leader_that_was_paused_ends_no_renewed_session() {
     let pod = Pod::start(&cluster.cores(), &["--session-ttl", "4s"]).await;
     let held = Held::take(&pod, CLAIMS).await;
     let leader = cluster.leader().await;
+    let term = cluster.term_above(leader, 0).await;
     cluster.signal(leader, Signal::STOP);
     tokio::time::sleep(STOPPED).await;
-    assert_ne!(cluster.leader_other_than(leader).await, leader);
+    let next = cluster.leader_other_than(leader).await;
     cluster.signal(leader, Signal::CONT);
+    cluster.term_above(leader, term).await;
     tokio::time::sleep(AWAKE).await;
     held.check(&pod).await;
     // The cluster continues with all three nodes.
-    cluster
-        .until("all three to be there", async || {
-            let members = cluster.members(leader).await;
-            (members.len() == 3).then_some(())
-        })
-        .await;
+    cluster.until_reachable(next, leader, true).await;
     pod.take("after", "lock-after").await;
 }

@@ -105,9 +105,13 @@ async fn a_leader_that_only_one_follower_has_lost_stays() {
 async fn restarting_proxies_cause_no_early_election() {
     let mut proxied = ProxiedCluster::start().await;
     for node in 1..=3 {
-        replicating_leader(&proxied.cluster, 3).await;
+        let leader = replicating_leader(&proxied.cluster, 3).await;
         proxied.stop_proxy(node).await;
         proxied.start_proxy(node).await;
+        // The leader has lost its stream to a follower. Nobody has one to the leader.
+        if node != leader {
+            proxied.proxies[usize::from(node) - 1].until_called().await;
+        }
     }
     replicating_leader(&proxied.cluster, 3).await;
     assert_eq!(count_in_logs(&proxied.cluster, 3, EARLY_ELECTION), 0);

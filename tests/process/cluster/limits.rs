@@ -23,20 +23,25 @@ const WAIT_MAX: Duration = Duration::from_secs(45);
 const FEW_FILES: &[&str] = &["sh", "-c", "ulimit -n 256; exec \"$@\"", "sh"];
 const MANY: usize = 300;
 
-/// Accepts connections but never answers. Keeps them open or closes them at once.
+/// Accepts connections but never answers. Keeps them open or closes them at once. Returns after the first call.
 async fn play_a_peer(at: &str, keeps: bool) -> tokio::task::JoinHandle<()> {
     let listener = TcpListener::bind(at).await.expect("nobody listens there");
-    tokio::spawn(async move {
+    let (calls, mut was_called) = tokio::sync::watch::channel(());
+    let peer = tokio::spawn(async move {
         let mut kept = Vec::new();
         loop {
             let (socket, _) = listener.accept().await.expect("a caller");
+            calls.send_replace(());
             if keeps {
                 kept.push(socket);
             } else {
                 socket.set_zero_linger().expect("an open socket");
             }
         }
-    })
+    });
+    let called = timeout(WAIT_MAX, was_called.changed()).await;
+    called.expect("a call in time").expect("the peer runs");
+    peer
 }
 
 async fn connect(address: &str) -> TcpStream {
@@ -53,6 +58,7 @@ async fn nodes_are_idle_while_others_are_gone() {
         until_idle(what, cluster.pid(node_id), &cluster.log(node_id)).await;
     };
     cluster.kill(others[0]);
+    cluster.until_reachable(leader, others[0], false).await;
     idle(&cluster, "the leader without a node", leader).await;
     for keeps in [true, false] {
         let peer = play_a_peer(&cluster.grpc(others[0]), keeps).await;
@@ -62,6 +68,7 @@ async fn nodes_are_idle_while_others_are_gone() {
         peer.await.expect_err("aborted");
     }
     cluster.kill(leader);
+    cluster.until_reachable(others[1], leader, false).await;
     idle(&cluster, "a node without any other", others[1]).await;
 }
 
@@ -162,6 +169,13 @@ async fn clients_that_never_read_do_not_block_others() {
             );
         }
     }
+    // A socket that was reset has no peer.
+    let is_closed = async || {
+        mute.iter()
+            .find(|socket| socket.peer_addr().is_err())
+            .map(drop)
+    };
+    cluster.until("the end of a mute client", is_closed).await;
 }
 
 #[tokio::test]

@@ -85,7 +85,9 @@ async fn a_rolling_restart_fails_no_claim_and_loses_no_lease() {
             })
             .await;
         let leader = cluster.leader().await;
+        let term = cluster.term_above(leader, 0).await;
         assert!(cluster.stop(leader).await, "turn {turn}: it ends well");
+        cluster.term_above(leader % 3 + 1, term).await;
         cluster.start(leader, &[]);
         cluster
             .until("the node is ready again", async || {

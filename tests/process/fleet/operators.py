@@ -30,6 +30,9 @@ class FleetTest(unittest.TestCase):
         cls.fleet.start(BINARY)
         cls.main, cls.eu = cls.fleet.main, cls.fleet.eu
 
+    def wait_until_learner_is_missed(self):
+        eventually(lambda: [it["reachable"] for it in self.eu.call("GET", "/v1/cluster")[1]["members"]], lambda seen: seen == [True, False])
+
     def take(self, lock):
         """Returns the token of a durable claim."""
         path, body = f"/v1/claims/{uuid.uuid4().hex}", {"lock": lock, "durable": True, "ttl_ms": 600_000}
@@ -155,6 +158,7 @@ class Outages(FleetTest):
             self.assertIn("no new backup of eu", self.main.run("backup", "--all-clusters", "--out", out, code=UNAVAILABLE).stderr)
             self.assertEqual(os.listdir(out), ["main.backup"])
         self.fleet.learner.part.signal(signal.SIGSTOP)
+        self.wait_until_learner_is_missed()
         for change in changes:
             change(0)
         self.assertEqual((self.prefixes("policies"), self.prefixes("closures")), ([["p/"]] * 2, [["new/"]] * 2))
@@ -174,6 +178,7 @@ class Recovery(FleetTest):
         self.assertEqual((self.has_succeeded("drill"), self.has_succeeded("backup")), (True, False))
 
         self.fleet.learner.part.kill()
+        self.wait_until_learner_is_missed()
         out = f"{self.fleet.directory}/backups"
         self.main.run("backup", "--all-clusters", "--out", out, "--keep", "1")
         self.assertEqual((sorted(os.listdir(out)), self.has_succeeded("backup")), (["eu", "main"], True))

@@ -51,6 +51,18 @@ impl Setup {
         leader.await
     }
 
+    /// Waits until the first sidecar reports that it has a stream to a node, or that it has none.
+    async fn until_connected(&self, node: u8, is_connected: bool) {
+        let address = format!("{}:5626", address(node));
+        let reported = self.pod.until("a change of a connection", async || {
+            let status = self.pod.get("/v1/status").await.body;
+            let mut cores = status["cores"].as_array()?.iter();
+            (cores.find(|core| core["address"] == address)?["connected"] == is_connected)
+                .then_some(())
+        });
+        reported.await;
+    }
+
     async fn until_mode(&self, mode: &str) -> serde_json::Value {
         let reached = self.pod.until(mode, async || {
             let body = self.pod.get("/v1/mode").await.body;
@@ -69,6 +81,7 @@ async fn losing_a_follower_has_no_effect_on_a_sidecar() {
         .find(|node| *node != leader)
         .expect("there are three");
     setup.pod.take("before", "a").await;
+    setup.until_connected(follower, true).await;
     setup.net.cut(POD, follower);
     // Longer than the 3 seconds after which a sidecar becomes read-only.
     for round in 0..40 {
@@ -82,6 +95,8 @@ async fn losing_a_follower_has_no_effect_on_a_sidecar() {
         assert_eq!((renewed.status, renewed.mode.as_str()), (200, "normal"));
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+    setup.until_connected(follower, false).await;
+    setup.pod.take("after", "b").await;
 }
 
 #[tokio::test]
@@ -227,6 +242,8 @@ async fn during_an_election_no_claim_is_refused() {
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    let replaced = async || (setup.leader().await != leader).then_some(());
+    setup.other.until("another leader", replaced).await;
     setup.cores.signal(leader, Signal::CONT);
 }
 

@@ -71,6 +71,10 @@ async fn all_claims_survive_kill_9() {
 
     setup.pod.kill();
     setup.pod.restart();
+    setup
+        .pod
+        .until_logged("continuing with the claims of an earlier process")
+        .await;
 
     for (id, before) in [("plain", &plain), ("local", &local)] {
         let claim = settled(&setup.pod, id, &["jeopardy"]).await;
@@ -171,6 +175,7 @@ async fn a_copied_state_directory_is_not_used() {
             .await
     });
     assert_eq!(answer.await.status, 404);
+    setup.pod.until_logged("the state file is a copy").await;
 }
 
 #[tokio::test]
@@ -180,6 +185,9 @@ async fn two_processes_never_share_a_state_directory() {
     let state = setup.dir.path().join("state");
     let second = Pod::start(&setup.cluster.grpc(1), &["--state-dir", path(&state)]).await;
     assert_eq!(second.get("/v1/claims/mine").await.status, 404);
+    second
+        .until_logged("starting without a state directory")
+        .await;
     assert_eq!(
         setup.pod.get("/v1/claims/mine").await.body["state"],
         "granted"
@@ -195,6 +203,9 @@ async fn two_processes_never_share_a_state_directory_even_without_its_lock_file(
     std::fs::remove_file(state.join("lock")).expect("it is there");
     let second = Pod::start(&setup.cluster.grpc(1), &["--state-dir", path(&state)]).await;
     assert_eq!(second.get("/v1/claims/mine").await.status, 404);
+    second
+        .until_logged("starting without a state directory")
+        .await;
     let held = setup.pod.get("/v1/claims/mine").await.body;
     assert_eq!(held["state"], "granted");
 }

@@ -22,6 +22,7 @@ async fn claims_survive_an_interruption_shorter_than_the_session() {
     let before = claim_granted(&driver, "c", exclusive("a")).await;
     proxy.cut();
     proxy.restore();
+    proxy.until_called().await;
     // The next claim goes over the new stream, so the attach has happened by then.
     claim_granted(&driver, "d", waiting("b")).await;
     let view = in_time(driver.claim_view(&id("c"), None, Duration::ZERO)).await;
@@ -44,6 +45,7 @@ async fn a_grant_during_an_interruption_is_reported_afterwards() {
     };
     until_waiters(&other, "a", 1).await;
     proxy.cut();
+    proxy.until_called().await;
     in_time(other.release(&id("c"))).await.expect("it holds");
     until_waiters(&other, "a", 0).await;
     proxy.restore();
@@ -77,6 +79,7 @@ async fn interruptions_under_load_lose_and_repeat_no_claims() {
         if tokens.len() % 24 == 0 {
             proxy.cut();
             proxy.restore();
+            proxy.until_called().await;
         }
     }
     while let Some(done) = in_time(tasks.join_next()).await {

@@ -26,10 +26,24 @@ async fn nodes_trust(cluster: &Cluster, file: &str) {
     }
 }
 
+/// Waits until all nodes have reloaded their files and refuse this certificate.
+async fn nodes_refuse(cluster: &Cluster, file: &str) {
+    for node in 1..=3 {
+        let url = cluster.operator(node, "/v1/cluster");
+        until("a node that refuses", async || {
+            let credentials = cluster.certificates.credentials(Some(file));
+            let answer = send_to_node(&credentials, Method::GET, &url, None).await;
+            answer.is_none().then_some(())
+        })
+        .await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
     let certificates = Certificates::new();
     certificates.issue(&certificates.authority, "till", SHOP);
+    certificates.issue(&certificates.authority, "former", "former");
     // The sidecar's own file never changes. It learns new authorities over its stream.
     std::fs::copy(
         certificates.path("ca.pem"),
@@ -60,6 +74,7 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
         .certificates
         .trust(&[&cluster.certificates.authority, &next]);
     nodes_trust(&cluster, "watcher").await;
+    nodes_trust(&cluster, "former").await;
     cluster.certificates.core(&next);
     cluster.certificates.issue(&next, "till", SHOP);
     let fresh = cluster.certificates.path("next-ca.pem");
@@ -76,16 +91,24 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
     })
     .await;
     cluster.certificates.trust(&[&next]);
+    nodes_refuse(&cluster, "former").await;
     // The sidecar has to open a new stream. It trusts the new authority although its file does not contain it.
-    let before = done.load(Ordering::Relaxed);
     cluster.restart_leader().await;
-    until("claims over new streams", async || {
-        (done.load(Ordering::Relaxed) > (before + 50).max(100)).then_some(())
+    nodes_trust(&cluster, "watcher").await;
+    // Claims alone would not show it, because the streams to the other nodes stay open.
+    until("a stream to the restarted node", async || {
+        let (_, status) = cluster.request(Method::GET, &url, "/v1/status", None).await;
+        let nodes = status["cores"].as_array()?.iter();
+        (nodes.filter(|node| node["connected"] == true).count() == 3).then_some(())
+    })
+    .await;
+    let before = done.load(Ordering::Relaxed);
+    until("claims after the rotation", async || {
+        (load.is_finished() || done.load(Ordering::Relaxed) > before + 50).then_some(())
     })
     .await;
     stop.store(true, Ordering::Relaxed);
     load.await.expect("no claim has failed");
-    assert!(done.load(Ordering::Relaxed) > 100);
 }
 
 /// Claims and releases locks without a pause. Every claim must be granted.

@@ -197,6 +197,13 @@ impl Pod {
         until(what, poll, || self.log()).await
     }
 
+    /// Waits until a log line has these words.
+    pub async fn until_logged(&self, words: &str) {
+        let log = || std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
+        self.until(words, async || log().contains(words).then_some(()))
+            .await;
+    }
+
     /// The last log lines, for error messages.
     pub fn log(&self) -> String {
         let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();

@@ -63,6 +63,17 @@ impl ProxiedNode {
     }
 }
 
+/// Waits until a new cluster has the newest table version.
+pub async fn until_finalized(node: &CoreNode) {
+    let url = format!("http://{}/v1/cluster", node.http_addr());
+    let is_finalized = async || {
+        let answer = super::http::client().get(&url).send().await.ok()?;
+        let status: serde_json::Value = answer.json().await.ok()?;
+        (status["table_version"] == sidelock_table::version::NEWEST).then_some(())
+    };
+    super::test_cluster::until("the newest table version", is_finalized, String::new).await;
+}
+
 pub fn clock() -> SharedClock {
     Arc::new(BootClock)
 }
@@ -71,6 +82,8 @@ pub fn clock() -> SharedClock {
 pub struct Proxy {
     pub address: SocketAddr,
     state: watch::Sender<State>,
+    /// Whether a client has connected since the start or the last cut.
+    was_called: watch::Sender<bool>,
     tasks: JoinSet<()>,
 }
 
@@ -93,16 +106,20 @@ impl Proxy {
             whole: true,
             cuts: 0,
         });
+        let was_called = watch::Sender::new(false);
+        let calls = was_called.clone();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((near, _)) = listener.accept().await {
+                calls.send_replace(true);
                 connections.spawn(forward(near, target, state.clone()));
             }
         });
         Self {
             address,
             state: sender,
+            was_called,
             tasks,
         }
     }
@@ -112,7 +129,16 @@ impl Proxy {
         self.tasks.shutdown().await;
     }
 
+    /// Waits until a client connects after the start or the last cut, which shows that it has noticed the loss.
+    pub async fn until_called(&self) {
+        let mut was_called = self.was_called.subscribe();
+        in_time(was_called.wait_for(|it| *it))
+            .await
+            .expect("the proxy has a sender");
+    }
+
     pub fn cut(&self) {
+        self.was_called.send_replace(false);
         self.state.send_modify(|state| {
             state.whole = false;
             state.cuts += 1;

@@ -232,6 +232,26 @@ impl TestCluster {
         self.get(node_id, "/v1/cluster").await.map(|(_, body)| body)
     }
 
+    /// Waits until a node knows a term above `earlier`, and returns it.
+    pub async fn term_above(&self, node_id: u16, earlier: u64) -> u64 {
+        let term = async || {
+            self.status(node_id).await?["term"]
+                .as_u64()
+                .filter(|term| *term > earlier)
+        };
+        self.until("a later term", term).await
+    }
+
+    /// Waits until the node `at` reports that another one answers, or that it does not.
+    pub async fn until_reachable(&self, at: u16, node_id: u16, is_reachable: bool) {
+        self.until("a report about a member", async || {
+            let status = self.status(at).await?;
+            let mut members = status["members"].as_array()?.iter();
+            (members.find(|it| it["node"] == node_id)?["reachable"] == is_reachable).then_some(())
+        })
+        .await;
+    }
+
     pub async fn members(&self, node_id: u16) -> Vec<MemberInfo> {
         let status = self.status(node_id).await.unwrap_or_default();
         let members = status["members"].as_array().cloned().unwrap_or_default();

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::exit::{self, CommandResult, Failure};
 use crate::config::duration::HumanDuration;
+use crate::config::prefix;
 
 /// Prints a table, or `empty` if it has no rows.
 pub fn table(headings: &[&str], rows: Vec<Vec<String>>, empty: &str) -> CommandResult {
@@ -46,6 +47,13 @@ pub fn line(text: &str) -> CommandResult {
 pub fn note(text: &str) {
     // If stderr is closed, there is nowhere to report it.
     writeln!(std::io::stderr(), "sidelock: {}", sanitize(text)).ok();
+}
+
+/// Prints a warning if a prefix of lock names hardly matches what its author means.
+pub fn warn_of_prefix(typed: &str) {
+    if let Some(warning) = prefix::warning(typed) {
+        note(&format!("warning: {warning}"));
+    }
 }
 
 /// The text of a JSON field for a table: strings without quotes, and nothing for null.

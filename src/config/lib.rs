@@ -6,6 +6,7 @@ pub mod duration;
 pub mod file;
 pub mod limits;
 pub mod list;
+pub mod prefix;
 pub mod text_file;
 pub mod watched_file;
 pub mod yaml;

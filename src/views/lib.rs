@@ -17,6 +17,7 @@ pub mod json_values;
 pub mod lock_order;
 pub mod locks;
 pub mod policies;
+mod policy_numbers;
 pub mod problem;
 pub mod query;
 pub mod request_body;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::policy_numbers::{count, millis, optional_count, optional_millis};
 use sidelock_config::limits;
+use sidelock_config::prefix::warning as prefix_warning;
 use sidelock_table::apply::policy_set;
 use sidelock_table::command::{ConsentRule, Policy, PolicySet};
 use sidelock_table::id::LOCK_NAME_BYTES_MAX;
@@ -24,10 +26,13 @@ const WAITERS_MAX: u32 = 100_000;
 const CLAIMS_MAX: u32 = 2_000_000;
 
 /// The rules for all locks whose names start with a prefix. The longest matching prefix applies, as a whole. Absent fields set
-/// no rule.
+/// no rule. In a request, a number of milliseconds can also be a text with a unit, such as `"1h"`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = Policy)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "a policy such as {\"prefix\": \"jobs/\", \"max_hold_ms\": \"1h\"}"
+)]
 pub struct PolicyBody {
     /// The start of the lock names. Empty: all locks without a policy of their own.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,30 +51,37 @@ pub struct PolicyBody {
     #[schema(nullable = false)]
     pub ttl_ms: Option<TtlRule>,
     /// How long a claim may hold, however often it is renewed. Then it is revoked.
+    #[serde(default, deserialize_with = "optional_millis")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 500, maximum = 2592000000_i64)]
     pub max_hold_ms: Option<u32>,
     /// The longest `wait_ms`.
+    #[serde(default, deserialize_with = "optional_millis")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, maximum = 3600000)]
     pub max_wait_ms: Option<u32>,
     /// How many claims may wait for one lock.
+    #[serde(default, deserialize_with = "optional_count")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, maximum = 100000)]
     pub max_waiters: Option<u32>,
     /// How many live claims one identity may have.
+    #[serde(default, deserialize_with = "optional_count")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 1, maximum = 2000000)]
     pub max_claims: Option<u32>,
     /// Waits beyond this time count in the metric `sidelock_wait_budget_exceeded_total`.
+    #[serde(default, deserialize_with = "optional_millis")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 1, maximum = 3600000)]
     pub wait_budget_ms: Option<u32>,
     /// How long a lock stays closed after its holder died.
+    #[serde(default, deserialize_with = "optional_millis")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, maximum = 3600000)]
     pub lock_delay_ms: Option<u32>,
     /// The limit of semaphores.
+    #[serde(default, deserialize_with = "optional_count")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 1, maximum = 1000000)]
     pub limit: Option<u32>,
@@ -94,28 +106,38 @@ pub struct PolicyBody {
 /// Who must agree before a claim queues.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ConsentRule)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "the keys `validators`, `needed` and `within_ms`"
+)]
 pub struct ConsentRuleBody {
     /// Identities, or prefixes of identities that end with `*`.
     #[schema(min_items = 1, max_items = 64)]
     pub validators: Vec<String>,
     /// How many of them must agree.
     #[schema(minimum = 1, maximum = 64)]
+    #[serde(deserialize_with = "count")]
     pub needed: u32,
     /// How long they have.
     #[schema(minimum = 1000, maximum = 604800000)]
+    #[serde(deserialize_with = "millis")]
     pub within_ms: u32,
 }
 
 /// The lease of a claim that states none, and the longest lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "the keys `default` and `max`, as in {\"max\": \"10m\"}"
+)]
 pub struct TtlRule {
     /// If a claim has no `ttl_ms`.
+    #[serde(default, deserialize_with = "optional_millis")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 500, maximum = 86400000)]
     pub default: Option<u32>,
     /// The greatest `ttl_ms`.
+    #[serde(default, deserialize_with = "optional_millis")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 500, maximum = 86400000)]
     pub max: Option<u32>,
@@ -223,6 +245,19 @@ impl PolicyBody {
         let wrong = |text: String| format!("policy {prefix:?}: {text}");
         self.check(prefix).map_err(wrong)?;
         Ok(self.to_unchecked_policy())
+    }
+
+    /// A text for each prefix that hardly matches the locks that its author means. `prefix` is that of the policy.
+    pub fn warnings(&self, prefix: &str) -> Vec<String> {
+        let after = self.after.iter().map(|it| ("after", it.as_str()));
+        let prefixes = [("prefix", prefix)].into_iter().chain(after);
+        let warnings = prefixes.filter_map(|(field, typed)| {
+            Some(format!(
+                "policy {prefix:?}, `{field}`: {}",
+                prefix_warning(typed)?
+            ))
+        });
+        warnings.collect()
     }
 
     fn to_unchecked_policy(&self) -> Policy {
@@ -380,6 +415,30 @@ mod tests {
         let body: PolicyBody = serde_yaml_ng::from_str(yaml).expect("valid YAML");
         let policy = body.to_policy("prod/migrations/").expect("valid");
         assert_eq!(PolicyBody::new("prod/migrations/", &policy), body);
+    }
+
+    #[test]
+    fn each_time_can_have_a_unit() {
+        let parse = |times: [&str; 7]| {
+            let [default, max, hold, wait, budget, delay, within] = times;
+            let yaml = format!(
+                "{{ttl_ms: {{default: {default}, max: {max}}}, max_hold_ms: {hold}, max_wait_ms: {wait}, wait_budget_ms: {budget}, \
+                 lock_delay_ms: {delay}, consent: {{validators: [a], needed: 1, within_ms: {within}}}}}"
+            );
+            serde_yaml_ng::from_str::<PolicyBody>(&yaml).expect("valid")
+        };
+        assert_eq!(
+            parse(["1.1s", "10m", "30d", "1h", "57ms", "0s", "1h30m"]),
+            parse([
+                "1100",
+                "600000",
+                "2592000000",
+                "3600000",
+                "57",
+                "0",
+                "5400000"
+            ])
+        );
     }
 
     #[test]

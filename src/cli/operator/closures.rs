@@ -46,6 +46,7 @@ pub struct OpenArgs {
 }
 
 pub async fn close(args: CloseArgs) -> CommandResult {
+    print::warn_of_prefix(&args.prefix);
     let only = args.clusters.only_cluster.as_deref();
     let targets = Targets::for_changes(&args.core.client()?, only).await?;
     let prefix = &args.prefix;
@@ -93,6 +94,7 @@ async fn wait_until_free(node: &Client, prefix: &str) -> Result<(), Failure> {
 }
 
 pub async fn open(args: OpenArgs) -> CommandResult {
+    print::warn_of_prefix(&args.prefix);
     let (node, only) = (args.core.client()?, args.clusters.only_cluster.as_deref());
     let path = format!("/v1/closures/{}", encode_path_segment(&args.prefix));
     if args.prefix.is_empty() && only.is_none() {

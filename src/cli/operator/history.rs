@@ -34,6 +34,7 @@ pub struct Args {
 }
 
 pub async fn run(args: Args) -> CommandResult {
+    print::warn_of_prefix(args.name.as_deref().unwrap_or_default());
     let selection = HistorySelection {
         name: args.name,
         since: args.since,

@@ -83,6 +83,7 @@ pub async fn run(command: Command) -> CommandResult {
 }
 
 async fn list(args: ListLocksArgs) -> CommandResult {
+    print::warn_of_prefix(&args.prefix);
     let mut query = format!("prefix={}", encode_path_segment(&args.prefix));
     if let Some(state) = &args.state {
         query.push_str(&format!("&state={}", encode_path_segment(state)));

@@ -67,9 +67,13 @@ pub async fn run(args: Args) -> CommandResult {
     let (node, only) = (args.core.client()?, args.clusters.only_cluster.as_deref());
     match args.command {
         Command::List => list(read(&node, only, "/v1/policies").await?, args.json),
-        Command::Get { prefix } => print::json(&read(&node, only, &policy_path(&prefix)).await?),
+        Command::Get { prefix } => {
+            print::warn_of_prefix(&prefix);
+            print::json(&read(&node, only, &policy_path(&prefix)).await?)
+        }
         Command::Apply { file, dry_run } => apply(&node, only, &file, dry_run).await,
         Command::Delete { prefix } => {
+            print::warn_of_prefix(&prefix);
             let targets = Targets::for_changes(&node, only).await?;
             targets.delete(&policy_path(&prefix)).await?;
             Ok(exit::OK)
@@ -96,12 +100,25 @@ async fn read(node: &Client, only: Option<&str>, path: &str) -> Result<Value, Fa
 }
 
 fn list(answer: Value, as_json: bool) -> CommandResult {
+    let list = answers::parse::<PolicyList>(&answer);
+    // JSON also shows the policies of a later release, whose fields are unknown here.
+    if let Ok(list) = &list {
+        warn_of_prefixes(&list.items);
+    }
     if as_json {
         return print::json(&answer);
     }
-    let list: PolicyList = answers::parse(&answer)?;
+    let list = list?;
     let rows = list.items.into_iter().map(policy_row).collect();
     print::table(&["PREFIX", "OWNER", "RULES"], rows, "no policies")
+}
+
+fn warn_of_prefixes(policies: &[PolicyBody]) {
+    for policy in policies {
+        for warning in policy.warnings(policy.prefix.as_deref().unwrap_or_default()) {
+            print::note(&format!("warning: {warning}"));
+        }
+    }
 }
 
 fn policy_row(mut policy: PolicyBody) -> Vec<String> {
@@ -118,6 +135,7 @@ fn policy_row(mut policy: PolicyBody) -> Vec<String> {
 
 async fn apply(node: &Client, only: Option<&str>, file: &Path, dry_run: bool) -> CommandResult {
     let items = policy_file::read(file)?;
+    warn_of_prefixes(&items);
     let wanted = PolicyList { items }.to_set();
     let wanted =
         wanted.map_err(|error| Failure::usage(format_args!("{}: {error}", file.display())))?;

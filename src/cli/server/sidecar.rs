@@ -20,6 +20,7 @@ use crate::config::address::{self, ListenAddress, OptionalListenAddress};
 use crate::config::duration;
 use crate::config::limits::SIDECAR_NAME_BYTES_MAX;
 use crate::config::list::{self, List};
+use crate::config::prefix;
 use crate::platform::clock::BootClock;
 use crate::platform::{file_descriptors, host};
 use crate::sidecar::fleet::router::FleetSidecar;
@@ -151,6 +152,9 @@ pub async fn run(args: Args) -> CommandResult {
         ..driver::Config::new(args.core.concat(), identity)
     };
     config.lock_manager.session_ttl = args.session_ttl;
+    if let Some(warning) = prefix::mistake(&args.name_prefix) {
+        tracing::warn!(prefix = args.name_prefix, warning, "suspicious name prefix");
+    }
     config.lock_manager.name_prefix = args.name_prefix.into();
     config.lock_manager.delegations_enabled = !args.no_delegations;
     let sidecar = FleetSidecar::start(config, Arc::new(BootClock), args.state_dir);

@@ -164,6 +164,9 @@ async fn close(
     };
     let prefix: Arc<str> = body.prefix.unwrap_or_default().into();
     check(&prefix, &closure)?;
+    if let Some(warning) = sidelock_config::prefix::warning(&prefix) {
+        tracing::warn!(warning, "suspicious closure");
+    }
     if admin.table()?.reader().closures().len() >= CLOSURES_MAX {
         let text = format!("{CLOSURES_MAX} prefixes are closed already; open some first");
         return Err(Problem::invalid(text));

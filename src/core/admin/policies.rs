@@ -68,7 +68,15 @@ async fn put_policy(
     let right = (Right::Admin, "");
     let body: PolicyBody = authorize_and_parse(&admin, caller.as_deref(), right, &headers, &body)?;
     let policy = body.to_policy(&prefix).map_err(Problem::invalid)?;
+    log_warnings(&body, &prefix);
     set_policy(&admin, &prefix, Some(policy)).await
+}
+
+/// Callers without the command `sidelock policies` get no warning of their own.
+fn log_warnings(policy: &PolicyBody, prefix: &str) {
+    if let Some(warning) = policy.warnings(prefix).first() {
+        tracing::warn!(warning, "suspicious policy");
+    }
 }
 
 /// Delete the policy of a prefix
@@ -131,7 +139,10 @@ async fn replace_policies(
 }
 
 fn replacement_commands(reader: &TableReader, wanted: &PolicyList) -> Result<Vec<Command>, String> {
-    let wanted = wanted.to_set()?;
+    let (items, wanted) = (&wanted.items, wanted.to_set()?);
+    for policy in items {
+        log_warnings(policy, policy.prefix.as_deref().unwrap_or_default());
+    }
     if reader.read(|table| table.has(Feature::PolicySets)) {
         return Ok(vec![Command::ReplacePolicies(wanted)]);
     }

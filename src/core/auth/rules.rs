@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use sidelock_config::prefix;
 use sidelock_config::yaml::Document;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -55,8 +56,8 @@ impl Rule {
         let mut texts = self.identities.iter().chain(&self.prefixes);
         if self.may.contains(&Right::Admin) && is_limited {
             Some("`prefixes` does not limit the right `admin`")
-        } else if self.prefixes.iter().any(|it| it.contains('*')) {
-            Some("`*` is no wildcard in a prefix")
+        } else if let Some(mistake) = self.prefixes.iter().find_map(|it| prefix::mistake(it)) {
+            Some(mistake)
         } else if self
             .identities
             .iter()
@@ -166,6 +167,7 @@ rules:
         for (identity, prefix, right, words) in [
             ("ops", "shop/", Right::Admin, "does not limit"),
             ("shop", "shop/*", Right::Claim, "no wildcard"),
+            ("shop", "shop/ ", Right::Claim, "a space"),
             ("*-shop", "shop/", Right::Claim, "only at the end"),
             ("shop, bank", "shop/", Right::Claim, "like several"),
         ] {

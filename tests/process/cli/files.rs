@@ -184,6 +184,36 @@ fn doubtful_policies_are_refused_with_file_and_line() {
         ("- prefix: a\n  limit: 010", "limit", 3),
         ("- prefix: a\n  limit: 0", "between", 2),
         (
+            "- prefix: a\n  limit: 1h",
+            "expected a whole number from",
+            3,
+        ),
+        (
+            "- prefix: a\n  max_waiters: -1",
+            "expected a whole number from",
+            3,
+        ),
+        ("- prefix: a\n  max_hold_ms: soon", "a time with a unit", 3),
+        (
+            "- prefix: a\n  max_hold_ms: '5000'",
+            "a time with a unit",
+            3,
+        ),
+        ("- prefix: a\n  max_hold_ms: 1.5", "a time with a unit", 3),
+        (
+            "- prefix: a\n  max_hold_ms: 99999999999999999999",
+            "up to 31d",
+            3,
+        ),
+        ("- prefix: a\n  max_wait_ms: 2h", "between", 2),
+        (
+            "- prefix: a\n  ttl_ms: 1h",
+            "the keys `default` and `max`",
+            3,
+        ),
+        ("- prefix: a\n  consent: ops", "the keys `validators`", 3),
+        ("- deploy/", "expected a policy such as", 2),
+        (
             "- {prefix: a, owner: , limit: null}\n- prefix: a",
             "same `prefix`",
             3,

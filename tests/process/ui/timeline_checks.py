@@ -115,6 +115,10 @@ def selected_wait_names_its_blocker_and_can_be_shared(env):
 def timeline_zooms_and_filters(env):
     with open_page(env.browser, env.incident().a.http, ALL) as ui:
         wait_until_equal(True, lambda: STOCK in lanes(ui))
+        for prefix, warning in (("orders/*", "no wildcard"), ("orders/ ", "A space")):
+            ui.page.locator("#timeline-prefix").fill(prefix)
+            ui.page.keyboard.press("Enter")
+            wait_until_equal(True, lambda warning=warning: warning in ui.text("#timeline-remarks"))
         ui.page.locator("#timeline-prefix").fill("orders/")
         ui.page.keyboard.press("Enter")
         wait_until_equal([ORDER], lambda: list(lanes(ui)))
@@ -237,6 +241,7 @@ def nodes_agree_on_times_after_one_has_lagged(env):
     leader = env.cluster.leader()
     number, node = next(it for it in env.cluster.cores.items() if it[0] != leader)
     node.kill()
+    wait_until_equal([number], lambda: [it["node"] for it in read(env.cluster.core_http[leader], "/v1/cluster")["members"] if not it["reachable"]])
     hold(env.sidecar_2, "late-1", "late", wait_ms=30_000)
     node.start()
     demo.wait_for("the node", lambda: demo.get(env.cluster.core_http[number], "/readyz"))

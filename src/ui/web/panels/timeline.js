@@ -165,7 +165,10 @@ export class TimelinePanel {
     part('empty').hidden = this.#groups.length > 0 || problems.length > 0;
     setText(part('empty'), isLoaded ? 'The history has no claims in this time.' : 'Loading the history…');
     part('blameless').hidden = this.#groups.length === 0 || part('ranking').children.length > 0;
+    const { lock, prefix = '' } = readUrlState();
     setText(part('remarks'), [
+      !lock && prefix.includes('*') && 'A * is no wildcard in a prefix.',
+      !lock && prefix.trim() !== prefix && 'A space at either end is part of the prefix.',
       hiddenLocks > 0 && `Not drawn: ${pluralize(hiddenLocks, 'quieter lock')}. Enter a prefix to see them.`,
       undated > 0 && `Not drawn: ${pluralize(undated, 'bar')} whose time is unknown.`,
       isBehind && 'Newer records are still loading. Select a lock or a prefix to load fewer.',

@@ -8,3 +8,7 @@
 - {name: warning about missing volumes, profile: dev, notes: 'WARNING: no data is stored'}
 - {name: warning about the disabled keeper, profile: dev, notes: 'WARNING: the keeper is disabled'}
 - {name: warning about sidecars without identity, values: {tokens: {enabled: false}}, notes: 'WARNING: the nodes will refuse injected sidecars'}
+- {name: warning about a star in the prefix of a policy, values: {policies: [{prefix: 'deploy/*'}]}, notes: 'WARNING: `\*` is no wildcard .* "deploy/\*" match'}
+- {name: warning about a space in an order, values: {policies: [{prefix: a/, after: ['b/ ']}]}, notes: 'WARNING: a space at either end .* "b/ " match'}
+- {name: warning about a star in an access rule, values: {rules: [{identities: ['a*'], prefixes: ['shop/*'], may: [read]}]}, notes: 'no wildcard .* "shop/\*" match'}
+- {name: no warning about plain prefixes, values: {policies: [{prefix: '', after: [b/]}], rules: [{identities: ['a*'], prefixes: [''], may: [read]}]}, notes: '(?s)\A(?!.*start with exactly)'}

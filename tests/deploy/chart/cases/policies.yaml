@@ -19,3 +19,6 @@
 - {name: unknown order, values: {policies: [{prefix: a/, order: strict}]}, refused: order}
 - {name: the file has the consent rule, values: {policies: [{prefix: a/, consent: {validators: [ops/ann], needed: 1, within_ms: 60000}}]}, of: ConfigMap/sidelock-policies, at: 'data."policies.yaml"', has: 'within_ms: 60000'}
 - {name: consent without validators, values: {policies: [{prefix: a/, consent: {needed: 1, within_ms: 60000}}]}, refused: validators}
+- {name: times can have a unit, values: {policies: [{prefix: a/, max_hold_ms: 1h30m, ttl_ms: {max: 10m}, consent: {validators: [a], needed: 1, within_ms: 7d}}]}, of: ConfigMap/sidelock-policies, at: 'data."policies.yaml"', has: 'max_hold_ms: 1h30m'}
+- {name: a text without a unit is no time, values: {policies: [{prefix: a/, max_hold_ms: '5000'}]}, refused: max_hold_ms}
+- {name: milliseconds out of bounds, values: {policies: [{prefix: a/, max_hold_ms: 1}]}, refused: max_hold_ms}

@@ -1,0 +1,36 @@
+//! Finds the mistakes that people make in a prefix of lock names. Such a prefix is valid, because a name may contain a `*`
+//! or a space, but it hardly matches the locks that its author means.
+
+/// Why a prefix hardly means what its author intended. The chart and the web page have the same rules.
+pub fn mistake(prefix: &str) -> Option<&'static str> {
+    if prefix.contains('*') {
+        Some("`*` is no wildcard in a prefix")
+    } else if prefix.trim() != prefix {
+        Some("a space at either end is part of a prefix")
+    } else {
+        None
+    }
+}
+
+/// A text that names the prefix, its mistake, and what it matches.
+pub fn warning(prefix: &str) -> Option<String> {
+    let mistake = mistake(prefix)?;
+    Some(format!(
+        "{mistake}, so only names that start with exactly {prefix:?} match"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stars_and_outer_spaces_are_mistakes() {
+        for prefix in ["deploy/*", "*", "a/*/b", " a/", "a/ ", "a/\u{a0}"] {
+            assert!(mistake(prefix).is_some(), "{prefix:?}");
+        }
+        for prefix in ["", "deploy/", "my jobs/", "{eu}"] {
+            assert_eq!(mistake(prefix), None, "{prefix:?}");
+        }
+    }
+}

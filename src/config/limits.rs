@@ -12,6 +12,8 @@ use sidelock_table::views::locks;
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
 /// The body of `PUT /v1/policies`. The largest set of policies fits, even if JSON escapes all of its text.
 pub const POLICY_SET_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The body of `POST /v1/fleet/slots/{slot}/open`. The most `last_values` of a slot need three quarters of it.
+pub const OPEN_SLOT_BODY_BYTES_MAX: usize = 256 * 1024;
 /// Bytes of the request line and all headers: twice what browsers and proxies commonly send. A lock name of 512 bytes takes
 /// 1.5 KiB of it when it is percent-encoded.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;

@@ -92,6 +92,7 @@ impl CoreNode {
             table: table.clone(),
             access_control: access_control.clone(),
             local_node: local_node.clone(),
+            fleet_name: config.fleet_name.clone(),
             metrics_collector: MetricsCollector::new(
                 &metrics,
                 &storage,

@@ -31,6 +31,8 @@ pub struct Config {
     pub advertise_address: Option<String>,
     /// Where the node runs, such as `eu-west-1`. Empty: unknown.
     pub region: String,
+    /// The name that the cluster gets if it becomes the first of a fleet.
+    pub fleet_name: Option<String>,
     /// Whether this node should lead if it is caught up.
     pub prefers_leading: bool,
     /// Forms a cluster of one node if there are neither `peers` nor a `join_address`.
@@ -60,6 +62,7 @@ impl Config {
             join_address: None,
             advertise_address: None,
             region: String::new(),
+            fleet_name: None,
             prefers_leading: false,
             single_node: true,
             breaks_allowed: true,

@@ -193,6 +193,8 @@ mutants! {
     AbsentKeyNotCompared by "rules a_transaction_has_no_effect_if_anything_that_was_read_has_changed",
     /// A client whose lock was lost gets the token of the present holder, because both use the same value.
     TokenOfReusedValue by "rules a_value_that_the_holder_before_had_is_marked",
+    /// The same, because the lock has moved to another cluster in between.
+    MovedValuesForgotten by "rules a_move_accounts_for_all_that_the_table_remembers",
     // The log and the disk.
     /// A node votes before its vote is durable.
     VoteUnsynced by "storage a_vote_and_an_entry_wait_until_they_are_durable",

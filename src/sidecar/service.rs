@@ -60,6 +60,8 @@ pub struct ClaimRequest {
     pub is_durable: bool,
     /// The caller repeats the request after a restart of the sidecar, so a later process keeps its place in the queue.
     pub is_resumable: bool,
+    /// The sidecar has made the claim id for this request, so no cluster can know it.
+    pub has_new_id: bool,
     pub app: Option<Arc<AppInfo>>,
 }
 

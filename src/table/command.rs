@@ -192,6 +192,9 @@ pub struct DurableRelease {
     /// claim is another one, or if an app has renewed it. `None` if an app releases the claim.
     pub attempt: Option<u64>,
     pub cause: EndCause,
+    /// The app states that it has done no work under the claim. The claim then ends without its minimum hold, also after
+    /// renewals. Ignored without [`crate::version::Feature::UnusedReleases`].
+    pub is_unused: bool,
 }
 
 /// The changes of a Redis client; see [`crate::durable::transaction`].

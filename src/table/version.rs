@@ -10,6 +10,7 @@
 //! | 0 | commit 7d63024 | |
 //! | 1 | commit da611dc | `SetTableVersion`, and the features that [`Feature::since`] lists |
 //! | 2 | 0.2.0 | the features that [`Feature::since`] lists |
+//! | 3 | 0.3.0 | the features that [`Feature::since`] lists |
 //!
 //! From version 1 on, a node refuses a log entry, a snapshot or a table whose version is above its [`NEWEST`]. So a new
 //! version needs no new storage format.
@@ -17,7 +18,7 @@
 use crate::state::lock_table::Table;
 
 /// The newest version that this program can apply.
-pub const NEWEST: u32 = 2;
+pub const NEWEST: u32 = 3;
 
 /// A change of what commands do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +63,10 @@ pub enum Feature {
     /// costs a step, and the review continues in the next command when the steps are used up. That command may ask a holder
     /// of several locks to leave again.
     BoundedReviews,
+    /// A slot takes its [`crate::fleet::last_values::LastValues`] along. Before, a move forgot them.
+    MovedValues,
+    /// The field [`crate::command::DurableRelease::is_unused`].
+    UnusedReleases,
 }
 
 impl Feature {
@@ -85,6 +90,7 @@ impl Feature {
             | Self::BoundedReviews
             | Self::RecordDetails
             | Self::ReservedPlaces => 2,
+            Self::MovedValues | Self::UnusedReleases => 3,
         }
     }
 }

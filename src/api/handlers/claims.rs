@@ -115,6 +115,7 @@ pub(crate) async fn create_claim(
         return Err(durable_binding());
     }
     let id = new_claim_id(&state, &claim);
+    claim.has_new_id = true;
     if !is_stream {
         let answer = submit_claim(&state, id.clone(), claim, &trace).await?;
         release_if_unread(&state, &connection, &answer);

@@ -195,6 +195,7 @@ pub(crate) fn parse_claim(bytes: &[u8]) -> Result<ClaimRequest, Problem> {
         min_hold: Duration::from_millis(min_hold_ms.unwrap_or(0)),
         is_durable,
         is_resumable: false,
+        has_new_id: false,
         app: parse_app(request.app.unwrap_or_default().value)?,
     })
 }

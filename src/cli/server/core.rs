@@ -28,6 +28,7 @@ use crate::platform::host;
 use crate::platform::private_files;
 use crate::table::state::history::{HISTORY_DEFAULT, HISTORY_MAX};
 use crate::table::token_floor::OPERATOR_FLOOR_MAX;
+use crate::views::fleet::body::parse_cluster_name;
 
 /// How long the metrics stay available after a failed write: longer than a minute, the time between two scrapes in
 /// Prometheus's default configuration.
@@ -88,6 +89,9 @@ pub struct Args {
     /// Where this node runs, such as eu-west-1. Sidecars with the same --region read from it
     #[arg(long, value_name = "TEXT", env = "SIDELOCK_REGION", default_value = "")]
     region: String,
+    /// Name of this cluster when `sidelock fleet add` joins a second one to it. Use the same value on all nodes. Default: main
+    #[arg(long, value_name = "NAME", env = "SIDELOCK_FLEET_NAME", value_parser = parse_cluster_name)]
+    fleet_name: Option<String>,
     /// Lead the cluster when this node is caught up. Set it on all nodes of the region where most sidecars are
     #[arg(long, env = "SIDELOCK_PREFER_LEADER", value_parser = BoolishValueParser::new())]
     prefer_leader: bool,
@@ -161,6 +165,7 @@ pub async fn run(args: Args) -> CommandResult {
         join_address: args.join,
         advertise_address: args.advertise,
         region: args.region,
+        fleet_name: args.fleet_name,
         prefers_leading: args.prefer_leader,
         single_node: false,
         // Sidecars and access rules decide who may break locks.

@@ -58,13 +58,15 @@ async fn admit(admin: &AdminContext, mut request: Request) -> Result<Request, Pr
     Ok(request)
 }
 
-/// Only callers who may replace the policies can make the node keep a large body.
+/// Only callers with the right `admin` can make the node keep a large body.
 fn body_bytes_max(admin: &AdminContext, request: &Request) -> usize {
     let caller = request.extensions().get::<ConnectionInfo>();
     let is_admin = || authorize_change(admin, caller, (Right::Admin, "")).is_ok();
-    match request.uri().path() == "/v1/policies" && is_admin() {
-        true => limits::POLICY_SET_BODY_BYTES_MAX,
-        false => limits::BODY_BYTES_MAX,
+    let opens_slot = |path: &str| path.starts_with("/v1/fleet/slots/") && path.ends_with("/open");
+    match request.uri().path() {
+        "/v1/policies" if is_admin() => limits::POLICY_SET_BODY_BYTES_MAX,
+        path if opens_slot(path) && is_admin() => limits::OPEN_SLOT_BODY_BYTES_MAX,
+        _ => limits::BODY_BYTES_MAX,
     }
 }
 

@@ -25,6 +25,8 @@ pub struct AdminContext {
     pub table: CurrentTable,
     pub access_control: AccessControl,
     pub local_node: LocalNode,
+    /// The name that the cluster gets if it becomes the first of a fleet.
+    pub fleet_name: Option<String>,
     pub metrics_collector: MetricsCollector,
     /// Cancelled when the node stops, so that streams end.
     pub shutdown_token: CancellationToken,

@@ -28,11 +28,12 @@ use sidelock_table::fleet::command::{
     FleetError, FleetReply, FleetUpdate, Handover, OpenSlot, SlotOwner,
 };
 use sidelock_table::fleet::hash_slot::{HASH_SLOTS, HashSlot};
+use sidelock_table::fleet::last_values::{LastValue, SLOT_VALUES_MAX};
 use sidelock_table::id::Revision;
 use sidelock_table::reply::Reply;
 use sidelock_table::views::locks::Consistency;
 use sidelock_tls::connection::ConnectionInfo;
-use sidelock_views::fleet::body::{ClusterBody, FleetBody, SlotRange};
+use sidelock_views::fleet::body::{ClusterBody, FleetBody, SlotRange, parse_cluster_name};
 use sidelock_views::fleet::moves::{GiveAwayResult, HandoverBody, SlotHolderBody};
 use sidelock_views::problem::{Problem, ProblemCode};
 
@@ -42,8 +43,6 @@ const CLOSED_MS_MAX: u32 = 60_000;
 const SLOT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Greater numbers would leave none for the cluster itself.
 const NUMBER_MAX: u64 = sidelock_table::token_floor::FLOOR_MAX;
-/// Names of clusters are also names of directories.
-const CLUSTER_NAME_MAX: usize = 63;
 
 type SlotPath = Result<Path<u16>, PathRejection>;
 type Caller = Option<Extension<ConnectionInfo>>;
@@ -120,6 +119,10 @@ struct OpenBody {
     revision: u64,
     #[serde(default)]
     pinned: bool,
+    /// Ignored below table version 3.
+    #[serde(default)]
+    #[schema(max_items = 10000)]
+    last_values: Vec<String>,
 }
 
 /// Show the fleet
@@ -137,6 +140,7 @@ async fn get_fleet(request: AdminRequest) -> Result<Response, Problem> {
     let table = admin.table()?;
     let body = FleetBody {
         cluster_id: table.group().cluster_id().to_owned(),
+        configured_name: admin.fleet_name.clone(),
         region: admin.local_node.config().region.clone(),
         claims_per_second: table.reader().grants_per_second(),
         ..table.reader().read(FleetBody::from_table)
@@ -165,7 +169,7 @@ async fn update_fleet(
     let epochs = body.slots.iter().map(|range| range.epoch);
     check_numbers(epochs.chain([body.version]))?;
     for name in body.clusters.keys() {
-        check_cluster_name(name)?;
+        parse_cluster_name(name).map_err(Problem::invalid)?;
     }
     let mut slots = Vec::new();
     for range in body.slots {
@@ -288,6 +292,11 @@ fn handover_body(handover: &Handover) -> HandoverBody {
         last_token: handover.last_token,
         revision: handover.revision.0,
         refused_claims: handover.refused_claims,
+        last_values: handover
+            .last_values
+            .iter()
+            .map(|it| format!("{:016x}", it.0))
+            .collect(),
     }
 }
 
@@ -339,6 +348,7 @@ async fn open_slot(
         last_token: body.last_token,
         revision: Revision(body.revision),
         is_pinned: body.pinned,
+        last_values: parse_last_values(&body.last_values)?,
     };
     propose(&admin, FleetCommand::Open(open))
         .await?
@@ -388,17 +398,20 @@ fn check_numbers(numbers: impl IntoIterator<Item = u64>) -> Result<(), Problem> 
     }
 }
 
-fn check_cluster_name(name: &str) -> Result<(), Problem> {
-    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    match !name.is_empty() && name.len() <= CLUSTER_NAME_MAX && name.chars().all(is_allowed) {
-        true => Ok(()),
-        false => {
-            let text = format!(
-                "the name of a cluster has 1 to {CLUSTER_NAME_MAX} characters, only a-z, 0-9 and -: {name:?}"
-            );
-            Err(Problem::invalid(text))
-        }
-    }
+fn parse_last_values(texts: &[String]) -> Result<Vec<LastValue>, Problem> {
+    let parse = |text: &String| {
+        let is_valid = text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());
+        let number = u64::from_str_radix(text, 16).ok().filter(|_| is_valid);
+        number.map(LastValue)
+    };
+    let values: Option<Vec<LastValue>> = texts.iter().map(parse).collect();
+    values
+        .filter(|it| it.len() <= SLOT_VALUES_MAX)
+        .ok_or_else(|| {
+            Problem::invalid(format!(
+                "`last_values` must have at most {SLOT_VALUES_MAX} texts of 16 hexadecimal digits"
+            ))
+        })
 }
 
 fn fleet_problem(error: FleetError) -> Problem {

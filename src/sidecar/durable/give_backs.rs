@@ -47,6 +47,15 @@ impl GiveBacks {
 
     /// Undoes the request with this id, if one is registered.
     pub fn start(&mut self, now: Instant, id: &ClaimId, cause: EndCause) {
+        self.start_release(now, id, cause, false);
+    }
+
+    /// As [`Self::start`], for a claim that its app has given up. Renewals do not keep it.
+    pub fn start_unused(&mut self, now: Instant, id: &ClaimId) {
+        self.start_release(now, id, EndCause::GrantTooLate, true);
+    }
+
+    fn start_release(&mut self, now: Instant, id: &ClaimId, cause: EndCause, is_unused: bool) {
         let Some(attempt) = self.open.remove(id) else {
             return;
         };
@@ -54,6 +63,7 @@ impl GiveBacks {
             id: id.clone(),
             attempt: Some(attempt),
             cause,
+            is_unused,
         };
         self.pending.insert(id.clone(), release);
         self.send_at(now, id.clone());

@@ -78,24 +78,25 @@ impl FleetSidecar {
         uses_id(claim) || claim.is_durable && owner.is_some_and(|owner| Arc::ptr_eq(&owner, member))
     }
 
-    /// The cluster that must answer the request for a durable claim in the place of the one with its slot, because it has a live
-    /// claim with the id, or has used the id up. Clusters that do not answer soon are left out: their outage must not spread.
-    pub(super) async fn earlier_user_of_id(
+    /// The clusters that get the request for a durable claim before the one with its slot, last first, because they know the id.
+    /// Each answers for its claim, or passes the request on if the id is free. Clusters that do not answer soon are left out: their
+    /// outage must not spread.
+    pub(super) async fn earlier_users_of_id(
         &self,
         id: &ClaimId,
         slot: HashSlot,
-    ) -> Option<Arc<Member>> {
-        if slot_in_id(id) == Some(slot) || self.member_owning(id).is_some() {
-            return None;
+    ) -> Vec<Arc<Member>> {
+        if self.member_owning(id).is_some() {
+            return Vec::new();
         }
         let mut members = match self.cluster_names().len() <= ID_CHECK_CLUSTERS_MAX {
             true => self.all_members(),
             false => self.members_in_use(),
         };
         // The cluster that gets the request checks the id itself.
-        let next = self
-            .member_with(id)
-            .or_else(|| self.member_for_slot(slot))?;
+        let Some(next) = self.member_with(id).or_else(|| self.member_for_slot(slot)) else {
+            return Vec::new();
+        };
         members.retain(|member| !Arc::ptr_eq(member, &next) && !member.is_silent(self.now()));
         let answers = self.fan_out(
             members,
@@ -103,19 +104,23 @@ impl FleetSidecar {
             |_: &Answers<ClaimRead>| true,
             self.lookup_grace(),
         );
-        let mut answers = answers.await.into_iter();
-        let (member, _) =
-            answers.find(|(_, it)| matches!(it, Some(Ok(claim)) if uses_id(claim)))?;
-        Some(member)
+        let known = answers.await.into_iter().filter_map(|(member, answer)| {
+            let claim = answer?.ok().filter(|claim| claim.is_durable)?;
+            Some((uses_id(&claim), member))
+        });
+        let mut known: Vec<_> = known.collect();
+        known.sort_by_key(|(uses_id, _)| *uses_id);
+        known.into_iter().map(|(_, member)| member).collect()
     }
 
     /// The driver for the slot in an id, if it has the claim. An app's own id, such as `deploy-1.2`, only seems to name one.
     async fn member_named_by(&self, id: &ClaimId) -> Option<Arc<Member>> {
-        let slot = slot_in_id(id)?;
+        let slot = slot_in_id(id).filter(|_| looks_generated(id))?;
         let member = self.member_for_slot(slot)?;
         let read = timeout(self.lookup_grace().usual, read_claim(member.clone(), id));
         let claim = read.await.ok()?.ok()?;
-        (self.slot_of(&claim.locks.first()?.name) == slot).then_some(member)
+        let is_in_slot = self.slot_of(&claim.locks.first()?.name) == slot;
+        (is_in_slot && uses_id(&claim)).then_some(member)
     }
 
     /// The drivers to try for a vote, in order. At most one of their clusters accepts it.
@@ -172,6 +177,12 @@ fn uses_id(claim: &ClaimView) -> bool {
 fn slot_in_id(id: &ClaimId) -> Option<HashSlot> {
     let (_, slot) = id.as_str().rsplit_once('.')?;
     HashSlot::new(slot.parse().ok()?)
+}
+
+/// Whether an id begins with 128 bits in hexadecimal digits, as those do that this program makes.
+fn looks_generated(id: &ClaimId) -> bool {
+    let (random, _) = id.as_str().rsplit_once('.').unwrap_or_default();
+    random.len() == 32 && random.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 /// The claim may be at the cluster that does not answer.

@@ -183,8 +183,10 @@ impl Sidecar for FleetSidecar {
     }
 
     async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        let release =
+            |member: Arc<Member>| async move { member.driver.release_claim(id, true).await };
         match self.known_member(id).driver.give_back(id).await {
-            ReleaseAnswer::Released => self.release(id).await,
+            ReleaseAnswer::Released => self.follow_claim(id, release).await,
             ReleaseAnswer::Accepted => Ok(ReleaseAnswer::Accepted),
         }
     }
@@ -438,13 +440,13 @@ impl FleetSidecar {
         }
         let deadline = started + request.wait.max(self.outage_timeout());
         let slot = self.slot_of(&request.locks[0].name);
-        let mut earlier_user = match request.is_durable {
-            true => self.earlier_user_of_id(&id, slot).await,
-            false => None,
+        let mut earlier_users = match request.is_durable && !request.has_new_id {
+            true => self.earlier_users_of_id(&id, slot).await,
+            false => Vec::new(),
         };
         loop {
             let member = self.member_for_claim(&id, &request).await?;
-            let Some(member) = earlier_user.take().or(member) else {
+            let Some(member) = earlier_users.pop().or(member) else {
                 // The cluster is new, and its addresses are on their way.
                 self.wait_for_move(slot, None, deadline).await?;
                 continue;

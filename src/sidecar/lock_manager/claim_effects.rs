@@ -248,7 +248,7 @@ impl LockManager {
             self.retry_estimator.record_hold(held);
         }
         if claim.is_durable() {
-            return self.end_cluster_lease(now, key, how.cause);
+            return self.end_cluster_lease(now, key, &how);
         }
         if let ([lock], Some(_)) = (claim.request.locks.as_slice(), ended.held) {
             self.delegations.record_release(now, &lock.name);

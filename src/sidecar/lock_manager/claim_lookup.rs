@@ -92,8 +92,13 @@ impl LockManager {
         self.access_at_cluster(now, id, access, request)
     }
 
-    /// See [`crate::service::Sidecar::release`].
-    pub fn release_by_id(&mut self, now: Instant, id: &ClaimId) -> Completion<ReleaseResult> {
+    /// See [`crate::service::Sidecar::release`], and [`DurableRelease::is_unused`].
+    pub fn release_by_id(
+        &mut self,
+        now: Instant,
+        id: &ClaimId,
+        is_unused: bool,
+    ) -> Completion<ReleaseResult> {
         if self.is_in_session(now, id) {
             return self.release(now, id);
         }
@@ -108,6 +113,7 @@ impl LockManager {
             id: id.clone(),
             attempt: None,
             cause: EndCause::Released,
+            is_unused,
         };
         self.access_at_cluster(
             now,

@@ -12,6 +12,7 @@ use super::lock_effects::build_acquire;
 use super::state::LockManager;
 use crate::claims::claim::{Claim, ClaimPhase};
 use crate::claims::lease::ClusterLease;
+use crate::claims::lifecycle::EndOptions;
 use crate::claims::reports::reported_end;
 use crate::durable::calls::{CallPurpose, LeaseStep};
 use crate::ids::ClaimKey;
@@ -59,12 +60,7 @@ impl LockManager {
     }
 
     /// A durable claim has ended at this sidecar. What its request has made is given back, unless an app knows of the grant.
-    pub(super) fn end_cluster_lease(
-        &mut self,
-        now: Instant,
-        key: ClaimKey,
-        cause: Option<EndCause>,
-    ) {
+    pub(super) fn end_cluster_lease(&mut self, now: Instant, key: ClaimKey, how: &EndOptions) {
         let has_left_sidecar = self.may_be_at_cluster(key);
         let Some(claim) = self.claims.get(key) else {
             return;
@@ -82,13 +78,20 @@ impl LockManager {
         let Some(attempt) = attempt else {
             return self.give_backs.dismiss(&id);
         };
-        if cause == Some(EndCause::GrantTooLate) {
+        let cause = how.cause.unwrap_or(EndCause::Cancelled);
+        if cause == EndCause::GrantTooLate {
             // The grant may have been sent to an app that has not read it.
             self.give_backs.register(&id, attempt);
             self.promises.withdraw(&id, Some(attempt));
         }
-        self.give_backs
-            .start(now, &id, cause.unwrap_or(EndCause::Cancelled));
+        // Only the app itself uses up the id of a grant that it has not read.
+        match cause == EndCause::GrantTooLate
+            && how.id_used_up
+            && how.reason == Some(ClaimReason::Deleted)
+        {
+            true => self.give_backs.start_unused(now, &id),
+            false => self.give_backs.start(now, &id, cause),
+        }
         self.send_give_backs(now);
     }
 

@@ -177,20 +177,7 @@ impl Sidecar for Driver {
     }
 
     async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
-        loop {
-            let waiting = match self
-                .step_or_wait(None, |state, now| state.lock_manager.release_by_id(now, id))
-            {
-                Ok(done) => return done,
-                Err(waiting) => waiting,
-            };
-            match self.wait_for_response(waiting).await {
-                Some(CallerResponse::Release(answer)) => return answer,
-                Some(CallerResponse::ClaimChanged) => {}
-                // The release is sent until the cluster has applied it.
-                _silent => return Ok(ReleaseAnswer::Accepted),
-            }
-        }
+        self.release_claim(id, false).await
     }
 
     async fn release_async(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
@@ -202,7 +189,7 @@ impl Sidecar for Driver {
 
     async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
         match self.give_back(id).await {
-            ReleaseAnswer::Released => self.release(id).await,
+            ReleaseAnswer::Released => self.release_claim(id, true).await,
             ReleaseAnswer::Accepted => Ok(ReleaseAnswer::Accepted),
         }
     }
@@ -515,8 +502,30 @@ impl Driver {
         }
     }
 
-    /// Undoes the request with this id, and waits until the cluster has undone a durable one. A release that overtook the
-    /// give-back would start the minimum hold.
+    /// Releases a claim. With `is_unused`, the cluster skips the minimum hold of a durable one.
+    pub(crate) async fn release_claim(
+        &self,
+        id: &ClaimId,
+        is_unused: bool,
+    ) -> Result<ReleaseAnswer, ClaimError> {
+        loop {
+            let waiting = match self.step_or_wait(None, |state, now| {
+                state.lock_manager.release_by_id(now, id, is_unused)
+            }) {
+                Ok(done) => return done,
+                Err(waiting) => waiting,
+            };
+            match self.wait_for_response(waiting).await {
+                Some(CallerResponse::Release(answer)) => return answer,
+                Some(CallerResponse::ClaimChanged) => {}
+                // The release is sent until the cluster has applied it.
+                _silent => return Ok(ReleaseAnswer::Accepted),
+            }
+        }
+    }
+
+    /// Undoes the request with this id, and waits until the cluster has undone a durable one. Below table version 3, a release
+    /// that overtook the give-back would start the minimum hold.
     pub(crate) async fn give_back(&self, id: &ClaimId) -> ReleaseAnswer {
         let end = self.step(|state, now| {
             state.lock_manager.give_back(now, id);

@@ -17,7 +17,7 @@ static CHECKSUM: Crc<u32, CrcTable<16>> = Crc::<u32, CrcTable<16>>::new(&CRC_32_
 /// Hash buckets, with about eight ids each at the limit. A single tree would cost a cache miss on each of its levels.
 const BUCKETS: usize = 16_384;
 
-pub(super) fn checksum(text: &str) -> u32 {
+pub(crate) fn checksum(text: &str) -> u32 {
     CHECKSUM.checksum(text.as_bytes())
 }
 

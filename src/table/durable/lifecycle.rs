@@ -155,12 +155,13 @@ impl Table {
         }
         let claim = self.leases.claim_of(&release.id);
         let lease = claim.and_then(|claim| self.leases.get(claim));
-        let is_meant = lease.is_some_and(|lease| is_meant(lease, release));
+        let is_unused = release.is_unused && self.has(Feature::UnusedReleases);
+        let is_meant = lease.is_some_and(|lease| is_meant(lease, release.attempt, is_unused));
         match (claim.filter(|_| is_meant), release.attempt) {
             (Some(claim), Some(_)) => {
                 // No app knows of the claim, so no minimum hold has begun.
                 self.end_silently(context, claim, release.cause);
-                self.set_used_up(&release.id, false);
+                self.set_used_up(&release.id, is_unused);
             }
             (Some(claim), None) => {
                 let record = self.claims.get(&claim).expect(CLAIM_IS_LIVE);
@@ -168,7 +169,10 @@ impl Table {
                     ClaimStage::Waiting { .. } => EndCause::Cancelled,
                     ClaimStage::Holding { .. } => release.cause,
                 };
-                self.end_lease(context, claim, cause);
+                match is_unused {
+                    true => _ = self.end_silently(context, claim, cause),
+                    false => self.end_lease(context, claim, cause),
+                }
                 self.set_used_up(&release.id, true);
             }
             (None, Some(_)) => {}
@@ -403,10 +407,11 @@ fn renewed_ttl(lease: &Lease, renewal: &LeaseRenewal) -> u32 {
 }
 
 /// A sidecar gives back only what its own request has made.
-fn is_meant(lease: &Lease, release: &DurableRelease) -> bool {
+fn is_meant(lease: &Lease, attempt: Option<u64>, is_unused: bool) -> bool {
     // The first renewal is part of the grant.
-    let is_untouched = |attempt| attempt == lease.attempt && lease.number <= RenewalNumber(1);
-    release.attempt.is_none_or(is_untouched) || mutants::is_active(Mutant::GiveBackEndsOthers)
+    let is_untouched = is_unused || lease.number <= RenewalNumber(1);
+    attempt.is_none_or(|attempt| attempt == lease.attempt && is_untouched)
+        || mutants::is_active(Mutant::GiveBackEndsOthers)
 }
 
 /// A timer ends a lease only if no renewal came after the one that started the timer.

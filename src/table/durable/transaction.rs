@@ -371,8 +371,13 @@ impl Table {
     fn record_value(&mut self, name: &LockName, value: &str) {
         // 0 means that there is no value.
         let checksum = checksum(value).max(1);
+        let had_value = self.placement.had_value(name, checksum);
         let lock = self.lock_or_insert(name);
-        lock.value_checksums = [checksum, lock.value_checksums[0]];
+        let before = match lock.value_checksums[0] {
+            0 if had_value => checksum,
+            before => before,
+        };
+        lock.value_checksums = [checksum, before];
     }
 
     /// The claim of a Redis client, if the transaction compares its lock. The node has checked the right to these locks only.

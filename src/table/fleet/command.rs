@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::hash_slot::HashSlot;
+use super::last_values::LastValue;
 use crate::id::Revision;
 
 /// Needs [`crate::version::Feature::Fleets`].
@@ -83,6 +84,8 @@ pub struct OpenSlot {
     pub revision: Revision,
     /// Whether an operator has chosen this cluster for the slot, so that a rebalancing leaves it there.
     pub is_pinned: bool,
+    /// Ignored without [`crate::version::Feature::MovedValues`].
+    pub last_values: Vec<LastValue>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,6 +105,8 @@ pub struct Handover {
     pub revision: Revision,
     /// How many claims were refused while the slot was closed.
     pub refused_claims: u64,
+    /// See [`OpenSlot::last_values`].
+    pub last_values: Vec<LastValue>,
 }
 
 /// Why a command about the fleet was refused. Nothing has changed.

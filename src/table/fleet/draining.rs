@@ -2,6 +2,7 @@
 //! another cluster, so they keep the slot in use. If the slot opens again, nothing was lost.
 
 use super::hash_slot::HashSlot;
+use super::last_values::LastValue;
 use super::moves::REVIEWED_LOCKS_MAX;
 use super::placement::SlotState;
 use crate::claim::{ClaimSummary, LockRequest};
@@ -87,6 +88,15 @@ impl Table {
         })
     }
 
+    /// The last value of each lock in a slot that a Redis client has held.
+    fn values_in(&self, slot: HashSlot) -> Vec<LastValue> {
+        let values = self.placement.locks_of(slot, None).filter_map(|name| {
+            let [newest, _] = self.lock(name)?.value_checksums;
+            (newest != 0).then(|| LastValue::new(name, newest))
+        });
+        values.collect()
+    }
+
     /// Forgets some free locks of a closing slot, unless it is in use. Returns whether nothing is left of the slot. The search
     /// passes at most [`crate::views::verify_token::FREE_LOCKS_MAX`] locks.
     pub(super) fn clear_unused_slot(&mut self, context: &mut ApplyContext, slot: HashSlot) -> bool {
@@ -97,6 +107,8 @@ impl Table {
             {
                 return false;
             }
+            // All at once, so that the values of this move never push each other out.
+            self.add_last_values(slot, &self.values_in(slot));
             let free = self.placement.locks_of(slot, None).take(REVIEWED_LOCKS_MAX);
             let free: Vec<LockName> = free.cloned().collect();
             for name in &free {

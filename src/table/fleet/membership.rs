@@ -111,8 +111,8 @@ impl Table {
             };
             let slot = Slot {
                 epoch: owner.epoch,
-                is_pinned: false,
                 state,
+                ..Slot::default()
             };
             self.set_slot(owner.slot, slot);
         }

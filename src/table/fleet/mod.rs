@@ -14,6 +14,7 @@
 pub mod command;
 mod draining;
 pub mod hash_slot;
+pub mod last_values;
 mod membership;
 mod moves;
 pub mod placement;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::command::{FleetError, Handover, OpenSlot};
 use super::hash_slot::HashSlot;
+use super::last_values::{LastValue, LastValues, MOVED_VALUES_MAX};
 use super::placement::{Fleet, GivenAway, Slot, SlotReview, SlotState};
 use crate::claim::{EndCause, LockRequest};
 use crate::collections::lock_queue::QueuePosition;
@@ -13,6 +14,7 @@ use crate::id::{ClaimRef, LockName, Revision, Token};
 use crate::reply::Refusal;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{NewestTokens, StoredKey, Table};
+use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many locks one command reviews.
@@ -152,6 +154,7 @@ impl Table {
             epoch: slot.epoch + 1,
             is_pinned: false,
             state,
+            last_values: self.placement.slot(number).last_values,
         };
         let handover = slot.handover(number);
         self.set_slot(number, slot);
@@ -208,9 +211,43 @@ impl Table {
             epoch: open.owner.epoch,
             is_pinned: open.is_pinned,
             state: SlotState::Open,
+            last_values: slot.last_values,
         };
         self.set_slot(number, slot);
+        if !mutants::is_active(Mutant::MovedValuesForgotten) {
+            self.add_last_values(number, &open.last_values);
+        }
         Ok(())
+    }
+
+    /// Adds values to a slot. If the cluster then has too many, other slots lose theirs.
+    pub(super) fn add_last_values(&mut self, number: HashSlot, values: &[LastValue]) {
+        if values.is_empty() || !self.has(Feature::MovedValues) {
+            return;
+        }
+        let mut slot = self.placement.slot(number);
+        slot.last_values = slot.last_values.with_newer(values, self.next_revision());
+        self.set_slot(number, slot);
+        let slots = self.placement.stored_slots();
+        let mut by_age: Vec<_> = slots
+            .map(|(number, it)| {
+                (
+                    it.last_values.since(),
+                    number,
+                    it.last_values.values().len(),
+                )
+            })
+            .collect();
+        by_age.sort_unstable();
+        let mut kept = 0;
+        for (_, number, count) in by_age.into_iter().rev() {
+            kept += count;
+            if kept > MOVED_VALUES_MAX && count > 0 {
+                let mut slot = self.placement.slot(number);
+                slot.last_values = LastValues::default();
+                self.set_slot(number, slot);
+            }
+        }
     }
 
     /// A restored cluster may have durable claims of its backup that ended before the slot moved to the others.

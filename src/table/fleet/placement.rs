@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::command::{FleetCluster, Handover, SlotOwner};
 use super::hash_slot::HashSlot;
+use super::last_values::{LastValue, LastValues};
 use crate::id::{LockName, Revision};
 
 /// How many clusters a fleet can have: one for each slot.
@@ -53,6 +54,8 @@ pub struct Slot {
     /// See [`super::command::OpenSlot::is_pinned`].
     pub is_pinned: bool,
     pub state: SlotState,
+    /// Of locks that a move has removed from a table. They count for a lock until a Redis client takes it here.
+    pub last_values: LastValues,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -215,6 +218,15 @@ impl Placement {
         slot.is_some_and(|slot| matches!(slot.state, SlotState::Away { .. }))
     }
 
+    /// Whether the last Redis client that held a lock before its move had the value with this checksum.
+    pub(crate) fn had_value(&self, lock: &LockName, checksum: u32) -> bool {
+        if self.serves_all_slots() {
+            return false;
+        }
+        let slot = self.slots.get(&HashSlot::of(lock.as_str()));
+        slot.is_some_and(|slot| slot.last_values.contains(LastValue::new(lock, checksum)))
+    }
+
     /// Whether no slot was ever closed or moved.
     pub(crate) fn serves_all_slots(&self) -> bool {
         self.slots.is_empty()
@@ -283,6 +295,7 @@ impl Slot {
             last_token: given_away.last_token,
             revision: given_away.revision,
             refused_claims: given_away.refused_claims,
+            last_values: self.last_values.values().to_vec(),
         })
     }
 }

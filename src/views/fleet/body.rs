@@ -9,6 +9,10 @@ use sidelock_table::Table;
 use sidelock_table::fleet::command::{FleetCluster, SlotOwner};
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::Placement;
+use sidelock_table::version::Feature;
+
+/// Names of clusters are also names of directories.
+const CLUSTER_NAME_MAX: usize = 63;
 
 /// The body of `GET /v1/fleet`: what one cluster knows.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -16,6 +20,10 @@ use sidelock_table::fleet::placement::Placement;
 pub struct FleetBody {
     /// The name of the cluster in its fleet. Null if it belongs to none.
     pub name: Option<String>,
+    /// The `--fleet-name` of the node that answers: the name that this cluster gets if it becomes the first of a fleet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub configured_name: Option<String>,
     pub cluster_id: String,
     pub region: String,
     /// Whether an operator has removed the cluster from its fleet.
@@ -38,6 +46,10 @@ pub struct FleetBody {
     pub last_token: u64,
     /// How far the last restore has put the tokens ahead of the clock. Earlier releases do not report it.
     pub clock_lead: Option<u64>,
+    /// The version of the lock table. Releases before 0.3.0 do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub table_version: Option<u32>,
     pub revision: u64,
     pub locks_in_use: u64,
     pub claims_per_second: f64,
@@ -97,6 +109,7 @@ impl FleetBody {
         let is_pinned = |slot: &HashSlot| is_open(slot) && placement.slot(*slot).is_pinned;
         Self {
             name: fleet.map(|fleet| fleet.own_name.to_string()),
+            configured_name: None,
             cluster_id: String::new(),
             region: String::new(),
             removed: fleet.is_some_and(|fleet| fleet.is_retired),
@@ -112,6 +125,7 @@ impl FleetBody {
             slots_pinned: slot_numbers(is_pinned),
             last_token: counters.last_token,
             clock_lead: Some(table.origin().clock_lead),
+            table_version: Some(counters.table_version),
             revision: counters.revision.0,
             locks_in_use: (sizes.locks - sizes.free_locks) as u64,
             claims_per_second: 0.0,
@@ -125,9 +139,26 @@ impl FleetBody {
         ranges.find(|it| (it.first..it.first + it.count).contains(&slot))
     }
 
+    /// Whether the table version of the cluster is known to have a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.table_version >= Some(feature.since())
+    }
+
     /// Whether the cluster serves a slot that it owns.
     pub fn serves(&self, slot: u16) -> bool {
         !self.slots_unserved.contains(&slot)
+    }
+}
+
+/// # Errors
+/// A text that states which names a cluster can have.
+pub fn parse_cluster_name(name: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    match !name.is_empty() && name.len() <= CLUSTER_NAME_MAX && name.chars().all(is_allowed) {
+        true => Ok(name.to_owned()),
+        false => Err(format!(
+            "the name of a cluster has 1 to {CLUSTER_NAME_MAX} characters, only a-z, 0-9 and -: {name:?}"
+        )),
     }
 }
 

@@ -30,6 +30,9 @@ pub struct HandoverBody {
     pub revision: u64,
     /// The number of claims that were refused while the slot was closed.
     pub refused_claims: u64,
+    /// Checksums of the values that Redis clients last had in the locks of the slot, each as 16 hexadecimal digits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub last_values: Vec<String>,
 }
 
 /// A claim because of which a slot cannot move.

@@ -155,6 +155,7 @@ impl From<&DurableRelease> for v1::ReleaseDurable {
             id: release.id.to_string(),
             attempt: release.attempt,
             cause: v1::EndCause::from(release.cause).into(),
+            unused: release.is_unused,
         }
     }
 }
@@ -167,6 +168,7 @@ impl TryFrom<v1::ReleaseDurable> for DurableRelease {
             id: parse_claim_id("ReleaseDurable.id", &release.id)?,
             attempt: release.attempt,
             cause: decode_end_cause("ReleaseDurable.cause", release.cause)?,
+            is_unused: release.unused,
         })
     }
 }

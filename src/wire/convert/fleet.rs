@@ -7,6 +7,7 @@ use crate::{disk, v1};
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_table::fleet::command::{FleetCommand, FleetUpdate, OpenSlot, SlotOwner};
 use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::last_values::{LastValue, LastValues};
 use sidelock_table::fleet::placement::{
     Fleet, GivenAway, JointClaim, MovedSlot, Placement, Slot, SlotReview, SlotState,
 };
@@ -195,6 +196,7 @@ impl From<&FleetCommand> for disk::FleetCommand {
                 revision: open.revision.0,
                 pinned: open.is_pinned,
                 cluster_id: open.cluster_id.to_string(),
+                last_values: open.last_values.iter().map(|it| it.0).collect(),
             }),
         };
         Self {
@@ -236,6 +238,7 @@ impl TryFrom<disk::FleetCommand> for FleetCommand {
                 last_token: open.last_token,
                 revision: Revision(open.revision),
                 is_pinned: open.pinned,
+                last_values: open.last_values.into_iter().map(LastValue).collect(),
             }),
         })
     }
@@ -307,6 +310,8 @@ impl From<&Slot> for disk::Slot {
             epoch: slot.epoch,
             pinned: slot.is_pinned,
             state,
+            last_values: slot.last_values.values().iter().map(|it| it.0).collect(),
+            last_values_since: slot.last_values.since().0,
         }
     }
 }
@@ -345,6 +350,10 @@ impl TryFrom<disk::Slot> for Slot {
             epoch: slot.epoch,
             is_pinned: slot.pinned,
             state,
+            last_values: LastValues::new(
+                slot.last_values.into_iter().map(LastValue),
+                Revision(slot.last_values_since),
+            ),
         })
     }
 }

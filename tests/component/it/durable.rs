@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::cluster::proxied_node::until_finalized;
 use tokio::io::AsyncWriteExt;
 
 use crate::claims::{until_queued, until_state};
@@ -501,4 +502,27 @@ async fn a_revoked_durable_claim_keeps_its_promised_time() {
     assert_eq!(freed["outcome"], "freed", "{freed}");
     assert_eq!(freed["old_holder_may_still_act"], true);
     take(two, "last", &json!({ "lock": "a" })).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unused_lifts_the_minimum_hold_after_a_renewal_and_through_any_sidecar() {
+    let Setup { one, two, cluster } = &Setup::start().await;
+    until_finalized(&cluster.node).await;
+    for (lock, renewer, releaser) in [
+        ("a", None, two),
+        ("b", Some(one), one),
+        ("c", Some(two), one),
+        ("d", Some(one), two),
+    ] {
+        let id = format!("{ID}-{lock}");
+        let body = durable(lock, json!({ "min_hold_ms": 60 * MINUTE }));
+        take(one, &id, &body).await;
+        if let Some(renewer) = renewer {
+            assert_eq!(renew(renewer, &id, &json!({})).await.status, 200);
+        }
+        let given_up = delete(releaser, &format!("{id}?unused=true")).await;
+        assert_eq!(given_up.status, 204, "{lock}: {}", given_up.body);
+        put(one, &id, &body).await.problem(410, "claim-lost");
+        take(two, &format!("next-{lock}"), &json!({ "lock": lock })).await;
+    }
 }

@@ -20,6 +20,7 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("table", "HISTORY_MAX", "Greatest value of `--history-records`"),
     ("table", "FREE_LOCKS_MAX", "Free locks whose last tokens are kept for `verify`"),
     ("table", "ENDED_IDS_MAX", "Ids of ended durable claims that a cluster remembers"),
+    ("table", "MOVED_VALUES_MAX", "Last values of Redis clients that a cluster keeps for locks that have moved"),
     ("table", "HOLDERS_SHOWN_MAX", "Holders that the view of a lock lists"),
     ("table", "QUEUE_SHOWN_MAX", "Waiters that the view of a lock lists"),
     ("table", "CYCLE_EDGES_MAX", "Claims that a deadlock lists"),

@@ -69,6 +69,7 @@ fn each_way_out_of_a_deadlock_saves_its_victim() {
                 id: ClaimId::parse("durable").unwrap(),
                 attempt: None,
                 cause: EndCause::Released,
+                is_unused: false,
             }));
         }),
         ("more permits", |ring| {

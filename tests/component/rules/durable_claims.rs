@@ -63,6 +63,7 @@ impl TestTable {
             id: id(claim_id),
             attempt,
             cause: EndCause::Released,
+            is_unused: false,
         }))
     }
 
@@ -473,4 +474,38 @@ fn a_claim_is_put_to_one_group_of_validators() {
         matches!(refused, DurableReply::Refused(Refusal::Invalid(_))),
         "{refused:?}"
     );
+}
+
+#[test]
+fn an_unused_claim_ends_without_its_minimum_hold_from_table_version_3_on() {
+    for (version, attempt) in [(2, None), (2, Some(1)), (3, None), (3, Some(1))] {
+        let (mut test, sessions) = TestTable::with_sessions(1);
+        test.apply(Command::SetTableVersion(version));
+        let give_up = |test: &mut TestTable, claim_id, attempt| {
+            test.apply(Command::ReleaseDurable(DurableRelease {
+                id: id(claim_id),
+                attempt,
+                cause: EndCause::Released,
+                is_unused: true,
+            }));
+        };
+        for (claim_id, lock) in [(ID, "a"), ("worked", "b")] {
+            let min_hold_ms = 3_600_000;
+            test.take_durable(Take {
+                min_hold_ms,
+                ..request(sessions[0], claim_id, lock, 1)
+            });
+            test.renew_durable(claim_id, 60_000).expect("it holds");
+        }
+        give_up(&mut test, ID, Some(2));
+        assert!(test.is_held("a"), "another request has made the claim");
+        give_up(&mut test, ID, attempt);
+        assert_eq!(test.is_held("a"), version < 3, "{version} {attempt:?}");
+        test.take_durable(request(sessions[0], ID, "c", 3));
+        assert!(!test.is_held("c"), "the id is used up");
+
+        test.release_durable("worked", None);
+        give_up(&mut test, "worked", attempt);
+        assert!(test.is_held("b"), "a minimum hold that has begun stays");
+    }
 }

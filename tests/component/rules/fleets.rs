@@ -20,13 +20,13 @@ use super::delegations::delegate;
 use super::durable_claims::{self, ID};
 use super::test_table::*;
 
-const LOCK: &str = "{a}/1";
+pub const LOCK: &str = "{a}/1";
 
-fn slot() -> HashSlot {
+pub fn slot() -> HashSlot {
     HashSlot::of(LOCK)
 }
 
-fn update(name: &str, joins: bool, epochs: &[(&str, u64)]) -> FleetCommand {
+pub fn update(name: &str, joins: bool, epochs: &[(&str, u64)]) -> FleetCommand {
     let cluster = |name: &&str| (Arc::from(*name), FleetCluster::default());
     let owners = epochs.iter().flat_map(|(cluster, epoch)| {
         HashSlot::all().map(|slot| SlotOwner {
@@ -47,7 +47,7 @@ fn update(name: &str, joins: bool, epochs: &[(&str, u64)]) -> FleetCommand {
     })
 }
 
-fn close(max_closed_ms: u32) -> FleetCommand {
+pub fn close(max_closed_ms: u32) -> FleetCommand {
     let to = "two".into();
     FleetCommand::Close {
         slot: slot(),
@@ -56,13 +56,14 @@ fn close(max_closed_ms: u32) -> FleetCommand {
     }
 }
 
-fn open_command(handover: Handover) -> FleetCommand {
+pub fn open_command(handover: Handover) -> FleetCommand {
     FleetCommand::Open(OpenSlot {
         owner: handover.owner,
         cluster_id: "present".into(),
         last_token: handover.last_token,
         revision: handover.revision,
         is_pinned: false,
+        last_values: handover.last_values,
     })
 }
 
@@ -73,14 +74,14 @@ impl TestTable {
         test
     }
 
-    fn fleet(&mut self, command: FleetCommand) -> Result<FleetReply, FleetError> {
+    pub fn fleet(&mut self, command: FleetCommand) -> Result<FleetReply, FleetError> {
         match self.apply(Command::Fleet(Box::new(command))).0 {
             Reply::Fleet(reply) => reply,
             other => panic!("unexpected reply: {other:?}"),
         }
     }
 
-    fn give_away(&mut self) -> Result<Handover, FleetError> {
+    pub fn give_away(&mut self) -> Result<Handover, FleetError> {
         match self.fleet(FleetCommand::GiveAway { slot: slot() })? {
             FleetReply::GivenAway(handover) => Ok(handover),
             FleetReply::Done => panic!("a slot that is given away has a handover"),
@@ -97,7 +98,7 @@ impl TestTable {
 }
 
 /// The first cluster has all slots, the second one has none.
-fn fleet_of_two() -> [TestTable; 2] {
+pub fn fleet_of_two() -> [TestTable; 2] {
     let mut clusters = [TestTable::new_version(), TestTable::new_version()];
     let [one, two] = &mut clusters;
     two.fleet(update("two", true, &[("one", 0)]))
@@ -510,6 +511,7 @@ fn durable_claims_of_a_backup_end_when_their_slot_comes_back_from_another_cluste
             last_token: 1 << 42,
             revision: Revision(0),
             is_pinned: false,
+            last_values: Vec::new(),
         })
     };
     let (mut kept, mut one, mut released) = (restored(), restored(), restored());

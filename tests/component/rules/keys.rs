@@ -45,7 +45,7 @@ impl TestTable {
     }
 
     /// `SET lock value NX`, as a client sends it that has found the lock free.
-    fn set_key(&mut self, session: SessionId, claim_id: &str, lock: &str, value: &str) -> bool {
+    pub fn set_key(&mut self, session: SessionId, claim_id: &str, lock: &str, value: &str) -> bool {
         let change = take(session, claim_id, lock, value);
         let reply = self.transact(transaction(session, &[(lock, Revision(0))], &[change]));
         reply.expect("not refused").is_applied
@@ -55,7 +55,7 @@ impl TestTable {
         self.table.key_view(&name(lock)).version
     }
 
-    fn key_holder(&self, lock: &str) -> KeyHolder {
+    pub fn key_holder(&self, lock: &str) -> KeyHolder {
         let key = self.table.key_view(&name(lock));
         key.holder.expect("somebody holds the lock")
     }

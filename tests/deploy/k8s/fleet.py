@@ -8,7 +8,7 @@ from claims import claim, started
 from controllers import make_namespace, pod_of
 from helm import NAMESPACE, find
 from injection import SHOP
-from installed import VALUES, helm, start_nodes
+from installed import FIRST_NAME, VALUES, helm, start_nodes
 
 SECOND, NAME = "locks-eu", "eu-1"
 SETTINGS = {"core": {"replicas": 1}, "injector": {"enabled": False}, "fleet": {"name": NAME, "join": f"sidelock-core.{NAMESPACE}.svc:5627"}}
@@ -57,4 +57,4 @@ def use(world):
     world.report.ok("one sidecar takes locks of both clusters", set(results) == {(201, "granted")}, f"{results}; {pod.log('sidelock')}")
     status, mode = pod.request("GET", "/v1/mode")
     used = {it["name"] for it in mode.get("clusters", [])}
-    world.report.ok("the sidecar names both clusters", status == 200 and len(used) == 2 and NAME in used, str(mode))
+    world.report.ok("the sidecar names both clusters", status == 200 and used == {FIRST_NAME, NAME}, str(mode))

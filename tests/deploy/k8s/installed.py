@@ -15,9 +15,10 @@ from accepted import RESTRICTED, webhooks
 from control_plane import ISSUER
 
 HOOK = "sidelock-hook"
+FIRST_NAME = "us-1"
 # An access rule for the part `claims`, and a short period for the keeper.
 VALUES = ["--set-json", 'rules=[{"identities": ["system:serviceaccount:shop:cart"], "prefixes": ["shop/"], "may": ["read", "claim"]}]']
-VALUES += ["--set", "keeper.periodSeconds=1,fleet.name=main"]
+VALUES += ["--set", f"keeper.periodSeconds=1,fleet.name={FIRST_NAME}"]
 
 
 def check(world):

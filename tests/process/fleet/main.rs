@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 
-use proxied_node::{ProxiedNode, clock, exclusive, id, in_time, name, waiting};
+use proxied_node::{ProxiedNode, clock, exclusive, id, in_time, name, until_finalized, waiting};
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::runtime::driver::Config;
 use sidelock::sidecar::service::{
@@ -32,6 +32,7 @@ struct TestFleet {
 impl TestFleet {
     async fn start() -> Self {
         let (main, second) = (ProxiedNode::start().await, ProxiedNode::start().await);
+        tokio::join!(until_finalized(&main.node), until_finalized(&second.node));
         let mut config = Config::new(vec![main.node.grpc_addr().to_string()], "pod".to_owned());
         config.lock_manager.no_quorum_after = OUTAGE_TIMEOUT;
         let sidecar = FleetSidecar::start(config, clock(), None).expect("needs no directory");

@@ -3,10 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use sidelock::sidecar::service::{
-    ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency, HistoryRead, LockQuery,
-    ReleaseAnswer, Sidecar, TraceContext,
+    ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency, HistoryRead,
+    LockQuery, ReleaseAnswer, Sidecar, TraceContext,
 };
+use sidelock::table::fleet::hash_slot::HashSlot;
+use sidelock::table::fleet::last_values::SLOT_VALUES_MAX;
+use sidelock::table::id::ClaimId;
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
@@ -93,9 +97,9 @@ async fn a_list_at_a_node_names_a_cluster_that_hangs() {
     let mut list = tokio::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
     list.args(["locks", "list", "--json", "--core-url", &url]);
     let output = in_time(list.output()).await.unwrap();
-    let list: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let list: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(list["items"][0]["name"], "a");
-    assert_eq!(list["missing_clusters"], serde_json::json!(["second"]));
+    assert_eq!(list["missing_clusters"], json!(["second"]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,13 +119,7 @@ async fn a_redis_client_is_told_to_try_again_during_a_move() {
     let options = ["move", "{a}", "--to", "second", "--max-closed", "20s"];
     tokio::join!(fleet.run(&options), async {
         until_asked(&*holder, "holder").await;
-        let mut connection = BufReader::new(TcpStream::connect(&redis).await.unwrap());
-        let words = ["SET", "{a}/2", "me", "NX", "PX", "60000"];
-        let words = words.map(|word| format!("${}\r\n{word}\r\n", word.len()));
-        let command = format!("*{}\r\n{}", words.len(), words.concat());
-        connection.write_all(command.as_bytes()).await.unwrap();
-        let mut reply = String::new();
-        in_time(connection.read_line(&mut reply)).await.unwrap();
+        let reply = redis_call(&redis, &["SET", "{a}/2", "me", "NX", "PX", "60000"]).await;
         assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
         in_time(holder.release(&id("holder"))).await.unwrap();
     });
@@ -172,8 +170,9 @@ async fn a_holder_gets_the_notice_that_its_sidecar_has_missed() {
     })
     .await;
     proxy.cut();
+    proxy.until_called().await;
     let url = format!("http://{}/v1/closures", cluster.node.http_addr());
-    let closure = serde_json::json!({ "prefix": "db/", "reason": "repair", "grace_ms": 600_000 });
+    let closure = json!({ "prefix": "db/", "reason": "repair", "grace_ms": 600_000 });
     let closed = http::client().post(url).json(&closure).send().await;
     assert_eq!(closed.unwrap().status(), 201);
     proxy.restore();
@@ -188,9 +187,9 @@ async fn a_holder_gets_the_notice_that_its_sidecar_has_missed() {
 async fn an_id_with_live_claims_in_two_clusters_is_refused() {
     let fleet = TestFleet::start().await;
     fleet.run(&["move", "{a}", "--to", "second"]).await;
-    // Each of these sidecars reaches only one cluster. The id only seems to name a slot.
+    // Each of these sidecars reaches only one cluster. The id ends with the slot of one of the locks.
     let (first, second) = (fleet.main.sidecar("first"), fleet.second.sidecar("second"));
-    let twice = id("deployment-of-version-1.2");
+    let twice = id(&format!("deployment-of-version-1.{}", HashSlot::of("b")));
     claim_granted(&first, twice.as_str(), durable("b")).await;
     claim_granted(&second, twice.as_str(), durable("{a}/1")).await;
     let third = patient_sidecar(&fleet.main, "third", 10 * OUTAGE_TIMEOUT);
@@ -242,4 +241,152 @@ async fn claims_under_a_delegation_are_asked_to_leave_in_turn() {
             in_time(sidecar.release(&id(claim))).await.unwrap();
         }
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_id_that_ends_like_a_slot_is_looked_up_in_all_clusters() {
+    let fleet = TestFleet::start().await;
+    fleet.run(&["move", "{a}", "--to", "second"]).await;
+    let new = |identity| patient_sidecar(&fleet.main, identity, 10 * OUTAGE_TIMEOUT);
+    let (first, second) = (new("first"), new("second"));
+    for (start, lock) in [("job", "b"), ("0123456789abcdef0123456789abcdef", "c")] {
+        let job = id(&format!("{start}.{}", HashSlot::of("{a}")));
+        in_time(first.claim(job.clone(), durable(lock), TraceContext::default()))
+            .await
+            .unwrap();
+        let again =
+            in_time(second.claim(job.clone(), durable("{a}/1"), TraceContext::default())).await;
+        assert_eq!(again, Err(ClaimError::Conflict(job)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn used_ids_stay_used_and_free_ids_stay_free_after_a_move() {
+    let fleet = TestFleet::start().await;
+    let new = |identity| patient_sidecar(&fleet.main, identity, 10 * OUTAGE_TIMEOUT);
+    let (first, late) = (new("first"), new("late"));
+    let claim = async |sidecar: &dyn Sidecar, id: &ClaimId, request| {
+        in_time(sidecar.claim(id.clone(), request, TraceContext::default())).await
+    };
+    let [released, unused, refused] =
+        ["released", "unused", "refused"].map(|it| id(&format!("{it}.{}", HashSlot::of("{a}"))));
+    claim(&*first, &released, durable("{a}/1")).await.unwrap();
+    let impatient = ClaimRequest {
+        wait: Duration::from_millis(200),
+        ..durable("{a}/1")
+    };
+    claim(&*first, &refused, impatient).await.unwrap_err();
+    in_time(first.release(&released)).await.unwrap();
+    claim(&*first, &unused, durable("{a}/2")).await.unwrap();
+    in_time(first.release_unused(&unused)).await.unwrap();
+    fleet
+        .run(&["move", "{a}", "--to", "second", "--max-closed", "20s"])
+        .await;
+    for used in [released, unused] {
+        let repeated = claim(&*late, &used, durable("{a}/1")).await;
+        assert!(
+            matches!(repeated, Err(ClaimError::Ended(_))),
+            "{used}: {repeated:?}"
+        );
+    }
+    let granted = claim(&*late, &refused, durable("{a}/1")).await;
+    assert!(
+        matches!(granted, Ok(ClaimAnswer::Granted(_))),
+        "{granted:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unused_lifts_the_minimum_hold_at_another_cluster() {
+    let fleet = TestFleet::start().await;
+    fleet.run(&["move", "{a}", "--to", "second"]).await;
+    let request = ClaimRequest {
+        min_hold: Duration::from_secs(600),
+        ..durable("{a}/1")
+    };
+    claim_granted(&fleet.second.sidecar("first"), ID, request).await;
+    let other = patient_sidecar(&fleet.main, "other", 10 * OUTAGE_TIMEOUT);
+    assert_eq!(
+        in_time(other.release_unused(&id(ID))).await,
+        Ok(ReleaseAnswer::Released)
+    );
+    in_time(other.claim(id("next"), exclusive("{a}/1"), TraceContext::default()))
+        .await
+        .unwrap();
+}
+
+/// Sends a Redis command, and returns the first line of the reply.
+async fn redis_call(address: &str, words: &[&str]) -> String {
+    let mut connection = BufReader::new(TcpStream::connect(address).await.unwrap());
+    let parts = words
+        .iter()
+        .map(|word| format!("${}\r\n{word}\r\n", word.len()));
+    let command = format!("*{}\r\n{}", words.len(), parts.collect::<Vec<_>>().concat());
+    connection.write_all(command.as_bytes()).await.unwrap();
+    let mut reply = String::new();
+    in_time(connection.read_line(&mut reply)).await.unwrap();
+    reply.trim_end().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_redis_holder_gets_no_token_after_a_move() {
+    let fleet = TestFleet::start().await;
+    let redis = format!("127.0.0.1:{}", free_port());
+    let core = fleet.main.node.grpc_addr().to_string();
+    let _pod = Pod::start(&core, &["--redis", &redis, "--name-prefix", "shop/"]).await;
+    let set = async |key, value| {
+        let reply = redis_call(&redis, &["SET", key, value, "NX", "PX", "60000"]).await;
+        assert_eq!(reply, "+OK");
+        redis_call(&redis, &["SIDELOCK.TOKEN", key, value]).await
+    };
+    for key in ["{a}/1", "{a}/2"] {
+        assert!(set(key, "host").await.starts_with(':'));
+        assert_eq!(redis_call(&redis, &["DEL", key]).await, ":1");
+    }
+    fleet.run(&["move", "{a}", "--to", "second"]).await;
+    let token = set("{a}/1", "host").await;
+    assert!(
+        token.contains("the holder before had the same value"),
+        "{token}"
+    );
+    assert!(set("{a}/2", "other").await.starts_with(':'));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slot_opens_with_the_most_last_values_and_hands_them_on() {
+    let fleet = TestFleet::start().await;
+    let post = async |cluster: &ProxiedNode, verb: &str, body: Value| {
+        let url = format!(
+            "http://{}/v1/fleet/slots/7/{verb}",
+            cluster.node.http_addr()
+        );
+        let answer = http::client().post(url).json(&body).send().await.unwrap();
+        (
+            answer.status().as_u16(),
+            answer.json::<Value>().await.unwrap(),
+        )
+    };
+    let give_away = |to| json!({ "to": to, "max_closed_ms": 20_000 });
+    assert_eq!(
+        post(&fleet.main, "give-away", give_away("second")).await.0,
+        200
+    );
+    let values = |count| {
+        (0..count)
+            .map(|it: usize| format!("{it:016x}"))
+            .collect::<Value>()
+    };
+    for (last_values, expected) in [
+        (json!(["1"]), 400),
+        (values(SLOT_VALUES_MAX + 1), 400),
+        (values(SLOT_VALUES_MAX), 200),
+    ] {
+        let open = json!({
+            "cluster": "second", "cluster_id": "", "epoch": 1, "last_token": 0, "revision": 0, "last_values": last_values,
+        });
+        let (status, body) = post(&fleet.second, "open", open).await;
+        assert_eq!(status, expected, "{body}");
+    }
+    let (_, handover) = post(&fleet.second, "give-away", give_away("main")).await;
+    assert_eq!(handover["last_values"], values(SLOT_VALUES_MAX));
 }

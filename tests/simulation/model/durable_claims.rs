@@ -261,14 +261,16 @@ impl ReferenceModel {
         }
         if let Some((claim, lease)) = self.durable_claim(&release.id) {
             let (name, waits) = (claim.name, claim.waits());
-            // A sidecar gives back a grant only if nobody has learned of it.
-            let is_given_back = is_meant(&lease.take) && lease.number <= 1;
+            let is_unused = release.is_unused && self.table_version >= 3;
+            // A sidecar gives back a grant only if nobody has learned of it, or if its app gives it up.
+            let is_given_back = is_meant(&lease.take) && (lease.number <= 1 || is_unused);
             match release.attempt {
                 None if waits => self.end_claim(name, EndCause::Cancelled),
+                None if is_unused => self.end_claim(name, release.cause),
                 None => self.end_lease(name, release.cause),
                 Some(_) if is_given_back => {
                     self.end_claim(name, release.cause);
-                    self.set_used_up(&release.id, false);
+                    self.set_used_up(&release.id, is_unused);
                 }
                 Some(_) => {}
             }

@@ -138,6 +138,7 @@ impl DurableTest {
             id: Self::id(),
             attempt: None,
             cause: EndCause::Released,
+            is_unused: false,
         };
         self.0.run.step(&Command::ReleaseDurable(release));
     }

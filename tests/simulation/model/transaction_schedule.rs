@@ -12,7 +12,7 @@ use super::schedule::{LOCKS, RandomNumbers};
 
 pub fn command(model: &ReferenceModel, session: SessionId, random: &mut RandomNumbers) -> Command {
     if random.percent(4) {
-        return Command::SetTableVersion(2);
+        return Command::SetTableVersion(if random.percent(50) { 2 } else { 3 });
     }
     if let Some(sent) = random.pick(&model.keys.sent).filter(|_| random.percent(15)) {
         return Command::Transact(Box::new(sent.clone()));

@@ -132,6 +132,7 @@ fn release(id: ClaimId, attempt: Option<u64>) -> DurableRequest {
         id,
         attempt,
         cause: EndCause::Released,
+        is_unused: false,
     })
 }
 

@@ -168,7 +168,7 @@ impl World {
             self.change_key(pod, id, claim, Change::Release { id: id.clone() });
         } else if is_known || self.rng.random_bool(0.3) {
             let now = self.clock(pod);
-            self.pods[pod].manager.release_by_id(now, id);
+            self.pods[pod].manager.release_by_id(now, id, false);
         }
     }
 
@@ -183,7 +183,7 @@ impl World {
         let leftovers = leases.filter(|it| !self.durable.claims.contains_key(&it.id));
         let now = self.clock(pod);
         for id in leftovers.map(|lease| lease.id.clone()).collect::<Vec<_>>() {
-            self.pods[pod].manager.release_by_id(now, &id);
+            self.pods[pod].manager.release_by_id(now, &id, false);
         }
     }
 

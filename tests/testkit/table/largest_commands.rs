@@ -391,6 +391,7 @@ fn release_durable() -> LargestCommand {
         id: ClaimId::parse("writer").expect("a claim id"),
         attempt: None,
         cause: EndCause::Released,
+        is_unused: false,
     };
     LargestCommand::new(test, Command::ReleaseDurable(release))
 }

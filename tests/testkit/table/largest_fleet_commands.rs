@@ -6,6 +6,7 @@ use sidelock_table::claim::Mode;
 use sidelock_table::command::Command;
 use sidelock_table::fleet::command::*;
 use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::last_values::{LastValue, SLOT_VALUES_MAX};
 use sidelock_table::fleet::placement::CLUSTERS_MAX;
 use sidelock_table::id::{Revision, SessionId};
 use sidelock_table::reply::Reply;
@@ -59,6 +60,7 @@ pub(super) fn open() -> LargestCommand {
         last_token: 0,
         revision: Revision(0),
         is_pinned: false,
+        last_values: (0..SLOT_VALUES_MAX as u64).map(LastValue).collect(),
     };
     LargestCommand::new(test, fleet(FleetCommand::Open(open)))
 }

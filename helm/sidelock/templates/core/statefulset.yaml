@@ -122,6 +122,10 @@ spec:
             - name: SIDELOCK_ALLOW_NO_TOKENS
               value: "true"
             {{- end }}
+            {{- with .Values.fleet.name }}
+            - name: SIDELOCK_FLEET_NAME
+              value: {{ . | quote }}
+            {{- end }}
             {{- with $core.log }}
             - name: SIDELOCK_LOG
               value: {{ . | quote }}

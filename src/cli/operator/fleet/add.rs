@@ -11,17 +11,24 @@ use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
 use crate::platform::clock::unix_nanos;
+use crate::table::fleet::placement::FIRST_CLUSTER;
 use crate::table::token_floor::{UsedNumbers, rejoin_floor};
 use crate::views::fleet::body::{ClusterBody, FleetBody};
 use crate::views::fleet::owners::restored_slots;
 
-pub async fn run(core: &CoreEndpoint, new: NamedCluster, own_name: &str) -> CommandResult {
+pub async fn run(
+    core: &CoreEndpoint,
+    new: NamedCluster,
+    own_name: Option<String>,
+) -> CommandResult {
     let client = ClusterClient::new(core, &new.addresses)?;
     let body: FleetBody = client.get("/v1/fleet").await?;
     let added = Cluster { client, body };
     let is_restored = added.body.restored && added.body.name.as_ref() == Some(&new.name);
     let mut others = load_others(core, &new.name, &added.body, is_restored).await?;
     if let Some(mut first) = others.reached.remove(ONLY_CLUSTER) {
+        let own_name = own_name.or_else(|| first.body.configured_name.clone());
+        let own_name = own_name.unwrap_or_else(|| FIRST_CLUSTER.to_owned());
         if new.name == own_name {
             let text = format!(
                 "the present cluster gets the name {own_name}: use another name for the new one"
@@ -30,8 +37,8 @@ pub async fn run(core: &CoreEndpoint, new: NamedCluster, own_name: &str) -> Comm
         }
         // A cluster without a fleet does not know its name yet.
         let unnamed = first.body.slots.iter_mut();
-        unnamed.for_each(|range| own_name.clone_into(&mut range.cluster));
-        others.reached.insert(own_name.to_owned(), first);
+        unnamed.for_each(|range| range.cluster.clone_from(&own_name));
+        others.reached.insert(own_name, first);
     }
     let (version, mut list) = others.newest_list();
     for (name, cluster) in others.reached.iter().chain([(&new.name, &added)]) {

@@ -5,7 +5,6 @@ use super::{add, moves, status};
 use crate::cli::exit::CommandResult;
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::config::duration;
-use crate::table::fleet::placement::FIRST_CLUSTER;
 
 /// Share locks among several clusters, and move them
 ///
@@ -32,9 +31,9 @@ enum Command {
         /// Name of the cluster, and the operator addresses of its nodes
         #[arg(value_name = "NAME=HOST:PORT,...", value_parser = parse_cluster)]
         cluster: NamedCluster,
-        /// Name of the present cluster, if it belongs to no fleet yet
-        #[arg(long, value_name = "NAME", default_value = FIRST_CLUSTER)]
-        own_name: String,
+        /// Name of the present cluster, if it belongs to no fleet yet. Default: the --fleet-name of its nodes, else main
+        #[arg(long, value_name = "NAME")]
+        own_name: Option<String>,
     },
     /// Give each cluster the same number of slots, with as few moves as possible
     Rebalance {
@@ -69,7 +68,7 @@ enum Command {
 pub async fn run(args: Args) -> CommandResult {
     match args.command {
         Command::Status { json } => status::run(&args.core, json).await,
-        Command::Add { cluster, own_name } => add::run(&args.core, cluster, &own_name).await,
+        Command::Add { cluster, own_name } => add::run(&args.core, cluster, own_name).await,
         Command::Rebalance {
             dry_run,
             all,

@@ -15,6 +15,7 @@ use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
 use crate::platform::clock::{BootClock, Clock};
+use crate::table::version::Feature;
 use crate::views::fleet::body::JointClaimBody;
 use crate::views::fleet::moves::{GiveAwayResult, SlotHolderBody};
 use crate::views::fleet::owners::{Owner, refuses_slot};
@@ -86,6 +87,7 @@ pub async fn rebalance(
         if !options.allow_other_rules {
             rules::check_moves(&clusters, &planned).await?;
         }
+        warn_of_forgotten_values(&clusters, &planned);
         for it in &planned {
             print::line(&format!("slot {} from {} to {}", it.slot, it.from, it.to))?;
         }
@@ -174,6 +176,7 @@ async fn finish_move(
         from: source.clone(),
         to: owner.cluster.clone(),
     };
+    warn_of_forgotten_values(clusters, std::slice::from_ref(&interrupted));
     let mut progress = MoveProgress::new(1);
     if let Some(owner) = run_move(clusters, &interrupted, options, false, &mut progress).await? {
         announce(clusters, &BTreeMap::from([(slot, owner)])).await;
@@ -197,6 +200,7 @@ async fn run_moves(
     if !options.allow_other_rules {
         rules::check_moves(clusters, planned).await?;
     }
+    warn_of_forgotten_values(clusters, planned);
     let mut progress = MoveProgress::new(planned.len());
     let (mut opened, mut failure) = (BTreeMap::new(), None);
     for it in planned {
@@ -211,6 +215,18 @@ async fn run_moves(
     let result = progress.finish(failure);
     announce(clusters, &opened).await;
     result
+}
+
+fn warn_of_forgotten_values(clusters: &Clusters, planned: &[Move]) {
+    for (name, cluster) in &clusters.reached {
+        let is_involved = planned.iter().any(|it| it.from == *name || it.to == *name);
+        if is_involved && !cluster.body.has(Feature::MovedValues) {
+            print::note(&format!(
+                "warning: cluster {name} forgets the last values of Redis clients in a move, so a former holder with a constant \
+                 value can get the next token: upgrade it, and run `sidelock cluster finalize`"
+            ));
+        }
+    }
 }
 
 /// Tells all clusters, and so their sidecars, where slots have opened. Otherwise they would ask the old cluster first, and
@@ -260,7 +276,7 @@ async fn run_move(
     let destination = if is_returned { from } else { to };
     let epoch = epoch + u64::from(is_returned);
     let next = clusters.get(destination)?;
-    let open = json!({
+    let mut open = json!({
         "cluster": destination,
         "cluster_id": next.body.cluster_id,
         "epoch": epoch,
@@ -268,6 +284,10 @@ async fn run_move(
         "revision": handover.revision,
         "pinned": is_pinned,
     });
+    // Nodes of earlier releases refuse the field.
+    if next.body.has(Feature::MovedValues) {
+        open["last_values"] = json!(handover.last_values);
+    }
     let path = format!("/v1/fleet/slots/{slot}/open");
     next.client.post(&path, &open).await?;
     let closed = BootClock.now().since(started);

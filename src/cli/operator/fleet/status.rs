@@ -55,9 +55,22 @@ pub async fn run(core: &CoreEndpoint, as_json: bool) -> CommandResult {
         let unserved = owners(&bodies).into_values();
         print_unserved_slots(&bodies, unserved.filter(|owner| !owner.is_open).collect());
     }
+    note_ignored_names(bodies.values().copied());
     print_differences(&differences);
     print_joint_claims(bodies.values().copied());
     Ok(exit::OK)
+}
+
+fn note_ignored_names<'a>(bodies: impl Iterator<Item = &'a FleetBody>) {
+    for body in bodies {
+        if let (Some(name), Some(configured)) = (&body.name, &body.configured_name)
+            && name != configured
+        {
+            print::note(&format!(
+                "warning: cluster {name} runs with --fleet-name {configured}, but keeps the name with which it has joined"
+            ));
+        }
+    }
 }
 
 /// A cluster whose rules cannot be read counts as silent.

@@ -8,3 +8,4 @@
 - {name: the address of the other Sidelock cluster needs a port, values: {fleet: {name: eu-1, join: a}}, refused: join}
 - {name: the name of a Sidelock cluster has no capitals, values: {fleet: {name: EU}}, refused: name}
 - {name: the nodes of other Sidelock clusters may call 5627 if this one has a name, values: {fleet: {name: main}, networkPolicy: {operators: []}}, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from[0].podSelector.matchLabels', is: {app.kubernetes.io/name: sidelock, app.kubernetes.io/component: core}}
+- {name: the nodes of the first cluster know its name, values: {fleet: {name: us-1}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].env[name=SIDELOCK_FLEET_NAME].value', is: us-1}

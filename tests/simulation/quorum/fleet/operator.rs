@@ -125,6 +125,7 @@ impl Operator {
             last_token: handover.last_token,
             revision: handover.revision,
             is_pinned: false,
+            last_values: handover.last_values,
         };
         self.open(open).await
     }
@@ -169,6 +170,7 @@ impl Operator {
                     last_token,
                     revision: Revision(body.revision),
                     is_pinned: false,
+                    last_values: Vec::new(),
                 };
                 self.open(open).await?;
             }

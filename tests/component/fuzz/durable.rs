@@ -36,6 +36,7 @@ pub fn request(dice: &mut Dice, table: &Table, session: SessionId) -> Option<Com
             id: dice.text(&IDS),
             attempt: dice.once_in(2).then(|| dice.usual_or_any(&[1, 2])),
             cause: dice.usual_or_any32(&[1, 2]).cast_signed(),
+            unused: dice.once_in(4),
         }),
     };
     let mut bytes = v1::DurableRequest {
@@ -179,6 +180,7 @@ pub fn stored_command(dice: &mut Dice) -> disk::command::Command {
             id: dice.text(&IDS),
             attempt: dice.once_in(2).then(|| dice.number()),
             cause: dice.usual_or_any32(&[1, 2]).cast_signed(),
+            unused: dice.once_in(4),
         }),
         3 => Stored::ExpireLeases(disk::ExpireLeases {
             expiries: vec![disk::LeaseExpiry {

@@ -1,5 +1,6 @@
 //! Nodes without peers, file descriptors or a working disk, and with clients that misbehave.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -169,12 +170,13 @@ async fn clients_that_never_read_do_not_block_others() {
             );
         }
     }
-    // A socket that was reset has no peer.
-    let is_closed = async || {
-        mute.iter()
-            .find(|socket| socket.peer_addr().is_err())
-            .map(drop)
+    // The end of a connection waits behind the unread responses, so only a write shows it.
+    let is_reset = |socket: &TcpStream| {
+        socket
+            .try_write(b"\r\n")
+            .is_err_and(|error| error.kind() != ErrorKind::WouldBlock)
     };
+    let is_closed = async || mute.iter().any(is_reset).then_some(());
     cluster.until("the end of a mute client", is_closed).await;
 }
 

@@ -14,50 +14,26 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::pod::Pod;
+use crate::preload::Preload;
 use crate::test_cluster::TestCluster;
 
 const LEASE: Duration = Duration::from_secs(3);
 /// The mean length of a year, in seconds.
 const YEAR: i64 = 31_556_952;
 
-/// The wall clock of the processes that [`Self::launcher`] starts.
-struct WallClock {
-    offset: File,
-    /// The command that starts a program with this clock.
-    launcher: [String; 3],
-    _dir: tempfile::TempDir,
-}
-
-impl WallClock {
-    fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let [source, library, offset] =
-            ["wall_clock.c", "wall_clock.so", "offset"].map(|name| dir.path().join(name));
-        std::fs::write(&source, include_str!("wall_clock.c")).expect("it is ours");
-        let mut compiler = Command::new("cc");
-        compiler
-            .args(["-shared", "-fPIC", "-o"])
-            .args([&library, &source])
-            .arg("-ldl");
-        assert!(compiler.status().expect("cc runs").success());
-        let clock = Self {
-            offset: File::create(&offset).expect("it is ours"),
-            launcher: [
-                "env".to_owned(),
-                format!("LD_PRELOAD={}", library.display()),
-                format!("WALL_CLOCK_OFFSET={}", offset.display()),
-            ],
-            _dir: dir,
-        };
-        clock.shift(0);
-        clock
-    }
-
-    /// Sets the difference from the real time.
-    fn shift(&self, years: i64) {
-        let written = self.offset.write_all_at(&(years * YEAR).to_ne_bytes(), 0);
-        written.expect("it is ours");
-    }
+/// Sets the difference between the real time and the wall clock of the processes that have the library.
+fn shift(clock: &Preload, years: i64) {
+    // In place, because the processes keep the file open and may read it at any moment.
+    let mut options = File::options();
+    let file = options
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(&clock.control);
+    let written = file
+        .expect("it is ours")
+        .write_all_at(&(years * YEAR).to_ne_bytes(), 0);
+    written.expect("it is ours");
 }
 
 /// The year of the Redis command `TIME`.
@@ -111,8 +87,9 @@ async fn outlive_leases(pod: &Pod, name: &str, jump: impl Fn()) {
 #[tokio::test]
 #[ignore = "slow: waits for leases to end"]
 async fn jumping_wall_clocks_change_no_lease() {
-    let clock = WallClock::new();
-    let launcher = clock.launcher.each_ref().map(String::as_str);
+    let clock = Preload::compile(include_str!("wall_clock.c"));
+    shift(&clock, 0);
+    let launcher = clock.launcher();
     let mut cluster = TestCluster::new(3).started_by(&launcher);
     cluster.start_founders(3);
     let leader = cluster.leader().await;
@@ -132,7 +109,7 @@ async fn jumping_wall_clocks_change_no_lease() {
 
     for years in [10, -10, 0] {
         let name = format!("short{years}");
-        outlive_leases(&pod, &name, || clock.shift(years)).await;
+        outlive_leases(&pod, &name, || shift(&clock, years)).await;
         let seen = [
             year_of_sidecar(&redis).await,
             year_of_leader(&pod, &format!("{name}-true")).await,

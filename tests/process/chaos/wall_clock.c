@@ -1,4 +1,4 @@
-// Preloaded into a process, this shifts its wall clock by the seconds in the file $WALL_CLOCK_OFFSET: one native 64-bit number.
+// Preloaded into a process, this shifts its wall clock by the seconds in the file $FAULT_CONTROL: one native 64-bit number.
 //
 // libfaketime replaces functions of libc, which Sidelock does not call: rustix calls the vDSO directly. So this file redirects
 // the vDSO's clock_gettime, in the private copy that the process gets when it writes there. libc ends up in it too.
@@ -54,9 +54,9 @@ static void redirect(const uint8_t *function, uintptr_t target) {
 }
 
 __attribute__((constructor)) static void install(void) {
-    const char *path = getenv("WALL_CLOCK_OFFSET");
+    const char *path = getenv("FAULT_CONTROL");
     offset_file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    require(offset_file >= 0, "open $WALL_CLOCK_OFFSET");
+    require(offset_file >= 0, "open $FAULT_CONTROL");
     void *vdso = dlopen("linux-vdso.so.1", RTLD_LAZY | RTLD_NOLOAD);
     const uint8_t *function = vdso ? dlsym(vdso, "__vdso_clock_gettime") : NULL;
     require(function != NULL, "find the vDSO");

@@ -78,6 +78,7 @@ impl CoreNode {
             access_control: access_control.clone(),
             history_records: config.history.records,
             history_age: config.history.age,
+            fleet_name: config.fleet_name.clone(),
         };
         let settings = KnownSettings::load(own_settings, storage.clone())?;
         let local_node = LocalNode::new(

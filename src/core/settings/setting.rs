@@ -23,10 +23,11 @@ pub enum Setting {
     TokenKeys,
     HistoryRecords,
     HistoryAge,
+    FleetName,
 }
 
 impl Setting {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Rules,
         Self::Authorities,
         Self::TokenIssuer,
@@ -34,6 +35,7 @@ impl Setting {
         Self::TokenKeys,
         Self::HistoryRecords,
         Self::HistoryAge,
+        Self::FleetName,
     ];
 
     /// The flag of `sidelock core`, without its dashes. Messages between nodes, the API and metrics use this name too.
@@ -46,12 +48,16 @@ impl Setting {
             Self::TokenKeys => "token-jwks",
             Self::HistoryRecords => "history-records",
             Self::HistoryAge => "history-age",
+            Self::FleetName => "fleet-name",
         }
     }
 
     /// Whether the setting decides who may do what.
     pub fn controls_access(self) -> bool {
-        !matches!(self, Self::HistoryRecords | Self::HistoryAge)
+        !matches!(
+            self,
+            Self::HistoryRecords | Self::HistoryAge | Self::FleetName
+        )
     }
 
     pub fn is_set_in(self, settings: &NodeSettings) -> bool {
@@ -74,6 +80,7 @@ pub struct OwnSettings {
     pub access_control: AccessControl,
     pub history_records: u32,
     pub history_age: Duration,
+    pub fleet_name: Option<String>,
 }
 
 impl OwnSettings {
@@ -107,6 +114,7 @@ impl OwnSettings {
             },
             Setting::HistoryRecords => self.history_records.to_string(),
             Setting::HistoryAge => duration::exact(self.history_age),
+            Setting::FleetName => self.fleet_name.clone()?,
         })
     }
 }

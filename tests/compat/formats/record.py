@@ -205,6 +205,13 @@ class Recorder:
             self.operate("backup", "--out", self.directory / "backup")
         self.parts[3].kill()
         with contextlib.suppress(TimeoutError, demo.Failed):
+            self.propose_no_change()
+
+    def propose_no_change(self):
+        """From 60998d2 on, a break needs a quorum before it gets into the log."""
+        if self.fixture.durable:
+            call(self.admin(), "PUT", "/v1/policies/jobs%2F", {"lock_delay_ms": 5000}, timeout=1)
+        else:
             self.break_lock("uncommitted", force=True, timeout=1)
 
 

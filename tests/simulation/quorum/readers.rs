@@ -24,9 +24,12 @@ pub struct Readers {
     granted: BTreeMap<LockName, [Option<Token>; 2]>,
     /// Reads without an answer, by pod.
     at_sidecars: BTreeMap<(usize, CallerId), Expectation>,
-    /// Answers of nodes that are not checked yet, with the index of the last entry that the node had applied.
-    from_nodes: Arc<Mutex<Vec<(Expectation, u64, Vec<ReadReply>)>>>,
+    /// Answers of nodes that are not checked yet.
+    from_nodes: Arc<Mutex<Vec<NodeAnswer>>>,
 }
+
+/// The number is the index of the last entry that the node had applied.
+type NodeAnswer = (Expectation, u64, Vec<ReadReply>);
 
 /// What was acknowledged before a read began.
 #[derive(Debug, Clone)]

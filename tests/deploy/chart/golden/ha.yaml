@@ -1090,7 +1090,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-backup-8ab5c07e
+  name: sidelock-backup-d82a6994
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -1177,7 +1177,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-drill-b2ce628c
+  name: sidelock-drill-69c4df4e
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock

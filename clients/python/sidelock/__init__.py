@@ -12,6 +12,9 @@
 deadline, or earlier if the sidecar reports it. `async with` then cancels the block and raises `LockLost`. `with` calls
 `on_loss`, and raises `LockLost` from `check()` and at the end of the block.
 
+**A release or resignation from elsewhere** is reported like a loss. A running block keeps the lock until it ends, and does
+not fail for that.
+
 **Restart of the sidecar.** The lock stays yours if the sidecar has a state directory and is back before the deadline.
 
 **Forks** (`os.fork`, multiprocessing, the workers of gunicorn) do not share the locks of their parent. In the child,
@@ -20,14 +23,32 @@ deadline, or earlier if the sidecar reports it. `async with` then cancels the bl
 **Units** are seconds or `timedelta`; a name that ends in `_ms` means milliseconds. `deadline` is a time of `time.monotonic()`.
 """
 
-from ._client import AsyncClient, Client, LockSpec
+from typing import TYPE_CHECKING
+
+from ._client import AsyncClient, Client
+from ._decorators import current_lock
 from ._durations import FOREVER
 from ._election import AsyncElection, Election
 from ._errors import LockError, LockLost
 from ._lock import AsyncLock, Lock
+from ._options import CampaignOptions, LockOptions, LockSpec
 from ._reads import Holder, LockState
 
 __all__ = [
-    "FOREVER", "AsyncClient", "AsyncElection", "AsyncLock", "Client", "Election", "Holder", "Lock", "LockError", "LockLost",
-    "LockSpec", "LockState",
+    "FOREVER", "AsyncClient", "AsyncElection", "AsyncLock", "CampaignOptions", "Client", "Election", "Holder", "Lock",
+    "LockError", "LockLost", "LockOptions", "LockSpec", "LockState", "current_lock",
 ]
+
+if TYPE_CHECKING:  # with `__getattr__`, type checkers would accept every name
+    __version__: str
+else:
+
+    def __getattr__(name: str) -> str:
+        if name != "__version__":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from importlib import metadata  # on demand, because the import is slow
+
+        try:
+            return metadata.version(__name__)
+        except metadata.PackageNotFoundError:  # the sources are on the path, but not installed
+            return "0+unknown"

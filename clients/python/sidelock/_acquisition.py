@@ -10,6 +10,7 @@ from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, NoAnswer, is_not_found
 from ._io import IO
 from ._link import Link
+from ._options import with_option_names
 
 WAIT_MS_MAX = 3_600_000  # of one request; the client times a longer wait itself
 RESTART_MAX = 10.0  # seconds for which a claim waits for its sidecar to return
@@ -41,14 +42,14 @@ class Acquisition:
             if self._wait_ms > 0:
                 self._wait_ms = max((self._wait_until - time.monotonic()) * 1000, 1)
 
-    async def withdraw(self, can_wait: bool) -> None:
+    async def withdraw(self, io: IO, can_wait: bool) -> None:
         """Makes sure that nobody has the lock. A DELETE that overtakes the claim uses its id up."""
         if self._link.pool.inherited:
             return
         self.claim.released = True
         self._link.keeper.forget(self.claim)
         if self._may_exist and can_wait:
-            await self._link.cleanup.delete(self._io, self._unused_path())
+            await self._link.cleanup.delete(io, self._unused_path())
         elif self._may_exist:
             self._link.cleanup.delete_later(self._unused_path())
 
@@ -122,6 +123,6 @@ class Acquisition:
 def _before_grant(error: LockError) -> LockError:
     """A caller that never had the lock has not lost it, and can try again."""
     if not isinstance(error, LockLost):
-        return error
+        return with_option_names(error)
     code = "sidecar-unreachable" if is_not_found(error) else error.reason
     return LockError(code, f"the claim ended during the wait: {error.reason}", True)

@@ -1,7 +1,9 @@
 """Who asks for a lock: thread or task, call site, and trace."""
 
 import asyncio
+import inspect
 import os
+import signal
 import sys
 import threading
 from types import FrameType
@@ -19,6 +21,29 @@ def current_actor() -> Actor:
         return threading.current_thread()
 
 
+def in_signal_handler() -> bool:
+    """Whether a signal handler has led to this call. Python passes each handler the frame that it interrupts."""
+    if threading.current_thread() is not threading.main_thread():
+        return False
+    frame = sys._getframe(1)
+    while interrupted := frame.f_back:
+        if _is_handler(frame, interrupted):
+            return True
+        frame = interrupted
+    return False
+
+
+def _is_handler(frame: FrameType, interrupted: FrameType) -> bool:
+    code = frame.f_code
+    if code.co_argcount < 2 and not code.co_flags & inspect.CO_VARARGS:
+        return False
+    names, rest, _, values = inspect.getargvalues(frame)
+    if any(name not in values for name in names):  # `del signum, frame`
+        return any(getattr(signal.getsignal(number), "__code__", None) is code for number in signal.valid_signals())
+    more = values.get(rest) if rest else None
+    return any(it is interrupted for it in (*(values[name] for name in names), *(more if isinstance(more, tuple) else ())))
+
+
 def holder_info(actor: Actor) -> Json:
     """The field `app` of a claim. It has no arguments of the program, which may be secret."""
     folder, program = os.path.split(sys.argv[0] if sys.argv else "")
@@ -32,6 +57,14 @@ def holder_info(actor: Actor) -> Json:
     }
     # File names may have lone surrogates.
     return {"pid": os.getpid(), **{name: text[:128].encode(errors="replace").decode() for name, text in texts.items() if text}}
+
+
+def app_frame() -> FrameType:
+    """The frame that has called this package."""
+    frame = sys._getframe(1)
+    while frame.f_back and str(frame.f_globals.get("__name__")).startswith("sidelock."):
+        frame = frame.f_back
+    return frame
 
 
 def _call_site() -> str | None:

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, Literal, NotRequired, TypedDict, TypeVar
+from typing import Any, Generic, TypeVar, Unpack
 
 from . import _reads
 from ._durations import FOREVER, Duration, in_milliseconds
@@ -11,20 +11,9 @@ from ._errors import LockLost
 from ._io import ASYNCIO, BLOCKING, run
 from ._lifecycle import BaseLock, Request
 from ._lock import AsyncLock, Lock
+from ._options import ApiFields, LockOptions, LockSpec, Mode, Namer, name_fields
 from ._reads import LockState
 from ._sidecar import sidecar
-
-Mode = Literal["exclusive", "shared", "semaphore"]
-
-
-class LockSpec(TypedDict):
-    """One lock of a claim on several, if its name alone does not say everything."""
-
-    name: str
-    mode: NotRequired[Mode]
-    permits: NotRequired[int]
-    limit: NotRequired[int]
-
 
 L = TypeVar("L", bound=BaseLock)
 
@@ -46,9 +35,12 @@ class _Client(Generic[L]):
         self._sidecar = sidecar(url, token_file)
         self._holder_info = os.environ.get("SIDELOCK_HOLDER_INFO") != "0" if holder_info is None else holder_info
 
+    def __repr__(self) -> str:
+        return f"<sidelock.{type(self).__name__} {self._sidecar.url}>"
+
     def lock(
         self,
-        *locks: str | LockSpec,
+        *locks: str | LockSpec | Namer,
         wait: Duration | None = None,
         ttl: Duration | None = None,
         mode: Mode | None = None,
@@ -63,10 +55,12 @@ class _Client(Generic[L]):
         reentrant: bool = False,
         async_release: bool = False,
         on_loss: Callable[[LockLost], object] | None = None,
-        **fields: object,
+        **fields: Unpack[ApiFields],
     ) -> L:
         """A claim on one lock, or on several: all or nothing. It begins with `with` or `acquire`, or with each call of
         a function that it decorates. Durations are seconds or a `timedelta`.
+
+        For a decorator, `locks` may be one function. It gets the arguments of each call, and returns a name or a list of them.
 
         - `wait`: how long to wait for the lock; 0 or absent tries once, and `FOREVER` has no limit.
         - `ttl`: seconds for which the lock outlives a broken connection, such as a restart of the sidecar. A durable lock
@@ -81,23 +75,22 @@ class _Client(Generic[L]):
         - `durable`: the lock outlives this process and its sidecar. It ends with `release`, or if nobody calls `renew` in
           time; the end of a block does not release it.
         - `reentrant`: if this thread or task holds the same locks with `reentrant`, share that claim until the last release.
+          In a generator, or after `acquire` outside the main thread, that holds only for code that the taker calls.
         - `async_release`: the release does not wait for the cluster. Another pod may find the lock held just afterwards, and
           the release reports only a loss that the sidecar knows of. The release of a durable lock always waits.
         - `on_loss`: called once with the LockLost: by a thread of its own, or by the event loop for an AsyncLock.
         - `fields`: further fields of the API, by their names there."""
-        if len(locks) == 1 and isinstance(locks[0], str):
-            fields["lock"] = locks[0]
-        else:
-            fields["locks"] = [{"name": lock} if isinstance(lock, str) else lock for lock in locks]
+        namer = locks[0] if len(locks) == 1 and callable(locks[0]) else None
+        stated: dict[str, Any] = {**fields} if namer else {**fields, **name_fields(locks)}
         if durable and reentrant:
             raise ValueError("a durable lock belongs to no thread or task, so it cannot be reentrant")
         if wait == FOREVER:
-            fields["wait_forever"], wait = True, None
-        fields |= in_milliseconds(wait=wait, ttl=ttl, min_hold=min_hold)
-        fields |= {"mode": mode, "permits": permits, "limit": limit, "owner": owner}
-        fields |= {"metadata": metadata, "value": value, "priority": priority, "durable": durable}
-        body = {name: value for name, value in fields.items() if value is not None}
-        return self._made(Request(self._sidecar, body, on_loss, reentrant, self._holder_info, async_release))
+            stated["wait_forever"], wait = True, None
+        stated |= in_milliseconds(wait=wait, ttl=ttl, min_hold=min_hold)
+        stated |= {"mode": mode, "permits": permits, "limit": limit, "owner": owner}
+        stated |= {"metadata": metadata, "value": value, "priority": priority, "durable": durable}
+        body = {name: value for name, value in stated.items() if value is not None}
+        return self._made(Request(self._sidecar, body, on_loss, reentrant, self._holder_info, async_release, namer))
 
     def _durable(self, claim_id: str, on_loss: Callable[[LockLost], object] | None = None) -> L:
         """The lock of a claim that somebody else may have made."""
@@ -109,7 +102,7 @@ class AsyncClient(_Client[AsyncLock]):
 
     _made = AsyncLock
 
-    async def try_lock(self, *locks: str | LockSpec, **options: Any) -> AsyncLock | None:
+    async def try_lock(self, *locks: str | LockSpec, **options: Unpack[LockOptions]) -> AsyncLock | None:
         """Acquires with the options of `lock`, but returns None if somebody else has the lock. Release the result, or use it
         in `async with`."""
         return await self.lock(*locks, **options)._try_acquire()
@@ -143,7 +136,7 @@ class Client(_Client[Lock]):
 
     _made = Lock
 
-    def try_lock(self, *locks: str | LockSpec, **options: Any) -> Lock | None:
+    def try_lock(self, *locks: str | LockSpec, **options: Unpack[LockOptions]) -> Lock | None:
         """Acquires with the options of `lock`, but returns None if somebody else has the lock. Release the result, or use it
         in `with`."""
         lock = self.lock(*locks, **options)

@@ -15,6 +15,7 @@ Json = dict[str, Any]
 
 BUFFER_BYTES_MAX = 16 << 20  # a lock with its longest lists of holders and waiters is far below
 _LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)")
+_CHUNKED = re.compile(rb"\r\ntransfer-encoding: *chunked")
 
 
 class Connection:
@@ -23,21 +24,26 @@ class Connection:
     def __init__(self, connected: socket.socket) -> None:
         self._socket, self._buffer = connected, b""
         self._length: int | None = None
+        self._chunks: _Chunks | None = None
         self.reusable = False
 
     async def ask(self, io: IO, request: bytes, timeout: float | None) -> int:
         """Sends a request, reads the head of the answer, and returns its status."""
+        self._chunks = None
         await io.send(self._socket, request, timeout)
         head = (await self._until(io, b"\r\n\r\n", timeout)).lower()
         status, length = int(head[9:12]), _LENGTH.search(head)
         self._length = int(length[1]) if length else 0 if status == 204 else None
+        if self._length is None and _CHUNKED.search(head):
+            self._chunks = _Chunks()
+            self._buffer = self._chunks.decode(self._buffer)
         self.reusable = self._length is not None and b"\r\nconnection: close" not in head
         return status
 
     async def body(self, io: IO) -> bytes:
         while self._length is None or len(self._buffer) < self._length:
             if not await self._fill(io, ANSWER_MAX):
-                if self._length is not None:
+                if self._length is not None or (self._chunks and not self._chunks.is_complete):
                     raise ConnectionResetError("the answer is incomplete")
                 break
         body, self._buffer = self._buffer, b""
@@ -70,9 +76,36 @@ class Connection:
     async def _fill(self, io: IO, timeout: float | None) -> bool:
         if len(self._buffer) > BUFFER_BYTES_MAX:
             raise ValueError("the answer is too long")
+        if self._chunks and self._chunks.is_complete:
+            return False
         data = await io.receive(self._socket, timeout)
-        self._buffer += data
+        self._buffer += self._chunks.decode(data) if self._chunks else data
         return bool(data)
+
+
+class _Chunks:
+    """Decodes a chunked body (RFC 9112, section 7.1). Ignores the trailer, so the connection cannot be used again."""
+
+    def __init__(self) -> None:
+        self._pending = b""
+        self.is_complete = False
+
+    def decode(self, data: bytes) -> bytes:
+        """The content of the chunks that `data` completes."""
+        self._pending += data
+        content = b""
+        while not self.is_complete and (line_end := self._pending.find(b"\r\n")) >= 0:
+            start, size = line_end + 2, int(self._pending[:line_end].partition(b";")[0], 16)
+            if size < 0:
+                raise ValueError("a chunk has a negative size")
+            self.is_complete = size == 0
+            if len(self._pending) < start + size + 2:
+                break
+            content += self._pending[start : start + size]
+            self._pending = self._pending[start + size + 2 :]
+        if len(self._pending) > BUFFER_BYTES_MAX:
+            raise ValueError("the answer is too long")
+        return content
 
 
 def connect(url: str) -> Connection:

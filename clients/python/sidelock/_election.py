@@ -1,47 +1,86 @@
 """Leader election: the holder of a lock leads."""
 
 import contextlib
+import threading
 from collections.abc import AsyncGenerator, Callable, Generator
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar, Unpack
 
 from ._durations import FOREVER
-from ._errors import LockLost
-from ._io import ASYNCIO, BLOCKING, run
+from ._errors import LockError, LockLost
+from ._io import ASYNCIO, BLOCKING, Interruptible, run
+from ._latch import Latch
 from ._lifecycle import BaseLock
 from ._lock import AsyncLock, Lock
+from ._options import CampaignOptions
 from ._reads import Holder, LeaderChanges, read
 from ._sidecar import Sidecar
 
 L = TypeVar("L", bound=BaseLock)
 
 
+class _Candidacy(Generic[L]):
+    """One campaign, and the lead that follows it."""
+
+    def __init__(self, lock: L) -> None:
+        self.lock = lock
+        self._io, self._thread, self._decided = Interruptible(lock._io), threading.get_ident(), Latch()
+
+    def is_active(self) -> bool:
+        return self.lock._is_in_use() if self._decided.is_set else not self.lock._is_parents()
+
+    async def stand(self) -> L:
+        try:
+            return await self.lock._acquire_for_block(self._io)
+        finally:
+            self._decided.set()
+
+    async def resign(self) -> None:
+        lock = self.lock
+        if lock._is_parents():
+            return
+        if not self._decided.is_set:
+            self._io.interrupt(LockError("campaign-withdrawn", "the candidate has resigned while it waited"))
+            if lock._io is not BLOCKING or self._thread != threading.get_ident():  # else a signal handler has interrupted `stand`
+                await lock._io.wait(self._decided)
+        with contextlib.suppress(LockLost):
+            await lock._give_up("resigned")
+
+
 class _Election(Generic[L]):
     def __init__(self, sidecar: Sidecar, name: str, lock: Callable[..., L]) -> None:
         self._sidecar, self._name, self._lock = sidecar, name, lock
-        self._term: L | None = None
+        self._mutex = threading.RLock()  # reentrant, because a signal handler may campaign
+        self._candidacy: _Candidacy[L] | None = None
 
-    def _candidate(self, value: str, options: dict[str, Any]) -> L:
-        if self._term and self._term._is_held():
-            raise RuntimeError(f"this candidate already leads {self._name!r}: resign first")
-        return self._lock(self._name, **{"wait": FOREVER, "value": value, **options})
+    def __repr__(self) -> str:
+        return f"<sidelock.{type(self).__name__} {self._name!r}>"
+
+    def _register(self, value: str, options: CampaignOptions) -> _Candidacy[L]:
+        candidacy = _Candidacy(self._lock(self._name, **{"wait": FOREVER, "value": value, **options}))
+        with self._mutex:
+            if self._candidacy and self._candidacy.is_active():
+                raise RuntimeError(f"this candidate already leads {self._name!r}, or waits to: resign first")
+            self._candidacy = candidacy
+        return candidacy
 
 
 class Election(_Election[Lock]):
     """One candidate or observer, for threads."""
 
-    def campaign(self, value: str, **options: Any) -> Lock:
-        """Waits until you lead, and publishes `value`, such as your address. Takes the options of `lock`.
+    def campaign(self, value: str, **options: Unpack[CampaignOptions]) -> Lock:
+        """Waits until you lead, and publishes `value`, such as your address. Takes the options of `lock`, such as `priority`.
 
         You lead until `resign`, the end of `with` on the result, or its loss."""
-        lock = self._candidate(value, options)
-        self._term = lock._take(lock._acquire_for_block())
-        return lock
+        candidacy = self._register(value, options)
+        return candidacy.lock._take(candidacy.stand())
 
     def resign(self) -> None:
-        """Lets the next candidate lead. Does nothing if you do not lead."""
-        if self._term:
-            with contextlib.suppress(LockLost):
-                self._term.release()
+        """Lets the next candidate lead. A campaign that waits fails with the code `campaign-withdrawn`.
+
+        In a `with` block, or from another thread or a signal handler, it first reports a loss with the reason `resigned`.
+        A running block keeps the lead until it ends, and another thread waits for that."""
+        if self._candidacy:
+            run(self._candidacy.resign())
 
     def leader(self) -> Holder | None:
         """Who leads now. The read is linearizable."""
@@ -58,19 +97,19 @@ class Election(_Election[Lock]):
 class AsyncElection(_Election[AsyncLock]):
     """One candidate or observer, for asyncio."""
 
-    async def campaign(self, value: str, **options: Any) -> AsyncLock:
-        """Waits until you lead, and publishes `value`, such as your address. Takes the options of `lock`.
+    async def campaign(self, value: str, **options: Unpack[CampaignOptions]) -> AsyncLock:
+        """Waits until you lead, and publishes `value`, such as your address. Takes the options of `lock`, such as `priority`.
 
         You lead until `resign`, the end of `async with` on the result, or its loss."""
-        lock = self._candidate(value, options)
-        self._term = await lock._acquire_for_block()
-        return lock
+        return await self._register(value, options).stand()
 
     async def resign(self) -> None:
-        """Lets the next candidate lead. Does nothing if you do not lead."""
-        if self._term:
-            with contextlib.suppress(LockLost):
-                await self._term.release()
+        """Lets the next candidate lead. A campaign that waits fails with the code `campaign-withdrawn`.
+
+        In an `async with` block, or from another task, it first reports a loss with the reason `resigned`. A running block is
+        cancelled and keeps the lead until it ends. A task that the block has not started waits for that."""
+        if self._candidacy:
+            await self._candidacy.resign()
 
     async def leader(self) -> Holder | None:
         """Who leads now. The read is linearizable."""

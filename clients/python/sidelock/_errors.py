@@ -31,8 +31,8 @@ class LockLost(LockError):
     """You do not hold the lock any more, or cannot be certain of it: stop the work. Its code is `claim-lost`."""
 
     reason: str
-    """Why: a reason of the sidecar, `deadline-passed`, `not-found` (the sidecar restarted and does not know the claim) or
-    `forked` (only the parent process holds the lock)."""
+    """Why: a reason of the sidecar, `deadline-passed`, `not-found` (the sidecar restarted and does not know the claim),
+    `forked` (only the parent process holds the lock), `released` or `resigned`."""
 
     def __init__(self, reason: str) -> None:
         super().__init__("claim-lost", reason)
@@ -49,6 +49,13 @@ def no_answer(url: str, cause: Exception) -> NoAnswer:
     detail = f"no answer from a sidecar at {url} ({cause!r}): start it, or set SIDELOCK_URL"
     error = NoAnswer("sidecar-unreachable", detail, True)
     error.timed_out = isinstance(cause, TimeoutError)
+    return error
+
+
+def no_stream(url: str, cause: Exception) -> NoAnswer:
+    detail = f"{url} accepts connections, but its event stream does not begin ({cause!r}): the sidecar hangs, or a proxy buffers it"
+    error = NoAnswer("sidecar-unreachable", f"{detail}. Connect to the sidecar without a proxy", True)
+    error.timed_out = True
     return error
 
 

@@ -6,11 +6,13 @@ completes them in the calling thread, without an event loop.
 
 import asyncio
 import concurrent.futures
+import contextlib
 import socket
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, TypeVar, cast
 
+from ._latch import Latch
 from ._threads import spawn
 
 T = TypeVar("T")
@@ -26,6 +28,8 @@ class IO(Protocol):
     async def sleep(self, seconds: float) -> None: ...
 
     async def call(self, blocking: Callable[[], T]) -> T: ...
+
+    async def wait(self, latch: Latch, timeout: float | None = None) -> None: ...
 
 
 def _set_timeout(of: socket.socket, timeout: float | None) -> None:
@@ -47,6 +51,9 @@ class _Blocking:
 
     async def call(self, blocking: Callable[[], T]) -> T:
         return blocking()
+
+    async def wait(self, latch: Latch, timeout: float | None = None) -> None:
+        concurrent.futures.wait([latch.future()], timeout)
 
 
 class _Asyncio:
@@ -81,6 +88,57 @@ class _Asyncio:
                     result.set_exception(error)
 
         return await asyncio.wrap_future(result) if spawn("connect", work) else blocking()
+
+    async def wait(self, latch: Latch, timeout: float | None = None) -> None:
+        waiter = asyncio.wrap_future(latch.future())
+        try:
+            await asyncio.wait([waiter], timeout=timeout)
+        finally:
+            waiter.cancel()
+
+
+class Interruptible:
+    """An `IO` whose requests another thread, a task or a signal handler can end."""
+
+    def __init__(self, io: IO) -> None:
+        self._io = io
+        self._error: Exception | None = None
+        self._reading: socket.socket | None = None
+
+    def interrupt(self, error: Exception) -> None:
+        """Makes the current request, and all later ones, raise `error`."""
+        self._error = error
+        if reading := self._reading:
+            with contextlib.suppress(OSError):
+                reading.shutdown(socket.SHUT_RDWR)
+
+    def check(self) -> None:
+        if self._error:
+            raise self._error
+
+    async def send(self, to: socket.socket, data: bytes, timeout: float | None) -> None:
+        self.check()
+        await self._io.send(to, data, timeout)
+
+    async def receive(self, source: socket.socket, timeout: float | None) -> bytes:
+        self._reading = source
+        try:
+            self.check()
+            data = await self._io.receive(source, timeout)
+        finally:
+            self._reading = None
+        self.check()  # a socket that was shut down must not return to the pool
+        return data
+
+    async def sleep(self, seconds: float) -> None:
+        await self._io.sleep(seconds)
+
+    async def call(self, blocking: Callable[[], T]) -> T:
+        self.check()
+        return await self._io.call(blocking)
+
+    async def wait(self, latch: Latch, timeout: float | None = None) -> None:
+        await self._io.wait(latch, timeout)
 
 
 BLOCKING: IO = _Blocking()

@@ -2,22 +2,27 @@
 
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from types import FrameType
 from typing import Literal, NamedTuple, Self
 
 from ._acquisition import Acquisition
-from ._caller import current_actor, holder_info, trace_headers
+from ._caller import Actor, app_frame, current_actor, holder_info, in_signal_handler, trace_headers
 from ._claim import Claim
 from ._connection import Json
 from ._durations import Duration, in_milliseconds
 from ._errors import LockError, LockLost
-from ._io import IO
+from ._io import BLOCKING, IO, Interruptible
+from ._latch import Latch
 from ._link import Link, link_to
+from ._options import Namer, name_fields
 from ._owners import Block, with_statement
+from ._reentry import Entry
 from ._sidecar import Sidecar, claim_path
+from ._work import Work
 
 TAKEN = ("lock-held", "lock-delay", "wait-timeout")
+CALLBACK_MAX = 5.0  # seconds that a release waits for `on_loss`, which may need a mutex of the caller
 
 
 class Request(NamedTuple):
@@ -27,6 +32,14 @@ class Request(NamedTuple):
     reentrant: bool = False
     holder_info: bool = False
     async_release: bool = False
+    namer: Namer | None = None
+
+    def for_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> "Request":
+        """The request for one call of a decorated function."""
+        if not self.namer:
+            return self
+        named = self.namer(*args, **kwargs)
+        return self._replace(body=self.body | name_fields(named if isinstance(named, list | tuple) else [named]), namer=None)
 
 
 class BaseLock:
@@ -41,8 +54,19 @@ class BaseLock:
         self._state: Literal["new", "waiting", "held", "releasing", "over"] = "new"
         self._acquisition: Acquisition | None = None
         self._block: Block | None = None
-        self._reentry_key: object = None
+        self._entry: Entry | None = None
         self._awaits_block = False  # acquired by the client, so one `with` may take it over
+        self._acquirer: Actor | None = None
+        self._work: Work | None = None
+        self._reported: LockLost | None = None  # a loss, or the request to stop
+        self._stop: LockLost | None = None  # the request to stop, if it came through this object
+        self._delivered = Latch()  # `on_loss` has returned
+
+    def __repr__(self) -> str:
+        body, lost = self._request.body, self._claim.lost or self._reported
+        names = [body["lock"]] if "lock" in body else [it.get("name") for it in body.get("locks", ())]
+        state = f"lost ({lost.reason})" if lost else self._state
+        return f"<sidelock.{type(self).__name__} {self.tokens or names} {state}>"
 
     @property
     def claim_id(self) -> str:
@@ -68,17 +92,17 @@ class BaseLock:
 
     @property
     def lost(self) -> LockLost | None:
-        """The loss, once there was one."""
+        """The loss, once there was one. A release or resignation from elsewhere counts as one."""
         if self._state == "held" and not self._is_parents():
             self._link.keeper.check(self._claim)
-        return self._claim.lost
+        return self._claim.lost or self._reported
 
     def check(self) -> None:
         """Raises LockLost unless you are certain to hold the lock now."""
         if self._is_parents():
             raise LockLost("forked")
         if self.lost or self._state != "held":
-            raise self.lost or LockLost("deadline-passed")
+            raise self.lost or LockLost("deadline-passed" if self._state in ("new", "waiting") else "released")
 
     def _is_parents(self) -> bool:
         return self._state != "new" and self._link.pool.inherited
@@ -86,18 +110,39 @@ class BaseLock:
     def _is_held(self) -> bool:
         return self._state == "held" and not self._claim.lost and not self._is_parents()
 
+    def _is_in_use(self) -> bool:
+        """False once only the release is left to do."""
+        return self._is_held() and (not self._reported or self._work is not None)
+
+    def _notify(self, lost: LockLost) -> None:
+        if not self._reported:
+            self._reported = lost
+            self._report(lost)
+
     def _report(self, lost: LockLost) -> None:
-        """Runs in a background thread, which must not wait for the app."""
+        """May run in a background thread, which must not wait for the app. Leads to a call of `_deliver`."""
         raise NotImplementedError
 
+    def _deliver(self, lost: LockLost) -> None:
+        try:
+            if work := self._work:
+                work.include_caller()  # the work may not end before the callback has
+            if self._on_loss:
+                self._on_loss(lost)
+        finally:
+            self._delivered.set()
+
     def _begin(self) -> None:
+        if self._request.namer:
+            raise TypeError("a lock whose name comes from a function can only decorate a function")
         if self._state != "new":
             raise RuntimeError("a lock object can be acquired once: call client.lock(...) again")
+        self._acquirer = current_actor()
         self._link, self._state = link_to(self._request.sidecar), "waiting"
 
     def _hold(self, claim: Claim) -> None:
         self._claim, self._state = claim, "held"
-        claim.listeners.append(self._report)
+        claim.listeners.append(self._notify)
 
     def _adopt(self, claim_id: str) -> Self:
         self._begin()
@@ -113,14 +158,17 @@ class BaseLock:
         if not self._claim.durable or self._wants_report():
             self._link.keeper.keep(self._claim)
 
-    async def _acquire(self, statement: FrameType | None = None) -> Self:
+    async def _acquire(self, block_caller: FrameType | None = None, io: Interruptible | None = None) -> Self:
+        """`block_caller` has called `__enter__`."""
         self._begin()
         try:
-            self._hold(await self._obtain(statement))
-            if self._claim.lost:
-                raise self._claim.lost
-            if self._reentry_key:
-                self._link.reentrant[self._reentry_key] = self._claim
+            self._hold(self._reenter(block_caller) or await self._obtain(block_caller, io or self._io))
+            if io:
+                io.check()
+            if self._claim.lost or self._claim.released:
+                raise self._claim.lost or LockLost("released")
+            if self._entry:
+                self._entry.open(self)
             if self._claim.durable:
                 self._watch()
             return self
@@ -128,19 +176,24 @@ class BaseLock:
             await self._undo(error)
             raise
 
-    async def _obtain(self, statement: FrameType | None) -> Claim:
-        body, actor = self._request.body.copy(), current_actor()
-        if self._request.reentrant:
-            self._reentry_key = (actor, _lock_set(body))
-            if claim := self._link.reentrant.get(self._reentry_key):
-                self._link.keeper.check(claim)
-                return claim
+    def _reenter(self, block_caller: FrameType | None) -> Claim | None:
+        if not self._request.reentrant:
+            return None
+        self._entry = Entry(self._link, self._request.body, block_caller or app_frame())
+        for holder in self._entry.holders():
+            holder.check()
+            return holder._claim
+        return None
+
+    async def _obtain(self, block_caller: FrameType | None, io: IO) -> Claim:
+        body, actor = self._request.body.copy(), self._acquirer or current_actor()
+        statement = block_caller and with_statement(block_caller)
         if statement and "owner" not in body and not body.get("durable"):
             self._block = Block(actor, statement, self._is_held)
             body["implicit_owner"] = self._block.owner
         if self._request.holder_info:
             body.setdefault("app", holder_info(actor))
-        self._acquisition = Acquisition(self._link, self._io, body, trace_headers())
+        self._acquisition = Acquisition(self._link, io, body, trace_headers())
         await self._acquisition.run()
         self._acquisition.claim.async_release = self._request.async_release
         return self._acquisition.claim
@@ -152,11 +205,11 @@ class BaseLock:
         self._state = "over"
         self._end_block(released=isinstance(error, LockError) and error.problem.get("status") == 409)
         if self._acquisition:
-            await self._acquisition.withdraw(can_wait=not isinstance(error, GeneratorExit))
+            await self._acquisition.withdraw(self._io, can_wait=not isinstance(error, GeneratorExit))
 
-    async def _acquire_for_block(self) -> Self:
+    async def _acquire_for_block(self, io: Interruptible | None = None) -> Self:
         self._awaits_block = True
-        return await self._acquire()
+        return await self._acquire(io=io)
 
     async def _try_acquire(self) -> Self | None:
         try:
@@ -167,11 +220,19 @@ class BaseLock:
             raise
 
     async def _enter(self, caller: FrameType) -> Self:
-        if not self._awaits_block:
-            return await self._acquire(with_statement(caller))
-        self._awaits_block = False
-        self.check()
-        return self
+        if self._state != "new" and not self._awaits_block:
+            self._begin()  # raises
+        # Before the check: a release from elsewhere then either finds the work, or makes the check fail.
+        self._work = Work(caller)
+        try:
+            if not self._awaits_block:
+                return await self._acquire(caller)
+            self._awaits_block = False
+            self.check()
+            return self
+        except BaseException:
+            await self._exit(block_failed=True)
+            raise
 
     async def _renew(self, ttl: Duration | None) -> Self:
         self.check()
@@ -188,10 +249,44 @@ class BaseLock:
         self._watch()
         return self
 
+    async def _give_up(self, reason: Literal["released", "resigned"]) -> None:
+        """A release that the app asks for. Unless it comes from the holder, the work is stopped first."""
+        if self._state == "held" and not self._is_parents() and not self._is_ordinary(reason):
+            was_reported = self.lost is not None  # then the caller may be `on_loss` itself
+            self._request_stop(reason)
+            if not (work := self._work):
+                if self._on_loss and not was_reported:
+                    await self._io.wait(self._delivered, CALLBACK_MAX)
+            elif work.may_wait_for_caller(caller_blocks=self._io is BLOCKING):
+                return  # the end of the block releases
+            else:
+                await self._io.wait(work.ended)
+        await self._release()
+
+    def _is_ordinary(self, reason: str) -> bool:
+        """Whether the holder itself gives the lock back, and so knows that its work is over."""
+        if work := self._work:
+            return reason == "released" and work.is_done_by_caller() and not in_signal_handler()
+        return self._acquirer is current_actor() and not (self._on_loss and in_signal_handler())
+
+    def _request_stop(self, reason: str) -> None:
+        stop = self._stop = self._stop or self._reported or LockLost(reason)
+        listeners = self._claim.listeners.copy()
+        if self._notify in listeners:
+            # Reentrant blocks inside this one are a part of its work.
+            for notify in listeners[listeners.index(self._notify) :] if self._work else [self._notify]:
+                notify(stop)
+
+    def _is_own_stop(self, error: BaseException | None) -> bool:
+        """Whether the error is only the request to stop this block, which is no failure."""
+        if isinstance(error, BaseExceptionGroup):
+            return all(map(self._is_own_stop, error.exceptions))
+        return error is not None and error is self._stop and not self._claim.lost
+
     async def _release(self) -> None:
         if self._state not in ("held", "releasing") or self._is_parents():
             return  # a repeat, or not ours to give back
-        lost = self.lost
+        lost = self.lost and self._claim.lost
         if self._state == "releasing" or self._leave_claim():
             await self._delete()
         else:
@@ -204,11 +299,10 @@ class BaseLock:
         """Returns whether this was the claim's last lock object."""
         claim = self._claim
         with contextlib.suppress(ValueError):  # two threads release at once
-            claim.listeners.remove(self._report)
-        if claim.listeners:
-            return False
-        self._link.reentrant.pop(self._reentry_key, None)
-        return True
+            claim.listeners.remove(self._notify)
+        if self._entry:
+            self._entry.close()
+        return not claim.listeners
 
     async def _delete(self) -> None:
         claim, link, path = self._claim, self._link, claim_path(self._claim.id)
@@ -240,16 +334,16 @@ class BaseLock:
             block.end(released)
 
     async def _exit(self, block_failed: bool) -> None:
+        # Before the test of `_stop`: a release from elsewhere then either is seen here, or does not find the work.
+        work, self._work = self._work, None
         try:
-            if not self._claim.durable:
+            if not self._claim.durable or self._stop:
                 await self._release()
-            elif self._state == "held" and (lost := self.lost):
+            elif self._state == "held" and self.lost and (lost := self._claim.lost):
                 raise lost  # without a release: another process may have taken the lock over
         except LockError:
             if not block_failed:  # the error of the block says more
                 raise
-
-
-def _lock_set(body: Json) -> frozenset[object]:
-    locks = body["locks"] if "locks" in body else [body | {"name": body["lock"]}]
-    return frozenset((it["name"], it.get("mode") == "shared", it.get("permits", 1), it.get("limit")) for it in locks)
+        finally:
+            if work:
+                work.ended.set()

@@ -3,7 +3,6 @@
 import atexit
 import os
 
-from ._claim import Claim
 from ._cleanup import Cleanup
 from ._keeper import Keeper
 from ._pool import Pool
@@ -15,7 +14,6 @@ class Link:
         self.pool = Pool(sidecar)
         self.keeper = Keeper(self.pool)
         self.cleanup = Cleanup(self.pool)
-        self.reentrant: dict[object, Claim] = {}  # by thread or task, and locks
 
 
 _links: dict[Sidecar, Link] = {}

@@ -2,14 +2,15 @@
 
 import asyncio
 import contextlib
+import contextvars
 import functools
-import inspect
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from types import TracebackType
 from typing import Any, ParamSpec, Self, TypeVar
 
 from ._claim import Claim
+from ._decorators import locked_coroutine_function, locked_function
 from ._durations import Duration
 from ._errors import LockLost
 from ._io import ASYNCIO, BLOCKING, run
@@ -36,26 +37,25 @@ class Lock(BaseLock):
         return run(self._renew(ttl))
 
     def release(self) -> None:
-        """Gives the lock back. Raises LockLost if you had lost it before. Repeat it if it fails; else a repeat does nothing."""
-        run(self._release())
+        """Gives the lock back. Raises LockLost if you had lost it before. Repeat it if it fails; else a repeat does nothing.
+
+        From another thread or a signal handler, it first reports a loss with the reason `released`. A running block then keeps
+        the lock until it ends, and another thread waits for that."""
+        run(self._give_up("released"))
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
-        """Makes each call of the function take the lock."""
-        if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"the body of {function!r} would run after the release: use AsyncClient, or `with` inside it")
+        """Makes each call of the function take the lock, which `current_lock()` returns there.
 
-        @functools.wraps(function)
-        def locked(*args: P.args, **kwargs: P.kwargs) -> T:
-            with Lock(self._request):
-                return function(*args, **kwargs)
-
-        return locked
+        If the function returns a `concurrent.futures.Future`, the call waits for it. Generators and awaitables are refused."""
+        return locked_function(Lock, self._request, function)
 
     def __enter__(self) -> Self:
         return self._take(self._enter(sys._getframe(1)))
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        run(self._exit(error is not None))
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool | None:
+        stopped = self._is_own_stop(error)
+        run(self._exit(error is not None and not stopped))
+        return stopped
 
     def _take(self, acquisition: Coroutine[Any, Any, T]) -> T:
         was_new = self._state == "new"
@@ -64,12 +64,13 @@ class Lock(BaseLock):
         except BaseException as error:
             if was_new and self._state == "held":  # a signal handler has raised just after the grant
                 run(self._undo(error))
+                run(self._exit(block_failed=True))
             raise
 
     def _report(self, lost: LockLost) -> None:
-        if self._on_loss and not spawn("loss", functools.partial(self._on_loss, lost)):
+        if self._on_loss and not spawn("loss", functools.partial(self._deliver, lost)):
             with contextlib.suppress(Exception):  # must not keep other losses from being reported
-                self._on_loss(lost)
+                contextvars.copy_context().run(self._deliver, lost)
 
 
 class AsyncLock(BaseLock):
@@ -92,18 +93,17 @@ class AsyncLock(BaseLock):
         return await self._renew(ttl)
 
     async def release(self) -> None:
-        """Gives the lock back. Raises LockLost if you had lost it before. Repeat it if it fails; else a repeat does nothing."""
-        await self._release()
+        """Gives the lock back. Raises LockLost if you had lost it before. Repeat it if it fails; else a repeat does nothing.
+
+        From another task, it first reports a loss with the reason `released`. A running block is cancelled and keeps the lock
+        until it ends. The call waits for that, unless the block has started the calling task."""
+        await self._give_up("released")
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
-        """Makes each call of the coroutine function take the lock."""
+        """Makes each call of the coroutine function take the lock, which `current_lock()` returns there.
 
-        @functools.wraps(function)
-        async def locked(*args: P.args, **kwargs: P.kwargs) -> T:
-            async with AsyncLock(self._request):
-                return await function(*args, **kwargs)
-
-        return locked
+        If the coroutine returns a task or future, the call waits for it. Generators and other awaitables are refused."""
+        return locked_coroutine_function(AsyncLock, self._request, function)
 
     async def __aenter__(self) -> Self:
         await self._enter(sys._getframe(1))
@@ -113,17 +113,22 @@ class AsyncLock(BaseLock):
             self._watch()
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> bool | None:
         scope, self._scope = self._scope, None
         if self._is_parents():
-            return
+            return False
         if self._claim.durable and not self._wants_report():
             self._link.keeper.forget(self._claim)
         # As asyncio.timeout does: a cancellation by somebody else stays one.
         ours = scope is not None and self._cancelled_scope and scope.uncancel() <= self._cancelling
-        await self._exit(error is not None)
-        if self._claim.lost and (error is None or (ours and kind is asyncio.CancelledError)):
-            raise self._claim.lost from error
+        cause = self._reported if ours and kind is asyncio.CancelledError else error
+        stopped = self._is_own_stop(cause)
+        await self._exit(error is not None and not stopped)
+        if not stopped and (error is None or cause is not error) and (lost := self._claim.lost or cause):
+            raise lost from error
+        return stopped
 
     def _hold(self, claim: Claim) -> None:
         self._loop = asyncio.get_running_loop()
@@ -133,11 +138,12 @@ class AsyncLock(BaseLock):
         return self._scope is not None or super()._wants_report()
 
     def _report(self, lost: LockLost) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed
+        try:
             self._loop.call_soon_threadsafe(self._report_in_loop, lost)
+        except RuntimeError:  # the loop is closed
+            self._delivered.set()
 
     def _report_in_loop(self, lost: LockLost) -> None:
         if self._scope:
             self._cancelled_scope = self._scope.cancel()
-        if self._on_loss:
-            self._on_loss(lost)
+        self._deliver(lost)

@@ -5,10 +5,13 @@ FastAPI, for example, enters a context manager in one worker thread, leaves it i
 So a block shares the owner only of a `with` statement that is still on its call stack.
 """
 
+import contextlib
 import dis
 import functools
 import inspect
 import secrets
+import sys
+import threading
 from collections.abc import Callable
 from types import CodeType, FrameType
 
@@ -16,6 +19,7 @@ from ._caller import Actor
 
 _GENERATOR = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 _ENTER = ("__enter__", "__aenter__")
+_EXIT_STACK = (contextlib.ExitStack.enter_context.__code__, contextlib.AsyncExitStack.enter_async_context.__code__)
 
 _blocks: dict[Actor, list["Block"]] = {}
 
@@ -29,7 +33,7 @@ class Block:
         self._actor, self._frame, self._is_held = actor, frame, is_held
         # A generator can take its lock along to another thread.
         others = [] if frame.f_code.co_flags & _GENERATOR else _blocks.get(actor, [])
-        self._outer: Block | None = next((block for block in others[::-1] if block._encloses(frame)), None)
+        self._outer: Block | None = next((block for block in others[::-1] if block._encloses_caller()), None)
         self.owner = self._outer.owner if self._outer else secrets.token_hex(16)
         _blocks.setdefault(actor, []).append(self)
 
@@ -44,20 +48,44 @@ class Block:
         while outer:
             outer.owner, outer = secrets.token_hex(16), outer._outer
 
-    def _encloses(self, frame: FrameType | None) -> bool:
-        while frame and frame is not self._frame:
-            frame = frame.f_back
-        return frame is not None and self._is_held()
+    def _encloses_caller(self) -> bool:
+        return is_on_stack(self._frame) and self._is_held()
+
+
+def is_on_stack(wanted: FrameType) -> bool:
+    frame: FrameType | None = sys._getframe(1)
+    while frame and frame is not wanted:
+        frame = frame.f_back
+    return frame is not None
 
 
 def with_statement(caller: FrameType) -> FrameType | None:
     """The frame whose `with` statement has led to this call of `__enter__`, also through the app's own context managers."""
-    frame = caller
+    frame = _outside_managers(caller)
+    return frame if _enters_with(frame.f_code, frame.f_lasti) else None
+
+
+def may_move(caller: FrameType) -> bool:
+    """Whether the block that `caller` begins is in a generator that anybody may resume."""
+    return bool(caller.f_code.co_flags & _GENERATOR and (with_statement(caller) or caller).f_code.co_flags & _GENERATOR)
+
+
+def holding_frame(caller: FrameType, actor: Actor) -> FrameType | None:
+    """The frame below which code is certain to be the holder of the lock that `caller` takes. None if all of `actor` is."""
+    if statement := with_statement(caller):
+        return statement
+    if (entering := _outside_managers(caller)).f_code in _EXIT_STACK:
+        caller = entering.f_back or caller
+    may_be_pooled = not hasattr(actor, "get_coro") and actor is not threading.main_thread()
+    return caller if may_be_pooled or caller.f_code.co_flags & _GENERATOR else None
+
+
+def _outside_managers(frame: FrameType) -> FrameType:
     while (back := frame.f_back) and (
         frame.f_code.co_name in _ENTER or (frame.f_code.co_flags & _GENERATOR and back.f_code.co_name in _ENTER)
     ):
         frame = back
-    return frame if _enters_with(frame.f_code, frame.f_lasti) else None
+    return frame
 
 
 @functools.lru_cache(maxsize=1024)

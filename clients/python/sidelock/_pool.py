@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ._connection import Connection, Json, connect
 from ._durations import ANSWER_MAX, RETRY
-from ._errors import LockError, LockLost, error_of, is_from_app, no_answer
+from ._errors import LockError, LockLost, error_of, is_from_app, no_answer, no_stream
 from ._io import IO
 from ._sidecar import Sidecar
 
@@ -32,7 +32,7 @@ class Pool:
         self, io: IO, method: str, path: str, body: Json | None = None, timeout: float | None = ANSWER_MAX, headers: str = ""
     ) -> Json:
         """The request must be safe to repeat: a kept connection may turn out to be dead."""
-        request = self._encode(method, path, f"Accept: application/json\r\nConnection: keep-alive\r\n{headers}", body)
+        request = self._encode(method, path, f"Accept: application/json\r\n{headers}", body)
         try:
             if kept := self._take():
                 try:
@@ -58,6 +58,7 @@ class Pool:
 
     async def open_stream(self, io: IO, path: str, timeout: float | None = ANSWER_MAX) -> Connection:
         request = self._encode("GET", path, "Accept: text/event-stream\r\n", None)
+        connection = None
         try:
             connection = await io.call(self._connect)
             try:
@@ -69,7 +70,7 @@ class Pool:
         except (OSError, ValueError) as error:
             if is_from_app(error):
                 raise
-            raise no_answer(self._sidecar.url, error) from error
+            raise (no_stream if connection and isinstance(error, TimeoutError) else no_answer)(self._sidecar.url, error) from error
         return connection
 
     def close_idle(self) -> None:
@@ -108,8 +109,7 @@ class Pool:
             headers += f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n"
         if self._sidecar.token_file:
             headers += f"Authorization: Bearer {_read_token(Path(self._sidecar.token_file))}\r\n"
-        # Answers to HTTP/1.0 have no chunks.
-        return f"{method} {path} HTTP/1.0\r\nHost: {self._host}\r\n{headers}\r\n{content}".encode()
+        return f"{method} {path} HTTP/1.1\r\nHost: {self._host}\r\n{headers}\r\n{content}".encode()
 
 
 def _read_token(file: Path) -> str:

@@ -10,17 +10,6 @@ from sidelock import AsyncClient, Client, LockLost
 from sidelock.testing import dev_server
 
 
-@pytest.fixture(scope="module")
-def url():
-    with dev_server() as url:
-        yield url
-
-
-@pytest.fixture
-def client(url):
-    return Client(url)
-
-
 def owner(client, name):
     return client.read(name).holders[0].owner
 

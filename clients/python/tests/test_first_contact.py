@@ -1,0 +1,46 @@
+"""What a new user sees: errors, `repr`, the version, and HTTP that proxies accept."""
+
+import re
+import socket
+
+import pytest
+import sidelock
+from sidelock import Client, LockError
+from sidelock._connection import _Chunks
+from waits import LONG, in_thread
+
+
+def test_errors_use_the_names_of_the_package(client):
+    with pytest.raises(LockError, match="invalid-request: unknown option `wiat`: did you mean `wait`"):
+        client.try_lock("a", wiat=3)
+    with pytest.raises(LockError, match="`ttl`") as refused:
+        client.try_lock("a", ttl=0.001)
+    assert "ttl_ms" not in refused.value.detail
+    with pytest.raises(TypeError, match="name .* not 42"):
+        client.lock(42)
+
+
+def test_repr_shows_the_state_but_not_the_claim_id(client, url):
+    with client.lock("shown") as held:
+        assert repr(held) == f"<sidelock.Lock {{'shown': {held.token}}} held>"
+    assert (repr(client), repr(client.election("e"))) == (f"<sidelock.Client {url}>", "<sidelock.Election 'e'>")
+
+
+def test_version_is_that_of_the_installed_package():
+    assert re.fullmatch(r"\d+\.\d+\.\d+.*", sidelock.__version__)
+
+
+def test_stream_that_does_not_begin_points_to_a_proxy():
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        call = in_thread(Client(f"http://127.0.0.1:{silent.getsockname()[1]}").try_lock, "a")
+        with silent.accept()[0] as connection, connection.makefile("rb") as request:
+            assert request.readline().endswith(b" HTTP/1.1\r\n")  # Envoy refuses 1.0
+            assert "proxy" in call.exception(LONG).detail
+
+
+def test_chunks_may_be_cut_anywhere():
+    body = b"5\r\ndata:\r\nA;name=value\r\n {}\r\n\r\n123\r\n0\r\n\r\n"
+    for cut in range(len(body)):
+        chunks = _Chunks()
+        assert chunks.decode(body[:cut]) + chunks.decode(body[cut:]) == b"data: {}\r\n\r\n123"
+        assert chunks.is_complete

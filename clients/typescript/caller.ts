@@ -1,11 +1,21 @@
 /** Who asks for a lock: program, call site, and trace. */
+import { executionAsyncId, executionAsyncResource } from "node:async_hooks";
 import { basename } from "node:path";
+import { types } from "node:util";
 import { threadId } from "node:worker_threads";
 
 export type Callee = (...args: never[]) => unknown;
 
-/** V8's frames below `callee`, with the async functions that await them. Empty where the runtime does not offer them. */
-export function framesBelow(callee: Callee, limit: number): NodeJS.CallSite[] {
+/**
+ * Whether the caller runs directly in a timer, a signal handler or an event handler, and so beside the code that holds a
+ * lock. False where the runtime cannot say.
+ */
+export function isInCallback(): boolean {
+  return executionAsyncId() > 1 && !types.isPromise(executionAsyncResource());
+}
+
+/** V8's frames below `callee`. Empty where the runtime does not offer them. */
+function framesBelow(callee: Callee, limit: number): NodeJS.CallSite[] {
   const { prepareStackTrace, stackTraceLimit } = Error;
   const holder: { stack?: unknown } = {};
   try {

@@ -31,23 +31,17 @@ export class Claim {
   due = Infinity;
   ripe = Infinity;
   timer: NodeJS.Timeout | undefined;
-  /** Reentrant locks share a claim. */
-  users = 0;
+  /** Reports a loss to each lock object, outermost first. Reentrant locks share a claim. */
+  readonly listeners: ((lost: LockLost) => void)[] = [];
   released = false;
   asyncRelease = false;
   lost: LockLost | undefined;
-  #loss: AbortController | undefined;
+  /** The request to stop one of the lock objects, which also applies to those that join later. */
+  stop: LockLost | undefined;
 
   constructor(id: string, durable: boolean) {
     this.id = id;
     this.durable = durable;
-  }
-
-  /** Made on demand, because signals are slow to make. */
-  get signal(): AbortSignal {
-    this.#loss ??= new AbortController();
-    if (this.lost) this.#loss.abort(this.lost);
-    return this.#loss.signal;
   }
 
   /** Takes over the answer to a request that was sent at `asked`. Throws LockError unless the claim is granted. */
@@ -76,6 +70,6 @@ export class Claim {
 
   report(lost: LockLost): void {
     this.lost = lost;
-    this.#loss?.abort(lost);
+    for (const listener of [...this.listeners]) listener(lost);
   }
 }

@@ -1,15 +1,15 @@
 /** The entry to all functions of the package. */
 import { Acquisition } from "./acquisition.js";
-import { Block } from "./blocks.js";
 import { type Callee, holderInfo } from "./caller.js";
 import { Claim } from "./claim.js";
 import { Election } from "./election.js";
 import { LockError } from "./errors.js";
 import { type Keeper, keeperOf } from "./keeper.js";
 import { Lock } from "./lock.js";
-import { fieldsOf, type LockOptions, type Locks, lockSet } from "./options.js";
+import { checkOptions, fieldsOf, type LockOptions, type Locks, lockSet } from "./options.js";
 import { type LockState, read, verify } from "./reads.js";
 import { claimPath } from "./sidecar.js";
+import { runLocked } from "./work.js";
 
 const TAKEN = ["lock-held", "lock-delay", "wait-timeout"];
 
@@ -31,6 +31,9 @@ export class Client {
 
   /** `url` is `http://HOST:PORT` or `unix:PATH`. The default is `SIDELOCK_URL`, or else `http://127.0.0.1:5625`. */
   constructor(url = process.env.SIDELOCK_URL || "http://127.0.0.1:5625", options: ClientOptions = {}) {
+    if (String(url) === "[object Object]") {
+      throw new LockError("invalid-request", "the first argument is the address: write new Client(url, { tokenFile })");
+    }
     this.#keeper = keeperOf(url, options.tokenFile ?? process.env.SIDELOCK_API_TOKEN_FILE);
     this.#holderInfo = options.holderInfo ?? process.env.SIDELOCK_HOLDER_INFO !== "0";
   }
@@ -52,39 +55,14 @@ export class Client {
 
   /**
    * Holds the lock while `work` runs, and resolves with its result. Rejects with the error of `work`, or else with LockLost
-   * if the lock was lost. A durable lock stays.
+   * if the lock was lost, also in place of the AbortError that the loss has caused. If a release from elsewhere ends `work`
+   * in that way, the result is undefined. A durable lock stays. Generators are refused.
    *
-   * A block that `work` awaits has the same owner, so deadlocks are found. Blocks that run in parallel have their own.
+   * A nested block has the same owner, so deadlocks are found. A call is nested if it is made and awaited in the async
+   * context of `work`, but not directly in a timer or event handler.
    */
-  async withLock<T>(locks: Locks, options: LockOptions, work: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
-    if (typeof work !== "function") throw new TypeError("withLock takes the locks, the options and a function");
-    if (options.durable && options.reentrant) throw new LockError("invalid-request", "a durable lock cannot be reentrant");
-    const fields = this.#fields(locks, options, this.withLock);
-    const reentry = options.reentrant ? lockSet(locks, options) : undefined;
-    const block = await Block.begin();
-    if (options.owner === undefined && !options.durable) fields.implicit_owner = block.owner;
-    let mayLinger = false;
-    try {
-      const shared = reentry && block.find(this.#keeper, reentry);
-      const claim = shared || (await new Acquisition(this.#keeper, fields, options).run());
-      const lock = new Lock(this.#keeper, claim);
-      let result: T;
-      try {
-        lock.check();
-        result = await block.run(this.#keeper, claim, reentry, () => work(lock));
-      } catch (error) {
-        if (!claim.durable) await lock.release().catch(() => (mayLinger = true)); // the error of the block says more
-        throw error;
-      }
-      if (!claim.durable) await lock.release();
-      else if (!claim.released) lock.check();
-      return result;
-    } catch (error) {
-      mayLinger ||= !(error instanceof LockError && error.problem.status === 409);
-      throw error;
-    } finally {
-      block.end(mayLinger);
-    }
+  withLock<T>(locks: Locks, options: LockOptions, work: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
+    return this.#withLock(locks, options, this.withLock, true, work);
   }
 
   /**
@@ -114,12 +92,29 @@ export class Client {
 
   /** The election whose leader is the holder of the lock `name`. */
   election(name: string): Election {
-    return new Election(this.#keeper.sidecar, name, (options, callee) => this.#lock(name, options, callee));
+    return new Election(this.#keeper.sidecar, name, {
+      lock: (options, callee) => this.#lock(name, options, callee),
+      withLock: (options, callee, work) => this.#withLock(name, options, callee, false, work),
+    });
   }
 
   async #lock(locks: Locks, options: LockOptions, callee: Callee): Promise<Lock> {
+    checkOptions(options);
     if (options.reentrant) throw new LockError("invalid-request", "only withLock can be reentrant");
     return new Lock(this.#keeper, await new Acquisition(this.#keeper, this.#fields(locks, options, callee), options).run());
+  }
+
+  /** Not async: the app must get the very promise of `runLocked`. */
+  #withLock<T>(locks: Locks, options: LockOptions, callee: Callee, mayNest: boolean, work: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
+    try {
+      if (typeof work !== "function") throw new TypeError("withLock takes the locks, the options and a function");
+      const fields = this.#fields(locks, options, callee);
+      if (options.durable && options.reentrant) throw new LockError("invalid-request", "a durable lock cannot be reentrant");
+      const reentry = options.reentrant ? lockSet(locks, options) : undefined;
+      return runLocked({ keeper: this.#keeper, fields, options, lockSet: reentry, mayNest }, work);
+    } catch (error) {
+      return Promise.reject(error);
+    }
   }
 
   #fields(locks: Locks, options: LockOptions, callee: Callee): Record<string, unknown> {

@@ -26,7 +26,7 @@ export class LockError extends Error {
 
 /** You do not hold the lock any more, or cannot be certain of it: stop the work. Its code is `claim-lost`. */
 export class LockLost extends LockError {
-  /** A reason of the sidecar, `deadline-passed`, or `not-found`: the sidecar restarted and does not know the claim. */
+  /** A reason of the sidecar, `deadline-passed`, `resigned`, or `not-found`: the sidecar restarted and does not know the claim. */
   readonly reason: string;
 
   constructor(reason: string) {
@@ -43,8 +43,8 @@ export class NoAnswer extends LockError {
   override name = "LockError";
   readonly timedOut: boolean;
 
-  constructor(url: string, cause: string, timedOut = false) {
-    super("sidecar-unreachable", `no answer from a sidecar at ${url} (${cause}): start it, or set SIDELOCK_URL`, true);
+  constructor(url: string, cause: string, timedOut = false, advice = "start it, or set SIDELOCK_URL") {
+    super("sidecar-unreachable", `no answer from a sidecar at ${url} (${cause}): ${advice}`, true);
     this.timedOut = timedOut;
   }
 }

@@ -1,10 +1,13 @@
 /** A granted claim as the app sees it. */
+import type { Block } from "./blocks.js";
+import { isInCallback } from "./caller.js";
 import type { Claim } from "./claim.js";
 import { cleanUp } from "./cleanup.js";
 import { LockLost } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import { milliseconds } from "./options.js";
 import { claimPath } from "./sidecar.js";
+import { isAbortBy } from "./signals.js";
 
 /** A lock that you hold. `await using` it, or call `release`. */
 export class Lock {
@@ -16,6 +19,15 @@ export class Lock {
   readonly #claim: Claim;
   #released: Promise<void> | undefined;
   #isHeld = true;
+  #isFree = false;
+  /** A loss, or the request to stop. */
+  #reported: LockLost | undefined;
+  /** The request to stop, if it came through this object. */
+  #stop: LockLost | undefined;
+  #loss: AbortController | undefined;
+  /** The block whose work is running. */
+  #block: Block | undefined;
+  #afterBlock: (() => void)[] | undefined;
 
   /** @internal */
   constructor(keeper: Keeper, claim: Claim) {
@@ -23,12 +35,15 @@ export class Lock {
     this.#claim = claim;
     this.claimId = claim.id;
     this.tokens = claim.tokens;
-    claim.users += 1;
+    this.#reported = claim.lost ?? claim.stop;
+    claim.listeners.push(this.#report);
   }
 
-  /** Aborted when the lock is lost, with the LockLost as its reason. `release` does not abort it. */
+  /** Aborted when the lock is lost, or given up from elsewhere, with the LockLost as its reason. Your own `release` does not abort it. */
   get signal(): AbortSignal {
-    return this.#claim.signal;
+    this.#loss ??= new AbortController(); // on demand, because signals are slow to make
+    if (this.#reported) this.#loss.abort(this.#reported);
+    return this.#loss.signal;
   }
 
   /** The fencing token. Send it with every access: the resource refuses smaller ones. */
@@ -49,9 +64,17 @@ export class Lock {
     return this.#isHeld && !this.#claim.lost;
   }
 
+  /**
+   * Whether the claim may outlive the block that has ended.
+   * @internal
+   */
+  get mayLinger(): boolean {
+    return !this.#isFree;
+  }
+
   /** Throws LockLost unless you are certain to hold the lock now. */
   check(): void {
-    if (!this.isHeld) throw this.#claim.lost ?? new LockLost("deadline-passed");
+    if (!this.isHeld || this.#reported) throw this.#claim.lost ?? this.#reported ?? new LockLost("released");
   }
 
   /**
@@ -73,24 +96,89 @@ export class Lock {
 
   /**
    * Gives the lock back. Rejects with LockLost if you had lost it before. Repeat it if it fails for another reason; else a
-   * repeat returns the same promise.
+   * repeat does nothing more.
+   *
+   * From a timer, a signal handler or an event handler, or from outside the lock's `withLock`, it first aborts `signal`.
+   * The work of `withLock` then keeps the lock until it ends, and a call from outside waits for that.
    */
   release(): Promise<void> {
+    const isFromHolder = (this.#block?.enclosesCaller ?? true) && !isInCallback();
+    return isFromHolder ? this.#releaseOnce() : this.giveUp("released");
+  }
+
+  /** As your own `release`, but a durable lock stays. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (!this.#claim.durable) await (this.#block ? this.release() : this.#releaseOnce());
+  }
+
+  /**
+   * Stops the work, and then releases.
+   * @internal
+   */
+  async giveUp(reason: "released" | "resigned"): Promise<void> {
+    if (this.#isHeld) {
+      this.#keeper.check(this.#claim);
+      const stop = (this.#stop ??= this.#reported ?? new LockLost(reason));
+      const { listeners } = this.#claim;
+      this.#claim.stop ??= stop;
+      // Reentrant blocks inside this one are a part of its work.
+      for (const report of listeners.slice(listeners.indexOf(this.#report))) report(stop);
+      if (this.#block?.enclosesCaller) return; // the work may wait for the caller, and its end releases
+      if (this.#block) await new Promise<void>((resolve) => (this.#afterBlock ??= []).push(resolve));
+    }
+    await this.#releaseOnce();
+  }
+
+  /**
+   * Runs the work of a block, and then releases.
+   * @internal
+   */
+  async guard<T>(block: Block, work: () => Promise<T>): Promise<T> {
+    let result: T | undefined;
+    this.#block = block;
+    try {
+      this.check();
+      result = await work();
+    } catch (error) {
+      const reported = this.#reported;
+      const cause = reported && isAbortBy(reported, error) ? reported : error;
+      if (!this.#stop || cause !== this.#stop || this.#claim.lost) {
+        await this.#endBlock().catch(() => {}); // the error of the block says more
+        throw cause === reported ? (this.#claim.lost ?? cause) : cause;
+      }
+    }
+    await this.#endBlock();
+    return result as T;
+  }
+
+  async #endBlock(): Promise<void> {
+    this.#block = undefined;
+    for (const resolve of this.#afterBlock ?? []) resolve();
+    if (!this.#claim.durable || this.#stop) await this.#releaseOnce();
+    else if (!this.#claim.released) this.check();
+  }
+
+  readonly #report = (lost: LockLost): void => {
+    if (this.#reported) return;
+    this.#reported = lost;
+    // In the block's context, so that a listener that releases does not wait for the work, which may wait for it.
+    if (this.#block) this.#block.inContext(() => this.#loss?.abort(lost));
+    else this.#loss?.abort(lost);
+  };
+
+  #releaseOnce(): Promise<void> {
     this.#keeper.check(this.#claim);
     return (this.#released ??= this.#release());
   }
 
-  /** As `release`, but a durable lock stays. */
-  async [Symbol.asyncDispose](): Promise<void> {
-    if (!this.#claim.durable) await this.release();
-  }
-
   async #release(): Promise<void> {
     const claim = this.#claim;
-    if (this.#isHeld) claim.users -= 1;
+    if (this.#isHeld) claim.listeners.splice(claim.listeners.indexOf(this.#report), 1);
     this.#isHeld = false;
-    if (claim.users === 0) await this.#delete();
+    if (claim.stop === this.#stop) claim.stop = undefined;
+    if (!claim.listeners.length) await this.#delete();
     if (claim.lost) throw claim.lost;
+    this.#isFree = true;
   }
 
   async #delete(): Promise<void> {

@@ -1,4 +1,5 @@
 /** The options of a claim, and the API's fields for them. */
+import { inspect } from "node:util";
 import { LockError } from "./errors.js";
 
 /** One lock of a claim on several, if its name alone does not say everything. */
@@ -39,7 +40,7 @@ export interface LockOptions extends Omit<LockSpec, "name"> {
    * its scope does not release it.
    */
   durable?: boolean;
-  /** Only for `withLock`: if a block that awaits this one holds the same locks with `reentrant`, share its claim. */
+  /** Only for `withLock`: if this call is nested in a block that holds the same locks with `reentrant`, share its claim. */
   reentrant?: boolean;
   /**
    * The release does not wait for the cluster. Another pod may find the lock held just afterwards, and the release reports
@@ -70,6 +71,8 @@ export type Locks = string | (string | LockSpec)[];
  * @internal
  */
 export function fieldsOf(locks: Locks, options: LockOptions): Record<string, unknown> {
+  checkOptions(options);
+  if (typeof locks !== "string" && !Array.isArray(locks)) throw new TypeError(`locks must be a name or an array, not ${inspect(locks)}`);
   const { waitMs, ttlMs, minHoldMs, ...rest } = options;
   const fields: Record<string, unknown> = { ...rest, signal: undefined, reentrant: undefined, asyncRelease: undefined };
   if (typeof locks === "string") fields.lock = locks;
@@ -78,6 +81,15 @@ export function fieldsOf(locks: Locks, options: LockOptions): Record<string, unk
   fields.ttl_ms = milliseconds("ttlMs", ttlMs) ?? rest.ttl_ms;
   fields.min_hold_ms ??= milliseconds("minHoldMs", minHoldMs);
   return fields;
+}
+
+/**
+ * Plain JavaScript has no compiler to refuse `lock(name, 2000)`.
+ * @internal
+ */
+export function checkOptions(options: unknown): void {
+  if (typeof options === "object" && options !== null && !Array.isArray(options)) return;
+  throw new TypeError(`the options must be an object such as { waitMs: 2000 }, not ${inspect(options)}`);
 }
 
 /**

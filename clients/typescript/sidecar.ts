@@ -13,6 +13,9 @@ export const RETRY_MS = 50;
 /** `setTimeout` fires at once for a longer time. */
 export const TIMER_MAX_MS = 2 ** 31 - 1;
 
+const NO_STREAM = "it accepts connections, but its event stream does not begin";
+const NO_PROXY = "the sidecar hangs, or a proxy buffers the stream. Connect to the sidecar without a proxy";
+
 export const claimPath = (id: string) => `/v1/claims/${encodeURIComponent(id)}`;
 
 type Headers = Record<string, string>;
@@ -85,7 +88,10 @@ export class Sidecar {
         request.destroy();
         reject(error);
       };
-      const stopWatching = this.#watch(call, fail);
+      const stopWatching = this.#watch(call, (reason) => {
+        const isStalled = reason instanceof NoAnswer && request.socket?.connecting === false;
+        fail(isStalled ? new NoAnswer(this.#url, NO_STREAM, true, NO_PROXY) : reason);
+      });
       const broke = (error: Error) => fail(new NoAnswer(this.#url, error.message));
       request.on("error", broke).on("response", (answer) => {
         answer.setEncoding("utf8").on("error", broke);

@@ -9,11 +9,12 @@ const client = new Client();
 for (let steps = Number(limit); steps > 0; ) {
   try {
     // Everybody can read the value: GET /v1/locks/leader%2Fexample
-    await using held = await client.election("leader/example").campaign(address);
-    console.log(`${address} leads with token ${held.token}`);
-    for (; steps > 0 && !held.signal.aborted; steps -= 1) {
-      await sleep(100); // one step of the work; send held.token with all that it writes
-    }
+    await client.election("leader/example").lead(address, {}, async (held) => {
+      console.log(`${address} leads with token ${held.token}`);
+      for (; steps > 0 && !held.signal.aborted; steps -= 1) {
+        await sleep(100); // one step of the work; send held.token with all that it writes
+      }
+    });
   } catch (error) {
     if (!(error instanceof LockError)) throw error;
     console.log(`${address} does not lead: ${error.message}`);

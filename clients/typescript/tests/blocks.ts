@@ -14,11 +14,12 @@ await client.withLock("blocks/outer", {}, async (held) => {
   assert.equal(await returned("returned"), outer);
   assert.equal(await client.withLock("blocks/middle", {}, () => inner("deep")), outer);
 
-  const parallel = await Promise.all([inner("a"), inner("b")]);
+  const [first, parallel] = await Promise.all([inner("a"), inner("b")]);
+  assert.equal(first, outer);
   const inTimer = await new Promise((resolve) => setTimeout(() => inner("timer").then((it) => resolve(it))));
   const started = inner("started");
   await owner("outer");
-  assert.equal(new Set([outer, ...parallel, inTimer, await started]).size, 5);
+  assert.equal(new Set([outer, parallel, inTimer, await started]).size, 4);
   console.log("token", held.token);
 });
 

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 GEVENT = """
-import asyncio, gevent, os, threading
+import asyncio, gevent, os, threading, unittest
 from sidelock import Client, LockError
 both = threading.Barrier(2)
 def work(first, second):
@@ -27,6 +27,17 @@ if (child := os.fork()) == 0:
 assert os.waitpid(child, 0)[1] == 0 and Client().verify("parent", held.token)
 Client().release(held.claim_id)
 assert lost.wait(30)
+election, told = Client().election("leader"), threading.Event()
+with election.campaign("me", on_loss=lambda _: told.set()) as held:
+    resigning = gevent.spawn(election.resign)
+    assert told.wait(30) and Client().verify("leader", held.token) and not resigning.ready()
+resigning.get()
+with Client().lock("leader"):
+    standby = gevent.spawn(lambda: unittest.TestCase().assertRaisesRegex(LockError, "withdrawn", election.campaign, "me"))
+    while not Client().read("leader").queue_length:
+        gevent.sleep(0.005)
+    election.resign()
+    standby.get()
 print("done")
 """
 PATCH = "from gevent import monkey; monkey.patch_all()"

@@ -43,6 +43,9 @@ pub(crate) async fn run<F: Future>(
     call_site: &Location<'_>,
     work: impl FnOnce(Arc<Lock>) -> F,
 ) -> Result<F::Output, LockError> {
+    if request.is_reentrant && request.is_durable() {
+        return Err(LockError::new("invalid-request", "a durable lock cannot be re-entrant", false));
+    }
     let outer = BLOCK.try_with(Arc::clone).ok();
     let locks = request.is_reentrant.then(|| request.locks());
     if let Some(lock) = outer.as_ref().and_then(|outer| outer.reenter(client, locks.as_ref()?)) {

@@ -3,10 +3,13 @@ package dev.sidelock;
 import dev.sidelock.Transport.Answer;
 import java.time.Duration;
 import java.util.Map;
-import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
-/** One call of {@link Client#lock}. However it ends, the caller has the lock or nobody has. */
+/**
+ * One call for a lock. However it ends, the caller has the lock or nobody has. Each attempt has the steps {@link #connect},
+ * {@link #send} and {@link #receive}, so that a {@link PendingLock} can wait between them without a thread.
+ */
 final class Acquisition {
     /** How long a claim waits for a sidecar that restarts, unless its lease is shorter. */
     private static final Duration RESTART_MAX = Duration.ofSeconds(10);
@@ -22,33 +25,129 @@ final class Acquisition {
     /** The fields that the client adds about the caller. */
     private final Map<String, Object> origin;
     private final String traceHeaders;
+    /** Null unless the claim is re-entrant. */
+    private final KeptClaim.ReentryKey reentry;
+    /** The thread that gets the lock; null if a future gets it. */
+    private final Thread owner;
     private final long began = System.nanoTime(), waitMs;
+    /** Null until the first attempt, and after the claim was given back. */
+    private KeptClaim claim;
+    /** When the sidecar first failed to answer this claim; null if it never did. */
+    private Long broke;
     /** Of the last attempt. */
-    private ClientStream stream;
+    private ClientStream stream, opening;
+    private Transport.Exchange exchange;
+    private LockException notSent;
     private long sent;
     private boolean isRepeat;
-    /** Whether the sidecar may have the claim. */
-    private boolean mayExist;
+    /** Whether the sidecar may have the claim, now and before the last attempt. */
+    private boolean mayExist, existedBefore;
 
-    Acquisition(Keeper keeper, Request request, Map<String, Object> origin, String traceHeaders) {
+    Acquisition(Keeper keeper, Request request, Map<String, Object> origin, String traceHeaders, KeptClaim.ReentryKey reentry,
+                Thread owner) {
         this.keeper = keeper;
         this.request = request;
         this.origin = origin;
         this.traceHeaders = traceHeaders;
+        this.reentry = reentry;
+        this.owner = owner;
         waitMs = request.waitMs();
     }
 
-    Lock run(KeptClaim.ReentryKey reentry) throws InterruptedException {
-        while (true) {
-            try {
-                return claim(new KeptClaim(keeper, Sidecar.newId(), request, reentry));
-            } catch (LockException error) {
-                if (nanosLeft() <= 0 && isLongWait())
-                    throw new LockException("wait-timeout", "the lock was not granted within " + waitMs + " ms", true);
-                if (error.isLoss()) throw LockException.unreachable("the claim ended before its grant arrived: " + error.reason);
-                if (!needsNewClaim(error)) throw error;
+    /** Does all steps on this thread. */
+    Lock run() throws InterruptedException {
+        Lock lock = null;
+        try {
+            while (true) {
+                connect();
+                send();
+                lock = receive();
+                if (lock != null) return lock;
+                Thread.sleep(Sidecar.RETRY.toMillis());
             }
+        } finally {
+            if (lock == null) Threads.await(giveBack(), giveBackWait());
         }
+    }
+
+    /** Begins an attempt. The result completes when {@link #send} need not wait for the stream. */
+    CompletableFuture<?> connect() {
+        if (claim == null) beginClaim();
+        notSent = null;
+        try {
+            // A repeat must have the same fields, even if the sidecar was upgraded meanwhile.
+            opening = stream != null && stream.isOld() ? stream : keeper.stream();
+            return opening.whenOpen();
+        } catch (LockException error) {
+            notSent = error;
+            return CompletableFuture.completedFuture(null);
+        }
+    }
+
+    private void beginClaim() {
+        claim = new KeptClaim(keeper, Sidecar.newId(), request, reentry);
+        stream = null;
+        broke = null;
+        mayExist = false;
+        if (!claim.isDurable) keeper.add(claim);
+    }
+
+    void send() throws InterruptedException {
+        if (notSent != null) return;
+        try {
+            opening.awaitOpen(nanosLeft());
+            stream = opening;
+            var path = Sidecar.claimPath(claim.id) + (stream.isOld() ? "" : "?client=" + stream.clientId);
+            sent = System.nanoTime();
+            exchange = keeper.sidecar.transport.send("PUT", path, traceHeaders, body(), nanosLeft());
+            existedBefore = mayExist;
+            isRepeat = mayExist = true; // stays so after an interrupt
+        } catch (LockException error) {
+            notSent = error;
+        }
+    }
+
+    /** Completes when {@link #receive} need not wait for the lock. */
+    CompletableFuture<?> whenAnswered() { return exchange == null ? CompletableFuture.completedFuture(null) : exchange.whenAnswered(); }
+
+    /** Ends an attempt. Returns null if another one is to follow, after {@link Sidecar#RETRY}. */
+    Lock receive() throws InterruptedException {
+        try {
+            var answer = readAnswer();
+            if (answer.error() == null) return claim.start(refresh(Claim.of(answer.body(), sent)), stream, owner);
+            throwUnlessRestarting(answer);
+        } catch (LockException error) {
+            if (nanosLeft() <= 0 && isLongWait())
+                throw new LockException("wait-timeout", "the lock was not granted within " + waitMs + " ms", true);
+            if (error.isLoss()) throw LockException.unreachable("the claim ended before its grant arrived: " + error.reason);
+            if (!needsNewClaim(error)) throw error;
+            Threads.await(giveBack(), giveBackWait());
+        }
+        return null;
+    }
+
+    private Answer readAnswer() throws InterruptedException {
+        if (exchange == null) return new Answer(Transport.NOT_SENT, null, notSent);
+        var pending = exchange;
+        exchange = null;
+        var answer = pending.answer();
+        if (answer.error() != null && answer.status() != Transport.NO_ANSWER) mayExist = existedBefore;
+        return answer;
+    }
+
+    /** A claim is repeated while the sidecar restarts. */
+    private void throwUnlessRestarting(Answer answer) {
+        var error = answer.error();
+        if (nanosLeft() <= 0) throw LockException.silent();
+        if (answer.status() == Transport.NO_ANSWER) {
+            broke = System.nanoTime();
+        } else if (error.isNotFound() && !stream.isOld()) {
+            keeper.disconnect(stream);
+            if (broke == null) broke = System.nanoTime();
+        } else if (broke == null || !error.retryable || answer.status() != Transport.NOT_SENT && answer.status() != 503) {
+            throw error;
+        }
+        if (millisSince(broke) > Math.min(request.number("ttl_ms", Long.MAX_VALUE), RESTART_MAX.toMillis())) throw error;
     }
 
     private boolean needsNewClaim(LockException error) {
@@ -62,62 +161,9 @@ final class Acquisition {
     private boolean isLongWait() { return waitMs > Request.WAIT_MS_MAX; }
 
     /** Until the client itself ends the call. */
-    private long nanosLeft() {
+    long nanosLeft() {
         long limitMs = isLongWait() ? waitMs : Math.max(waitMs, 0) + 2 * Sidecar.ANSWER_MAX.toMillis();
         return TimeUnit.MILLISECONDS.toNanos(limitMs) - (System.nanoTime() - began);
-    }
-
-    private Lock claim(KeptClaim claim) throws InterruptedException {
-        stream = null;
-        mayExist = false;
-        if (!claim.isDurable) keeper.add(claim);
-        Lock lock = null;
-        try {
-            var granted = refresh(awaitGrant(claim.id));
-            lock = claim.start(granted, stream);
-            return lock;
-        } finally {
-            if (lock == null) giveBack(claim);
-        }
-    }
-
-    /** Sends the claim, and repeats it while the sidecar restarts. */
-    private Claim awaitGrant(String id) throws InterruptedException {
-        long patienceMs = Math.min(request.number("ttl_ms", Long.MAX_VALUE), RESTART_MAX.toMillis());
-        Long broke = null;
-        while (true) {
-            var answer = send(id);
-            var error = answer.error();
-            if (error == null) return Claim.of(answer.body(), sent);
-            if (nanosLeft() <= 0) throw LockException.silent();
-            if (answer.status() == Transport.NO_ANSWER) {
-                broke = System.nanoTime();
-            } else if (error.isNotFound() && !stream.isOld()) {
-                keeper.disconnect(stream);
-                if (broke == null) broke = System.nanoTime();
-            } else if (broke == null || !error.retryable || answer.status() != Transport.NOT_SENT && answer.status() != 503) {
-                throw error;
-            }
-            if (millisSince(broke) > patienceMs) throw error;
-            Thread.sleep(Sidecar.RETRY.toMillis());
-        }
-    }
-
-    private Answer send(String id) throws InterruptedException {
-        try {
-            // A repeat must have the same fields, even if the sidecar was upgraded meanwhile.
-            if (stream == null || !stream.isOld()) stream = keeper.connect(nanosLeft());
-        } catch (LockException error) {
-            return new Answer(Transport.NOT_SENT, null, error);
-        }
-        var path = Sidecar.claimPath(id) + (stream.isOld() ? "" : "?client=" + stream.clientId);
-        var body = body();
-        boolean existedBefore = mayExist;
-        isRepeat = mayExist = true; // stays so after an interrupt
-        sent = System.nanoTime();
-        var answer = keeper.sidecar.transport.exchange("PUT", path, traceHeaders, body, nanosLeft());
-        if (answer.error() != null && answer.status() != Transport.NO_ANSWER) mayExist = existedBefore;
-        return answer;
     }
 
     private String body() {
@@ -147,23 +193,24 @@ final class Acquisition {
     }
 
     /** Undoes a claim that the caller does not get. If the DELETE overtakes the claim, the sidecar refuses the claim. */
-    private void giveBack(KeptClaim claim) {
-        keeper.remove(claim);
-        if (!mayExist) return;
-        var path = Sidecar.claimPath(claim.id) + (stream.isOld() ? "" : "?unused=true");
-        var done = new CountDownLatch(1);
-        Threads.POOL.execute(() -> {
+    CompletableFuture<Void> giveBack() {
+        var unused = claim;
+        claim = null;
+        if (exchange != null) exchange.abort();
+        if (unused != null) keeper.remove(unused);
+        if (unused == null || !mayExist) return CompletableFuture.completedFuture(null);
+        var path = Sidecar.claimPath(unused.id) + (stream.isOld() ? "" : "?unused=true");
+        return CompletableFuture.runAsync(() -> {
             try {
                 keeper.sidecar.release(path, false, GIVE_BACK_MAX);
             } catch (LockException error) {
-                if (!error.isLoss()) keeper.abandon(claim);
-            } finally {
-                done.countDown();
+                if (!error.isLoss()) keeper.abandon(unused);
             }
-        });
-        var wait = claim.isDurable ? DURABLE_GIVE_BACK_WAIT : GIVE_BACK_WAIT;
-        Threads.uninterruptibly(() -> done.await(wait.toNanos(), TimeUnit.NANOSECONDS));
+        }, keeper.cleaners);
     }
+
+    /** How long a failed call waits for {@link #giveBack}. */
+    Duration giveBackWait() { return request.isDurable() ? DURABLE_GIVE_BACK_WAIT : GIVE_BACK_WAIT; }
 
     private static long millisSince(long nanoTime) { return TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - nanoTime); }
 }

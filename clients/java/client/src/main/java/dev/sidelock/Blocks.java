@@ -8,12 +8,20 @@ import java.util.Deque;
  * without causing false deadlocks.
  */
 final class Blocks {
-    /** Not inherited: a parent need not wait for its child threads. */
-    private static final ThreadLocal<Blocks> CURRENT = ThreadLocal.withInitial(Blocks::new);
+    /** A child thread has blocks of its own, because a parent need not wait for it. */
+    private static final ThreadLocal<Blocks> CURRENT = new InheritableThreadLocal<>() {
+        @Override protected Blocks initialValue() { return new Blocks(null); }
+
+        @Override protected Blocks childValue(Blocks parent) { return new Blocks(parent.locks.peek()); }
+    };
 
     private final Deque<Lock> locks = new ArrayDeque<>();
+    /** The lock of the block that made this thread, or null. Only for {@link BlockWait}: it entitles to nothing. */
+    private final Lock parent;
     /** Null if the next block needs a new one. */
     private String owner;
+
+    private Blocks(Lock parent) { this.parent = parent; }
 
     static <T, E extends Exception> T run(Client client, Request request, Client.Work<T, E> work) throws E, InterruptedException {
         var blocks = CURRENT.get();
@@ -27,22 +35,40 @@ final class Blocks {
     /** A claim that ends by itself, such as a lost or an interrupted one, must not look as if it depended on a later wait. */
     private Lock take(Client client, Request request) throws InterruptedException {
         if (owner == null || locks.stream().anyMatch(Lock::endsByItself)) owner = Sidecar.newId();
+        var wait = parent == null && locks.isEmpty() ? null : BlockWait.begin(request, parent, locks);
         try {
             return client.lock(request, owner);
         } catch (InterruptedException | LockException error) {
             if (!(error instanceof LockException refusal) || refusal.code.equals("sidecar-unreachable")) owner = null;
             throw error;
+        } finally {
+            if (wait != null) wait.end();
         }
     }
 
+    @SuppressWarnings("try") // the resource is only there to be closed
     private <T, E extends Exception> T runAndRelease(Lock lock, Client.Work<T, E> work) throws E, InterruptedException {
         locks.push(lock);
-        try (lock) {
-            var result = work.run(lock);
-            lock.throwIfDurableAndLost(); // close reports the loss of all other locks
-            return result;
+        lock.beginBlock();
+        try (End end = () -> { if (!lock.isDetached()) lock.endBlock(); }) {
+            var result = runUntilSignal(lock, work);
+            lock.throwIfDurableAndLost(); // the release reports the loss of all other locks
+            return lock.isDurable() ? result : LazyResults.cover(lock, result);
         } finally {
             if (locks.pop().endsByItself()) owner = null;
+        }
+    }
+
+    private interface End extends AutoCloseable {
+        @Override void close();
+    }
+
+    private static <T, E extends Exception> T runUntilSignal(Lock lock, Client.Work<T, E> work) throws E, InterruptedException {
+        try {
+            return work.run(lock);
+        } catch (Exception error) {
+            if (LockException.isSignal(error, lock)) return null;
+            throw error;
         }
     }
 }

@@ -7,6 +7,8 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.function.Consumer;
 
 /**
@@ -75,6 +77,14 @@ public final class Client {
      * <p>
      * Nested calls on one thread share an owner. So if threads or processes wait for each other, one of them gets an exception with
      * the code {@code deadlock}, which shows the cycle.
+     * <p>
+     * If the lock is released from elsewhere, and the work ends by the exception that {@link Lock#check} then throws, the result
+     * is null.
+     * <p>
+     * If the work returns an incomplete future, the lock stays until that is complete. For a {@code CompletableFuture}, you get one
+     * that behaves as in {@link #withLockAsync}. But if a thread that the work has made waits in a block for this lock, that would
+     * deadlock: then {@link Lock#lost} completes, and the lock is released. A publisher is refused. Read streams and iterators
+     * inside the work.
      *
      * @throws LockException if you do not get the lock, or it was lost during work that threw nothing
      */
@@ -115,15 +125,63 @@ public final class Client {
         Threads.throwIfInterrupted();
         KeptClaim.ReentryKey reentry = null;
         if (request.isReentrant()) {
-            if (request.isDurable()) throw new LockException("invalid-request", "a durable lock cannot be re-entrant", false);
+            if (request.isDurable()) throw LockException.invalid("a durable lock cannot be re-entrant");
             reentry = new KeptClaim.ReentryKey(keeper, Thread.currentThread(), request.locksAndModes());
             var lock = KeptClaim.reenter(reentry);
             if (lock != null) return lock;
         }
+        return acquisition(request, implicitOwner, reentry, Thread.currentThread()).run();
+    }
+
+    /**
+     * Like {@link #lock}, but no thread waits. To end the wait, cancel this future itself, or give it a timeout: the claim is then
+     * deleted. Callbacks run on daemon threads of this package, and may block.
+     * <p>
+     * No thread owns the lock, so the request cannot be re-entrant. Release it with {@link Lock#releaseAsync} or
+     * {@link Lock#close}; {@link Lock#release} counts as a release from elsewhere.
+     */
+    public CompletableFuture<Lock> lockAsync(Request request) {
+        if (request.isReentrant())
+            return CompletableFuture.failedFuture(LockException.invalid("only a thread can re-enter a lock: pass the Lock on instead"));
+        var pending = pendingLock(request, null);
+        pending.start();
+        return pending.result;
+    }
+
+    /** Like {@link #tryLock}, in the way of {@link #lockAsync}. */
+    public CompletableFuture<Optional<Lock>> tryLockAsync(Request request) {
+        var granted = lockAsync(request);
+        var result = new CompletableFuture<Optional<Lock>>();
+        result.whenComplete((lock, error) -> granted.cancel(false));
+        granted.whenComplete((lock, error) -> {
+            if (error instanceof LockException refusal && TAKEN.contains(refusal.code)) result.complete(Optional.empty());
+            else if (error != null) result.completeExceptionally(error);
+            else if (!result.complete(Optional.of(lock))) lock.releaseAsync();
+        });
+        return result;
+    }
+
+    /**
+     * Like {@link #withLock}, in the way of {@link #lockAsync}. Holds the lock until the stage that the work returns is complete.
+     * The result completes after the release.
+     * <p>
+     * If you cancel the result while the work runs, {@link Lock#lost} completes, and the lock stays until the stage is complete.
+     * The call shares no owner with other blocks, so deadlocks are found only if you state one.
+     */
+    public <T> CompletableFuture<T> withLockAsync(Request request, Work<? extends CompletionStage<T>, ?> work) {
+        return AsyncBlock.run(lockAsync(request), work);
+    }
+
+    PendingLock pendingLock(Request request, Thread owner) {
+        return new PendingLock(acquisition(request, null, null, owner), keeper.workers);
+    }
+
+    /** Call it on the app's thread, which has the call site and the trace. */
+    private Acquisition acquisition(Request request, String implicitOwner, KeptClaim.ReentryKey reentry, Thread owner) {
         var origin = new HashMap<String, Object>();
         if (implicitOwner != null) origin.put("implicit_owner", implicitOwner);
         if (sendsHolderInfo) origin.put("app", Caller.describe());
-        return new Acquisition(keeper, request, origin, TraceContext.headers(injectTrace)).run(reentry);
+        return new Acquisition(keeper, request, origin, TraceContext.headers(injectTrace), reentry, owner);
     }
 
     /**
@@ -134,7 +192,8 @@ public final class Client {
      * @throws InterruptedException if the thread was interrupted
      */
     public Lock renew(String claimId, Duration ttl) throws InterruptedException {
-        return new KeptClaim(keeper, claimId, Request.DEFAULTS.durable(), null).start(keeper.sidecar.renew(claimId, ttl), null);
+        var claim = new KeptClaim(keeper, claimId, Request.DEFAULTS.durable(), null);
+        return claim.start(keeper.sidecar.renew(claimId, ttl), null, Thread.currentThread());
     }
 
     /** Gives a durable lock back, which any process may have taken. You can repeat it. */

@@ -12,6 +12,7 @@ import java.nio.ByteBuffer;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.util.Locale;
+import java.util.concurrent.CompletableFuture;
 
 /**
  * An HTTP connection, over TCP or a Unix socket, which the JDK's HTTP client cannot use. An interrupt or a close by another
@@ -28,6 +29,10 @@ final class Connection implements Closeable {
     private int length;
     private boolean isChunked, isLast, wasConnected;
     private long answeredAt;
+    /** The unread bytes of the present chunk. */
+    private int chunkLeft;
+    /** Null unless the {@link Poller} watches the socket. */
+    private volatile CompletableFuture<Void> readable;
 
     Connection(SocketAddress address) throws IOException {
         this.address = address;
@@ -36,11 +41,26 @@ final class Connection implements Closeable {
         if (!isUnix) socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
     }
 
-    /** Sends a request, and returns the status of its answer. The body is still to be read. */
-    int send(String head, String body) throws IOException {
+    void send(String head, String body) throws IOException {
         if (!wasConnected) wasConnected = socket.connect(address);
         var text = head + "Content-Length: " + body.getBytes(StandardCharsets.UTF_8).length + "\r\n\r\n" + body;
         for (var bytes = ByteBuffer.wrap(text.getBytes(StandardCharsets.UTF_8)); bytes.hasRemaining();) socket.write(bytes);
+    }
+
+    /** Completes when the answer begins, or the connection is closed. No thread waits meanwhile. */
+    CompletableFuture<Void> whenReadable() {
+        var event = new CompletableFuture<Void>();
+        readable = event;
+        Poller.watch(socket, event);
+        return event;
+    }
+
+    /** Reads the head of the answer, and returns its status. The body is still to be read. */
+    int status() throws IOException {
+        if (readable != null) {
+            readable = null;
+            socket.configureBlocking(true);
+        }
         var first = line();
         if (!first.startsWith("HTTP/1.") || first.length() < 12) throw new IOException("it answered " + first);
         int status = Integer.parseInt(first.substring(9, 12));
@@ -60,7 +80,7 @@ final class Connection implements Closeable {
     String body() throws IOException {
         var body = new ByteArrayOutputStream();
         if (isChunked) {
-            for (int size = -1; size != 0; line()) copy(size = Integer.parseInt(line(), 16), body);
+            for (int size = -1; size != 0; line()) copy(size = nextChunkSize(), body);
         } else if (length >= 0) {
             copy(length, body);
         } else {
@@ -71,8 +91,33 @@ final class Connection implements Closeable {
         return body.toString(StandardCharsets.UTF_8);
     }
 
+    /** The next line of a streamed body, which a proxy may cut into chunks anywhere. Throws at the end of the body. */
+    String bodyLine() throws IOException {
+        if (!isChunked) return line();
+        var line = new ByteArrayOutputStream();
+        while (true) {
+            if (chunkLeft == 0) chunkLeft = nextChunkSize();
+            if (chunkLeft == 0 || !fill()) throw new EOFException("the stream has ended");
+            chunkLeft--;
+            if (received.get(received.position()) == '\n') break;
+            copy(1, line);
+        }
+        received.get();
+        return line.toString(StandardCharsets.UTF_8).stripTrailing();
+    }
+
+    private int nextChunkSize() throws IOException {
+        var line = line();
+        if (line.isEmpty()) line = line(); // the end of the previous chunk
+        try {
+            return Integer.parseInt(line.split(";", 2)[0].strip(), 16);
+        } catch (NumberFormatException error) {
+            throw new IOException("a chunk begins with " + line);
+        }
+    }
+
     /** The next line. Throws at the end of the connection. */
-    String line() throws IOException {
+    private String line() throws IOException {
         var line = new ByteArrayOutputStream();
         while (fill()) {
             int end = received.position();
@@ -114,5 +159,7 @@ final class Connection implements Closeable {
         try {
             socket.close();
         } catch (IOException closed) { /* as it should be */ }
+        var event = readable;
+        if (event != null) Poller.closed(event);
     }
 }

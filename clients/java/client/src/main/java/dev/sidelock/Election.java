@@ -4,8 +4,10 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
+import java.util.function.UnaryOperator;
 
 /** One candidate in a leader election, or an observer of it. The leader is the holder of a lock. */
 public final class Election {
@@ -14,7 +16,8 @@ public final class Election {
     private final Client client;
     private final Transport transport;
     private final String name;
-    private volatile Lock lead;
+    /** The latest one, whether it waits, leads or is over; null before the first. */
+    private final AtomicReference<PendingLock> campaign = new AtomicReference<>();
 
     Election(Client client, Transport transport, String name) {
         this.client = client;
@@ -24,20 +27,61 @@ public final class Election {
 
     /**
      * Waits until this candidate leads, or the thread is interrupted. Others can read the value, such as your address. Lead until
-     * the lock is {@link Lock#lost}. A candidate that has led before resigns first.
+     * the lock is {@link Lock#lost}. A candidate that leads or waits already does a {@link #resign} first.
+     *
+     * @throws LockException with the code {@code campaign-withdrawn} if this candidate resigns, or campaigns again, meanwhile
      */
-    public Lock campaign(String value) throws InterruptedException {
-        try {
-            resign();
-        } catch (LockException error) { /* the former claim ends with its lease */ }
-        var lock = client.lock(Request.of(name).value(value).waitForever());
-        lead = lock;
-        return lock;
+    public Lock campaign(String value) throws InterruptedException { return campaign(value, UnaryOperator.identity()); }
+
+    /**
+     * Like {@link #campaign(String)}, with the options of a lock: {@code campaign(address, it -> it.priority(5))}. A priority
+     * orders the candidates that wait, and deposes no leader. The request must stay exclusive, and be neither durable nor
+     * re-entrant.
+     */
+    public Lock campaign(String value, UnaryOperator<Request> options) throws InterruptedException {
+        Threads.throwIfInterrupted();
+        return begin(value, options, Thread.currentThread()).await();
     }
 
-    /** Gives up the lead, and throws what {@link Lock#release} throws. Does nothing unless a campaign was won. */
-    public void resign() {
-        if (lead != null) lead.release();
+    /** Like {@link #campaign(String)}, in the way of {@link Client#lockAsync}. */
+    public CompletableFuture<Lock> campaignAsync(String value) { return campaignAsync(value, UnaryOperator.identity()); }
+
+    /** Like {@link #campaign(String, UnaryOperator)}, in the way of {@link Client#lockAsync}. */
+    public CompletableFuture<Lock> campaignAsync(String value, UnaryOperator<Request> options) {
+        try {
+            return begin(value, options, null).result;
+        } catch (LockException invalid) {
+            return CompletableFuture.failedFuture(invalid);
+        }
+    }
+
+    private PendingLock begin(String value, UnaryOperator<Request> options, Thread owner) {
+        var request = options.apply(Request.of(name).value(value).waitForever());
+        if (!request.isExclusiveOn(name) || request.isDurable() || request.isReentrant())
+            throw LockException.invalid("a campaign claims the lock of its election exclusively, and is neither durable nor re-entrant");
+        var next = client.pendingLock(request, owner);
+        // If the resignation fails, the former claim ends with its lease.
+        endAsync(campaign.getAndSet(next)).whenComplete((done, error) -> next.start());
+        return next;
+    }
+
+    /**
+     * Gives up the lead, or withdraws a campaign that waits. On any thread, this first completes {@link Lock#lost} with the reason
+     * {@code resigned} and runs its callbacks, and only then frees the lock. Throws what {@link Lock#release} throws.
+     */
+    public void resign() { end(campaign.get()); }
+
+    /** Like {@link #resign}, without blocking this thread. */
+    public CompletableFuture<Void> resignAsync() { return endAsync(campaign.get()); }
+
+    private static CompletableFuture<Void> endAsync(PendingLock ending) {
+        return ending == null ? CompletableFuture.completedFuture(null) : CompletableFuture.runAsync(() -> end(ending), Threads.POOL);
+    }
+
+    private static void end(PendingLock ending) {
+        if (ending == null) return;
+        var withdrawn = new LockException("campaign-withdrawn", "the candidate has resigned, or campaigns again", false);
+        ending.withdraw(withdrawn, Sidecar.ANSWER_MAX).ifPresent(Lock::resign);
     }
 
     /** {@return the current leader, if there is one} */

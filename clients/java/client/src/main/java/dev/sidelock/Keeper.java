@@ -8,6 +8,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 
@@ -18,12 +19,18 @@ import java.util.concurrent.TimeUnit;
 final class Keeper {
     /** The API's limit of ids in one renewal. */
     private static final int BATCH_MAX = 1000;
+    /** So many releases of asynchronous calls can wait for the cluster at once. */
+    private static final int WORKERS_MAX = 16;
     /** Many programs make a client for each lock. */
     private static final Map<Endpoint, Keeper> SHARED = new ConcurrentHashMap<>();
 
     private record Endpoint(String url, Path tokenFile) {}
 
     final Sidecar sidecar;
+    /** For the short requests of asynchronous calls. Never runs code of the app. */
+    final Executor workers = Threads.bounded(WORKERS_MAX);
+    /** For undoing claims. Not the workers, because that goes on for a minute if the sidecar is away. */
+    final Executor cleaners = Threads.bounded(WORKERS_MAX);
     /** Requested or held, and not durable. */
     private final Map<String, KeptClaim> claims = new HashMap<>();
     /** Ids that the sidecar has yet to unbind. */
@@ -38,15 +45,12 @@ final class Keeper {
 
     static Keeper shared(String url, Path tokenFile) { return SHARED.computeIfAbsent(new Endpoint(url, tokenFile), Keeper::new); }
 
-    /** Returns the stream, and opens one if there is none. */
-    ClientStream connect(long patienceNanos) throws InterruptedException {
-        ClientStream current;
+    /** Returns the stream, and begins to open one if there is none. */
+    ClientStream stream() {
         synchronized (this) {
-            current = stream;
+            if (stream != null) return stream;
         }
-        if (current == null) current = adopt(new ClientStream(this)); // outside the monitor: it may resolve a name
-        current.awaitOpen(patienceNanos);
-        return current;
+        return adopt(new ClientStream(this)); // outside the monitor: it may resolve a name
     }
 
     private synchronized ClientStream adopt(ClientStream fresh) {
@@ -114,7 +118,8 @@ final class Keeper {
 
     private void round() {
         try {
-            var current = connect(Sidecar.ANSWER_MAX.toNanos());
+            var current = stream();
+            current.awaitOpen(Sidecar.ANSWER_MAX.toNanos());
             var due = takeDue(current);
             sendBatches(current, "claims", due.batched());
             sendBatches(current, "abandon", due.abandoned());

@@ -6,6 +6,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 
@@ -45,10 +46,10 @@ final class KeptClaim {
     }
 
     /** Returns the lock of a claim that was granted under this stream. */
-    Lock start(Claim answer, ClientStream boundTo) {
+    Lock start(Claim answer, ClientStream boundTo, Thread owner) {
         Lock lock;
         synchronized (keeper) {
-            lock = newLock();
+            lock = newLock(owner);
             granted = answer;
             stream = boundTo;
             setDeadline(answer.deadline());
@@ -65,16 +66,19 @@ final class KeptClaim {
     static Lock reenter(ReentryKey key) {
         synchronized (key.keeper()) {
             var claim = REENTRANT.get(key);
-            return claim == null ? null : claim.newLock();
+            // A thread that has left the lock to a future has gone on to other tasks.
+            return claim == null || claim.locks.keySet().stream().allMatch(Lock::isDetached) ? null : claim.newLock(key.thread());
         }
     }
 
-    private Lock newLock() {
+    private Lock newLock(Thread owner) {
         throwIfLost();
-        var lock = new Lock(this);
+        var lock = new Lock(this, owner);
         locks.put(lock, null);
         return lock;
     }
+
+    Executor workers() { return keeper.workers; }
 
     Map<String, Long> tokens() { return granted.tokens(); }
 

@@ -5,17 +5,42 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.ReentrantLock;
 
-/** A lock that you hold, or several of one claim. */
+/**
+ * A lock that you hold, or several of one claim.
+ * <p>
+ * A release from elsewhere, such as a shutdown hook, first completes {@link #lost} with the reason {@code released}, and only
+ * then frees the lock. In a block ({@link Client#withLock}, {@link Client#withLockAsync}), the lock is freed only after the work
+ * has returned.
+ */
 public final class Lock implements AutoCloseable {
+    /**
+     * How long a release waits for a block: the default grace period of a pod. Without a limit, work that calls
+     * {@code System.exit} would wait for its own shutdown hook forever, and work that joins a releasing thread for that thread.
+     */
+    private static final Duration BLOCK_WAIT_MAX = Duration.ofSeconds(30);
+
     private final KeptClaim claim;
+    /** The thread that took the lock; null if a future got it. */
+    private final Thread owner;
     /** Not a monitor, which would pin a virtual thread during the request. */
     private final ReentrantLock releasing = new ReentrantLock();
-    /** Whether the app has called {@link #release}, and whether nothing is left for another call. */
+    /** Whether the release has begun, and whether nothing is left for another call. */
     private volatile boolean isGivenUp, isReleased;
     /** Made on demand, so that a loss that nobody awaits needs no thread. Guarded by this. */
     private CompletableFuture<LockException> lost;
+    /** Why the work was asked to stop; null unless the lock was given up from elsewhere. */
+    private volatile String signal;
+    /** Null unless the work of a block runs. Completes after the block's release. */
+    private volatile CompletableFuture<Void> block;
+    /** The threads that must not wait for the block: one calls its work, the other its loss callbacks. */
+    private volatile Thread worker, signaller;
+    /** Whether the lock belongs to a future now, and no longer to a thread. */
+    private volatile boolean isDetached;
 
-    Lock(KeptClaim claim) { this.claim = claim; }
+    Lock(KeptClaim claim, Thread owner) {
+        this.claim = claim;
+        this.owner = owner;
+    }
 
     /** {@return what identifies the holder} */
     public String claimId() { return claim.id; }
@@ -37,15 +62,22 @@ public final class Lock implements AutoCloseable {
     /** {@return the time until which the lock is certain, as {@link System#nanoTime} has it} */
     public long deadline() { return claim.deadline(); }
 
-    /** {@return what completes when the lock is lost} A release does not complete it. */
+    /**
+     * {@return what completes when the work must stop} The lock is lost then, or another thread is releasing it (the reason is
+     * {@code released}), or its election is resigning ({@code resigned}). The owner's own release does not complete it.
+     */
     public synchronized CompletableFuture<LockException> lost() {
-        if (lost == null) claim.reportLossTo(this, lost = new CompletableFuture<>());
+        if (lost == null) {
+            claim.reportLossTo(this, lost = new CompletableFuture<>());
+            if (signal != null) lost.complete(LockException.signal(this, signal));
+        }
         return lost;
     }
 
-    /** Throws a {@link LockException} unless you are certain to hold the lock now. */
+    /** Throws a {@link LockException} unless you are certain to hold the lock now, and nobody has asked the work to stop. */
     public void check() {
         claim.throwIfLost();
+        if (signal != null) throw LockException.signal(this, signal);
         if (isGivenUp) throw LockException.lost("released");
     }
 
@@ -62,8 +94,91 @@ public final class Lock implements AutoCloseable {
     /**
      * Gives the lock back. Throws a {@link LockException} if you had lost the lock before. After any other exception, you can call
      * it again; if you do not, the lock ends with its lease. Otherwise a repeat does nothing.
+     * <p>
+     * On any thread but the one that took the lock, this first completes {@link #lost} and runs its callbacks. It then waits for
+     * the work of a block to return. After 30 s it throws with the code {@code work-still-running}, and the end of the block
+     * frees the lock.
      */
     public void release() {
+        if (Thread.currentThread() == owner && signal == null && !isDetached) free();
+        else stopAndFree("released", BLOCK_WAIT_MAX);
+    }
+
+    /**
+     * The owner's own release, on any thread and without blocking it: the work is over, so {@link #lost} does not complete.
+     * <p>
+     * The work of a block is not over before it returns, and may itself wait for this future. So in a block, this completes
+     * {@link #lost} and then its result, and the end of the block frees the lock.
+     */
+    public CompletableFuture<Void> releaseAsync() {
+        if (block != null) return CompletableFuture.runAsync(() -> {
+            signal("released");
+            if (block == null) free();
+        }, Threads.POOL);
+        return inBackground(this::free);
+    }
+
+    /** Sends a short request on a worker. The app's callbacks of the result run elsewhere. */
+    CompletableFuture<Void> inBackground(Runnable request) {
+        return CompletableFuture.runAsync(request, claim.workers()).whenCompleteAsync((done, error) -> {}, Threads.POOL);
+    }
+
+    /** A release from elsewhere. */
+    void stopAndFree(String reason, Duration patience) {
+        signal(reason);
+        var running = block;
+        if (running != null) {
+            if (Thread.currentThread() == worker || Thread.currentThread() == signaller) return;
+            claim.throwIfLost(); // the caller may be a loss callback, and the next callback the one that stops the work
+            if (!Threads.await(running, patience))
+                throw new LockException("work-still-running", "the work under the lock has not returned; its end frees the lock", true);
+        }
+        free();
+    }
+
+    void resign() { stopAndFree("resigned", BLOCK_WAIT_MAX); }
+
+    /** Asks the work to stop. Runs the loss callbacks on this thread, so that they come before the release. */
+    void signal(String reason) {
+        CompletableFuture<LockException> awaited;
+        synchronized (this) {
+            if (signal != null || isGivenUp) return;
+            signal = reason;
+            awaited = lost;
+        }
+        if (awaited == null || claim.isLost()) return;
+        signaller = Thread.currentThread();
+        awaited.complete(LockException.signal(this, reason));
+        signaller = null;
+    }
+
+    /** From now until {@link #endBlock}, only the owner can free the lock. */
+    void beginBlock() {
+        block = new CompletableFuture<>();
+        worker = Thread.currentThread();
+    }
+
+    /** The work goes on, but not on the thread that began the block. */
+    void detachBlock() {
+        isDetached = true;
+        worker = null;
+    }
+
+    boolean isDetached() { return isDetached; }
+
+    /** Releases the lock; a durable one only if somebody has asked for that. */
+    void endBlock() {
+        var ended = block;
+        block = null; // before the signal is read, so that either this call or that of the signaller frees the lock
+        try {
+            if (!claim.isDurable || signal != null) free();
+        } finally {
+            ended.complete(null);
+        }
+    }
+
+    /** The owner's own release. */
+    void free() {
         releasing.lock();
         boolean isFirst = !isGivenUp;
         try {
@@ -80,13 +195,22 @@ public final class Lock implements AutoCloseable {
         if (isFirst || !isReleased) claim.throwIfLost();
     }
 
-    /** Does the same as {@link #release}, but a durable lock stays. */
+    /**
+     * Does the same as {@link #release}, but a durable lock stays. No thread took the lock of {@link Client#lockAsync}, so its
+     * {@code close} is the owner's own release on any thread.
+     */
     @Override public void close() {
-        if (!claim.isDurable) release();
+        if (claim.isDurable) return;
+        if (owner == null && block == null) free();
+        else release();
     }
 
-    /** Whether the lock is lost, or its release has failed. */
-    boolean endsByItself() { return claim.isLost() || isGivenUp && !isReleased; }
+    boolean isDurable() { return claim.isDurable; }
+
+    boolean isInBlock() { return block != null; }
+
+    /** Whether the lock is lost, ends with a future, or its release has failed. */
+    boolean endsByItself() { return isDetached || claim.isLost() || isGivenUp && !isReleased; }
 
     void throwIfDurableAndLost() {
         if (claim.isDurable && !isGivenUp) claim.throwIfLost();

@@ -2,6 +2,8 @@ package dev.sidelock;
 
 import java.time.Duration;
 import java.util.Map;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
 
 /** The sidecar refused a request or did not answer, or the lock was lost. */
 public final class LockException extends RuntimeException {
@@ -16,10 +18,12 @@ public final class LockException extends RuntimeException {
     /** When; null if that is not known. */
     public final Duration retryAfter;
     /**
-     * Why a claim was lost, and otherwise null: a reason of the sidecar, deadline-passed or not-found (the sidecar restarted
-     * and does not know the claim).
+     * Why a claim was lost, and otherwise null: a reason of the sidecar, deadline-passed, not-found (the sidecar restarted
+     * and does not know the claim), or released or resigned (by another part of this program).
      */
     public final String reason;
+    /** The lock whose work this exception asks to stop; null for all other exceptions. */
+    private transient Lock signalled;
 
     private LockException(String code, String detail, boolean retryable, Duration retryAfter, String reason) {
         super(code + ": " + detail);
@@ -33,6 +37,26 @@ public final class LockException extends RuntimeException {
     LockException(String code, String detail, boolean retryable) { this(code, detail, retryable, null, null); }
 
     static LockException lost(String reason) { return new LockException("claim-lost", reason, false, null, reason); }
+
+    /** Asks the work under a lock to stop, because another part of the program gives the lock up. */
+    static LockException signal(Lock lock, String reason) {
+        var signal = lost(reason);
+        signal.signalled = lock;
+        return signal;
+    }
+
+    /** Whether work has thrown nothing but the signal of this lock, perhaps through a future. */
+    static boolean isSignal(Throwable error, Lock lock) {
+        var cause = error instanceof ExecutionException ? error.getCause() : unwrap(error);
+        return cause instanceof LockException thrown && thrown.signalled == lock;
+    }
+
+    /** The error of a stage, without the wrapper that its dependents get. */
+    static Throwable unwrap(Throwable error) {
+        return error instanceof CompletionException && error.getCause() != null ? error.getCause() : error;
+    }
+
+    static LockException invalid(String detail) { return new LockException("invalid-request", detail, false); }
 
     static LockException unreachable(String detail) { return new LockException("sidecar-unreachable", detail, true); }
 

@@ -96,8 +96,13 @@ public final class Request {
     long number(String field, long absent) { return body.get(field) instanceof Number number ? number.longValue() : absent; }
     long waitMs() { return number("wait_ms", Boolean.TRUE.equals(body.get("queue")) ? WAIT_MS_MAX : 0); }
 
+    List<?> names() { return locksAndModes().stream().map(lock -> lock.get(0)).toList(); }
+
+    /** Whether this asks for nothing but the lock of this name, and for itself alone. */
+    boolean isExclusiveOn(String name) { return locksAndModes().equals(Set.of(List.of(name, "exclusive"))); }
+
     /** Equal for requests of the same locks in the same modes. */
-    Set<?> locksAndModes() {
+    Set<List<Object>> locksAndModes() {
         if (!(body.get("locks") instanceof List<?> locks)) return Set.of(withMode(body.get("lock"), body));
         return locks.stream().map(Json::object).map(lock -> withMode(lock.get("name"), lock)).collect(Collectors.toSet());
     }

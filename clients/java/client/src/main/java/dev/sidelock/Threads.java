@@ -1,12 +1,20 @@
 package dev.sidelock;
 
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
 
 /** The threads behind all locks. They keep no process alive. */
 final class Threads {
-    /** For each sidecar, one reads the stream and one extends deadlines. Others undo claims and report losses. */
+    /** For each sidecar, one reads the stream and one extends deadlines. Others run the app's callbacks, which may block. */
     static final ExecutorService POOL = Executors.newCachedThreadPool(Threads::daemon);
     /** Never waits for anything, so that each deadline is noticed in time. */
     static final ScheduledThreadPoolExecutor TIMER = new ScheduledThreadPoolExecutor(1, Threads::daemon);
@@ -16,6 +24,25 @@ final class Threads {
     }
 
     private Threads() {}
+
+    /** A pool for short requests, of which very many can be due at once. It has no threads while it is idle. */
+    static Executor bounded(int threads) {
+        var pool = new ThreadPoolExecutor(threads, threads, 1, TimeUnit.MINUTES, new LinkedBlockingQueue<>(), Threads::daemon);
+        pool.allowCoreThreadTimeOut(true);
+        return pool;
+    }
+
+    /** Runs work later, which may block. */
+    static Future<?> after(long nanos, Runnable work) { return TIMER.schedule(() -> POOL.execute(work), nanos, TimeUnit.NANOSECONDS); }
+
+    /** Returns whether the event came in time. An interrupt does not end the wait. */
+    static boolean await(CompletableFuture<?> event, Duration patience) {
+        var done = new CountDownLatch(1);
+        event.whenComplete((result, error) -> done.countDown());
+        long end = System.nanoTime() + patience.toNanos();
+        uninterruptibly(() -> done.await(end - System.nanoTime(), TimeUnit.NANOSECONDS));
+        return event.isDone();
+    }
 
     /** Work that an interrupt can end. */
     interface Call<T> {

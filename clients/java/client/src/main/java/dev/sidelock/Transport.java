@@ -8,6 +8,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingDeque;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
@@ -75,20 +77,57 @@ final class Transport {
 
     /** Sends a request once. Each of the headers ends with CRLF. */
     Answer exchange(String method, String path, String headers, String body, long patienceNanos) throws InterruptedException {
-        var head = method + " " + path + " HTTP/1.1\r\n" + commonHeaders("application/json") + headers;
-        var connection = take();
-        var hangUp = Threads.TIMER.schedule(connection::close, patienceNanos, TimeUnit.NANOSECONDS);
-        Answer answer = null;
-        try {
-            answer = readAnswer(connection, connection.send(head, body));
-            return answer;
-        } catch (IOException | RuntimeException error) { // an unknown host and bad JSON are RuntimeExceptions
+        return send(method, path, headers, body, patienceNanos).answer();
+    }
+
+    /** The first half of {@link #exchange}. Read the answer, or abort. */
+    Exchange send(String method, String path, String headers, String body, long patienceNanos) {
+        return new Exchange(method + " " + path + " HTTP/1.1\r\n" + commonHeaders("application/json") + headers, body, patienceNanos);
+    }
+
+    /** A request whose answer is still to be read. */
+    final class Exchange {
+        private final Connection connection = take();
+        private final Future<?> hangUp;
+        private Exception sendFailure;
+
+        private Exchange(String head, String body, long patienceNanos) {
+            hangUp = Threads.TIMER.schedule(connection::close, patienceNanos, TimeUnit.NANOSECONDS);
+            try {
+                connection.send(head, body);
+            } catch (IOException | RuntimeException error) { // an unknown host is a RuntimeException
+                sendFailure = error;
+            }
+        }
+
+        /** Completes when {@link #answer} need not wait any more. */
+        CompletableFuture<Void> whenAnswered() {
+            return sendFailure == null ? connection.whenReadable() : CompletableFuture.completedFuture(null);
+        }
+
+        Answer answer() throws InterruptedException {
+            Answer answer = null;
+            try {
+                if (sendFailure != null) return failed(sendFailure);
+                answer = readAnswer(connection, connection.status());
+                return answer;
+            } catch (IOException | RuntimeException error) { // bad JSON is a RuntimeException
+                return failed(error);
+            } finally {
+                boolean isKept = hangUp.cancel(false) && answer != null && connection.isReusable() && idle.offerFirst(connection);
+                if (!isKept) connection.close();
+            }
+        }
+
+        private Answer failed(Exception error) throws InterruptedException {
             Threads.throwIfInterrupted();
             closeIdle();
             return new Answer(connection.wasConnected() ? NO_ANSWER : NOT_SENT, null, unreachable(error));
-        } finally {
-            boolean isKept = hangUp.cancel(false) && answer != null && connection.isReusable() && idle.offerFirst(connection);
-            if (!isKept) connection.close();
+        }
+
+        void abort() {
+            hangUp.cancel(false);
+            connection.close();
         }
     }
 
@@ -102,10 +141,10 @@ final class Transport {
 
     /** Returns as soon as a stream of Server-Sent Events begins. Has no time limit: a close would end the bound claims. */
     void openEvents(Connection connection, String path) throws InterruptedException {
-        // HTTP/1.0: the answer has no chunks.
-        var head = "GET " + path + " HTTP/1.0\r\n" + commonHeaders("text/event-stream");
+        var head = "GET " + path + " HTTP/1.1\r\n" + commonHeaders("text/event-stream");
         try {
-            int status = connection.send(head, "");
+            connection.send(head, "");
+            int status = connection.status();
             if (status >= 300) throw readAnswer(connection, status).error();
         } catch (IOException | RuntimeException error) {
             Threads.throwIfInterrupted();
@@ -117,7 +156,7 @@ final class Transport {
     static void readEvents(Connection connection, Consumer<Map<String, Object>> handle) throws InterruptedException {
         try {
             while (true) {
-                var line = connection.line();
+                var line = connection.bodyLine();
                 var data = line.startsWith("data:") ? line.substring("data:".length()).strip() : "";
                 if (data.startsWith("{")) handle.accept(Json.read(data));
             }

@@ -1,0 +1,98 @@
+package dev.sidelock;
+
+import java.time.Duration;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executor;
+import java.util.concurrent.TimeUnit;
+
+/** Runs an {@link Acquisition} on a few workers. While the claim waits, it occupies none of them. */
+final class PendingLock {
+    /** Decides the race between a grant and a withdrawal: if anybody else completes it first, the claim is deleted. */
+    final CompletableFuture<Lock> result = new CompletableFuture<>();
+    /** Completes when a claim that the caller does not get is gone. */
+    private final CompletableFuture<Void> undone = new CompletableFuture<>();
+    private final Acquisition acquisition;
+    private final Executor workers;
+    /** Completes to run the next step. */
+    private volatile CompletableFuture<Void> resume = new CompletableFuture<>();
+
+    private interface Step {
+        void run() throws InterruptedException;
+    }
+
+    PendingLock(Acquisition acquisition, Executor workers) {
+        this.acquisition = acquisition;
+        this.workers = workers;
+        result.whenComplete((lock, error) -> resume.complete(null));
+    }
+
+    void start() { workers.execute(() -> run(this::connect)); }
+
+    private void connect() {
+        var opened = acquisition.connect();
+        long patience = acquisition.nanosLeft();
+        next(opened, this::send).completeOnTimeout(null, patience, TimeUnit.NANOSECONDS);
+    }
+
+    private void send() throws InterruptedException {
+        acquisition.send();
+        next(acquisition.whenAnswered(), this::receive);
+    }
+
+    private void receive() throws InterruptedException {
+        var lock = acquisition.receive();
+        if (lock == null) {
+            next(new CompletableFuture<>(), this::connect).completeOnTimeout(null, Sidecar.RETRY.toNanos(), TimeUnit.NANOSECONDS);
+            return;
+        }
+        Threads.POOL.execute(() -> {
+            if (!result.complete(lock)) lock.releaseAsync().whenComplete((done, error) -> undone.complete(null));
+        });
+    }
+
+    /** Plans a step for after the event or a withdrawal. Returns a future that runs the step sooner. */
+    private CompletableFuture<Void> next(CompletableFuture<?> event, Step step) {
+        var trigger = new CompletableFuture<Void>();
+        resume = trigger;
+        if (result.isDone()) trigger.complete(null);
+        event.whenComplete((value, error) -> trigger.complete(null));
+        trigger.thenRunAsync(() -> run(step), workers);
+        return trigger;
+    }
+
+    private void run(Step step) {
+        try {
+            if (result.isDone()) giveBack();
+            else step.run();
+        } catch (InterruptedException | RuntimeException | Error error) {
+            giveBack().completeOnTimeout(null, acquisition.giveBackWait().toNanos(), TimeUnit.NANOSECONDS)
+                .thenRunAsync(() -> result.completeExceptionally(error), Threads.POOL);
+        }
+    }
+
+    private CompletableFuture<Boolean> giveBack() { return acquisition.giveBack().handle((done, error) -> undone.complete(null)); }
+
+    /** Ends the wait with this error, and waits for the claim to be deleted. Returns the lock if the caller has got it before. */
+    Optional<Lock> withdraw(Exception error, Duration patience) {
+        result.completeExceptionally(error);
+        if (!result.isCompletedExceptionally()) return Optional.ofNullable(result.join());
+        Threads.await(undone, patience);
+        return Optional.empty();
+    }
+
+    /** Waits on this thread, as {@link Client#lock} does. */
+    Lock await() throws InterruptedException {
+        try {
+            return result.get();
+        } catch (InterruptedException interrupted) {
+            withdraw(interrupted, acquisition.giveBackWait())
+                .ifPresent(lock -> Threads.await(lock.releaseAsync(), acquisition.giveBackWait()));
+            throw interrupted;
+        } catch (ExecutionException failed) {
+            if (failed.getCause() instanceof LockException error) throw error.copy();
+            throw new IllegalStateException(failed.getCause());
+        }
+    }
+}

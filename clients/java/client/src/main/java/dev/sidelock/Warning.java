@@ -1,0 +1,27 @@
+package dev.sidelock;
+
+import java.lang.System.Logger.Level;
+
+/** What the package logs, because no caller could be given an exception. */
+enum Warning {
+    FUTURE_NOT_LOCKED("withLock releases before its future is complete, because a thread of its work waits for the lock"),
+    NOT_DURABLE("the sidecar has no durable claims, so an outage can end the lock while its work runs; upgrade the sidecar"),
+    SHORT_LEASE("a policy or the sidecar allows a shorter lease or hold than requested, so the lock can end while its work runs"),
+    LOST("the lock was lost while its work runs");
+
+    private static final System.Logger LOG = System.getLogger("dev.sidelock");
+
+    private final String text;
+    private volatile boolean wasLogged;
+
+    Warning(String text) { this.text = text; }
+
+    /** For a cause that repeats with each call. */
+    void logOnce(Lock lock) {
+        if (wasLogged) return;
+        wasLogged = true;
+        log(lock, "logged only once");
+    }
+
+    void log(Lock lock, String detail) { LOG.log(Level.WARNING, text + " " + lock.tokens().keySet() + " (" + detail + ")"); }
+}

@@ -1,0 +1,51 @@
+package dev.sidelock;
+
+import dev.sidelock.testing.Cluster;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.net.URI;
+import java.nio.charset.StandardCharsets;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.UnaryOperator;
+
+/** A proxy in front of the sidecar in SIDELOCK_URL, which can change what passes. */
+final class Relay implements AutoCloseable {
+    private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
+    private final List<Socket> sockets = new CopyOnWriteArrayList<>();
+
+    Relay(UnaryOperator<String> requests, UnaryOperator<String> answers) throws IOException {
+        var sidecar = URI.create(Cluster.sharedUrl());
+        Threads.POOL.submit(() -> {
+            while (true) {
+                Socket app = listener.accept(), server = new Socket(sidecar.getHost(), sidecar.getPort());
+                sockets.addAll(List.of(app, server));
+                Threads.POOL.submit(() -> copy(app, server, requests));
+                Threads.POOL.submit(() -> copy(server, app, answers));
+            }
+        });
+    }
+
+    Client client() { return new Client("http://127.0.0.1:" + listener.getLocalPort()); }
+
+    /** If the change returns null, nothing more passes. */
+    private static Void copy(Socket from, Socket to, UnaryOperator<String> change) throws IOException {
+        var bytes = new byte[65536];
+        boolean passes = true;
+        try (from; to) {
+            for (int count; (count = from.getInputStream().read(bytes)) > 0;) {
+                var text = change.apply(new String(bytes, 0, count, StandardCharsets.ISO_8859_1));
+                passes &= text != null;
+                if (passes) to.getOutputStream().write(text.getBytes(StandardCharsets.ISO_8859_1));
+            }
+        }
+        return null;
+    }
+
+    @Override public void close() throws IOException {
+        listener.close();
+        for (var socket : sockets) socket.close();
+    }
+}

@@ -1,12 +1,11 @@
 package dev.sidelock.shedlock;
 
 import dev.sidelock.Client;
-import dev.sidelock.Lock;
+import dev.sidelock.Lease;
 import dev.sidelock.LockException;
 import dev.sidelock.Request;
 import java.time.Duration;
 import java.util.Optional;
-import java.util.concurrent.Future;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
@@ -15,12 +14,9 @@ import net.javacrumbs.shedlock.core.SimpleLock;
 /**
  * Runs the scheduled tasks of ShedLock under Sidelock locks of the same names.
  * <p>
- * If the process of a running task dies, its lock is free within a second. So {@code lockAtMostFor} matters only for tasks that
- * hang, and can be generous.
- * <p>
- * With {@code lockAtLeastFor}, at most 31 days, the lock is durable: it stays closed for that time, even if the process and its
- * sidecar end. If the process dies later, the lock is free after its lease: 10 s, unless a policy has another default. If only an
- * extension has a {@code lockAtLeastFor}, that holds as long as the process lives.
+ * ShedLock cannot tell a task that its lock is lost. So, as with its other providers, the lock stays until the task ends or
+ * {@code lockAtMostFor} is over, even if the sidecar, the cluster or this process fails. {@link Lease} has the exceptions.
+ * {@code lockAtLeastFor} can be up to 31 days.
  */
 public final class SidelockLockProvider implements ExtensibleLockProvider {
     private final Client client;
@@ -30,62 +26,37 @@ public final class SidelockLockProvider implements ExtensibleLockProvider {
 
     /** Tries once. Throws a {@link LockException} if it cannot find out whether the lock is free. */
     @Override public Optional<SimpleLock> lock(LockConfiguration configuration) {
-        boolean isDurable = !configuration.getLockAtLeastFor().isZero();
         var request = Request.of(configuration.getName());
+        if (!configuration.getLockAtLeastFor().isZero()) request = request.minHold(configuration.getLockAtLeastFor());
         try {
-            return client.tryLock(isDurable ? request.durable().minHold(configuration.getLockAtLeastFor()) : request)
-                .map(lock -> new HeldLock(configuration, lock, isDurable ? new Renewer(lock) : null, Duration.ZERO));
+            return Lease.tryFor(client, request, configuration.getLockAtMostFor())
+                .map(lease -> new HeldLock(configuration, lease, Duration.ZERO));
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
             return Optional.empty();
         }
     }
 
-    private static Future<?> releaseAfter(Duration time, Lock lock) {
-        return Timers.after(time, () -> {
-            try {
-                lock.release();
-            } catch (LockException error) { /* it is lost, or ends with its lease */ }
-        });
-    }
-
     private static final class HeldLock extends AbstractSimpleLock {
-        private final Lock lock;
-        /** Null unless the lock is durable. */
-        private final Renewer renewer;
+        private final Lease lease;
         private final long since = System.nanoTime();
-        /** How long {@link #unlock} leaves the lock closed. For the first lockAtLeastFor, the cluster does that. */
+        /** How long {@link #unlock} leaves the lock closed. The first lockAtLeastFor is the claim's minimum hold instead. */
         private final Duration atLeast;
-        private final Future<?> expiry;
 
-        HeldLock(LockConfiguration configuration, Lock lock, Renewer renewer, Duration atLeast) {
+        HeldLock(LockConfiguration configuration, Lease lease, Duration atLeast) {
             super(configuration);
-            this.lock = lock;
-            this.renewer = renewer;
+            this.lease = lease;
             this.atLeast = atLeast;
-            expiry = releaseAfter(configuration.getLockAtMostFor(), lock);
         }
 
-        private Duration age() { return Duration.ofNanos(System.nanoTime() - since); }
-
         @Override protected void doUnlock() {
-            expiry.cancel(false);
-            var left = atLeast.minus(age());
-            if (left.isNegative() || left.isZero()) {
-                lock.release();
-            } else {
-                if (renewer != null) renewer.renewLast(left);
-                releaseAfter(left, lock);
-            }
+            var left = atLeast.minusNanos(System.nanoTime() - since);
+            if (left.isNegative() || left.isZero() || !lease.keepFor(left)) lease.release();
         }
 
         @Override protected Optional<SimpleLock> doExtend(LockConfiguration next) {
-            boolean isOver = !expiry.cancel(false) || age().compareTo(lockConfiguration.getLockAtMostFor()) >= 0;
-            if (isOver || lock.lost().isDone()) {
-                lock.release();
-                return Optional.empty();
-            }
-            return Optional.of(new HeldLock(next, lock, renewer, next.getLockAtLeastFor()));
+            if (!lease.keepFor(next.getLockAtMostFor())) return Optional.empty();
+            return Optional.of(new HeldLock(next, lease, next.getLockAtLeastFor()));
         }
     }
 }

@@ -2,14 +2,21 @@ package dev.sidelock.shedlock;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.fail;
 
 import dev.sidelock.Client;
 import dev.sidelock.Request;
+import dev.sidelock.testing.Cluster;
+import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import java.util.UUID;
+import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
 
 /** ShedLock's own tests of a provider, against the sidecar in SIDELOCK_URL. */
 class SidelockLockProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
@@ -46,14 +53,35 @@ class SidelockLockProviderTest extends AbstractExtensibleLockProviderIntegration
         assertLocked(configuration.getName());
     }
 
-    @Test void a_durable_lock_is_renewed_while_its_task_runs() throws InterruptedException {
-        var lock = client.lock(Request.of("long/" + UUID.randomUUID()).durable().ttl(Duration.ofSeconds(6)));
-        long first = lock.deadline();
-        var renewer = new Renewer(lock);
-        for (; lock.deadline() == first; Thread.sleep(20)) lock.check();
-        renewer.renewLast(Duration.ofDays(2));
-        assertThat(Duration.ofNanos(lock.deadline() - first)).isGreaterThan(Duration.ofDays(1));
-        lock.release();
+    @Test @Timeout(120) void a_task_does_not_run_twice_when_its_sidecar_is_gone(@TempDir Path folder) throws Exception {
+        try (var cluster = new Cluster(folder)) {
+            Cluster.Sidecar doomed = cluster.sidecar(), other = cluster.sidecar();
+            var configurations = List.of(lockConfig("plain", Duration.ofHours(1), Duration.ZERO),
+                lockConfig("at least", Duration.ofHours(1), Duration.ofSeconds(1)));
+            var provider = new SidelockLockProvider(doomed.client());
+            for (var configuration : configurations) provider.lock(configuration).orElseThrow();
+            provider.lock(lockConfig("extended", Duration.ofSeconds(8), Duration.ZERO)).orElseThrow()
+                .extend(Duration.ofHours(1), Duration.ZERO).orElseThrow();
+            doomed.killAndExpire(other);
+            var otherPod = new DefaultLockingTaskExecutor(new SidelockLockProvider(other.client()));
+            for (var name : List.of("plain", "at least", "extended"))
+                otherPod.executeWithLock((Runnable) () -> fail("a second run of " + name), lockConfig(name));
+        }
+    }
+
+    @Test @Timeout(120) void the_lock_of_a_dead_pod_ends_after_lock_at_most_for(@TempDir Path folder) throws Exception {
+        try (var cluster = new Cluster(folder)) {
+            Cluster.Sidecar doomed = cluster.sidecar(), other = cluster.sidecar();
+            new SidelockLockProvider(doomed.client()).lock(lockConfig("job", Duration.ofSeconds(5), Duration.ZERO)).orElseThrow();
+            doomed.process().destroyForcibly().waitFor();
+            other.client().lock(Request.of("job").waitForever()).release();
+        }
+    }
+
+    @Test void the_call_site_is_that_of_the_app() throws Throwable {
+        var executor = new DefaultLockingTaskExecutor(getLockProvider());
+        var holders = executor.executeWithLock(() -> client.read(LOCK_NAME1).holders(), lockConfig(LOCK_NAME1)).getResult();
+        assertThat(holders.get(0).app().get("call_site")).startsWith("SidelockLockProviderTest.java:");
     }
 
     @Test void without_a_sidecar_it_does_not_pretend_that_the_lock_is_taken() {

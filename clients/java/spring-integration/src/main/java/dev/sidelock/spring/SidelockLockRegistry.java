@@ -1,10 +1,12 @@
 package dev.sidelock.spring;
 
 import dev.sidelock.Client;
+import dev.sidelock.Lease;
 import dev.sidelock.LockException;
 import dev.sidelock.Request;
 import java.time.Duration;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
@@ -15,9 +17,12 @@ import org.springframework.integration.support.locks.LockRegistry;
 /**
  * A registry of Spring Integration whose locks are Sidelock locks. The key of a lock is its name.
  * <p>
- * A lock belongs to a thread, which can take it again. It never expires while the process lives, so there is nothing to renew. If
- * it is lost all the same, {@code unlock} and a further {@code lock} of the same thread throw a {@link LockException} with the
- * code {@code claim-lost}. {@link #token} returns the fencing token. There are no conditions.
+ * A lock belongs to a thread, which can take it again. Spring cannot tell that thread of a loss. So each lock is a {@link Lease},
+ * which the registry renews: it outlives an outage of the sidecar or the cluster that is shorter than {@code expireAfter}, and the
+ * lock of a dead process is free after up to one and a half times that.
+ * <p>
+ * If a lock is lost all the same, {@code unlock} and a further {@code lock} of the same thread throw a {@link LockException} with
+ * the code {@code claim-lost}. {@link #token} returns the fencing token. There are no conditions.
  */
 @SuppressWarnings("rawtypes") // LockRegistry has a type parameter since version 7 only
 public final class SidelockLockRegistry implements LockRegistry {
@@ -28,16 +33,29 @@ public final class SidelockLockRegistry implements LockRegistry {
     private static final Duration PAUSE = Duration.ofMillis(50);
 
     private final Client client;
+    /** Null if the claims are not durable. */
+    private final Duration ttl;
     /** The locks that threads of this process hold or wait for. */
     private final Map<String, Shared> shared = new ConcurrentHashMap<>();
 
-    /** Takes its locks with this client. */
-    public SidelockLockRegistry(Client client) { this.client = client; }
+    /** Takes its locks with this client. {@code expireAfter} is 60 s, as in Spring's {@code RedisLockRegistry}. */
+    public SidelockLockRegistry(Client client) { this(client, Duration.ofSeconds(60)); }
+
+    /**
+     * With {@code expireAfter} of zero, the claims are not durable. They are faster, and free within a second after the process has
+     * died, but an outage of some seconds gives the lock to others while its thread works on. Send the {@link #token} then.
+     */
+    public SidelockLockRegistry(Client client, Duration expireAfter) {
+        if (expireAfter.isNegative()) throw new IllegalArgumentException("expireAfter must not be negative");
+        this.client = client;
+        // A lease is renewed after a third of its time, so two thirds are always left.
+        ttl = expireAfter.isZero() ? null : expireAfter.plus(expireAfter.dividedBy(2));
+    }
 
     @Override public Lock obtain(Object key) { return new NamedLock(key.toString()); }
 
     /** The fencing token of a lock that this thread holds. Send it with every access: the resource refuses smaller ones. */
-    public long token(Object key) { return mine(key.toString()).held.token(); }
+    public long token(Object key) { return mine(key.toString()).held.lock().token(); }
 
     private Shared mine(String name) {
         var lock = shared.get(name);
@@ -45,12 +63,20 @@ public final class SidelockLockRegistry implements LockRegistry {
         throw new IllegalMonitorStateException("this thread does not hold " + name);
     }
 
+    private record Held(dev.sidelock.Lock lock, Runnable release) {}
+
+    private Optional<Held> tryClaim(String name, long waitNanos) throws InterruptedException {
+        var request = Request.of(name).waitFor(Duration.ofNanos(waitNanos));
+        if (ttl == null) return client.tryLock(request).map(lock -> new Held(lock, lock::release));
+        return Lease.tryRenewed(client, request, ttl).map(lease -> new Held(lease.lock(), lease::release));
+    }
+
     /** What the threads of this process share of a lock. */
     private static final class Shared {
         /** Decides which thread holds it. */
         final ReentrantLock local = new ReentrantLock();
         /** Guarded by {@code local}. */
-        dev.sidelock.Lock held;
+        Held held;
         /** How many locks and waits of threads there are. Guarded by the map. */
         int uses;
     }
@@ -103,7 +129,7 @@ public final class SidelockLockRegistry implements LockRegistry {
             try {
                 if (!lock.local.tryLock(patience.toNanos(), TimeUnit.NANOSECONDS)) return false;
                 try {
-                    if (lock.local.getHoldCount() > 1) lock.held.check();
+                    if (lock.local.getHoldCount() > 1) lock.held.lock().check();
                     else lock.held = claim(end);
                     locked = lock.held != null;
                 } finally {
@@ -116,16 +142,16 @@ public final class SidelockLockRegistry implements LockRegistry {
         }
 
         /** Null if others have the lock until the end, as {@link System#nanoTime} has it. */
-        private dev.sidelock.Lock claim(long end) throws InterruptedException {
+        private Held claim(long end) throws InterruptedException {
             long began = System.nanoTime();
-            var lock = client.tryLock(Request.of(name).waitFor(Duration.ofNanos(Math.max(end - began, 0))));
+            var lock = tryClaim(name, Math.max(end - began, 0));
             // Time is left only if a policy has ended the wait. It would refuse a stated wait that is as long.
             long allowed = Duration.ofNanos((System.nanoTime() - began) / 2).withNanos(0).toNanos();
             while (lock.isEmpty() && end - System.nanoTime() > PAUSE.toNanos()) {
                 Thread.sleep(PAUSE.toMillis());
                 long left = Math.max(end - System.nanoTime(), 0);
                 long wait = left > STATED_WAIT_MAX.toNanos() ? left : Math.min(left, allowed);
-                lock = client.tryLock(Request.of(name).waitFor(Duration.ofNanos(wait)));
+                lock = tryClaim(name, wait);
             }
             return lock.orElse(null);
         }
@@ -135,7 +161,7 @@ public final class SidelockLockRegistry implements LockRegistry {
         @Override public void unlock() {
             var lock = mine(name);
             try {
-                if (lock.local.getHoldCount() == 1) lock.held.release();
+                if (lock.local.getHoldCount() == 1) lock.held.release().run();
             } finally {
                 lock.local.unlock();
                 forget();

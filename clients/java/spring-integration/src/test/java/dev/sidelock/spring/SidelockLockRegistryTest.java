@@ -7,10 +7,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.sidelock.Client;
 import dev.sidelock.LockException;
-import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
+import dev.sidelock.testing.Cluster;
+import java.nio.file.Path;
+import java.time.Duration;
 import java.util.HashSet;
 import java.util.Set;
 import java.util.UUID;
@@ -23,6 +22,9 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
@@ -105,10 +107,21 @@ class SidelockLockRegistryTest {
         assertTrue(waiter.get());
     }
 
-    @Test void a_lost_lock_is_reported() throws Exception {
-        var lock = one.obtain(name);
+    @Test void no_second_thread_works_when_the_sidecar_of_the_first_is_gone(@TempDir Path folder) throws Exception {
+        try (var cluster = new Cluster(folder)) {
+            Cluster.Sidecar doomed = cluster.sidecar(), other = cluster.sidecar();
+            new SidelockLockRegistry(doomed.client()).obtain(name).lock();
+            doomed.killAndExpire(other);
+            var otherPod = new SidelockLockRegistry(other.client());
+            assertFalse(otherPod.obtain(name).tryLock(), "a second thread works");
+        }
+    }
+
+    @ParameterizedTest @ValueSource(ints = {0, 60})
+    void a_lost_lock_is_reported(int expireAfter) throws Exception {
+        var lock = new SidelockLockRegistry(new Client(), Duration.ofSeconds(expireAfter)).obtain(name);
         lock.lock();
-        breakLock();
+        Cluster.breakLock(name, true);
         two.obtain(name).lock(); // so it was lost
         two.obtain(name).unlock();
         assertEquals("claim-lost", assertThrows(LockException.class, lock::unlock).code);
@@ -118,13 +131,13 @@ class SidelockLockRegistryTest {
 
     @Test void spring_elects_leaders_with_it() throws Exception {
         BlockingQueue<String> events = new LinkedBlockingQueue<>();
-        var first = candidate("a", one, events);
+        var first = candidate("a", new SidelockLockRegistry(new Client(), Duration.ofSeconds(6)), events);
         first.start();
         assertEquals("a leads", events.take());
         var second = candidate("b", two, events);
         second.start();
-        breakLock();
-        // Spring notices a loss at its next heartbeat, so these come in any order. Both may lead again later.
+        Cluster.breakLock(name, false);
+        // Spring frees the lock before it reports the end of the lead, so these come in any order. Both may lead again later.
         var wanted = new HashSet<>(Set.of("a stopped", "b leads"));
         while (!wanted.isEmpty()) wanted.remove(events.take());
         first.stop();
@@ -138,15 +151,5 @@ class SidelockLockRegistryTest {
             @Override public void onGranted(Context context) { events.add(id + " leads"); }
             @Override public void onRevoked(Context context) { events.add(id + " stopped"); }
         });
-    }
-
-    /** Does what {@code sidelock locks break} does. */
-    private void breakLock() throws Exception {
-        var sidecar = System.getenv().getOrDefault("SIDELOCK_URL", "http://127.0.0.1:5625");
-        var path = URI.create(sidecar + "/v1/locks/" + name.replace("/", "%2F") + "/break");
-        var body = HttpRequest.BodyPublishers.ofString("{\"reason\": \"test\"}");
-        var request = HttpRequest.newBuilder(path).header("Content-Type", "application/json").POST(body).build();
-        int status = HttpClient.newHttpClient().send(request, HttpResponse.BodyHandlers.discarding()).statusCode();
-        assertTrue(status == 200 || status == 202, "status " + status);
     }
 }

@@ -12,6 +12,7 @@
   <modules>
     <module>client</module>
     <module>shedlock</module>
+    <module>spring</module>
     <module>spring-integration</module>
   </modules>
 
@@ -153,8 +154,8 @@
 
   <profiles>
     <profile>
-      <!-- `mvn install` also installs each jar as the deprecated version 0-SNAPSHOT, on which older apps depend. -->
-      <id>snapshot-alias</id>
+      <!-- `mvn install` also installs each jar as 0.2.0 and the deprecated 0-SNAPSHOT, on which older apps depend. -->
+      <id>earlier-versions</id>
       <activation>
         <file>
           <exists>${basedir}/src/main</exists>
@@ -169,7 +170,7 @@
             <artifactId>maven-resources-plugin</artifactId>
             <executions>
               <execution>
-                <id>snapshot-alias</id>
+                <id>relocations</id>
                 <phase>package</phase>
                 <goals>
                   <goal>copy-resources</goal>
@@ -180,7 +181,7 @@
                     <resource>
                       <directory>${project.basedir}/..</directory>
                       <includes>
-                        <include>relocation.xml</include>
+                        <include>relocations/*.xml</include>
                       </includes>
                       <filtering>true</filtering>
                     </resource>
@@ -193,14 +194,25 @@
             <artifactId>maven-install-plugin</artifactId>
             <executions>
               <execution>
-                <id>snapshot-alias</id>
+                <id>alias-0-SNAPSHOT</id>
                 <phase>install</phase>
                 <goals>
                   <goal>install-file</goal>
                 </goals>
                 <configuration>
                   <file>${project.build.directory}/${project.build.finalName}.jar</file>
-                  <pomFile>${project.build.directory}/relocation.xml</pomFile>
+                  <pomFile>${project.build.directory}/relocations/0-SNAPSHOT.xml</pomFile>
+                </configuration>
+              </execution>
+              <execution>
+                <id>alias-0.2.0</id>
+                <phase>install</phase>
+                <goals>
+                  <goal>install-file</goal>
+                </goals>
+                <configuration>
+                  <file>${project.build.directory}/${project.build.finalName}.jar</file>
+                  <pomFile>${project.build.directory}/relocations/0.2.0.xml</pomFile>
                 </configuration>
               </execution>
             </executions>

@@ -1,0 +1,53 @@
+package dev.sidelock.spring.annotation;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/**
+ * Runs a method of a Spring bean under a lock, as {@link dev.sidelock.Client#withLock} does. Needs a {@link WithLockPostProcessor}.
+ * <pre>
+ * &#64;WithLock(value = "orders/#{#order.id}", waitFor = "5s")
+ * public void ship(Order order) { save(order, CurrentLock.get().token()); }
+ * </pre>
+ * The call throws a {@link dev.sidelock.LockException} if it does not get the lock, or has lost it. The method learns of a loss
+ * from {@link CurrentLock}. The lock encloses a transaction of the method, and lies inside {@code @Async}. As with those
+ * annotations, a call on {@code this} bypasses it.
+ * <p>
+ * A method that returns a {@code CompletableFuture} or {@code CompletionStage} holds the lock until that is complete. The caller
+ * does not wait for the lock, so the method runs on another thread, without the caller's thread-locals. Other results whose work
+ * comes later, such as {@code Future}, {@code Stream} or {@code Mono}, are refused, and so are private, static and final methods.
+ */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target(ElementType.METHOD)
+public @interface WithLock {
+    /**
+     * {@return the name of the lock} Each {@code #{...}} in it is an expression of Spring over the arguments: {@code #p0} is the
+     * first, and with {@code javac -parameters} each also has its name. An expression that yields null fails the call.
+     */
+    String value();
+
+    /** {@return how long to wait for the lock: {@code 500ms}, {@code 5s}, {@code PT1M} or {@code forever}} By default, it tries once. */
+    String waitFor() default "";
+
+    /** {@return how long the lock outlives a broken connection} See {@link dev.sidelock.Request#ttl}. */
+    String ttl() default "";
+
+    /** {@return how long the lock stays closed, even if the method returns earlier} */
+    String minHold() default "";
+
+    /** {@return whether other shared holders may run at the same time} */
+    boolean shared() default false;
+
+    /** {@return how many calls may run at the same time} With 0, the lock is not a semaphore. */
+    int limit() default 0;
+
+    /** {@return 0 to 9; higher goes first} */
+    int priority() default 0;
+
+    /** {@return whether a thread may enter if it took the same lock with this option} Not for methods that return a future. */
+    boolean reentrant() default false;
+}

@@ -31,12 +31,12 @@ from ._durations import FOREVER
 from ._election import AsyncElection, Election
 from ._errors import LockError, LockLost
 from ._lock import AsyncLock, Lock
-from ._options import CampaignOptions, LockOptions, LockSpec
+from ._options import LockSpec
 from ._reads import Holder, LockState
 
 __all__ = [
-    "FOREVER", "AsyncClient", "AsyncElection", "AsyncLock", "CampaignOptions", "Client", "Election", "Holder", "Lock",
-    "LockError", "LockLost", "LockOptions", "LockSpec", "LockState", "current_lock",
+    "FOREVER", "AsyncClient", "AsyncElection", "AsyncLock", "Client", "Election", "Holder", "Lock", "LockError", "LockLost",
+    "LockSpec", "LockState", "current_lock",
 ]
 
 if TYPE_CHECKING:  # with `__getattr__`, type checkers would accept every name

@@ -53,11 +53,11 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 		switch {
 		case interrupted != nil:
 			return nil, interrupted
-		case CodeOf(err) == "claim-lost":
+		case CodeOf(err) == CodeClaimLost:
 			return nil, unreachable("the claim ended before its grant arrived: " + err.Error())
-		case CodeOf(err) == "claim-conflict" && a.mayExist:
+		case CodeOf(err) == CodeClaimConflict && a.mayExist:
 		// The sidecar has restarted, and cannot continue the claim.
-		case CodeOf(err) == "wait-timeout" && a.request.Wait > waitMax && a.stream.isOld:
+		case CodeOf(err) == CodeWaitTimeout && a.request.Wait > waitMax && a.stream.isOld:
 		// An old sidecar ends each wait after waitMax.
 		default:
 			return nil, err
@@ -70,7 +70,7 @@ func (a *acquisition) limit(ctx context.Context) (context.Context, context.Cance
 	case wait == Forever:
 		return ctx, func() {}
 	case wait > waitMax:
-		over := &LockError{Code: "wait-timeout", Detail: "the lock was not granted within " + wait.String(), Retryable: true}
+		over := &LockError{Code: CodeWaitTimeout, Detail: "the lock was not granted within " + wait.String(), Retryable: true}
 		return context.WithTimeoutCause(ctx, wait, over)
 	default:
 		return context.WithTimeoutCause(ctx, max(wait, 0)+2*answerMax, unreachable("the sidecar does not answer"))
@@ -89,7 +89,7 @@ func (a *acquisition) awaitGrant(ctx context.Context, id string) (claimState, er
 			return granted, nil
 		case status == noAnswer:
 			a.mayExist, broke = true, time.Now()
-		case CodeOf(err) == "not-found" && !a.stream.isOld:
+		case CodeOf(err) == CodeNotFound && !a.stream.isOld:
 			a.keeper.disconnect(a.stream)
 			broke = cmp.Or(broke, time.Now())
 		case status != notSent && status != http.StatusServiceUnavailable, !isRetryable(err), broke.IsZero():

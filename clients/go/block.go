@@ -37,7 +37,7 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 	}
 	lock, err := c.lock(ctx, request, caller, stack.owner)
 	if err != nil {
-		if ctx.Err() != nil || CodeOf(err) == "sidecar-unreachable" {
+		if ctx.Err() != nil || CodeOf(err) == CodeSidecarUnreachable {
 			stack.owner = ""
 		}
 		return err
@@ -49,7 +49,7 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 		if ended != nil {
 			stack.owner = ""
 		}
-		if err == context.Canceled && CodeOf(ended) == "claim-lost" {
+		if err == context.Canceled && CodeOf(ended) == CodeClaimLost {
 			err = nil
 		}
 		err = cmp.Or(err, ended)
@@ -61,7 +61,7 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 func (l *Lock) endsByItself() bool {
 	l.release.Lock()
 	defer l.release.Unlock()
-	return l.released != nil || CodeOf(l.Check()) == "claim-lost"
+	return l.released != nil || CodeOf(l.Check()) == CodeClaimLost
 }
 
 func (l *Lock) endBlock() error {

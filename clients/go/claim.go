@@ -148,7 +148,7 @@ func (c *claim) renew(ctx context.Context, ttl time.Duration) error {
 	switch {
 	case len(c.locks) == 0:
 		return ErrReleased
-	case CodeOf(err) == "claim-lost":
+	case CodeOf(err) == CodeClaimLost:
 		c.lose(err)
 	case err != nil:
 		return err
@@ -179,7 +179,7 @@ func (c *claim) release(isLost bool) (err error) {
 }
 
 // hasEnded reports whether the claim is gone after a release with this result.
-func hasEnded(err error) bool { return err == nil || CodeOf(err) == "claim-lost" }
+func hasEnded(err error) bool { return err == nil || CodeOf(err) == CodeClaimLost }
 
 // forget is the last step of each claim. If the claim may not have ended at the sidecar, it ends with its lease.
 func (c *claim) forget(ended bool) {

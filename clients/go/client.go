@@ -69,7 +69,7 @@ func (c *Client) Lock(ctx context.Context, request Request) (*Lock, error) {
 func (c *Client) TryLock(ctx context.Context, request Request) (*Lock, error) {
 	lock, err := c.Lock(ctx, request)
 	switch CodeOf(err) {
-	case "lock-held", "lock-delay", "wait-timeout":
+	case CodeLockHeld, CodeLockDelay, CodeWaitTimeout:
 		return nil, nil
 	}
 	return lock, err
@@ -83,7 +83,7 @@ func (c *Client) lock(ctx context.Context, request Request, caller goroutineID, 
 	call := acquisition{keeper: c.keeper(), request: request, origin: origin{ImplicitOwner: implicitOwner}}
 	if request.Reentrant {
 		if request.Durable {
-			return nil, &LockError{Code: "invalid-request", Detail: "a durable lock cannot be re-entrant"}
+			return nil, &LockError{Code: CodeInvalidRequest, Detail: "a durable lock cannot be re-entrant"}
 		}
 		call.reentry = newReentryKey(caller, request)
 		if lock, err := call.keeper.reenter(ctx, call.reentry); lock != nil || err != nil {

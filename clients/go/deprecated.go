@@ -33,7 +33,7 @@ func (r Request) resolveFields() (Request, error) {
 		err = json.Unmarshal(text, &known)
 	}
 	if err != nil {
-		return r, &LockError{Code: "invalid-request", Detail: "invalid entry in Fields: " + err.Error()}
+		return r, &LockError{Code: CodeInvalidRequest, Detail: "invalid entry in Fields: " + err.Error()}
 	}
 	r.Wait = cmp.Or(r.Wait, time.Duration(known.WaitMs)*time.Millisecond)
 	r.TTL = cmp.Or(r.TTL, time.Duration(known.TTLMs)*time.Millisecond)

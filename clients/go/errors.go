@@ -10,7 +10,7 @@ import (
 
 // LockError is a refusal of the sidecar, or the loss of a lock.
 type LockError struct {
-	Code       string        // what to decide by: lock-held, wait-timeout, claim-lost, ..., and sidecar-unreachable if nobody answers
+	Code       string        // what to decide by: CodeLockHeld, CodeWaitTimeout, CodeClaimLost, ...
 	Detail     string        // for people
 	Retryable  bool          // whether the same request may succeed later
 	RetryAfter time.Duration // when; 0 if that is not known
@@ -41,7 +41,7 @@ func refusal(answer *http.Response) *LockError {
 	if json.NewDecoder(answer.Body).Decode(&problem); problem.Code == "" {
 		return unreachable(answer.Status + " without a problem: is this a sidecar?")
 	}
-	if problem.Code == "claim-lost" {
+	if problem.Code == CodeClaimLost {
 		return lost(cmp.Or(problem.Reason, problem.State))
 	}
 	after := time.Duration(problem.RetryAfterMs) * time.Millisecond
@@ -49,10 +49,10 @@ func refusal(answer *http.Response) *LockError {
 }
 
 func unreachable(detail string) *LockError {
-	return &LockError{Code: "sidecar-unreachable", Detail: detail, Retryable: true}
+	return &LockError{Code: CodeSidecarUnreachable, Detail: detail, Retryable: true}
 }
 
-func lost(reason string) *LockError { return &LockError{Code: "claim-lost", Reason: reason} }
+func lost(reason string) *LockError { return &LockError{Code: CodeClaimLost, Reason: reason} }
 
 func isRetryable(err error) bool {
 	var refused *LockError
@@ -61,7 +61,7 @@ func isRetryable(err error) bool {
 
 // claimError is the error of a request about a claim: a sidecar that does not know the claim has restarted and forgotten it.
 func claimError(err error) error {
-	if CodeOf(err) == "not-found" {
+	if CodeOf(err) == CodeNotFound {
 		return lost("not-found")
 	}
 	return err

@@ -60,7 +60,7 @@ func (k *keeper) keeps(c *claim) bool {
 func (k *keeper) report(id string, err error) {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
-	if c := k.claims[id]; c != nil && CodeOf(err) == "claim-lost" {
+	if c := k.claims[id]; c != nil && CodeOf(err) == CodeClaimLost {
 		c.lose(err)
 	}
 }
@@ -181,7 +181,7 @@ func (k *keeper) renewBatch(s *stream, claims, abandon []string) error {
 	}
 	sent := time.Now()
 	if err := k.sidecar.ask(context.Background(), "POST", "/v1/clients/"+s.clientID+"/renew", body, &answer); err != nil {
-		if CodeOf(err) == "not-found" {
+		if CodeOf(err) == CodeNotFound {
 			k.disconnect(s)
 		}
 		return err

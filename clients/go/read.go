@@ -27,7 +27,7 @@ type Holder struct {
 
 func lockPath(name string) (string, error) {
 	if name == "" {
-		return "", &LockError{Code: "invalid-request", Detail: "the name of a lock must not be empty"}
+		return "", &LockError{Code: CodeInvalidRequest, Detail: "the name of a lock must not be empty"}
 	}
 	return "/v1/locks/" + url.PathEscape(name), nil
 }

@@ -54,7 +54,7 @@ func newSidecar(at endpoint) *sidecar {
 func (s *sidecar) newRequest(ctx context.Context, method, path string, body []byte) (*http.Request, error) {
 	if s.url == "" {
 		detail := fmt.Sprintf("the sidecar's address must be http://HOST:PORT or unix:PATH, not %q", s.address)
-		return nil, &LockError{Code: "invalid-request", Detail: detail}
+		return nil, &LockError{Code: CodeInvalidRequest, Detail: detail}
 	}
 	request, err := http.NewRequestWithContext(ctx, method, s.url+path, bytes.NewReader(body))
 	if err != nil {
@@ -67,7 +67,7 @@ func (s *sidecar) newRequest(ctx context.Context, method, path string, body []by
 	if s.tokenFile != "" {
 		token, err := os.ReadFile(s.tokenFile)
 		if err != nil {
-			return nil, &LockError{Code: "unauthorized", Detail: "cannot read the token file: " + err.Error()}
+			return nil, &LockError{Code: CodeUnauthorized, Detail: "cannot read the token file: " + err.Error()}
 		}
 		request.Header.Set("Authorization", "Bearer "+string(bytes.TrimSpace(token)))
 	}
@@ -192,7 +192,7 @@ func (s *sidecar) askGranted(ctx context.Context, method, path string, body []by
 	now := claimState{sent: time.Now()}
 	err := claimError(s.ask(ctx, method, path, body, &now))
 	if err == nil && now.State != "granted" {
-		jeopardy := &LockError{Code: "jeopardy", Detail: "the sidecar cannot reach the cluster", Retryable: true}
+		jeopardy := &LockError{Code: CodeJeopardy, Detail: "the sidecar cannot reach the cluster", Retryable: true}
 		err = cmp.Or(now.loss(), error(jeopardy))
 	}
 	return now, err

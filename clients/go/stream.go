@@ -49,7 +49,7 @@ func (k *keeper) connect(ctx context.Context) (*stream, error) {
 
 func (k *keeper) follow(connection context.Context, s *stream) {
 	events, err := k.sidecar.openEvents(connection, "/v1/clients/"+s.clientID+"/events")
-	if CodeOf(err) == "not-found" {
+	if CodeOf(err) == CodeNotFound {
 		s.isOld = true
 		time.AfterFunc(probeEvery, func() { k.disconnect(s) })
 	} else if err != nil {

@@ -45,7 +45,7 @@ func TestTheServerGrantsLocksUntilItsTestEnds(t *testing.T) {
 			})
 		}
 	})
-	if _, err := client.Read(background, "a"); sidelock.CodeOf(err) != "sidecar-unreachable" {
+	if _, err := client.Read(background, "a"); sidelock.CodeOf(err) != sidelock.CodeSidecarUnreachable {
 		t.Fatalf("the server still runs: %v", err)
 	}
 }
@@ -65,7 +65,7 @@ func blockReturnsItsLoss(t *testing.T, client *sidelock.Client, request sidelock
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	if sidelock.CodeOf(err) != "claim-lost" {
+	if sidelock.CodeOf(err) != sidelock.CodeClaimLost {
 		t.Fatal(err)
 	}
 }

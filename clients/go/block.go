@@ -3,6 +3,7 @@ package sidelock
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 )
@@ -21,6 +22,9 @@ type blockStack struct {
 // WithLock takes the lock, runs work, and releases the lock, also after a panic. Only a durable lock stays. The context of
 // work ends if the lock is lost. WithLock returns the error of work, or else that of Release; if work merely returns the
 // error of its context after a loss, it returns the loss.
+//
+// If another goroutine releases the lock, the context ends, and the lock stays held until work has returned. It is not an
+// error if work then returns the error of its context.
 //
 // Nested calls on one goroutine share an owner. So if goroutines or processes wait for each other, one of them gets an error
 // with the code deadlock, which shows the cycle.
@@ -43,9 +47,14 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 		return err
 	}
 	stack.locks = append(stack.locks, lock)
+	lock.beginWork(caller)
 	defer func() {
 		stack.locks = stack.locks[:len(stack.locks)-1]
-		ended := lock.endBlock()
+		wasStopped := lock.endWork()
+		if wasStopped && isEndOfLock(lock.ctx, err) {
+			err = nil
+		}
+		ended := lock.endBlock(wasStopped)
 		if ended != nil {
 			stack.owner = ""
 		}
@@ -64,8 +73,23 @@ func (l *Lock) endsByItself() bool {
 	return l.released != nil || CodeOf(l.Check()) == CodeClaimLost
 }
 
-func (l *Lock) endBlock() error {
-	if !l.claim.durable {
+// isEndOfLock reports whether err says no more than that the lock has ended ctx. Unlike errors.Is, it does not look into
+// joined errors.
+func isEndOfLock(ctx context.Context, err error) bool {
+	cause := context.Cause(ctx)
+	if cause != ErrReleased && CodeOf(cause) != CodeClaimLost {
+		return false
+	}
+	for ; err != nil; err = errors.Unwrap(err) {
+		if err == context.Canceled || err == cause {
+			return true
+		}
+	}
+	return false
+}
+
+func (l *Lock) endBlock(wasStopped bool) error {
+	if wasStopped || !l.claim.durable {
 		return l.Release()
 	}
 	if err := l.Check(); err != ErrReleased {

@@ -2,6 +2,7 @@ package sidelock
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -31,6 +32,8 @@ type claim struct {
 	closeOwnStream func() // only at an old sidecar
 }
 
+func (c *claim) is(other *claim) bool { return c == other }
+
 func (c *claim) isGranted() bool { return c.alarm != nil }
 
 func (c *claim) isBoundTo(s *stream) bool { return c.stream == s || c.closeOwnStream != nil }
@@ -53,6 +56,7 @@ func (c *claim) start(ctx context.Context, granted claimState, s *stream) (*Lock
 	var bound <-chan struct{}
 	switch {
 	case c.durable:
+		k.durable[c.id] = append(k.durable[c.id], c)
 		c.leaveStream()
 	case s.isOld:
 		bound = c.openOwnStream()
@@ -124,8 +128,10 @@ func (c *claim) lose(loss error) {
 }
 
 func (c *claim) stopKeeping() {
-	if !c.durable {
-		delete(c.keeper.claims, c.id)
+	if k := c.keeper; !c.durable {
+		delete(k.claims, c.id)
+	} else if k.durable[c.id] = slices.DeleteFunc(k.durable[c.id], c.is); len(k.durable[c.id]) == 0 {
+		delete(k.durable, c.id)
 	}
 	if c.alarm != nil {
 		c.alarm.Stop()

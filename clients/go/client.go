@@ -112,8 +112,19 @@ func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (
 }
 
 // Release gives a durable lock back, which any process may have taken. You can repeat it.
+//
+// If this process has a Lock of the claim, its Context ends first, with CodeClaimLost and the reason released. Release waits
+// for the work of WithLock as Lock.Release does.
 func (c *Client) Release(claimID string) error {
-	return c.keeper().sidecar.release(claimPath(claimID), false)
+	keeper := c.keeper()
+	for _, lock := range keeper.stopClaim(claimID) {
+		if running := lock.workElsewhere(); running != nil {
+			if err := running.await(); err != nil {
+				return err
+			}
+		}
+	}
+	return keeper.sidecar.release(claimPath(claimID), false)
 }
 
 // Get reads any other route of the sidecar's API, such as /v1/locks/orders%2F42, into a struct.

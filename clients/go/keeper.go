@@ -19,7 +19,8 @@ type keeper struct {
 
 	mutex      sync.Mutex // also guards the claims and their locks; never held during I/O
 	stream     *stream
-	claims     map[string]*claim // requested or held, and not durable
+	claims     map[string]*claim   // requested or held, and not durable
+	durable    map[string][]*claim // held; each Client.Renew of an id adds one
 	reentrant  map[reentryKey]*claim
 	abandoned  []string // ids that the sidecar has yet to unbind
 	unreleased int      // claims that need the stream, including lost ones: their work may still be winding down
@@ -31,7 +32,12 @@ type keeper struct {
 func sharedKeeper(at endpoint) *keeper {
 	found, ok := keepers.Load(at)
 	if !ok {
-		fresh := &keeper{sidecar: newSidecar(at), claims: map[string]*claim{}, reentrant: map[reentryKey]*claim{}}
+		fresh := &keeper{
+			sidecar:   newSidecar(at),
+			claims:    map[string]*claim{},
+			durable:   map[string][]*claim{},
+			reentrant: map[reentryKey]*claim{},
+		}
 		found, _ = keepers.LoadOrStore(at, fresh)
 	}
 	return found.(*keeper)

@@ -23,6 +23,7 @@ type Lock struct {
 	ctx    context.Context // ends with the hold, or with the caller's context
 	cancel context.CancelCauseFunc
 	cause  error // why the hold has ended; guarded by the keeper's mutex
+	work   *work // set while WithLock runs work under this lock; guarded by the keeper's mutex
 
 	release    sync.Mutex // guards the fields below
 	isReleased bool
@@ -61,7 +62,16 @@ func (l *Lock) Renew(ctx context.Context, ttl time.Duration) error {
 
 // Release gives the lock back. If you had lost it before, Release returns that *LockError. After any other error, you can
 // call it again; if you do not, the lock ends with its lease. Otherwise a repeat returns the same.
+//
+// Release ends the Context before it frees the lock. If WithLock runs work under the lock on another goroutine, Release
+// also waits for that work to return. After 5 seconds it fails with CodeWaitTimeout, and WithLock releases the lock later.
 func (l *Lock) Release() error {
+	if running := l.workElsewhere(); running != nil {
+		l.stop(ErrReleased)
+		if err := running.await(); err != nil {
+			return err
+		}
+	}
 	l.release.Lock()
 	defer l.release.Unlock()
 	if l.isReleased {

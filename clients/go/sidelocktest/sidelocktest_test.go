@@ -14,6 +14,8 @@ import (
 
 var background = context.Background()
 
+const hour = time.Hour // longer than any test
+
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)

@@ -1,0 +1,84 @@
+package sidelock
+
+import (
+	"slices"
+	"time"
+)
+
+// workWaitMax limits how long a release waits for the work under its lock. Without a limit, work that waits for the
+// releasing goroutine would never return.
+const workWaitMax = 5 * time.Second
+
+// work is the function that WithLock runs.
+type work struct {
+	goroutine goroutineID
+	returned  chan struct{}
+	isStopped bool // a release waits for the work; guarded by the keeper's mutex
+}
+
+func (w *work) await() error {
+	select {
+	case <-w.returned:
+		return nil
+	case <-time.After(workWaitMax):
+		detail := "the work under the lock has not returned within " + workWaitMax.String() + "; the lock is released when it does"
+		return &LockError{Code: CodeWaitTimeout, Detail: detail, Retryable: true}
+	}
+}
+
+func (l *Lock) beginWork(goroutine goroutineID) {
+	l.claim.keeper.mutex.Lock()
+	defer l.claim.keeper.mutex.Unlock()
+	l.work = &work{goroutine: goroutine, returned: make(chan struct{})}
+}
+
+// endWork reports whether a release has stopped the work.
+func (l *Lock) endWork() (wasStopped bool) {
+	l.claim.keeper.mutex.Lock()
+	defer l.claim.keeper.mutex.Unlock()
+	close(l.work.returned)
+	wasStopped, l.work = l.work.isStopped, nil
+	return wasStopped
+}
+
+// workElsewhere returns the work that runs under the lock, unless this goroutine runs it.
+func (l *Lock) workElsewhere() *work {
+	l.claim.keeper.mutex.Lock()
+	running := l.work
+	l.claim.keeper.mutex.Unlock()
+	if running == nil || running.goroutine == currentGoroutine() {
+		return nil
+	}
+	return running
+}
+
+// stop ends the lock's context, and keeps its claim.
+func (l *Lock) stop(cause error) {
+	l.claim.keeper.mutex.Lock()
+	defer l.claim.keeper.mutex.Unlock()
+	l.claim.check()
+	l.end(cause)
+	if l.work != nil {
+		l.work.isStopped = true
+	}
+}
+
+// stopClaim ends the contexts of this process's locks of a claim, and returns these locks. For a claim that is not durable,
+// a release by id is a loss.
+func (k *keeper) stopClaim(id string) []*Lock {
+	k.mutex.Lock()
+	if c := k.claims[id]; c != nil {
+		defer k.mutex.Unlock()
+		c.lose(lost("released"))
+		return slices.Clone(c.locks)
+	}
+	var locks []*Lock
+	for _, c := range k.durable[id] {
+		locks = append(locks, c.locks...)
+	}
+	k.mutex.Unlock()
+	for _, lock := range locks {
+		lock.stop(lost("released"))
+	}
+	return locks
+}

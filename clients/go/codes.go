@@ -40,4 +40,5 @@ const (
 // The codes that this package adds.
 const (
 	CodeSidecarUnreachable = "sidecar-unreachable" // nobody answers at the sidecar's address
+	CodeCampaignWithdrawn  = "campaign-withdrawn"  // Resign, or a later Campaign, has ended the wait
 )

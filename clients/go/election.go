@@ -1,6 +1,7 @@
 package sidelock
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -13,32 +14,62 @@ const reconnectEvery = 200 * time.Millisecond
 type Election struct {
 	client *Client
 	name   string
-	lead   atomic.Pointer[Lock]
+	term   atomic.Pointer[term] // the latest
 }
 
 // Election returns a new participant in the election on the lock with this name.
 func (c *Client) Election(name string) *Election { return &Election{client: c, name: name} }
 
-// Campaign waits until this candidate leads, or ctx ends. Others can read value, such as your address. Lead until the
-// Context of the lock ends. A candidate that has led before resigns first.
-func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
-	e.Resign() // if this fails, the former claim ends with its lease
-	lock, err := e.client.Lock(ctx, Request{Lock: e.name, Value: value, Wait: Forever})
-	if err == nil {
-		e.lead.Store(lock)
-	}
-	return lock, err
+// CampaignOptions are the options of a Request that make sense for a campaign.
+type CampaignOptions struct {
+	Value    string        // what others can read while you lead, such as your address
+	Priority int           // 0 to 9; higher goes first among those that wait, and never replaces a leader
+	Wait     time.Duration // 0 means no limit
+	TTL      time.Duration
+	MinHold  time.Duration
+	Owner    string
+	Metadata map[string]string
+
+	AsyncRelease bool
 }
 
-// Resign gives up the lead, and returns what Lock.Release returns. It does nothing unless a campaign was won.
+// Campaign waits until this candidate leads, or ctx ends. Others can read value, such as your address. Lead until the
+// Context of the lock ends.
+//
+// A candidate that leads or waits resigns first, as with Resign.
+func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
+	return e.CampaignWith(ctx, CampaignOptions{Value: value})
+}
+
+// CampaignWith is Campaign with more options.
+func (e *Election) CampaignWith(ctx context.Context, options CampaignOptions) (*Lock, error) {
+	ctx, current := newTerm(ctx)
+	if former := e.term.Swap(current); former != nil {
+		former.end() // if this fails, the former claim ends with its lease
+	}
+	return current.decide(e.client.Lock(ctx, Request{
+		Lock:         e.name,
+		Value:        options.Value,
+		Priority:     options.Priority,
+		Wait:         cmp.Or(options.Wait, Forever),
+		TTL:          options.TTL,
+		MinHold:      options.MinHold,
+		Owner:        options.Owner,
+		Metadata:     options.Metadata,
+		AsyncRelease: options.AsyncRelease,
+	}))
+}
+
+// Resign gives up the lead, as Lock.Release does: the Context of the lock ends first, with the cause ErrReleased. If a campaign
+// still waits, Resign withdraws it, and Campaign fails with CodeCampaignWithdrawn. You can campaign again afterwards.
 func (e *Election) Resign() error {
-	lock := e.lead.Load()
-	if lock == nil {
+	current := e.term.Load()
+	if current == nil {
 		return nil
 	}
-	err := lock.Release()
+	err := current.end()
 	if hasEnded(err) {
-		e.lead.CompareAndSwap(lock, nil)
+		e.term.CompareAndSwap(current, nil)
 	}
 	return err
 }

@@ -16,6 +16,7 @@ type claim struct {
 	keeper  *keeper
 	id      string
 	durable bool
+	owner   string     // as stated
 	reentry reentryKey // zero unless the claim is re-entrant
 	renewal sync.Mutex // makes the last answer that of the last renewal
 

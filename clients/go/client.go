@@ -86,7 +86,7 @@ func (c *Client) lock(ctx context.Context, request Request, caller goroutineID, 
 			return nil, &LockError{Code: CodeInvalidRequest, Detail: "a durable lock cannot be re-entrant"}
 		}
 		call.reentry = newReentryKey(caller, request)
-		if lock, err := call.keeper.reenter(ctx, call.reentry); lock != nil || err != nil {
+		if lock, err := call.keeper.reenter(ctx, call.reentry, request.Owner); lock != nil || err != nil {
 			return lock, err
 		}
 	}

@@ -45,7 +45,7 @@ func sharedKeeper(at endpoint) *keeper {
 
 // newClaim registers a claim before it is sent, because the event of its loss can overtake its grant.
 func (k *keeper) newClaim(request Request, reentry reentryKey) *claim {
-	c := &claim{keeper: k, id: newID(), durable: request.Durable, reentry: reentry, needsStream: true}
+	c := &claim{keeper: k, id: newID(), durable: request.Durable, owner: request.Owner, reentry: reentry, needsStream: true}
 	c.asyncRelease = request.AsyncRelease
 	k.mutex.Lock()
 	defer k.mutex.Unlock()

@@ -33,17 +33,26 @@ func newReentryKey(caller goroutineID, request Request) reentryKey {
 }
 
 // reenter returns a further lock of the claim with this key, or its loss, or nothing if there is no such claim.
-func (k *keeper) reenter(ctx context.Context, key reentryKey) (*Lock, error) {
+//
+// The same goroutine is necessary, but not sufficient: a server or a pool runs one task after the other on it, and the first may
+// have handed its lock on. Another owner shows that, and so does a lock whose context has ended outside of a block.
+func (k *keeper) reenter(ctx context.Context, key reentryKey, owner string) (*Lock, error) {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	c := k.reentrant[key]
-	if c == nil {
+	if c == nil || owner != "" && c.owner != "" && owner != c.owner {
 		return nil, nil
 	}
 	if err := c.check(); err != nil {
 		return nil, err
 	}
+	if !slices.ContainsFunc(c.locks, (*Lock).isInUse) {
+		return nil, nil
+	}
 	first, lock := c.locks[0], c.newLock(ctx)
 	lock.Token, lock.Tokens = first.Token, maps.Clone(first.Tokens)
 	return lock, nil
 }
+
+// isInUse reports whether work may still run under the lock. The caller holds the keeper's mutex.
+func (l *Lock) isInUse() bool { return l.work != nil || l.ctx.Err() == nil }

@@ -35,6 +35,10 @@ type Request struct {
 
 	// Reentrant lets a goroutine take locks again that it took with Reentrant, in the same modes. It gets the same claim,
 	// which ends with the last Release. A durable lock belongs to no goroutine, and cannot be re-entrant.
+	//
+	// A request that states another Owner does not re-enter, nor does any request once the Context of a plain Lock has ended.
+	// If you hand a re-entrant lock to another goroutine, state an Owner for each task: else the next task of this goroutine
+	// can enter, too.
 	Reentrant bool `json:"-"`
 
 	// AsyncRelease makes the release return without waiting for the cluster. Another pod may find the lock held just

@@ -4,11 +4,15 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"io"
 	"time"
 )
 
 // probeEvery is how often the client checks whether an old sidecar was upgraded.
 const probeEvery = 10 * time.Second
+
+// streamBeginMax is how long a stream may take to begin, before and again after the sidecar has answered a later request.
+const streamBeginMax = 2 * time.Second
 
 // stream is the connection to which the claims of this process are bound. The sidecar reports losses on it, and takes its
 // end for the death of the process.
@@ -48,7 +52,7 @@ func (k *keeper) connect(ctx context.Context) (*stream, error) {
 }
 
 func (k *keeper) follow(connection context.Context, s *stream) {
-	events, err := k.sidecar.openEvents(connection, "/v1/clients/"+s.clientID+"/events")
+	events, err := k.sidecar.openClientStream(connection, s.clientID)
 	if CodeOf(err) == CodeNotFound {
 		s.isOld = true
 		time.AfterFunc(probeEvery, func() { k.disconnect(s) })
@@ -61,6 +65,24 @@ func (k *keeper) follow(connection context.Context, s *stream) {
 		readEvents(events, func(event claimState) { k.report(event.ClaimID, event.loss()) })
 		k.disconnect(s)
 	}
+}
+
+// openClientStream fails if the sidecar answers other requests while the stream does not begin. For a sidecar that hangs,
+// it waits. After an error, the caller ends connection.
+func (s *sidecar) openClientStream(connection context.Context, clientID string) (io.ReadCloser, error) {
+	var events io.ReadCloser
+	var err error
+	opening, opened := context.WithCancel(context.Background())
+	go func() {
+		defer opened()
+		events, err = s.openEvents(connection, "/v1/clients/"+clientID+"/events")
+	}()
+	if pause(opening, streamBeginMax) && s.ask(opening, "GET", "/livez", nil, nil) == nil && pause(opening, streamBeginMax) {
+		return nil, unreachable("the sidecar at " + s.address + " answers, but its event stream does not arrive: " +
+			"a proxy may be buffering it. Connect to the sidecar directly")
+	}
+	<-opening.Done()
+	return events, err
 }
 
 // disconnect discards a stream that has broken. That is not a loss: the next round binds the claims to a new one.

@@ -64,7 +64,7 @@ func TestTheClusterKeepsTheMinimumHold(t *testing.T) {
 
 func TestTheLockIsRenewedWhileAJobWindsDown(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
-	job, err := New(sidelock.New(""), time.Millisecond).Lock(ctx, newName())
+	job, err := NewWithLease(sidelock.New(""), 0, 10*time.Second).Lock(ctx, newName())
 	if cancel(); err != nil {
 		t.Fatal(err)
 	}

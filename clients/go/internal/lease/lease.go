@@ -1,0 +1,111 @@
+// Package lease holds locks for work that cannot hear of a loss. Such a lock is durable, so it outlasts an outage of the sidecar
+// or the cluster, as a key in Redis or a Lease of Kubernetes does.
+package lease
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+	"strings"
+	"time"
+
+	sidelock "sidelock.dev/go"
+)
+
+const (
+	ttlMin, ttlMax = 500 * time.Millisecond, 31 * 24 * time.Hour // of the API
+
+	renewEveryMin = 50 * time.Millisecond
+	renewEveryMax = 10 * time.Second // so that nearly all of a long lease is left when an outage begins
+	releaseEvery  = time.Second      // between two attempts to release, after the first has failed
+)
+
+// Lease is a lock that is renewed until its release.
+type Lease struct {
+	*sidelock.Lock
+	IsDurable bool // false only at a sidecar that has no durable claims
+
+	stopRenewing func()
+}
+
+// Take claims a durable lock for request.TTL, or for as long as its policy allows. With a TTL of 0, the lease is the longer one of
+// fallback and the policy's default. The end of ctx does not end the renewals.
+func Take(ctx context.Context, client *sidelock.Client, request sidelock.Request, fallback time.Duration) (Lease, error) {
+	rule := readRule(ctx, client, request.Lock)
+	request.Durable = true
+	request.TTL = cmp.Or(request.TTL, max(fallback, time.Duration(rule.Default)*time.Millisecond))
+	request.TTL = min(max(request.TTL, ttlMin), cmp.Or(time.Duration(rule.Max)*time.Millisecond, ttlMax))
+	lock, err := client.Lock(ctx, request)
+	if sidelock.CodeOf(err) == sidelock.CodeInvalidRequest { // a bound that readRule has missed
+		request.TTL = 0
+		if lock, err = client.Lock(ctx, request); sidelock.CodeOf(err) == sidelock.CodeInvalidRequest {
+			request.Durable = false // the sidecar does not know this field
+			lock, err = client.Lock(ctx, request)
+		}
+	}
+	if err != nil {
+		return Lease{}, err
+	}
+	renewing, stop := context.WithCancel(context.Background())
+	if request.Durable {
+		go renew(renewing, lock)
+	}
+	return Lease{lock, request.Durable, stop}, nil
+}
+
+// Release gives the lock back. After a failure it goes on trying in the background, while the lease lasts.
+func (l Lease) Release() error {
+	l.stopRenewing()
+	err := l.Lock.Release()
+	if mayBeHeld(err) {
+		go func() {
+			for err := err; mayBeHeld(err) && time.Now().Before(l.Deadline()); err = l.Lock.Release() {
+				time.Sleep(releaseEvery)
+			}
+		}()
+	}
+	return err
+}
+
+func mayBeHeld(release error) bool {
+	return release != nil && sidelock.CodeOf(release) != sidelock.CodeClaimLost
+}
+
+// renew keeps a durable lock until ctx ends or the lock is lost.
+func renew(ctx context.Context, lock *sidelock.Lock) {
+	for lock.Check() == nil {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(min(max(time.Until(lock.Deadline())/3, renewEveryMin), renewEveryMax)):
+			lock.Renew(ctx, 0) // after a failure, the deadline stands
+		}
+	}
+}
+
+// ttlRule is the field ttl_ms of a policy; 0 means not set.
+type ttlRule struct{ Default, Max int64 }
+
+// readRule returns no rule if the sidecar does not say.
+func readRule(ctx context.Context, client *sidelock.Client, lock string) (rule ttlRule) {
+	var policies struct {
+		Items []struct {
+			Prefix string
+			TTL    ttlRule `json:"ttl_ms"`
+		}
+	}
+	err := client.Get(ctx, "/v1/policies?lock="+strings.ReplaceAll(url.QueryEscape(lock), "+", "%20"), &policies)
+	if err == nil && len(policies.Items) > 0 {
+		return policies.Items[0].TTL
+	}
+	// A sidecar of an earlier release only lists all policies.
+	if sidelock.CodeOf(err) == sidelock.CodeInvalidRequest && client.Get(ctx, "/v1/policies", &policies) == nil {
+		longest := -1
+		for _, policy := range policies.Items {
+			if strings.HasPrefix(lock, policy.Prefix) && len(policy.Prefix) > longest {
+				rule, longest = policy.TTL, len(policy.Prefix)
+			}
+		}
+	}
+	return rule
+}

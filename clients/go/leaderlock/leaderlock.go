@@ -13,17 +13,18 @@
 //		},
 //	})
 //
-// WhileHeld is what makes this safer than a Lease. The elector notices a loss only after RenewDeadline, when another leader
-// may be at work already. The context of WhileHeld ends at once, and the fencing token lets your database refuse late writes.
+// WhileHeld is what makes this safer than a Lease. Its context ends as soon as the lock is lost, a release waits for its function,
+// and the fencing token lets your database refuse late writes. When the process dies, the lock is free at once.
+//
+// Without WhileHeld, the work hears of a loss only from the elector, after RenewDeadline. The lock then behaves as a Lease does:
+// it stays held for LeaseDuration after the last renewal, and ReleaseOnCancel does not wait for the work.
 package leaderlock
 
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/url"
 	"sync"
-	"time"
 
 	"k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -39,10 +40,12 @@ type Lock struct {
 	client         *sidelock.Client
 	name, identity string
 
-	mutex   sync.Mutex
-	held    *sidelock.Lock // the latest
-	expiry  *time.Timer    // releases it if the elector stops renewing
-	leading bool           // whether the elector believes so
+	update sync.Mutex // one claim or renewal at a time
+
+	mutex   sync.Mutex // guards the fields below; never held during I/O
+	term    *term      // the latest
+	leading bool       // whether the elector believes so
+	hasWork bool       // whether WhileHeld was called, so that the work hears of a loss
 }
 
 // New returns the lock with this name for a candidate with this identity, which the other candidates see while it leads.
@@ -51,16 +54,17 @@ func New(client *sidelock.Client, name, identity string) *Lock {
 }
 
 // WhileHeld makes an OnStartedLeading of your work. The context ends when the elector stops leading, or as soon as the lock is
-// lost; context.Cause tells why. Send the fencing token with every access to what the leader changes.
+// lost; context.Cause tells why. The lock is released only after work has returned, and work does not begin if the lead is already
+// over. Send the fencing token with every access to what the leader changes.
 func (l *Lock) WhileHeld(work func(ctx context.Context, token int64)) func(context.Context) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	l.hasWork = true
 	return func(ctx context.Context) {
 		l.mutex.Lock()
-		held := l.held
+		latest := l.term
 		l.mutex.Unlock()
-		ctx, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		defer context.AfterFunc(held.Context(), func() { cancel(context.Cause(held.Context())) })()
-		work(ctx, held.Token)
+		latest.run(ctx, work)
 	}
 }
 
@@ -92,36 +96,46 @@ func (l *Lock) Create(ctx context.Context, record resourcelock.LeaderElectionRec
 	return l.Update(ctx, record)
 }
 
-// Update renews the lead. For a candidate that does not lead it does the same as Create, and for a record without an identity it
-// gives up the lead.
+// Update renews the lead. For a candidate that does not lead it does the same as Create.
+//
+// For a record without an identity, Update gives up the lead: it ends the context of WhileHeld, and waits for the work. If ctx
+// ends first, or LeaseDuration passes, Update fails, and the lock is released when the work returns.
 func (l *Lock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+	if record.HolderIdentity == "" {
+		return l.resign(ctx)
+	}
+	l.update.Lock()
+	defer l.update.Unlock()
+	l.mutex.Lock()
+	latest, leading, hasWork := l.term, l.leading, l.hasWork
+	l.mutex.Unlock()
+	var err error
+	switch {
+	case latest != nil && !leading && latest.isWorkRunning():
+		err = errWorkRuns
+	case latest == nil || !leading && latest.hasEnded():
+		latest, err = beginTerm(ctx, l.client, l.name, record, hasWork)
+	default:
+		err = latest.renew(ctx, leaseOf(record))
+	}
+	if err != nil {
+		return err
+	}
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	lease := time.Duration(record.LeaseDurationSeconds) * time.Second
-	switch {
-	case l.held == nil: // never led
-	case record.HolderIdentity == "":
-		l.leading = false
-		return l.held.Release()
-	case l.held.Check() == nil && l.expiry.Stop():
-		l.expiry.Reset(lease)
-		l.leading = true
-		return nil
-	case l.leading: // others may have led since
-		return fmt.Errorf("the elector must stop before it can lead again: %w", l.held.Check())
-	}
-	value, err := json.Marshal(record)
-	if err != nil {
-		return err
-	}
-	// The elector ends ctx once it leads.
-	held, err := l.client.Lock(context.WithoutCancel(ctx), sidelock.Request{Lock: l.name, Value: string(value)})
-	if err != nil {
-		return err
-	}
-	l.held, l.leading = held, true
-	l.expiry = time.AfterFunc(lease, func() { held.Release() })
+	l.term, l.leading = latest, true
 	return nil
+}
+
+func (l *Lock) resign(ctx context.Context) error {
+	l.mutex.Lock()
+	latest := l.term
+	l.leading = false
+	l.mutex.Unlock()
+	if latest == nil {
+		return nil
+	}
+	return latest.resign(ctx)
 }
 
 // RecordEvent is how the elector reports that it has stopped leading.

@@ -16,8 +16,8 @@ import (
 	sidelock "sidelock.dev/go"
 )
 
-// term is the time for which a candidate leads.
-type term struct {
+// leadership is what the work of a leader was given.
+type leadership struct {
 	leader string
 	token  int64
 	ctx    context.Context
@@ -26,14 +26,14 @@ type term struct {
 // election is one among candidates, each with an elector of client-go.
 type election struct {
 	name  string
-	terms chan term
+	terms chan leadership
 	seen  chan string           // each leader that a candidate hears of
 	stop  map[string]func()     // ends a candidate
 	ended map[string]chan error // once its elector has returned
 }
 
 func start(t *testing.T, candidates ...string) *election {
-	e := &election{newName(), make(chan term), make(chan string, 100), map[string]func(){}, map[string]chan error{}}
+	e := &election{newName(), make(chan leadership), make(chan string, 100), map[string]func(){}, map[string]chan error{}}
 	for _, candidate := range candidates {
 		ctx, cancel := context.WithCancel(context.Background())
 		e.stop[candidate], e.ended[candidate] = cancel, make(chan error)
@@ -46,7 +46,7 @@ func start(t *testing.T, candidates ...string) *election {
 			ReleaseOnCancel: true,
 			Callbacks: leaderelection.LeaderCallbacks{
 				OnStartedLeading: lock.WhileHeld(func(ctx context.Context, token int64) {
-					e.terms <- term{candidate, token, ctx}
+					e.terms <- leadership{candidate, token, ctx}
 					<-ctx.Done()
 				}),
 				OnStoppedLeading: func() {},

@@ -1,12 +1,13 @@
 //! Blocks of code under a lock. Nested blocks share an owner, so that the cluster finds their deadlocks.
 
-use std::future::Future;
+use std::future::{ready, Future};
 use std::panic::Location;
+use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::hold::race;
+use crate::hold::{race, Hold};
 use crate::session::random_id;
 use crate::{Client, Lock, LockError, Request};
 
@@ -25,6 +26,14 @@ struct Block {
 }
 
 impl Block {
+    fn current() -> Option<Arc<Self>> {
+        BLOCK.try_with(Arc::clone).ok()
+    }
+
+    fn holds(&self, hold: &Hold) -> bool {
+        std::ptr::eq(&*self.lock.hold, hold) || self.outer.as_ref().is_some_and(|outer| outer.holds(hold))
+    }
+
     fn lend_owner(&self) -> Option<OwnedMutexGuard<String>> {
         self.owner.clone().try_lock_owned().ok()
     }
@@ -37,6 +46,11 @@ impl Block {
     }
 }
 
+/// Whether the caller is the work of a block with this claim.
+pub(crate) fn is_inside(hold: &Hold) -> bool {
+    Block::current().is_some_and(|block| block.holds(hold))
+}
+
 pub(crate) async fn run<F: Future>(
     client: &Client,
     request: Request,
@@ -46,7 +60,7 @@ pub(crate) async fn run<F: Future>(
     if request.is_reentrant && request.is_durable() {
         return Err(LockError::new("invalid-request", "a durable lock cannot be re-entrant", false));
     }
-    let outer = BLOCK.try_with(Arc::clone).ok();
+    let outer = Block::current();
     let locks = request.is_reentrant.then(|| request.locks());
     if let Some(lock) = outer.as_ref().and_then(|outer| outer.reenter(client, locks.as_ref()?)) {
         return while_held(&lock, work).await;
@@ -64,9 +78,13 @@ pub(crate) async fn run<F: Future>(
     })?);
     let block = Arc::new(Block { outer, lock: lock.clone(), locks, owner: Arc::new(Mutex::new(owner.clone())) });
     let output = BLOCK.scope(block.clone(), while_held(&lock, work)).await;
-    match is_durable {
+    // The future of a re-entrant block has begun in this one, and was moved out of it.
+    if lock.hold.has_blocks() {
+        lock.hold.stop_blocks("released").await?;
+    }
+    match is_durable && !lock.hold.is_stopped() {
         true => lock.hold.loss().map_or(Ok(()), Err)?,
-        false => lock.try_release().await?,
+        false => lock.free().await?,
     }
     if block.lend_owner().is_some_and(|last| *last == owner) {
         give_back();
@@ -75,6 +93,12 @@ pub(crate) async fn run<F: Future>(
 }
 
 async fn while_held<F: Future>(lock: &Arc<Lock>, work: impl FnOnce(Arc<Lock>) -> F) -> Result<F::Output, LockError> {
-    lock.check()?;
-    race(async { Err(lock.hold.lost().await) }, async { Ok(work(lock.clone()).await) }).await
+    let _running = lock.hold.enter()?;
+    let mut work = pin!(work(lock.clone()));
+    let signal = match race(async { Err(lock.hold.lost().await) }, async { Ok(work.as_mut().await) }).await {
+        Err(signal) if lock.hold.loss().is_none() => signal,
+        result => return result,
+    };
+    // The lock is still held, so work that waits for the signal may return its result.
+    race(async { Ok(work.await) }, ready(Err(signal))).await
 }

@@ -95,6 +95,9 @@ impl Client {
 
     /// Runs `work` under a lock, and releases the lock unless it is durable. If the lock is lost, the future of `work` is
     /// dropped, and the result is the loss. If nested blocks of several tasks wait for each other, one gets the error `deadlock`.
+    ///
+    /// If another task releases the lock, the future is polled once more, so that work which awaits [`Lock::lost`] can return.
+    /// Otherwise it is dropped, and the result is `claim-lost` with the reason `released`. Only then is the lock freed.
     #[track_caller]
     pub fn with_lock<F: Future>(
         &self,
@@ -129,8 +132,17 @@ impl Client {
     }
 
     /// Gives a durable lock back, which any process may have taken. A repeat does nothing.
+    ///
+    /// If this runtime has a [`Lock`] of the claim, its work is stopped first, as by [`Lock::try_release`] from another task.
     pub async fn release(&self, claim_id: &str) -> Result<(), LockError> {
-        self.session().release_by_id(claim_id).await
+        let session = self.session();
+        let mut holds = session.holds(claim_id);
+        holds.retain(|hold| !block::is_inside(hold));
+        holds.iter().for_each(|hold| hold.stop("released"));
+        for hold in holds {
+            hold.stop_blocks("released").await?;
+        }
+        session.release_by_id(claim_id).await
     }
 
     /// Who holds a lock now. Fails rather than answer from a cache.

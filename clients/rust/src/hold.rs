@@ -7,9 +7,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 use crate::LockError;
+
+/// How long a release waits for a block. Without a limit, a task that releases in place of polling the block would hang.
+const BLOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Hold {
@@ -22,6 +25,10 @@ struct State {
     /// `None` before the grant.
     deadline: Option<Instant>,
     lost: Option<LockError>,
+    /// The signal of a release from elsewhere. Unlike after a loss, the claim is still kept.
+    stopped: Option<LockError>,
+    /// How many blocks run work under the claim.
+    blocks: usize,
     /// The app has stopped its work, so it needs to hear of no loss.
     is_left: bool,
     /// The sidecar has answered a release.
@@ -63,9 +70,52 @@ impl Hold {
         self.state.borrow().lost.clone()
     }
 
+    /// Tells the work to stop, unless the app has left the lock.
+    pub(crate) fn stop(&self, reason: &str) {
+        self.state.send_modify(|state| {
+            if !state.is_left {
+                state.stopped.get_or_insert_with(|| LockError::lost(reason));
+            }
+        });
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.state.borrow().stopped.is_some()
+    }
+
+    /// Why the work must stop.
+    fn signal(&self) -> Option<LockError> {
+        self.loss().or_else(|| self.state.borrow().stopped.clone())
+    }
+
+    /// Counts a block until the guard is dropped. Fails unless the lock is held.
+    pub(crate) fn enter(&self) -> Result<BlockGuard<'_>, LockError> {
+        self.state.send_if_modified(|state| {
+            state.blocks += 1;
+            false
+        });
+        let guard = BlockGuard(self);
+        self.check().map(|()| guard)
+    }
+
+    pub(crate) fn has_blocks(&self) -> bool {
+        self.state.borrow().blocks > 0
+    }
+
+    /// Signals the work, and waits until no block runs any.
+    pub(crate) async fn stop_blocks(&self, reason: &str) -> Result<(), LockError> {
+        self.stop(reason);
+        let mut changes = self.state.subscribe();
+        timeout(BLOCK_WAIT_MAX, changes.wait_for(|state| state.blocks == 0)).await.map(drop).map_err(|_| {
+            let detail =
+                format!("the block has not ended within {BLOCK_WAIT_MAX:?}; the lock is released when it does");
+            LockError::new("wait-timeout", detail, true)
+        })
+    }
+
     pub(crate) fn check(&self) -> Result<(), LockError> {
-        match self.loss() {
-            Some(loss) => Err(loss),
+        match self.signal() {
+            Some(signal) => Err(signal),
             None if self.state.borrow().is_left => Err(LockError::lost("released")),
             None => Ok(()),
         }
@@ -86,20 +136,42 @@ impl Hold {
         self.state.send_modify(|state| state.is_released = true);
     }
 
-    /// Completes when the lock is lost or left.
+    /// Whether the lock is lost or left.
+    pub(crate) fn is_over(&self) -> bool {
+        self.loss().is_some() || self.state.borrow().is_left
+    }
+
     pub(crate) async fn over(&self) {
-        let mut changes = self.state.subscribe();
-        while self.check().is_ok() {
-            timeout_at(self.deadline().into(), changes.changed()).await.ok();
+        self.until(Self::is_over).await;
+    }
+
+    /// Completes when the lock is lost or stopped.
+    pub(crate) async fn lost(&self) -> LockError {
+        self.until(|hold| hold.check().is_err()).await;
+        match self.signal() {
+            Some(signal) => signal,
+            None => pending().await,
         }
     }
 
-    pub(crate) async fn lost(&self) -> LockError {
-        self.over().await;
-        match self.loss() {
-            Some(loss) => loss,
-            None => pending().await,
+    /// The condition must be true once the deadline has passed.
+    async fn until(&self, condition: fn(&Self) -> bool) {
+        let mut changes = self.state.subscribe();
+        while !condition(self) {
+            timeout_at(self.deadline().into(), changes.changed()).await.ok();
         }
+    }
+}
+
+/// See [`Hold::enter`].
+pub(crate) struct BlockGuard<'a>(&'a Hold);
+
+impl Drop for BlockGuard<'_> {
+    fn drop(&mut self) {
+        self.0.state.send_if_modified(|state| {
+            state.blocks -= 1;
+            state.stopped.is_some()
+        });
     }
 }
 

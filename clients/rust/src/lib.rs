@@ -12,6 +12,7 @@ mod lock_state;
 mod request;
 mod session;
 mod sidecar;
+mod task;
 
 pub use client::Client;
 pub use deprecated::*;

@@ -11,7 +11,8 @@ use crate::hold::Hold;
 use crate::request::millis;
 use crate::session::Session;
 use crate::sidecar::segment;
-use crate::LockError;
+use crate::task::TaskId;
+use crate::{block, LockError};
 
 /// A lock that you hold. If you only drop it, it is released in the background, and you learn of no loss. A durable lock stays
 /// if you drop it.
@@ -22,6 +23,7 @@ pub struct Lock {
     tokens: Tokens,
     is_durable: bool,
     is_async_release: bool,
+    taken_by: TaskId,
 }
 
 /// A restore of the cluster gives a durable lock new tokens. The old ones stay, because the app may have borrowed them.
@@ -45,7 +47,17 @@ impl Tokens {
 
 impl Lock {
     pub(crate) fn new(session: Arc<Session>, hold: Arc<Hold>, claim: &Value, is_durable: bool) -> Self {
-        Self { session, hold, tokens: Tokens::of(claim), is_durable, is_async_release: false }
+        if is_durable {
+            session.register_durable(&hold);
+        }
+        Self {
+            session,
+            hold,
+            tokens: Tokens::of(claim),
+            is_durable,
+            is_async_release: false,
+            taken_by: TaskId::current(),
+        }
     }
 
     pub(crate) fn with_async_release(mut self, is_async_release: bool) -> Self {
@@ -78,7 +90,8 @@ impl Lock {
         self.hold.deadline()
     }
 
-    /// Completes when the lock is lost, within 50 ms of the deadline. Never completes after a release.
+    /// Completes when the lock is lost, within 50 ms of the deadline. Also completes before another task releases the
+    /// lock, with the reason `released`. Never completes after your own release.
     pub fn lost(&self) -> impl Future<Output = LockError> + Send + 'static {
         let (hold, runtime) = (self.hold.clone(), self.session.runtime.clone());
         let mut lost = Box::pin(async move { hold.lost().await });
@@ -112,11 +125,27 @@ impl Lock {
 
     /// Gives the lock back. An error with a reason if you had lost the lock before.
     pub async fn release(self) -> Result<(), LockError> {
-        self.try_release().await
+        self.free().await
     }
 
     /// As [`Self::release`], but you can call it again if it fails.
+    ///
+    /// A call from another task than the one that took the lock first completes [`Self::lost`]. A call from outside the lock's
+    /// block also waits until the block has ended. After 5 seconds it fails with `wait-timeout`, and the block releases the
+    /// lock later.
     pub async fn try_release(&self) -> Result<(), LockError> {
+        let is_own = match self.hold.has_blocks() {
+            true => block::is_inside(&self.hold),
+            false => self.taken_by == TaskId::current(),
+        };
+        if !is_own {
+            self.hold.stop_blocks("released").await?;
+        }
+        self.free().await
+    }
+
+    /// Releases without a signal.
+    pub(crate) async fn free(&self) -> Result<(), LockError> {
         self.session.release(&self.hold, self.is_async_release).await
     }
 }
@@ -124,7 +153,11 @@ impl Lock {
 impl Drop for Lock {
     fn drop(&mut self) {
         self.hold.leave();
-        if !self.is_durable && !self.hold.is_released() {
+        if self.is_durable {
+            self.session.unregister_durable(&self.hold);
+        }
+        // A block that is dropped owes the release that has stopped it.
+        if (!self.is_durable || self.hold.is_stopped()) && !self.hold.is_released() {
             self.session.discard(&self.hold.claim_id, false);
         }
     }

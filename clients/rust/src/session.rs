@@ -45,6 +45,8 @@ pub(crate) struct Session {
 struct State {
     stream: Stream,
     claims: HashMap<String, KeptClaim>,
+    /// The durable locks that the app has. Each `Client::renew` of an id adds one.
+    durable: HashMap<String, Vec<Arc<Hold>>>,
     /// Claims that the stream must stop keeping alive.
     abandoned: Vec<String>,
     wakes_at: Instant,
@@ -90,6 +92,7 @@ impl Session {
         let state = State {
             stream: Stream::Closed,
             claims: HashMap::new(),
+            durable: HashMap::new(),
             abandoned: Vec::new(),
             wakes_at: now,
             used_at: now,
@@ -155,6 +158,26 @@ impl Session {
 
     pub(crate) fn unregister(&self, claim_id: &str) {
         locked(&self.state).claims.remove(claim_id);
+    }
+
+    pub(crate) fn register_durable(&self, hold: &Arc<Hold>) {
+        locked(&self.state).durable.entry(hold.claim_id.clone()).or_default().push(hold.clone());
+    }
+
+    pub(crate) fn unregister_durable(&self, hold: &Arc<Hold>) {
+        let durable = &mut locked(&self.state).durable;
+        let Some(holds) = durable.get_mut(&hold.claim_id) else { return };
+        holds.retain(|other| !Arc::ptr_eq(other, hold));
+        if holds.is_empty() {
+            durable.remove(&hold.claim_id);
+        }
+    }
+
+    /// What the app has of a claim, in this runtime.
+    pub(crate) fn holds(&self, claim_id: &str) -> Vec<Arc<Hold>> {
+        let state = locked(&self.state);
+        let kept = state.claims.get(claim_id).map(|claim| &claim.hold);
+        state.durable.get(claim_id).into_iter().flatten().chain(kept).cloned().collect()
     }
 
     /// Starts to extend the deadline of a claim that was granted under `client_id`.
@@ -397,7 +420,7 @@ async fn read_stream(session: Weak<Session>, client_id: String, mut events: Even
 }
 
 async fn read_own_stream(sidecar: Sidecar, hold: Arc<Hold>) {
-    while hold.check().is_ok() {
+    while !hold.is_over() {
         match sidecar.events(&format!("/v1/claims/{}/events?bind=true", hold.claim_id)).await {
             Ok(mut events) => {
                 while let Some(event) = events.next().await {

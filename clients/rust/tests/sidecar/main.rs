@@ -2,4 +2,5 @@
 //! The server is `SIDELOCK_BIN`, or else `sidelock` in `PATH`.
 
 mod reentrant;
+mod release;
 mod server;

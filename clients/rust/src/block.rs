@@ -5,10 +5,12 @@ use std::panic::Location;
 use std::pin::pin;
 use std::sync::Arc;
 
+use serde_json::Value;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::hold::{race, Hold};
 use crate::session::random_id;
+use crate::task::TaskId;
 use crate::{Client, Lock, LockError, Request};
 
 tokio::task_local! {
@@ -18,16 +20,19 @@ tokio::task_local! {
 
 struct Block {
     outer: Option<Arc<Block>>,
+    /// The tasks of a `LocalSet` that the work runs see `BLOCK`, too, but are not part of the block.
+    task: TaskId,
     lock: Arc<Lock>,
     /// Set if the block is re-entrant.
     locks: Option<Vec<String>>,
+    stated_owner: Option<Value>,
     /// One nested block at a time has the owner. Futures that run beside that block do not wait for it.
     owner: Arc<Mutex<String>>,
 }
 
 impl Block {
     fn current() -> Option<Arc<Self>> {
-        BLOCK.try_with(Arc::clone).ok()
+        BLOCK.try_with(Arc::clone).ok().filter(|block| block.task == TaskId::current())
     }
 
     fn holds(&self, hold: &Hold) -> bool {
@@ -38,10 +43,12 @@ impl Block {
         self.owner.clone().try_lock_owned().ok()
     }
 
-    fn reenter(&self, client: &Client, locks: &[String]) -> Option<Arc<Lock>> {
-        match self.locks.as_deref() == Some(locks) && self.lock.session.pool.sidecar == client.sidecar {
+    fn reenter(&self, client: &Client, locks: &[String], owner: Option<&Value>) -> Option<Arc<Lock>> {
+        let is_same_owner = self.stated_owner.as_ref().zip(owner).is_none_or(|(outer, inner)| outer == inner);
+        match is_same_owner && self.locks.as_deref() == Some(locks) && self.lock.session.pool.sidecar == client.sidecar
+        {
             true => Some(self.lock.clone()),
-            false => self.outer.as_ref()?.reenter(client, locks),
+            false => self.outer.as_ref()?.reenter(client, locks, owner),
         }
     }
 }
@@ -62,7 +69,8 @@ pub(crate) async fn run<F: Future>(
     }
     let outer = Block::current();
     let locks = request.is_reentrant.then(|| request.locks());
-    if let Some(lock) = outer.as_ref().and_then(|outer| outer.reenter(client, locks.as_ref()?)) {
+    let stated_owner = request.body.get("owner").cloned();
+    if let Some(lock) = outer.as_ref().and_then(|outer| outer.reenter(client, locks.as_ref()?, stated_owner.as_ref())) {
         return while_held(&lock, work).await;
     }
     let mut loan = outer.as_ref().and_then(|outer| outer.lend_owner());
@@ -76,7 +84,14 @@ pub(crate) async fn run<F: Future>(
             give_back();
         }
     })?);
-    let block = Arc::new(Block { outer, lock: lock.clone(), locks, owner: Arc::new(Mutex::new(owner.clone())) });
+    let block = Arc::new(Block {
+        outer,
+        task: TaskId::current(),
+        lock: lock.clone(),
+        locks,
+        stated_owner,
+        owner: Arc::new(Mutex::new(owner.clone())),
+    });
     let output = BLOCK.scope(block.clone(), while_held(&lock, work)).await;
     // The future of a re-entrant block has begun in this one, and was moved out of it.
     if lock.hold.has_blocks() {

@@ -84,6 +84,7 @@ impl Request {
     }
 
     /// For [`crate::Client::with_lock`]: inside a re-entrant block for the same locks and modes, use the claim of that block.
+    /// Another task, or a request that states another owner, waits like any other.
     /// A durable lock belongs to no block, and cannot be re-entrant.
     pub fn reentrant(self) -> Self {
         Self { is_reentrant: true, ..self }

@@ -31,6 +31,7 @@ pub(crate) struct Acquisition {
     /// Whether the sidecar may have a claim that the app does not know of.
     is_in_doubt: bool,
     is_granted: bool,
+    is_async_release: bool,
 }
 
 struct Grant {
@@ -41,7 +42,7 @@ struct Grant {
 
 impl Acquisition {
     pub(crate) fn new(session: Arc<Session>, request: Request, headers: String) -> Self {
-        let mut body = request.body;
+        let Request { mut body, is_async_release, .. } = request;
         let mut has = |flag: &str| body.remove(flag) == Some(Value::Bool(true));
         let is_endless = has("queue") | has("wait_forever");
         let wait = match body.get("wait_ms").map(duration).unwrap_or_default() {
@@ -53,7 +54,22 @@ impl Acquisition {
         }
         let hold = Arc::new(Hold::new(random_id()));
         session.register(&hold);
-        Self { session, hold, body, headers, wait, began: Instant::now(), is_in_doubt: false, is_granted: false }
+        Self {
+            session,
+            hold,
+            body,
+            headers,
+            wait,
+            began: Instant::now(),
+            is_in_doubt: false,
+            is_granted: false,
+            is_async_release,
+        }
+    }
+
+    /// Only a durable claim can get another hold later.
+    pub(crate) fn claim(&self) -> (Arc<Session>, Arc<Hold>) {
+        (self.session.clone(), self.hold.clone())
     }
 
     pub(crate) async fn run(mut self) -> Result<Lock, LockError> {
@@ -71,7 +87,8 @@ impl Acquisition {
             false => self.session.keep(&self.hold, grant.client_id.as_deref(), duration(&grant.claim["expires_in_ms"])),
         }
         self.is_granted = true;
-        Ok(Lock::new(self.session.clone(), self.hold.clone(), &grant.claim, grant.claim["durable"] == true))
+        let lock = Lock::new(self.session.clone(), self.hold.clone(), &grant.claim, grant.claim["durable"] == true);
+        Ok(lock.with_async_release(self.is_async_release))
     }
 
     /// Repeats the request while the sidecar restarts.
@@ -145,10 +162,14 @@ impl Acquisition {
 
 impl Drop for Acquisition {
     fn drop(&mut self) {
-        match (self.is_granted, self.is_in_doubt) {
-            (true, _) => {}
-            (false, true) => self.session.discard(&self.hold.claim_id, true),
-            (false, false) => self.session.unregister(&self.hold.claim_id),
+        if self.is_granted {
+            return;
+        }
+        self.hold.leave();
+        self.hold.set_released();
+        match self.is_in_doubt {
+            true => self.session.discard(&self.hold.claim_id, true),
+            false => self.session.unregister(&self.hold.claim_id),
         }
     }
 }

@@ -108,7 +108,12 @@ impl Client {
         async move { block::run(&client, request, call_site, work).await }
     }
 
-    pub(crate) async fn acquire(&self, mut request: Request, call_site: &Location<'_>) -> Result<Lock, LockError> {
+    pub(crate) async fn acquire(&self, request: Request, call_site: &Location<'_>) -> Result<Lock, LockError> {
+        // Boxed, because nested blocks would otherwise get very large.
+        Box::pin(self.acquisition(request, call_site).run()).await
+    }
+
+    pub(crate) fn acquisition(&self, mut request: Request, call_site: &Location<'_>) -> Acquisition {
         if self.holder_info {
             request.body.entry("app").or_insert_with(|| describe_app(call_site));
         }
@@ -116,10 +121,7 @@ impl Client {
         (self.trace_context)(&mut context);
         let line = |name: &str| header_line(name, context.get(name).map_or("", String::as_str));
         let headers = line("traceparent") + &line("tracestate");
-        let is_async_release = request.is_async_release;
-        // Boxed, because nested blocks would otherwise get very large.
-        let lock = Box::pin(Acquisition::new(self.session(), request, headers).run()).await?;
-        Ok(lock.with_async_release(is_async_release))
+        Acquisition::new(self.session(), request, headers)
     }
 
     /// Takes over a durable lock, which any process may have taken. Renews it for `ttl` from now, or for as long as before.

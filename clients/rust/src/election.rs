@@ -1,12 +1,13 @@
 //! Leader election: the leader is the holder of a lock.
 
 use std::future::Future;
+use std::panic::Location;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::hold::Hold;
+use crate::hold::{race, Hold};
 use crate::session::Session;
 use crate::sidecar::{in_time, locked, segment, Events, Sidecar};
 use crate::{Client, Holder, Lock, LockError, Request, FOREVER};
@@ -18,32 +19,94 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 pub struct Election {
     client: Client,
     lock: String,
-    term: Mutex<Option<(Arc<Session>, Arc<Hold>)>>,
+    terms: Mutex<Vec<Term>>,
+}
+
+/// One campaign, and the lead that it wins.
+#[derive(Debug, Clone)]
+struct Term {
+    session: Arc<Session>,
+    hold: Arc<Hold>,
+    is_async_release: bool,
+}
+
+impl Term {
+    /// Does not rely on the campaign's future, which the caller may not be polling meanwhile.
+    async fn end(&self) -> Result<(), LockError> {
+        if !self.hold.is_granted() {
+            self.session.withdraw(&self.hold.claim_id).await;
+            return Ok(());
+        }
+        match self.session.release(&self.hold, self.is_async_release).await {
+            Err(error) if error.reason.is_none() => Err(error),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Election {
     pub(crate) fn new(client: Client, lock: String) -> Self {
-        Self { client, lock, term: Mutex::default() }
+        Self { client, lock, terms: Mutex::default() }
     }
 
-    /// Waits until you lead. Others can read `value`, such as your address. You lead until the lock is lost, released or dropped.
+    /// Waits until you lead. Others can read `value`, such as your address. You lead until the lock is lost, released or dropped,
+    /// or until you resign. A second campaign leaves the first one alone, and waits behind it.
     #[track_caller]
     pub fn campaign(&self, value: &str) -> impl Future<Output = Result<Lock, LockError>> + Send + '_ {
-        let lock = self.client.lock(Request::new(&self.lock).value(value).wait(FOREVER));
-        async move {
-            let lock = lock.await?;
-            *locked(&self.term) = Some((lock.session.clone(), lock.hold.clone()));
-            Ok(lock)
+        self.run_campaign(self.request(value), Location::caller())
+    }
+
+    /// As [`Self::campaign`], with options: `|request| request.priority(5)`. Without `wait`, there is no time limit. A request
+    /// for another lock, or one that is shared, durable or re-entrant, fails with `invalid-request`.
+    #[track_caller]
+    pub fn campaign_with(
+        &self,
+        value: &str,
+        options: impl FnOnce(Request) -> Request,
+    ) -> impl Future<Output = Result<Lock, LockError>> + Send + '_ {
+        self.run_campaign(options(self.request(value)), Location::caller())
+    }
+
+    fn request(&self, value: &str) -> Request {
+        Request::new(&self.lock).value(value).wait(FOREVER)
+    }
+
+    async fn run_campaign(&self, request: Request, call_site: &Location<'_>) -> Result<Lock, LockError> {
+        if request.is_durable() || request.is_reentrant || request.locks() != Request::new(&self.lock).locks() {
+            let detail = "a campaign claims the election's lock exclusively, and is neither durable nor re-entrant";
+            return Err(LockError::new("invalid-request", detail, false));
+        }
+        let is_async_release = request.is_async_release;
+        let acquisition = self.client.acquisition(request, call_site);
+        let (session, hold) = acquisition.claim();
+        {
+            let mut terms = locked(&self.terms);
+            terms.retain(|term| !term.hold.is_left());
+            terms.push(Term { session, hold: hold.clone(), is_async_release });
+        }
+        let withdrawn = || LockError::new("campaign-withdrawn", "the candidate has resigned", false);
+        let withdrawal = async {
+            hold.stopped().await;
+            Err(withdrawn())
+        };
+        match race(withdrawal, Box::pin(acquisition.run())).await {
+            _ if hold.is_stopped() => Err(withdrawn()),
+            result => result,
         }
     }
 
-    /// Releases the lock of your last campaign. Not an error if you do not lead.
+    /// Gives up the lead: [`Lock::lost`] completes with the reason `resigned`, and then the lock is released. A campaign that
+    /// waits fails with `campaign-withdrawn`. Not an error if you do not lead, and you can campaign again.
     pub async fn resign(&self) -> Result<(), LockError> {
-        let Some((session, hold)) = locked(&self.term).clone() else { return Ok(()) };
-        match session.release(&hold, false).await {
-            Err(error) if error.reason.is_none() => Err(error),
-            _ => Ok(()),
+        let mut terms = locked(&self.terms).clone();
+        terms.retain(|term| !term.hold.is_released());
+        terms.iter().for_each(|term| term.hold.stop("resigned"));
+        // The newest first, or a release would grant the lock to a campaign that is about to be withdrawn.
+        let mut result = Ok(());
+        for term in terms.iter().rev() {
+            result = result.and(term.end().await);
         }
+        result
     }
 
     /// The present leader.

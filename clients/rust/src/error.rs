@@ -18,8 +18,8 @@ pub struct LockError {
     pub retryable: bool,
     /// When, if that is known.
     pub retry_after: Option<Duration>,
-    /// Why you have lost the lock: a reason of the sidecar, `deadline-passed`, or `not-found` (the sidecar restarted and does
-    /// not know the claim). `None` for all other errors.
+    /// Why you have lost the lock: a reason of the sidecar, `deadline-passed`, `not-found` (the sidecar restarted and does
+    /// not know the claim), `released` or `resigned`. `None` for all other errors.
     pub reason: Option<String>,
 }
 

@@ -31,7 +31,7 @@ struct State {
     blocks: usize,
     /// The app has stopped its work, so it needs to hear of no loss.
     is_left: bool,
-    /// The sidecar has answered a release.
+    /// The sidecar has answered a release, or the request for the claim has failed.
     is_released: bool,
 }
 
@@ -83,6 +83,11 @@ impl Hold {
         self.state.borrow().stopped.is_some()
     }
 
+    /// Needs no grant, unlike [`Self::lost`].
+    pub(crate) async fn stopped(&self) {
+        self.state.subscribe().wait_for(|state| state.stopped.is_some()).await.ok();
+    }
+
     /// Why the work must stop.
     fn signal(&self) -> Option<LockError> {
         self.loss().or_else(|| self.state.borrow().stopped.clone())
@@ -116,7 +121,7 @@ impl Hold {
     pub(crate) fn check(&self) -> Result<(), LockError> {
         match self.signal() {
             Some(signal) => Err(signal),
-            None if self.state.borrow().is_left => Err(LockError::lost("released")),
+            None if self.is_left() => Err(LockError::lost("released")),
             None => Ok(()),
         }
     }
@@ -126,6 +131,14 @@ impl Hold {
         self.loss();
         self.state.send_modify(|state| state.is_left = true);
         self.loss()
+    }
+
+    pub(crate) fn is_granted(&self) -> bool {
+        self.state.borrow().deadline.is_some()
+    }
+
+    pub(crate) fn is_left(&self) -> bool {
+        self.state.borrow().is_left
     }
 
     pub(crate) fn is_released(&self) -> bool {
@@ -138,7 +151,7 @@ impl Hold {
 
     /// Whether the lock is lost or left.
     pub(crate) fn is_over(&self) -> bool {
-        self.loss().is_some() || self.state.borrow().is_left
+        self.loss().is_some() || self.is_left()
     }
 
     pub(crate) async fn over(&self) {

@@ -91,7 +91,8 @@ impl Lock {
     }
 
     /// Completes when the lock is lost, within 50 ms of the deadline. Also completes before another task releases the
-    /// lock, with the reason `released`. Never completes after your own release.
+    /// lock, with the reason `released`, and before a resignation, with `resigned`.
+    /// Never completes after your own release.
     pub fn lost(&self) -> impl Future<Output = LockError> + Send + 'static {
         let (hold, runtime) = (self.hold.clone(), self.session.runtime.clone());
         let mut lost = Box::pin(async move { hold.lost().await });

@@ -73,6 +73,11 @@ impl Request {
         self.field("value", value)
     }
 
+    /// From 0 to 9. Among the claims that wait, a higher one goes first.
+    pub fn priority(self, priority: u8) -> Self {
+        self.field("priority", priority)
+    }
+
     /// For how long the lock stays closed, even if you release it earlier.
     pub fn min_hold(self, time: Duration) -> Self {
         self.field("min_hold_ms", millis(time))
@@ -114,7 +119,7 @@ impl Request {
         locks
     }
 
-    /// Any other field of the API, by its name there: `metadata`, `priority`, or `locks` with a mode for each.
+    /// Any other field of the API, by its name there: `metadata`, or `locks` with a mode for each.
     pub fn field(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.body.insert(name.into(), value.into());
         self

@@ -212,6 +212,11 @@ impl Session {
         loss.map_or(answer, Err)
     }
 
+    /// Deletes a claim that waits. If that fails, its acquisition tries on when it is dropped.
+    pub(crate) async fn withdraw(&self, claim_id: &str) {
+        self.delete(claim_id, true, "", ANSWER_MAX).await.ok();
+    }
+
     /// Releases in the background. `is_unused` means that the app never got the lock.
     pub(crate) fn discard(self: &Arc<Self>, claim_id: &str, is_unused: bool) {
         self.unregister(claim_id);

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::events::Events;
 use crate::hold::{race, Hold};
 use crate::session::Session;
-use crate::sidecar::{in_time, locked, segment, Events, Sidecar};
+use crate::sidecar::{in_time, locked, segment, Sidecar};
 use crate::{Client, Holder, Lock, LockError, Request, FOREVER};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);

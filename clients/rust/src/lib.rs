@@ -6,6 +6,7 @@ mod client;
 mod deprecated;
 mod election;
 mod error;
+mod events;
 mod hold;
 mod lock;
 mod lock_state;

@@ -12,8 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::error::end_reason;
+use crate::events::Events;
 use crate::hold::{race, Hold};
-use crate::sidecar::{in_time, locked, segment, Events, Pool, Sidecar, ANSWER_MAX, RETRY};
+use crate::sidecar::{locked, segment, Pool, Sidecar, ANSWER_MAX, RETRY};
 use crate::LockError;
 
 /// Apps make a `Client` for each lock, so sessions are shared.
@@ -112,7 +113,7 @@ impl Session {
 
     /// The id of the stream, which is opened if needed. `None` if the sidecar has no client streams.
     pub(crate) async fn client_id(self: &Arc<Self>) -> Result<Option<String>, LockError> {
-        in_time(async {
+        let open = async {
             let mut readers = self.readers.lock().await;
             match &locked(&self.state).stream {
                 Stream::Open { client_id } => return Ok(Some(client_id.clone())),
@@ -133,8 +134,12 @@ impl Session {
                 }
                 Err(error) => Err(error),
             }
-        })
-        .await
+        };
+        timeout(ANSWER_MAX, open).await.map_err(|_| {
+            LockError::unreachable(format!(
+                "the event stream has not begun within {ANSWER_MAX:?}: the sidecar hangs, or a proxy buffers the stream"
+            ))
+        })?
     }
 
     /// A stream has broken. The next renewal binds all claims to a new one.

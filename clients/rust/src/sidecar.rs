@@ -9,13 +9,14 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Lines};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
 use tokio::runtime::{self, Handle};
 use tokio::time::timeout;
 
+use crate::events::Events;
 use crate::LockError;
 
 /// Until an answer begins; the sidecar holds none back for longer than 3 s.
@@ -38,12 +39,11 @@ pub(crate) struct Sidecar {
 
 impl Sidecar {
     pub(crate) async fn events(&self, path: &str) -> Result<Events, LockError> {
-        // 1.0: the answer ends with the connection, and has no chunks.
-        let request = format!("GET {path} HTTP/1.0\r\n{}Accept: text/event-stream\r\n\r\n", self.headers()?);
+        let request = format!("GET {path} HTTP/1.1\r\n{}Accept: text/event-stream\r\n\r\n", self.headers()?);
         let mut connection = self.connect().await?;
         let head = Head::exchange(&mut connection, &request).await?;
         match head.is_success() {
-            true => Ok(Events(connection.lines())),
+            true => Ok(Events::new(connection, head.is_chunked)),
             false => Err(LockError::of(&head.status, &head.read_body(&mut connection).await?)),
         }
     }
@@ -172,6 +172,7 @@ impl Pool {
 struct Head {
     status: String,
     length: u64,
+    is_chunked: bool,
     is_kept: bool,
 }
 
@@ -180,15 +181,13 @@ impl Head {
         connection.write_all(request.as_bytes()).await?;
         let mut lines = connection.lines();
         let status = lines.next_line().await?.ok_or_else(closed_early)?;
-        let mut head = Self { is_kept: status.starts_with("HTTP/1.1"), status, length: 0 };
+        let mut head = Self { is_kept: status.starts_with("HTTP/1.1"), status, length: 0, is_chunked: false };
         loop {
             let line = lines.next_line().await?.ok_or_else(closed_early)?.to_ascii_lowercase();
             match line.split_once(':').map(|(name, value)| (name, value.trim())) {
                 Some(("content-length", length)) => head.length = length.parse().map_err(LockError::unreachable)?,
                 Some(("connection", "close")) => head.is_kept = false,
-                Some(("transfer-encoding", _)) => {
-                    return Err(LockError::unreachable("an answer in chunks: is this a sidecar?"))
-                }
+                Some(("transfer-encoding", _)) => head.is_chunked = true,
                 Some(_) => {}
                 None => return Ok(head),
             }
@@ -200,6 +199,9 @@ impl Head {
     }
 
     async fn read_body(&self, connection: &mut Connection) -> Result<Vec<u8>, LockError> {
+        if self.is_chunked {
+            return Err(LockError::unreachable("an answer in chunks: is this a sidecar?"));
+        }
         let mut body = Vec::new();
         let length = connection.take(self.length).read_to_end(&mut body).await?;
         (length as u64 == self.length).then_some(body).ok_or_else(closed_early)
@@ -208,21 +210,6 @@ impl Head {
 
 fn closed_early() -> LockError {
     LockError::unreachable("the connection closed before the answer")
-}
-
-#[derive(Debug)]
-pub(crate) struct Events(Lines<Connection>);
-
-impl Events {
-    /// The data of the next event; `None` if the connection has ended. Dropping the future loses no event.
-    pub(crate) async fn next(&mut self) -> Option<Value> {
-        loop {
-            let line = self.0.next_line().await.ok()??;
-            if let Some(Ok(data)) = line.strip_prefix("data:").map(serde_json::from_str) {
-                return Some(data);
-            }
-        }
-    }
 }
 
 /// Waits for something that the sidecar answers at once.

@@ -2,6 +2,7 @@
 //! The server is `SIDELOCK_BIN`, or else `sidelock` in `PATH`.
 
 mod election;
+mod proxy;
 mod reentrant;
 mod release;
 mod server;

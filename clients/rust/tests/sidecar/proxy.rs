@@ -1,0 +1,77 @@
+//! Proxies between client and sidecar.
+
+use std::io;
+
+use sidelock_client::Client;
+use tokio::io::{copy, sink, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::server::Server;
+
+#[derive(Clone, Copy)]
+enum Streams {
+    Buffered,
+    InChunksOfOneByte,
+}
+
+async fn behind_proxy(server: &Server, streams: Streams) -> Client {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = Client::new().url(format!("http://{}", listener.local_addr().unwrap()));
+    let sidecar = server.url.replace("http://", "");
+    tokio::spawn(async move {
+        while let Ok((app, _)) = listener.accept().await {
+            tokio::spawn(relay(app, TcpStream::connect(&sidecar).await.unwrap(), streams));
+        }
+    });
+    client
+}
+
+/// Refuses HTTP/1.0, as Envoy does.
+async fn relay(app: TcpStream, sidecar: TcpStream, streams: Streams) -> io::Result<()> {
+    let (mut app, mut sidecar, mut line) = (BufReader::new(app), BufReader::new(sidecar), String::new());
+    app.read_line(&mut line).await?;
+    if line.contains("HTTP/1.0") {
+        return app.write_all(b"HTTP/1.1 426 Upgrade Required\r\ncontent-length: 0\r\n\r\n").await;
+    }
+    if !line.contains("/events") {
+        sidecar.write_all(line.as_bytes()).await?;
+        return tokio::io::copy_bidirectional(&mut app, &mut sidecar).await.map(drop);
+    }
+    if let Streams::Buffered = streams {
+        return copy(&mut app, &mut sink()).await.map(drop);
+    }
+    // With 1.0, the sidecar sends no chunks of its own.
+    sidecar.write_all(line.replace("HTTP/1.1", "HTTP/1.0").as_bytes()).await?;
+    while !line.ends_with("\r\n\r\n") {
+        let start = line.len();
+        app.read_line(&mut line).await?;
+        sidecar.write_all(&line.as_bytes()[start..]).await?;
+    }
+    while sidecar.read_line(&mut line).await? > 2 {}
+    app.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").await?;
+    loop {
+        let byte = sidecar.read_u8().await?;
+        app.write_all(&[b'1', b'\r', b'\n', byte, b'\r', b'\n']).await?;
+    }
+}
+
+#[tokio::test]
+async fn events_arrive_through_a_proxy_that_needs_http_1_1() {
+    let server = Server::start();
+    let election = behind_proxy(&server, Streams::InChunksOfOneByte).await.election("e");
+    let _lock = election.campaign("me").await.unwrap();
+    let mut observer = election.observe();
+    let leader = loop {
+        if let Some(leader) = observer.next().await.unwrap() {
+            break leader;
+        }
+    };
+    assert_eq!(leader.value.as_deref(), Some("me"));
+}
+
+#[tokio::test]
+async fn a_proxy_that_buffers_streams_is_named() {
+    let server = Server::start();
+    let error = behind_proxy(&server, Streams::Buffered).await.lock("a").await.unwrap_err();
+    assert!(error.code == "sidecar-unreachable" && error.detail.contains("proxy"), "{error}");
+}

@@ -48,8 +48,8 @@ func TestNoSecondRunBeginsDuringAnOutage(t *testing.T) {
 		startJob(t, New(sidelock.New(way.URL), minHold), job, finish)
 	}
 	way.Cut()
-	// The outage lasts until a later lock with the sidecar's default lease has expired.
-	mustLock(t, server.Client, sidelock.Request{Lock: "clock", Durable: true})
+	// The outage lasts until a later lock has expired, whose lease is longer than the default of 10 s.
+	mustLock(t, server.Client, sidelock.Request{Lock: "clock", Durable: true, TTL: 14 * time.Second})
 	mustLock(t, server.Client, sidelock.Request{Lock: "clock", Wait: time.Minute})
 	for job := range jobs {
 		if found := run(t, job, 0); found != sidelock.CodeLockHeld {

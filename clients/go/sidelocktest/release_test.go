@@ -58,7 +58,7 @@ func TestAReleaseFromElsewhereLeavesTheLockToTheWork(t *testing.T) {
 					t.Error("the work was not signalled")
 				}
 				if must(client.TryLock(background, sidelock.Request{Lock: name})) != nil {
-					t.Error("other work begins beside this one")
+					t.Fatal("other work begins beside this one")
 				}
 				b.finish <- b.lock.Context().Err()
 				err, isLoss := <-b.result, way == "by id" && !durable

@@ -78,7 +78,7 @@ class Election(_Election[Lock]):
         """Lets the next candidate lead. A campaign that waits fails with the code `campaign-withdrawn`.
 
         In a `with` block, or from another thread or a signal handler, it first reports a loss with the reason `resigned`.
-        A running block keeps the lead until it ends, and another thread waits for that."""
+        A running block keeps the lead until it ends, but for at most 5 seconds. Another thread waits for that."""
         if self._candidacy:
             run(self._candidacy.resign())
 
@@ -107,7 +107,7 @@ class AsyncElection(_Election[AsyncLock]):
         """Lets the next candidate lead. A campaign that waits fails with the code `campaign-withdrawn`.
 
         In an `async with` block, or from another task, it first reports a loss with the reason `resigned`. A running block is
-        cancelled and keeps the lead until it ends. A task that the block has not started waits for that."""
+        cancelled and keeps the lead until it ends, but for at most 5 seconds. Another task waits for that."""
         if self._candidacy:
             await self._candidacy.resign()
 

@@ -1,5 +1,6 @@
 """The life of a lock object, from its request to its release."""
 
+import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Mapping
@@ -23,6 +24,7 @@ from ._work import Work
 
 TAKEN = ("lock-held", "lock-delay", "wait-timeout")
 CALLBACK_MAX = 5.0  # seconds that a release waits for `on_loss`, which may need a mutex of the caller
+WORK_WAIT_MAX = 5.0  # seconds that a release waits for a block, which may itself wait for the caller
 
 
 class Request(NamedTuple):
@@ -61,6 +63,7 @@ class BaseLock:
         self._reported: LockLost | None = None  # a loss, or the request to stop
         self._stop: LockLost | None = None  # the request to stop, if it came through this object
         self._delivered = Latch()  # `on_loss` has returned
+        self._deliverer: Actor | None = None  # runs `on_loss` now
 
     def __repr__(self) -> str:
         body, lost = self._request.body, self._claim.lost or self._reported
@@ -125,11 +128,11 @@ class BaseLock:
 
     def _deliver(self, lost: LockLost) -> None:
         try:
-            if work := self._work:
-                work.include_caller()  # the work may not end before the callback has
+            self._deliverer = current_actor()
             if self._on_loss:
                 self._on_loss(lost)
         finally:
+            self._deliverer = None
             self._delivered.set()
 
     def _begin(self) -> None:
@@ -257,11 +260,29 @@ class BaseLock:
             if not (work := self._work):
                 if self._on_loss and not was_reported:
                     await self._io.wait(self._delivered, CALLBACK_MAX)
-            elif work.may_wait_for_caller(caller_blocks=self._io is BLOCKING):
-                return  # the end of the block releases
+            elif self._deliverer is current_actor() or work.is_held_up_by_caller(caller_blocks=self._io is BLOCKING):
+                return self._release_later(work)  # a wait would only delay the end of the work
             else:
-                await self._io.wait(work.ended)
+                return await self._release_after(work)
         await self._release()
+
+    async def _release_after(self, work: Work) -> None:
+        try:
+            await self._io.wait(work.ended, WORK_WAIT_MAX)
+        except asyncio.CancelledError:  # the cancellation of a block reaches the tasks that it awaits
+            self._release_later(work)
+            raise
+        await self._release()
+        if self._claim.lost:  # also if the block has released
+            raise self._claim.lost
+
+    def _release_later(self, work: Work) -> None:
+        """Leads to a call of `_release_overdue`, unless the work ends within `WORK_WAIT_MAX`."""
+        raise NotImplementedError
+
+    async def _release_overdue(self) -> None:
+        with contextlib.suppress(LockError):  # the end of the block tries again, and reports a loss
+            await self._release()
 
     def _is_ordinary(self, reason: str) -> bool:
         """Whether the holder itself gives the lock back, and so knows that its work is over."""
@@ -339,6 +360,8 @@ class BaseLock:
         try:
             if not self._claim.durable or self._stop:
                 await self._release()
+                if self._stop and self._claim.lost and not self._is_parents():  # also if the other caller has released
+                    raise self._claim.lost
             elif self._state == "held" and self.lost and (lost := self._claim.lost):
                 raise lost  # without a release: another process may have taken the lock over
         except LockError:

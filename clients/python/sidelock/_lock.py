@@ -14,8 +14,9 @@ from ._decorators import locked_coroutine_function, locked_function
 from ._durations import Duration
 from ._errors import LockLost
 from ._io import ASYNCIO, BLOCKING, run
-from ._lifecycle import BaseLock
+from ._lifecycle import WORK_WAIT_MAX, BaseLock
 from ._threads import spawn
+from ._work import Work
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -40,7 +41,7 @@ class Lock(BaseLock):
         """Gives the lock back. Raises LockLost if you had lost it before. Repeat it if it fails; else a repeat does nothing.
 
         From another thread or a signal handler, it first reports a loss with the reason `released`. A running block then keeps
-        the lock until it ends, and another thread waits for that."""
+        the lock until it ends, but for at most 5 seconds. Another thread waits for that."""
         run(self._give_up("released"))
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
@@ -72,6 +73,14 @@ class Lock(BaseLock):
             with contextlib.suppress(Exception):  # must not keep other losses from being reported
                 contextvars.copy_context().run(self._deliver, lost)
 
+    def _release_later(self, work: Work) -> None:
+        async def release() -> None:
+            await self._io.wait(work.ended, WORK_WAIT_MAX)
+            if self._work is work:
+                await self._release_overdue()
+
+        spawn("release", lambda: run(release()))
+
 
 class AsyncLock(BaseLock):
     """A lock for asyncio: `async with` it, decorate a coroutine function with it, or call `acquire` and `release`.
@@ -81,6 +90,7 @@ class AsyncLock(BaseLock):
     _io = ASYNCIO
     _scope: asyncio.Task[Any] | None = None
     _cancelled_scope = False
+    _overdue: asyncio.Task[None] | None = None  # the loop has only a weak reference
 
     async def acquire(self) -> Self:
         """Claims the lock. Raises LockError if you do not get it."""
@@ -96,7 +106,7 @@ class AsyncLock(BaseLock):
         """Gives the lock back. Raises LockLost if you had lost it before. Repeat it if it fails; else a repeat does nothing.
 
         From another task, it first reports a loss with the reason `released`. A running block is cancelled and keeps the lock
-        until it ends. The call waits for that, unless the block has started the calling task."""
+        until it ends, but for at most 5 seconds. The call waits for that."""
         await self._give_up("released")
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
@@ -142,6 +152,14 @@ class AsyncLock(BaseLock):
             self._loop.call_soon_threadsafe(self._report_in_loop, lost)
         except RuntimeError:  # the loop is closed
             self._delivered.set()
+
+    def _release_later(self, work: Work) -> None:
+        def release() -> None:
+            if self._work is work and not self._overdue:
+                self._overdue = asyncio.create_task(self._release_overdue())
+
+        # Not a task that waits: an app that closes its loop after the block would get a warning about it.
+        asyncio.get_running_loop().call_later(WORK_WAIT_MAX, release)
 
     def _report_in_loop(self, lost: LockLost) -> None:
         if self._scope:

@@ -16,16 +16,12 @@ class Work:
 
     def __init__(self, caller: FrameType) -> None:
         self.ended = Latch()
-        self._actor, self._thread, self._may_move = current_actor(), threading.get_ident(), may_move(caller)
-        self.include_caller()
-
-    def include_caller(self) -> None:
-        """Makes the current context, and the tasks that inherit it, a part of the work."""
+        self._actor, self._thread, self._may_move = current_actor(), threading.current_thread(), may_move(caller)
         _enclosing.set((*(work for work in _enclosing.get() if not work.ended.is_set), self))
 
     def is_done_by_caller(self) -> bool:
         return self._actor is current_actor() and (not self._may_move or self in _enclosing.get())
 
-    def may_wait_for_caller(self, caller_blocks: bool) -> bool:
-        """Whether a caller that waits for the end of the work risks a deadlock."""
-        return self._may_move or self in _enclosing.get() or (caller_blocks and self._thread == threading.get_ident())
+    def is_held_up_by_caller(self, caller_blocks: bool) -> bool:
+        """Whether the work cannot go on while the caller waits."""
+        return self.is_done_by_caller() or (caller_blocks and self._thread is threading.current_thread())

@@ -75,6 +75,66 @@ def test_other_task_cancels_the_work_and_waits_for_it(client, url, name, form):
     run(main())
 
 
+@pytest.fixture
+def short_wait(monkeypatch):
+    for module in ("_lifecycle", "_lock"):
+        monkeypatch.setattr(f"sidelock.{module}.WORK_WAIT_MAX", 0.05)
+
+
+@pytest.mark.parametrize("form", ["campaign", "block", "durable block"])
+def test_block_that_waits_for_the_releasing_thread_ends(client, name, form, short_wait):
+    election = client.election(name)
+
+    def follow():
+        with client.lock(name, wait=LONG):
+            return held.lost.reason
+
+    with election.campaign("me") if form == "campaign" else client.lock(name, durable=form == "durable block") as held:
+        follower = in_thread(follow)
+        queued(client, name)
+        in_thread(election.resign if form == "campaign" else held.release).result(LONG)
+        seen = follower.result(LONG)
+    assert seen == ("resigned" if form == "campaign" else "released")
+
+
+@pytest.mark.parametrize("caller", ["other task", "cancelled task", "work"])
+def test_task_that_outlasts_the_wait_loses_its_lock(url, name, caller, short_wait):
+    async def main():
+        tasks = AsyncClient(url)
+        election = tasks.election(name)
+
+        async def follow():
+            async with tasks.lock(name, wait=LONG):
+                return held.lost.reason
+
+        async with await election.campaign("me") as held:
+            follower = asyncio.create_task(follow())
+            call = election.resign() if caller == "work" else asyncio.create_task(election.resign())
+            with pytest.raises(asyncio.CancelledError):
+                await (asyncio.shield(call) if caller == "other task" else call)
+                await asyncio.Future()
+            if caller == "other task":
+                await call
+            seen = await follower
+        assert seen == "resigned"
+
+    run(main())
+
+
+def test_call_that_cannot_wait_frees_the_lock_later(client, name, short_wait):
+    with client.lock(name) as held, on_signal(lambda *_: held.release()):
+        signal.raise_signal(signal.SIGUSR1)
+        in_thread(lambda: client.lock(name, wait=LONG).acquire().release()).result(LONG)
+        assert held.lost.reason == "released"
+
+
+def test_release_after_a_loss_raises_it_in_both_threads(client, name, short_wait):
+    with pytest.raises(LockLost, match="deadline-passed"), client.lock(name) as held:
+        held._claim.deadline = 0  # much later
+        error = in_thread(held.release).exception(LONG)
+    assert error.reason == "deadline-passed"
+
+
 def test_without_a_block_the_callback_runs_before_the_release(client, name):
     seen, election = [], client.election(name)
 
@@ -131,15 +191,12 @@ def test_call_from_inside_leaves_the_release_to_the_block(client, name, caller):
     assert client.read(name).state == "free"
 
 
-def test_child_task_does_not_wait_for_its_block(client, url, name):
+def test_child_task_can_resign_for_its_block(client, url, name):
     async def main():
         election = AsyncClient(url).election(name)
 
         async def child():
-            try:
-                await election.resign()
-            finally:
-                await election.resign()
+            await election.resign()
 
         async with await election.campaign("me"), asyncio.TaskGroup() as children:
             children.create_task(child())
@@ -149,7 +206,7 @@ def test_child_task_does_not_wait_for_its_block(client, url, name):
     assert client.read(name).state == "free"
 
 
-def test_release_does_not_wait_for_a_generator_that_its_caller_resumes(client, name):
+def test_release_frees_the_lock_of_a_suspended_generator(client, name, short_wait):
     def dependency():
         with client.lock(name) as held:
             yield held
@@ -157,9 +214,8 @@ def test_release_does_not_wait_for_a_generator_that_its_caller_resumes(client, n
     generator = dependency()
     held = in_thread(next, generator).result(LONG)
     in_thread(held.release).result(LONG)
-    assert held.lost and client.verify(name, held.token)
+    assert held.lost and client.read(name).state == "free"
     next(generator, None)
-    assert client.read(name).state == "free"
 
 
 def test_release_of_the_outer_block_stops_the_inner_one(client, name):

@@ -46,7 +46,7 @@ export class Election {
 
   /**
    * The block form of `campaign`: leads while `work` runs, and ends as `withLock` does. After `resign`, the next candidate
-   * leads only when `work` has ended.
+   * leads when `work` has ended, or after 5 seconds.
    */
   async lead<T>(value: string, options: LockOptions, work: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
     if (typeof work !== "function") throw new TypeError("lead takes the value, the options and a function");
@@ -54,8 +54,8 @@ export class Election {
   }
 
   /**
-   * Aborts the lock's `signal`, and lets the next candidate lead. The work of `lead` keeps the lead until it ends, and a call
-   * from outside it waits for that. A campaign that waits fails with the code `campaign-withdrawn`.
+   * Aborts the lock's `signal`, and lets the next candidate lead. The work of `lead` keeps the lead until it ends, but for at
+   * most 5 seconds. A call from outside it waits for that. A campaign that waits fails with the code `campaign-withdrawn`.
    */
   async resign(): Promise<void> {
     const candidacy = this.#candidacy;

@@ -9,6 +9,9 @@ import { milliseconds } from "./options.js";
 import { claimPath } from "./sidecar.js";
 import { isAbortBy } from "./signals.js";
 
+/** How long a release waits for a block, whose work may itself wait for the caller. */
+const WORK_WAIT_MAX_MS = 5_000;
+
 /** A lock that you hold. `await using` it, or call `release`. */
 export class Lock {
   /** Identifies the holder. */
@@ -27,7 +30,11 @@ export class Lock {
   #loss: AbortController | undefined;
   /** The block whose work is running. */
   #block: Block | undefined;
-  #afterBlock: (() => void)[] | undefined;
+  /** Resolves when the block has ended, or the first release from elsewhere has waited long enough. */
+  #workWait: Promise<void> | undefined;
+  #endWorkWait: (() => void) | undefined;
+  /** Whether the listeners of `signal` are running. */
+  #isAborting = false;
 
   /** @internal */
   constructor(keeper: Keeper, claim: Claim) {
@@ -99,7 +106,7 @@ export class Lock {
    * repeat does nothing more.
    *
    * From a timer, a signal handler or an event handler, or from outside the lock's `withLock`, it first aborts `signal`.
-   * The work of `withLock` then keeps the lock until it ends, and a call from outside waits for that.
+   * The work of `withLock` then keeps the lock until it ends, but for at most 5 seconds. The call waits for that.
    */
   release(): Promise<void> {
     const isFromHolder = (this.#block?.enclosesCaller ?? true) && !isInCallback();
@@ -123,10 +130,27 @@ export class Lock {
       this.#claim.stop ??= stop;
       // Reentrant blocks inside this one are a part of its work.
       for (const report of listeners.slice(listeners.indexOf(this.#report))) report(stop);
-      if (this.#block?.enclosesCaller) return; // the work may wait for the caller, and its end releases
-      if (this.#block) await new Promise<void>((resolve) => (this.#afterBlock ??= []).push(resolve));
+      if (this.#block) {
+        const waited = this.#waitForWork();
+        if (this.#isAborting || (this.#block.enclosesCaller && !isInCallback())) {
+          // A wait would only delay the end of the work. That end also repeats a failed release, and reports a loss.
+          waited.then(() => this.#block && this.#releaseOnce()).catch(() => {});
+          return;
+        }
+        await waited;
+      }
     }
     await this.#releaseOnce();
+  }
+
+  #waitForWork(): Promise<void> {
+    return (this.#workWait ??= new Promise((resolve) => {
+      const timer = setTimeout(resolve, WORK_WAIT_MAX_MS);
+      this.#endWorkWait = () => {
+        clearTimeout(timer);
+        resolve();
+      };
+    }));
   }
 
   /**
@@ -153,7 +177,7 @@ export class Lock {
 
   async #endBlock(): Promise<void> {
     this.#block = undefined;
-    for (const resolve of this.#afterBlock ?? []) resolve();
+    this.#endWorkWait?.();
     if (!this.#claim.durable || this.#stop) await this.#releaseOnce();
     else if (!this.#claim.released) this.check();
   }
@@ -161,9 +185,11 @@ export class Lock {
   readonly #report = (lost: LockLost): void => {
     if (this.#reported) return;
     this.#reported = lost;
+    this.#isAborting = true;
     // In the block's context, so that a listener that releases does not wait for the work, which may wait for it.
     if (this.#block) this.#block.inContext(() => this.#loss?.abort(lost));
     else this.#loss?.abort(lost);
+    this.#isAborting = false;
   };
 
   #releaseOnce(): Promise<void> {

@@ -122,6 +122,29 @@ for (const durable of [false, true]) {
   });
 }
 
+check("work that waits for its release from elsewhere ends", async (name) => {
+  const ways = ["outside", "durable", "timer", "resign outside", "resign inside"];
+  const run = async (way: string) => {
+    const [lock, begun] = [`${name}/${way}`, gate<Lock>()];
+    const election = client.election(lock);
+    const end = (held: Lock) => (way.startsWith("resign") ? election.resign() : held.release());
+    const outside = begun.opened.then(end);
+    const next = gate<Lock>();
+    const seen = next.opened.then((held) => client.withLock(lock, { waitMs: Infinity }, () => held.signal.reason?.reason));
+    const work = async (held: Lock) => {
+      next.open(held);
+      await queued(lock);
+      if (way === "timer") await inTimer(() => end(held));
+      else if (way === "resign inside") await end(held);
+      else await Promise.all([begun.open(held), outside]);
+      if (way !== "resign inside") assert.equal(await client.verify(lock, held.token), false);
+      return seen;
+    };
+    return way.startsWith("resign") ? election.lead("me", {}, work) : client.withLock(lock, { durable: way === "durable" }, work);
+  };
+  assert.deepEqual(await Promise.all(ways.map(run)), ["released", "released", "released", "resigned", "resigned"]);
+});
+
 check("a release in a signal handler stops the work", async (name) => {
   const work = async (held: Lock) => {
     process.once("SIGUSR2", () => void held.release());

@@ -23,8 +23,8 @@ type blockStack struct {
 // work ends if the lock is lost. WithLock returns the error of work, or else that of Release; if work merely returns the
 // error of its context after a loss, it returns the loss.
 //
-// If another goroutine releases the lock, the context ends, and the lock stays held until work has returned. It is not an
-// error if work then returns the error of its context.
+// If another goroutine releases the lock, the context ends, and the lock stays held until work has returned, but for at
+// most 5 seconds. It is not an error if work then returns the error of its context.
 //
 // Nested calls on one goroutine share an owner. So if goroutines or processes wait for each other, one of them gets an error
 // with the code deadlock, which shows the cycle.

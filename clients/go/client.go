@@ -117,13 +117,7 @@ func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (
 // for the work of WithLock as Lock.Release does.
 func (c *Client) Release(claimID string) error {
 	keeper := c.keeper()
-	for _, lock := range keeper.stopClaim(claimID) {
-		if running := lock.workElsewhere(); running != nil {
-			if err := running.await(); err != nil {
-				return err
-			}
-		}
-	}
+	awaitWork(keeper.stopClaim(claimID)...)
 	return keeper.sidecar.release(claimPath(claimID), false)
 }
 

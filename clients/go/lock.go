@@ -64,13 +64,11 @@ func (l *Lock) Renew(ctx context.Context, ttl time.Duration) error {
 // call it again; if you do not, the lock ends with its lease. Otherwise a repeat returns the same.
 //
 // Release ends the Context before it frees the lock. If WithLock runs work under the lock on another goroutine, Release
-// also waits for that work to return. After 5 seconds it fails with CodeWaitTimeout, and WithLock releases the lock later.
+// also waits for that work to return, but for at most 5 seconds. Work that takes longer goes on without the lock.
 func (l *Lock) Release() error {
-	if running := l.workElsewhere(); running != nil {
+	if l.workElsewhere() != nil {
 		l.stop(ErrReleased)
-		if err := running.await(); err != nil {
-			return err
-		}
+		awaitWork(l)
 	}
 	l.release.Lock()
 	defer l.release.Unlock()

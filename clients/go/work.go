@@ -1,6 +1,7 @@
 package sidelock
 
 import (
+	"context"
 	"slices"
 	"time"
 )
@@ -16,14 +17,24 @@ type work struct {
 	isStopped bool // a release waits for the work; guarded by the keeper's mutex
 }
 
-func (w *work) await() error {
-	select {
-	case <-w.returned:
-		return nil
-	case <-time.After(workWaitMax):
-		detail := "the work under the lock has not returned within " + workWaitMax.String() + "; the lock is released when it does"
-		return &LockError{Code: CodeWaitTimeout, Detail: detail, Retryable: true}
+// awaitWork waits for the work that other goroutines run under the locks, for at most workWaitMax in all.
+func awaitWork(locks ...*Lock) {
+	limit, cancel := context.WithTimeout(context.Background(), workWaitMax)
+	defer cancel()
+	for _, lock := range locks {
+		if running := lock.workElsewhere(); running != nil && !lock.hasBeenReleased() {
+			select {
+			case <-running.returned:
+			case <-limit.Done():
+			}
+		}
 	}
+}
+
+func (l *Lock) hasBeenReleased() bool {
+	l.release.Lock()
+	defer l.release.Unlock()
+	return l.isReleased
 }
 
 func (l *Lock) beginWork(goroutine goroutineID) {

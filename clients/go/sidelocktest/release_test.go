@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	sidelock "sidelock.dev/go"
 	"sidelock.dev/go/sidelocktest"
@@ -40,7 +41,7 @@ func isFree(client *sidelock.Client, name string) bool {
 }
 
 // The work returns only after the release has, as work does that waits for the goroutine that releases.
-func TestAReleaseFromElsewhereLeavesTheLockToTheWork(t *testing.T) {
+func TestAReleaseFromElsewhereFreesTheLockOfWorkThatWaitsForIt(t *testing.T) {
 	client := sidelocktest.Start(t).Client
 	for _, durable := range []bool{false, true} {
 		for way, release := range map[string]func(*sidelock.Lock) error{
@@ -49,16 +50,28 @@ func TestAReleaseFromElsewhereLeavesTheLockToTheWork(t *testing.T) {
 		} {
 			name := fmt.Sprint(way, ", durable ", durable)
 			b := startBlock(client, sidelock.Request{Lock: name, Durable: durable, TTL: hour})
-			released := inBackground(func() error { return release(b.lock) })
+			next := inBackground(func() error {
+				request := sidelock.Request{Lock: name, Wait: hour}
+				return client.WithLock(background, request, func(context.Context, *sidelock.Lock) error {
+					if b.lock.Context().Err() == nil || b.lock.Check() == nil {
+						return errors.New("the work was not signalled")
+					}
+					return nil
+				})
+			})
+			released := inBackground(func() error {
+				began := time.Now()
+				if err := release(b.lock); err != nil || time.Since(began) >= 5*time.Second {
+					return err
+				}
+				return errors.New("it has not waited for the work")
+			})
 			t.Run(name, func(t *testing.T) {
-				if err := <-released; sidelock.CodeOf(err) != sidelock.CodeWaitTimeout {
-					t.Errorf("the release has not waited: %v", err)
+				if err := <-released; err != nil {
+					t.Fatalf("the release: %v", err)
 				}
-				if b.lock.Context().Err() == nil || b.lock.Check() == nil {
-					t.Error("the work was not signalled")
-				}
-				if must(client.TryLock(background, sidelock.Request{Lock: name})) != nil {
-					t.Fatal("other work begins beside this one")
+				if err := <-next; err != nil {
+					t.Errorf("the next holder: %v", err)
 				}
 				b.finish <- b.lock.Context().Err()
 				err, isLoss := <-b.result, way == "by id" && !durable

@@ -43,7 +43,7 @@ final class AsyncBlock<T> {
 
     private void signalOnCancel(Lock lock) {
         result.whenComplete((value, error) -> {
-            if (lock.isInBlock()) lock.releaseAsync();
+            if (lock.isInBlock()) lock.cancelBlock();
         });
     }
 

@@ -9,15 +9,15 @@ import java.util.concurrent.locks.ReentrantLock;
  * A lock that you hold, or several of one claim.
  * <p>
  * A release from elsewhere, such as a shutdown hook, first completes {@link #lost} with the reason {@code released}, and only
- * then frees the lock. In a block ({@link Client#withLock}, {@link Client#withLockAsync}), the lock is freed only after the work
- * has returned.
+ * then frees the lock. In a block ({@link Client#withLock}, {@link Client#withLockAsync}), the work gets up to 5 seconds to
+ * return before that.
  */
 public final class Lock implements AutoCloseable {
     /**
-     * How long a release waits for a block: the default grace period of a pod. Without a limit, work that calls
-     * {@code System.exit} would wait for its own shutdown hook forever, and work that joins a releasing thread for that thread.
+     * How long a release waits for a block. Without a limit, work that calls {@code System.exit}
+     * would wait for its own shutdown hook forever, and work that joins a releasing thread for that thread.
      */
-    private static final Duration BLOCK_WAIT_MAX = Duration.ofSeconds(30);
+    private static final Duration BLOCK_WAIT_MAX = Duration.ofSeconds(5);
 
     private final KeptClaim claim;
     /** The thread that took the lock; null if a future got it. */
@@ -96,8 +96,7 @@ public final class Lock implements AutoCloseable {
      * it again; if you do not, the lock ends with its lease. Otherwise a repeat does nothing.
      * <p>
      * On any thread but the one that took the lock, this first completes {@link #lost} and runs its callbacks. It then waits for
-     * the work of a block to return. After 30 s it throws with the code {@code work-still-running}, and the end of the block
-     * frees the lock.
+     * the work of a block to return, but for at most 5 seconds. Work that takes longer goes on without the lock.
      */
     public void release() {
         if (Thread.currentThread() == owner && signal == null && !isDetached) free();
@@ -107,15 +106,21 @@ public final class Lock implements AutoCloseable {
     /**
      * The owner's own release, on any thread and without blocking it: the work is over, so {@link #lost} does not complete.
      * <p>
-     * The work of a block is not over before it returns, and may itself wait for this future. So in a block, this completes
-     * {@link #lost} and then its result, and the end of the block frees the lock.
+     * The work of a block is not over before it returns. So in a block, this completes {@link #lost}, and frees the lock when the
+     * work has returned, or after 5 seconds. The result waits for that, unless the work's own thread or a loss callback calls.
      */
     public CompletableFuture<Void> releaseAsync() {
-        if (block != null) return CompletableFuture.runAsync(() -> {
+        if (block == null) return inBackground(this::free);
+        boolean canWait = !holdsUpWork();
+        return CompletableFuture.runAsync(() -> stopAndFree("released", BLOCK_WAIT_MAX, canWait), Threads.POOL);
+    }
+
+    /** Asks the work of a block to stop, and leaves the lock to it for however long that takes. */
+    void cancelBlock() {
+        Threads.POOL.execute(() -> {
             signal("released");
-            if (block == null) free();
-        }, Threads.POOL);
-        return inBackground(this::free);
+            if (block == null) freeUnobserved();
+        });
     }
 
     /** Sends a short request on a worker. The app's callbacks of the result run elsewhere. */
@@ -124,16 +129,42 @@ public final class Lock implements AutoCloseable {
     }
 
     /** A release from elsewhere. */
-    void stopAndFree(String reason, Duration patience) {
+    void stopAndFree(String reason, Duration patience) { stopAndFree(reason, patience, !holdsUpWork()); }
+
+    private void stopAndFree(String reason, Duration patience, boolean canWait) {
         signal(reason);
         var running = block;
-        if (running != null) {
-            if (Thread.currentThread() == worker || Thread.currentThread() == signaller) return;
-            claim.throwIfLost(); // the caller may be a loss callback, and the next callback the one that stops the work
-            if (!Threads.await(running, patience))
-                throw new LockException("work-still-running", "the work under the lock has not returned; its end frees the lock", true);
+        if (running != null && !isGivenUp) {
+            // After a loss, the caller may be a loss callback, and the next callback the one that stops the work.
+            if (!canWait || claim.isLost()) {
+                freeLater(running, patience);
+                if (canWait) claim.throwIfLost();
+                return;
+            }
+            if (!Threads.await(running, patience)) warnOfWork(patience);
         }
         free();
+    }
+
+    /** Whether a wait on this thread would only delay the end of the block. */
+    private boolean holdsUpWork() { return Thread.currentThread() == worker || Thread.currentThread() == signaller; }
+
+    private void freeLater(CompletableFuture<Void> running, Duration patience) {
+        var alarm = Threads.after(patience.toNanos(), () -> {
+            warnOfWork(patience);
+            freeUnobserved();
+        });
+        running.thenRun(() -> alarm.cancel(false));
+    }
+
+    private void freeUnobserved() {
+        try {
+            free();
+        } catch (LockException error) { /* the end of the block tries again, or the claim ends with its lease */ }
+    }
+
+    private void warnOfWork(Duration patience) {
+        if (!isGivenUp) Warning.WORK_OUTLASTS_RELEASE.log(this, "waited " + patience.toMillis() + " ms");
     }
 
     void resign() { stopAndFree("resigned", BLOCK_WAIT_MAX); }
@@ -152,7 +183,7 @@ public final class Lock implements AutoCloseable {
         signaller = null;
     }
 
-    /** From now until {@link #endBlock}, only the owner can free the lock. */
+    /** From now until {@link #endBlock}, a release from elsewhere waits for the work. */
     void beginBlock() {
         block = new CompletableFuture<>();
         worker = Thread.currentThread();
@@ -172,6 +203,7 @@ public final class Lock implements AutoCloseable {
         block = null; // before the signal is read, so that either this call or that of the signaller frees the lock
         try {
             if (!claim.isDurable || signal != null) free();
+            if (signal != null) claim.throwIfLost(); // also if the signaller has freed the lock
         } finally {
             ended.complete(null);
         }

@@ -7,6 +7,7 @@ enum Warning {
     FUTURE_NOT_LOCKED("withLock releases before its future is complete, because a thread of its work waits for the lock"),
     NOT_DURABLE("the sidecar has no durable claims, so an outage can end the lock while its work runs; upgrade the sidecar"),
     SHORT_LEASE("a policy or the sidecar allows a shorter lease or hold than requested, so the lock can end while its work runs"),
+    WORK_OUTLASTS_RELEASE("a release frees the lock while its work runs, because the work has not returned in time"),
     LOST("the lock was lost while its work runs");
 
     private static final System.Logger LOG = System.getLogger("dev.sidelock");

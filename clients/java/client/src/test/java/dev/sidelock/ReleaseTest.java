@@ -95,13 +95,40 @@ class ReleaseTest {
         });
     }
 
-    @Test void work_that_waits_for_the_releasing_thread_keeps_its_lock_and_goes_on() throws Exception {
+    @ParameterizedTest @ValueSource(booleans = {false, true})
+    void work_that_waits_for_the_releasing_thread_ends(boolean isDurable) throws Exception {
+        assertEquals("done", client.withLock(isDurable ? request.durable().ttl(Duration.ofHours(1)) : request, lock -> {
+            lock.lost().thenAccept(loss -> steps.add(loss.reason + " while " + stillHeld(lock)));
+            var next = successor();
+            Threads.POOL.submit(() -> lock.stopAndFree("released", Duration.ofMillis(1))).get();
+            next.get();
+            return "done";
+        }));
+        assertEquals(List.of("released while held", "the next one works"), steps);
+    }
+
+    @Test void a_call_that_cannot_wait_frees_the_lock_later() throws Exception {
         client.runWithLock(request, lock -> {
-            Runnable release = () -> lock.stopAndFree("released", Duration.ofMillis(1));
-            assertEquals("work-still-running", Threads.POOL.submit(() -> assertThrows(LockException.class, release::run)).get().code);
-            assertEquals("held", stillHeld(lock));
+            var next = successor();
+            lock.stopAndFree("released", Duration.ofMillis(1));
+            next.get();
         });
-        client.lock(request).release();
+    }
+
+    @Test void a_stage_loses_its_lock_to_a_release_but_not_to_a_cancel() throws Exception {
+        CompletableFuture<Lock> cancelled = new CompletableFuture<>(), released = new CompletableFuture<>();
+        var work = new CompletableFuture<String>();
+        var first = client.withLockAsync(request, lock -> { cancelled.complete(lock); return work; });
+        var second = client.withLockAsync(Request.of(name + "/other"), lock -> { released.complete(lock); return work; });
+        var signal = cancelled.get().lost();
+        first.cancel(false);
+        signal.get();
+        released.get().releaseAsync().get();
+        assertEquals("released", released.get().lost().getNow(null).reason);
+        client.lock(Request.of(name + "/other")).release();
+        assertEquals("held", stillHeld(cancelled.get()));
+        work.complete("done");
+        assertEquals("done", second.get());
     }
 
     @Test void a_block_keeps_its_lock_for_the_future_that_it_returns_also_against_its_own_thread() throws Exception {

@@ -94,8 +94,9 @@ pub(crate) async fn run<F: Future>(
     });
     let output = BLOCK.scope(block.clone(), while_held(&lock, work)).await;
     // The future of a re-entrant block has begun in this one, and was moved out of it.
-    if lock.hold.has_blocks() {
-        lock.hold.stop_blocks("released").await?;
+    if lock.hold.has_blocks() && !lock.hold.stop_blocks("released").await {
+        // Nobody has asked for a release, so the inner block keeps the lock until it drops it.
+        return lock.hold.loss().map_or(output, Err);
     }
     match is_durable && !lock.hold.is_stopped() {
         true => lock.hold.loss().map_or(Ok(()), Err)?,

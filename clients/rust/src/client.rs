@@ -97,7 +97,8 @@ impl Client {
     /// dropped, and the result is the loss. If nested blocks of several tasks wait for each other, one gets the error `deadlock`.
     ///
     /// If another task releases the lock, the future is polled once more, so that work which awaits [`Lock::lost`] can return.
-    /// Otherwise it is dropped, and the result is `claim-lost` with the reason `released`. Only then is the lock freed.
+    /// Otherwise it is dropped, and the result is `claim-lost` with the reason `released`. The lock is freed then,
+    /// or after 5 seconds if the block is not polled or blocks its thread.
     #[track_caller]
     pub fn with_lock<F: Future>(
         &self,
@@ -142,7 +143,9 @@ impl Client {
         holds.retain(|hold| !block::is_inside(hold));
         holds.iter().for_each(|hold| hold.stop("released"));
         for hold in holds {
-            hold.stop_blocks("released").await?;
+            if !hold.stop_blocks("released").await {
+                hold.leave(); // or the block would take this release for a loss
+            }
         }
         session.release_by_id(claim_id).await
     }

@@ -107,15 +107,12 @@ impl Hold {
         self.state.borrow().blocks > 0
     }
 
-    /// Signals the work, and waits until no block runs any.
-    pub(crate) async fn stop_blocks(&self, reason: &str) -> Result<(), LockError> {
+    /// Signals the work, and waits until no block runs any under the lock. False if [`BLOCK_WAIT_MAX`] has run out.
+    pub(crate) async fn stop_blocks(&self, reason: &str) -> bool {
         self.stop(reason);
         let mut changes = self.state.subscribe();
-        timeout(BLOCK_WAIT_MAX, changes.wait_for(|state| state.blocks == 0)).await.map(drop).map_err(|_| {
-            let detail =
-                format!("the block has not ended within {BLOCK_WAIT_MAX:?}; the lock is released when it does");
-            LockError::new("wait-timeout", detail, true)
-        })
+        let ended = changes.wait_for(|state| state.blocks == 0 || state.is_left);
+        timeout(BLOCK_WAIT_MAX, ended).await.map(drop).is_ok()
     }
 
     pub(crate) fn check(&self) -> Result<(), LockError> {

@@ -132,15 +132,15 @@ impl Lock {
     /// As [`Self::release`], but you can call it again if it fails.
     ///
     /// A call from another task than the one that took the lock first completes [`Self::lost`]. A call from outside the lock's
-    /// block also waits until the block has ended. After 5 seconds it fails with `wait-timeout`, and the block releases the
-    /// lock later.
+    /// block also waits until the block has ended, but for at most 5 seconds. Work that takes longer goes on without the
+    /// lock.
     pub async fn try_release(&self) -> Result<(), LockError> {
         let is_own = match self.hold.has_blocks() {
             true => block::is_inside(&self.hold),
             false => self.taken_by == TaskId::current(),
         };
         if !is_own {
-            self.hold.stop_blocks("released").await?;
+            self.hold.stop_blocks("released").await;
         }
         self.free().await
     }

@@ -3,7 +3,7 @@
 use std::future::{pending, Future};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sidelock_client::{Client, Lock, Request};
 use tokio::sync::oneshot;
@@ -36,19 +36,55 @@ async fn begin_block(client: &Client, request: Request) -> (Pin<Box<impl Future<
 }
 
 #[tokio::test]
-async fn the_lock_stays_until_the_work_of_its_block_is_dropped() {
+async fn a_release_frees_the_lock_of_a_block_that_is_not_polled() {
     let server = Server::start();
     let client = &server.client();
     let case = |durable: bool, by_id: bool| async move {
         let name = format!("durable {durable}, by id {by_id}");
         let (block, lock) = begin_block(client, Request::new(&name).ttl(HOUR).field("durable", durable)).await;
-        let release = if by_id { client.release(lock.claim_id()).await } else { lock.try_release().await };
-        assert!(client.try_lock(&name).await.unwrap().is_none(), "{name}: other work begins beside the block");
-        assert_eq!(release.unwrap_err().code, "wait-timeout", "{name}");
+        let release = async {
+            let began = Instant::now();
+            if by_id { client.release(lock.claim_id()).await } else { lock.try_release().await }.unwrap();
+            assert!(began.elapsed() >= Duration::from_secs(5), "{name}: the release has not waited");
+        };
+        let next = client.with_lock(Request::new(&name).wait(HOUR), |_| is_ready(lock.lost()));
+        assert!(tokio::join!(next, release).0.unwrap(), "{name}: the work was not signalled");
         assert_eq!(block.await, "released", "{name}");
         assert!(is_free(client, &name).await, "{name}");
     };
     tokio::join!(case(false, false), case(false, true), case(true, false), case(true, true));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn work_that_blocks_until_its_release_returns_does_not_fail() {
+    let server = Server::start();
+    let client = server.client();
+    for by_id in [false, true] {
+        let other = client.clone();
+        let block = client.with_lock("a", |lock| async move {
+            let (send, released) = std::sync::mpsc::channel();
+            tokio::spawn(async move {
+                let release = if by_id { other.release(lock.claim_id()).await } else { lock.try_release().await };
+                send.send((release, is_free(&other, "a").await)).unwrap();
+            });
+            released.recv().unwrap()
+        });
+        let (release, was_free) = block.await.unwrap();
+        release.unwrap();
+        assert!(was_free);
+    }
+}
+
+#[tokio::test]
+async fn an_outer_block_leaves_the_lock_to_an_inner_one_that_does_not_end() {
+    let server = Server::start();
+    let (client, request) = (&server.client(), Request::new("a").reentrant());
+    #[expect(clippy::async_yields_async, reason = "the inner block must leave the outer one")]
+    let outer = client.with_lock(request.clone(), |_| async { begin_block(client, request).await.0 });
+    let inner = outer.await.unwrap();
+    assert!(!is_free(client, "a").await);
+    assert_eq!(inner.await, "released");
+    client.lock(Request::new("a").wait(HOUR)).await.unwrap();
 }
 
 #[tokio::test]

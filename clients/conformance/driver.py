@@ -21,6 +21,11 @@ says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}
     campaign   as `begin`, with `value`; `resign` ends the term; `leader` answers {"ok": true, "value": "a"}
     observe    follows the leader; `observed` waits for the next one, and answers as `leader` does
     spawn      starts a child process that lives on: {"pid": 4711}
+    work       starts work under `lock` in a new thread or task, in a `form` (FORMS in `run`), and answers when it runs. The
+               work waits for the package's signal, and then takes `wind_down_ms` to end.
+    stop       starts a `release` or `resign` (`by`) outside the work; `stopped` waits for that call, and answers for it
+    progress   {"told": true, "safe": false, "ended": false}: whether the work has its signal, passes `check`, and has ended
+    worked     waits for the form: {"reason": "broken", "code": "claim-lost"}: the signal's reason, and the form's error if any
 """
 
 import json

@@ -18,6 +18,7 @@ from opentelemetry import trace
 ASYNC = sys.argv[1:] == ["async"]
 Client = sidelock.AsyncClient if ASYNC else sidelock.Client
 locks, begun, losses, gates, elections, observers, many = {}, {}, {}, {}, {}, {}, []
+works = {}
 
 
 class MainThread:
@@ -158,6 +159,86 @@ async def nest(step):
     return first.pop().result()
 
 
+class Work:
+    """Waits for its signal, and then takes a while to end."""
+
+    def __init__(self, step):
+        self.form, self.wind_down = step["form"], step["wind_down_ms"] / 1000
+        self.election = client(step).election(step["lock"])
+        self.request = client(step).lock(step["lock"], on_loss=self.on_loss)
+        self.running, self.signal, self.has_ended = concurrent.futures.Future(), concurrent.futures.Future(), False
+        self.task = asyncio.create_task(self.in_task()) if ASYNC else in_own_thread(self.in_thread)
+
+    def on_loss(self, lost):
+        self.signal.set_result(lost.reason)
+
+    def take(self):
+        if self.form in ("lead", "campaign"):
+            return self.election.campaign("value", on_loss=self.on_loss)
+        return self.request.acquire()
+
+    def in_thread(self):
+        def body(held):
+            self.running.set_result(held)
+            self.signal.result()
+            time.sleep(self.wind_down)
+            self.has_ended = True
+
+        if self.form == "decorator":
+            self.request(lambda: body(sidelock.current_lock()))()
+        elif self.form in ("block", "lead"):
+            with self.request if self.form == "block" else self.take() as held:
+                body(held)
+        else:
+            body(held := self.take())
+            held.release()
+
+    async def in_task(self):
+        async def body(held, signal):
+            self.running.set_result(held)
+            try:
+                await signal
+            finally:
+                await asyncio.sleep(self.wind_down)
+                self.has_ended = True
+
+        async def decorated():
+            await body(sidelock.current_lock(), asyncio.Future())
+
+        if self.form == "decorator":
+            await self.request(decorated)()
+        elif self.form in ("block", "lead"):
+            async with self.request if self.form == "block" else await self.take() as held:
+                await body(held, asyncio.Future())  # only a cancellation ends this
+        else:
+            await body(held := await self.take(), asyncio.wrap_future(self.signal))
+            await held.release()
+
+    def stop(self, by):
+        call = self.election.resign if by == "resign" else self.running.result().release
+        self.stopping = asyncio.create_task(call()) if ASYNC else in_own_thread(call)
+
+    def progress(self):
+        answer = {"told": self.signal.done(), "safe": False, "ended": self.has_ended}
+        with contextlib.suppress(sidelock.LockError):
+            self.running.result().check()
+            answer["safe"] = True
+        return answer
+
+    async def outcome(self):
+        code = None
+        try:
+            await self.task
+        except sidelock.LockError as error:
+            code = error.code
+        return {"reason": await asyncio.wrap_future(self.signal), "code": code}
+
+
+def in_own_thread(function):
+    """The pool of `to_thread` is too small for all work, and could give a release to the holder's thread."""
+    return asyncio.wrap_future(concurrent.futures.ThreadPoolExecutor(1).submit(function))
+
+
 def shown(holder):
     return {"ok": True, "token": holder and holder.token, "value": holder and holder.value}
 
@@ -177,6 +258,18 @@ async def play(step):
             return await nest(step)
         case "go-on":
             gates[name].release()
+        case "work":
+            work = works[name] = Work(step)
+            first, _ = await asyncio.wait([work.task, asyncio.wrap_future(work.running)], return_when=asyncio.FIRST_COMPLETED)
+            first.pop().result()
+        case "stop":
+            works[name].stop(step["by"])
+        case "stopped":
+            await works[name].stopping
+        case "progress":
+            return works[name].progress()
+        case "worked":
+            return await works[name].outcome()
         case "many":
             many.extend([await done(client(step).lock(f"{step['lock']}/{n}").acquire) for n in range(step["count"])])
         case "release-many":

@@ -1,6 +1,7 @@
 //! Drives the client by steps: a line of JSON in, a line out.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,7 @@ struct Driver {
     many: HashMap<String, Vec<Lock>>,
     elections: HashMap<String, Arc<Election>>,
     observers: HashMap<String, Observer>,
+    works: HashMap<String, Work>,
 }
 
 struct Nest {
@@ -56,6 +58,72 @@ async fn nest(
         child
     });
     outer.await?.await.expect("no panic")
+}
+
+/// Waits for its signal, and then takes a while to end.
+struct Work {
+    election: Arc<Election>,
+    lock: Arc<Lock>,
+    has_ended: Arc<AtomicBool>,
+    form: JoinHandle<Result<(), LockError>>,
+    stopping: Option<JoinHandle<Result<(), LockError>>>,
+}
+
+/// Work also ends when its block drops it.
+struct EndOnDrop(Arc<AtomicBool>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+}
+
+impl Work {
+    async fn start(client: Client, step: Value) -> Result<Self, LockError> {
+        let election = Arc::new(client.election(step["lock"].as_str().unwrap_or_default()));
+        let (has_ended, (running, lock)) = (Arc::new(AtomicBool::new(false)), oneshot::channel());
+        let (end, candidate) = (EndOnDrop(has_ended.clone()), election.clone());
+        let wind_down = Duration::from_millis(step["wind_down_ms"].as_u64().unwrap_or_default());
+        let body = move |lock: Arc<Lock>| async move {
+            let _end = end;
+            running.send(lock.clone()).expect("the driver waits");
+            lock.lost().await;
+            tokio::time::sleep(wind_down).await;
+        };
+        let form = tokio::spawn(async move {
+            let lock = Arc::new(match step["form"].as_str() {
+                Some("block") => return client.with_lock(request(&step), body).await,
+                Some("campaign") => candidate.campaign("value").await?,
+                _ => client.lock(request(&step)).await?,
+            });
+            body(lock.clone()).await;
+            lock.try_release().await
+        });
+        let Ok(lock) = lock.await else { return Err(form.await.expect("no panic").expect_err("no work has run")) };
+        Ok(Self { election, lock, has_ended, form, stopping: None })
+    }
+
+    async fn play(&mut self, step: &Value) -> Result<Value, LockError> {
+        let (election, lock) = (self.election.clone(), self.lock.clone());
+        match step["do"].as_str() {
+            Some("stop") if step["by"] == "resign" => {
+                self.stopping = Some(tokio::spawn(async move { election.resign().await }));
+            }
+            Some("stop") => self.stopping = Some(tokio::spawn(async move { lock.try_release().await })),
+            Some("stopped") => self.stopping.take().expect("stopped before").await.expect("no panic")?,
+            Some("progress") => {
+                let ended = self.has_ended.load(Ordering::SeqCst);
+                let safe = lock.check().is_ok();
+                let told = tokio::time::timeout(Duration::ZERO, lock.lost()).await.is_ok();
+                return Ok(json!({"told": told, "safe": safe, "ended": ended}));
+            }
+            _ => {
+                let code = (&mut self.form).await.expect("no panic").err().map(|error| error.code);
+                return Ok(json!({"reason": lock.lost().await.reason, "code": code}));
+            }
+        }
+        Ok(json!({"ok": true}))
+    }
 }
 
 fn request(step: &Value) -> Request {
@@ -135,6 +203,10 @@ impl Driver {
                 return Ok(json!({"ok": true, "token": token}));
             }
             Some("go-on") => self.nests[name].go_on.add_permits(1),
+            Some("work") => drop(self.works.insert(name.to_owned(), Work::start(client, step.clone()).await?)),
+            Some("stop" | "stopped" | "progress" | "worked") => {
+                return self.works.get_mut(name).expect("working").play(step).await;
+            }
             Some("many") => {
                 for number in 0..step["count"].as_u64().unwrap_or_default() {
                     let held = client.lock(format!("{}/{number}", text("lock"))).await?;

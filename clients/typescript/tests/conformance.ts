@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { spawn } from "node:child_process";
 import { EventEmitter, once } from "node:events";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { type Context, context, ROOT_CONTEXT, trace } from "@opentelemetry/api";
 import { Client, Election, type Holder, Lock, LockError, LockLost } from "sidelock";
 
@@ -27,6 +28,9 @@ interface Step {
   count: number;
   fencing_token: number;
   value: string;
+  form: "block" | "lead" | "lock" | "campaign";
+  wind_down_ms: number;
+  by: "release" | "resign";
 }
 
 const locks = new Map<string, Lock>();
@@ -35,6 +39,8 @@ const losses = new Map<string, Promise<unknown>>();
 const cancels = new Map<string, AbortController>();
 const elections = new Map<string, Election>();
 const observers = new Map<string, AsyncGenerator<Holder | null, void>>();
+const endedWork = new Set<string>();
+const stops = new Map<string, Promise<void>>();
 const many: Lock[] = [];
 const goOn = new EventEmitter();
 
@@ -75,6 +81,38 @@ async function nest(step: Step, entered: (answer: unknown) => void): Promise<unk
   return inner;
 }
 
+/** Waits for its signal, and then takes a while to end. */
+async function work(step: Step, running: (answer: unknown) => void): Promise<void> {
+  const election = client(step).election(step.lock);
+  elections.set(step.as, election);
+  const body = async (lock: Lock) => {
+    running(hold(step, lock));
+    await once(lock.signal, "abort");
+    await sleep(step.wind_down_ms);
+    endedWork.add(step.as);
+  };
+  if (step.form === "block") return client(step).withLock(step.lock, {}, body);
+  if (step.form === "lead") return election.lead("value", {}, body);
+  const lock = await (step.form === "lock" ? client(step).lock(step.lock) : election.campaign("value"));
+  await body(lock);
+  await lock.release();
+}
+
+/** Calls from a timer, because any async function counts as the holder of a plain lock. */
+function stop(step: Step): Promise<void> {
+  const call = () => (step.by === "resign" ? elections.get(step.as)!.resign() : locks.get(step.as)!.release());
+  return new Promise((resolve) => setTimeout(() => resolve(call())));
+}
+
+function isSafe(lock: Lock): boolean {
+  try {
+    lock.check();
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 function hold(step: Step, lock: Lock): unknown {
   locks.set(step.as, lock);
   const loss = new Promise((tell) => {
@@ -108,6 +146,24 @@ async function play(step: Step): Promise<unknown> {
     case "go-on":
       goOn.emit(step.as);
       break;
+    case "work":
+      return new Promise((running, failed) => {
+        begin(step, work(step, running));
+        begun.get(step.as)!.catch(failed);
+      });
+    case "stop":
+      stops.set(step.as, stop(step));
+      stops.get(step.as)!.catch(() => {}); // `stopped` reports it
+      break;
+    case "stopped":
+      await stops.get(step.as);
+      break;
+    case "progress":
+      return { told: locks.get(step.as)!.signal.aborted, safe: isSafe(locks.get(step.as)!), ended: endedWork.has(step.as) };
+    case "worked": {
+      const code = await begun.get(step.as)!.then(() => null, (error: LockError) => error.code);
+      return { reason: (locks.get(step.as)!.signal.reason as LockLost).reason, code };
+    }
     case "many":
       while (many.length < step.count) many.push(await client(step).lock(`${step.lock}/${many.length}`));
       break;

@@ -33,6 +33,9 @@ type step struct {
 	Traceparent, Inner, Value    string
 	Count                        int
 	FencingToken                 int64 `json:"fencing_token"`
+
+	Form, By   string
+	WindDownMs int64 `json:"wind_down_ms"`
 }
 
 type answer = map[string]any
@@ -118,6 +121,10 @@ func play(s step) (answer, error) {
 		return nest(s)
 	case "go-on":
 		paused[s.As] <- struct{}{}
+	case "work":
+		return startWork(s)
+	case "stop", "stopped", "progress", "worked":
+		return works[s.As].play(s)
 	case "many":
 		for number := range s.Count {
 			request := s.request()

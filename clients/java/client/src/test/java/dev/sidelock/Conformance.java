@@ -26,6 +26,7 @@ final class Conformance {
     private static final Map<String, Election> ELECTIONS = new HashMap<>();
     private static final Map<String, BlockingQueue<Optional<Holder>>> OBSERVED = new HashMap<>();
     private static final Map<String, CompletableFuture<Map<String, Object>>> LOSSES = new HashMap<>();
+    private static final Map<String, Work> WORKS = new HashMap<>();
 
     /** A call on a thread of its own. */
     private record Task(Thread thread, CompletableFuture<Lock> result) {
@@ -41,6 +42,74 @@ final class Conformance {
             thread.setDaemon(true);
             thread.start();
             return new Task(thread, result);
+        }
+    }
+
+    /** Waits for its signal, and then takes a while to end. */
+    private static final class Work {
+        private final Map<String, Object> step;
+        private final Election election;
+        private final CompletableFuture<Lock> running = new CompletableFuture<>();
+        private volatile boolean hasEnded;
+        private Task form, stopping;
+
+        Work(Map<String, Object> step) {
+            this.step = step;
+            election = client(step).election((String) step.get("lock"));
+        }
+
+        void start() {
+            form = Task.start(this::runInForm);
+            running.applyToEither(form.result(), lock -> lock).join();
+        }
+
+        private Lock runInForm() throws InterruptedException {
+            if (step.get("form").equals("block")) return client(step).withLock(request(step), this::body);
+            if (step.get("form").equals("future"))
+                return client(step).withLockAsync(request(step), lock -> Task.start(() -> body(lock)).result()).join();
+            try (var lock = step.get("form").equals("lock") ? client(step).lock(request(step)) : election.campaign("value")) {
+                return body(lock);
+            }
+        }
+
+        private Lock body(Lock lock) throws InterruptedException {
+            var signal = lock.lost();
+            running.complete(lock);
+            signal.join();
+            Thread.sleep((Long) step.get("wind_down_ms"));
+            hasEnded = true;
+            return lock;
+        }
+
+        void stop(Object by) {
+            stopping = Task.start(() -> {
+                if (by.equals("resign")) election.resign();
+                else running.join().release();
+                return null;
+            });
+        }
+
+        Map<String, Object> progress() {
+            return Map.of("told", running.join().lost().isDone(), "safe", isSafe(), "ended", hasEnded);
+        }
+
+        private boolean isSafe() {
+            try {
+                running.join().check();
+                return true;
+            } catch (LockException lost) {
+                return false;
+            }
+        }
+
+        Map<String, Object> outcome() {
+            var answer = new HashMap<String, Object>(Map.of("reason", running.join().lost().join().reason));
+            try {
+                form.result().join();
+            } catch (CompletionException error) {
+                answer.put("code", ((LockException) error.getCause()).code);
+            }
+            return answer;
         }
     }
 
@@ -144,6 +213,11 @@ final class Conformance {
             }
             case "nest" -> { return nest(name, step); }
             case "go-on" -> PAUSED.get(name).release();
+            case "work" -> WORKS.computeIfAbsent(name, it -> new Work(step)).start();
+            case "stop" -> WORKS.get(name).stop(step.get("by"));
+            case "stopped" -> WORKS.get(name).stopping.result().join();
+            case "progress" -> { return WORKS.get(name).progress(); }
+            case "worked" -> { return WORKS.get(name).outcome(); }
             case "many" -> {
                 MANY.put(name, new ArrayList<>());
                 for (int number = 0; number < (Long) step.get("count"); number++)

@@ -13,6 +13,8 @@ from pages import ROOT
 CLIENTS = f"{ROOT}/clients"
 # A program lives for a second: compile quickly, not well.
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+# The guide says to run TypeScript with tsx, which compiles some programs differently than tsc does.
+USES_TSX = True
 
 
 class Broken(Exception):
@@ -78,13 +80,16 @@ def typescript(programs, out):
     for program in programs:
         _write(f"{out}/{program.name}.ts", program.text)
     _call(["node_modules/.bin/tsc"], out)
-    return {program: ["node", f"{out}/dist/{program.name}.js"] for program in programs}
+    if not USES_TSX:
+        return {program: ["node", f"{out}/dist/{program.name}.js"] for program in programs}
+    tsx = ["node", "--import", f"{modules('guide')}/tsx/dist/loader.mjs"]
+    return {program: [*tsx, _write(f"{out}/{program.name}.mts", program.text)] for program in programs}
 
 
-def modules():
-    """Where `scripts/setup clients` puts the compiler of TypeScript."""
+def modules(folder="clients"):
+    """Where `scripts/setup clients` puts the compiler of TypeScript, and in `guide` tsx."""
     cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    return (os.environ.get("SIDELOCK_CACHE") or f"{cache}/sidelock") + "/clients/node_modules"
+    return (os.environ.get("SIDELOCK_CACHE") or f"{cache}/sidelock") + f"/{folder}/node_modules"
 
 
 BUILDERS = {"curl": shell, "run": shell, "python": python, "go": go, "java": java, "typescript": typescript}

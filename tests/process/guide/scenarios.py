@@ -63,8 +63,14 @@ def leader_election(stage):
     second.kill()
     tokens.append(int(first.line(r"^leading with token (\d+)$", HAND_OVER_MAX)[1]))
     watch.line(f"^leader: {ada}$", HAND_OVER_MAX)
+    for _ in range(2):  # tsx carries the error of an `await using` into the next round of a loop
+        stage.sidecar.take_away(lock)
+        first.line("^stopped: .*broken")
+        tokens.append(int(first.line(r"^leading with token (\d+)$")[1]))
     same("the lock's holder", [(it["value"], it["token"]) for it in stage.sidecar.lock(lock)["holders"]], [(ada, tokens[-1])])
 
+    (watch,) = stage.start(1, "watch")  # the first one may have seen nobody between the terms
+    watch.line(f"^leader: {ada}$")
     first.kill(signal.SIGTERM)
     watch.line("^leader: nobody$", HAND_OVER_MAX)
     same("tokens that grow", tokens, sorted(set(tokens)))

@@ -25,14 +25,17 @@ def call(folder, *command, **variables):
 
 
 def python(sources, environment, folder):
-    return {name: f"{environment}/bin/python -B {path}" for name, path in write(sources, environment / folder, "{}.py").items()}
+    (libraries,) = CACHE.glob("venv-client-tests/lib/*/site-packages")  # the driver of 60998d2 imports OpenTelemetry
+    command = f"env PYTHONPATH={libraries} {environment}/bin/python -B"
+    return {name: f"{command} {path}" for name, path in write(sources, environment / folder, "{}.py").items()}
 
 
 def go(sources, environment, folder):
-    write(sources, environment / folder, "{}/main.go")
+    programs = [name for name in sources if "/" not in name]
+    write({f"{name}/main.go" if name in programs else name: text for name, text in sources.items()}, environment / folder, "{}")
     variables = {"GOMODCACHE": CACHE / "go", "GOFLAGS": "-modcacherw", "GODEBUG": "goindex=0"}  # as in scripts/packages-go
     call(environment / folder, "go", "build", "-o", "bin/", "./...", **variables)
-    return {name: f"{environment}/{folder}/bin/{name}" for name in sources}
+    return {name: f"{environment}/{folder}/bin/{name}" for name in programs}
 
 
 def java(sources, environment, folder):

@@ -39,13 +39,20 @@ class Release:
         for pattern in self.sources[language]:
             paths = sorted(folder.glob(pattern))
             assert paths, f"nothing matches {folder / pattern}"
-            found |= {(path.parent.name if path.stem == "main" else path.stem.lower()): path.read_text() for path in paths}
+            found |= {name_of(path): path.read_text() for path in paths}
         return found
+
+
+def name_of(path):
+    """A program in Go is a folder. Its files other than main.go have names such as `conformance/blocks.go`."""
+    if path.suffix != ".go":
+        return path.stem.lower()
+    return path.parent.name if path.stem == "main" else f"{path.parent.name}/{path.name}"
 
 
 SOURCES_SINCE_DA611DC = {
     "python": ["tests/conformance.py", "examples/leader.py", "examples/pool.py"],
-    "go": ["internal/conformance/main.go", "examples/*/main.go"],
+    "go": ["internal/conformance/*.go", "examples/*/main.go"],
     "java": ["client/src/test/java/dev/sidelock/Conformance.java", "examples/*.java"],
     "typescript": ["tests/conformance.ts", "examples/*.ts"],
     "rust": ["examples/*.rs"],

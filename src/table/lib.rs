@@ -4,6 +4,7 @@
 //! This package has no clock, no I/O, no randomness and no hash maps, so equal logs give equal tables on every node.
 
 pub mod apply;
+mod checksum;
 pub mod claim;
 pub mod collections;
 pub mod command;

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crc::{CRC_32_ISO_HDLC, Crc, Table as CrcTable};
-
+use crate::checksum::checksum;
 use crate::claim::{ClaimSummary, EndCause, LockRequest};
 use crate::id::{ClaimId, Revision};
 use crate::reply::Refusal;
@@ -12,14 +11,8 @@ use crate::reply::Refusal;
 /// How many ended ids are kept, some 50 MB. The oldest is forgotten first.
 pub const ENDED_IDS_MAX: usize = 131_072;
 
-static CHECKSUM: Crc<u32, CrcTable<16>> = Crc::<u32, CrcTable<16>>::new(&CRC_32_ISO_HDLC);
-
 /// Hash buckets, with about eight ids each at the limit. A single tree would cost a cache miss on each of its levels.
 const BUCKETS: usize = 16_384;
-
-pub(crate) fn checksum(text: &str) -> u32 {
-    CHECKSUM.checksum(text.as_bytes())
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndedId {

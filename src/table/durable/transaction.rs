@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ended_ids::checksum;
 use super::key_view::{KeyHolder, KeyView, KeysReply};
 use super::lease::LeaseState;
+use crate::checksum::checksum;
 use crate::claim::{EndCause, LockRequest, Mode};
 use crate::collections::holders::Holder;
 use crate::command::{Change, Compare, LeaseRenewal, Take, Transaction};

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::durable::ended_ids::checksum;
+use crate::checksum::checksum;
 use crate::id::{LockName, Revision};
 use crate::views::verify_token::FREE_LOCKS_MAX;
 

@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use crate::checksum::checksum;
 use crate::id::{LockName, Revision};
-use crate::views::verify_token::FREE_LOCKS_MAX;
 
-/// How many values a slot keeps: as many as a table without moves.
-pub const SLOT_VALUES_MAX: usize = FREE_LOCKS_MAX;
+/// How many values a slot keeps: as many as a table without moves ([`crate::views::verify_token::FREE_LOCKS_MAX`]).
+pub const SLOT_VALUES_MAX: usize = 10_000;
 /// How many values all slots of a cluster keep together, in 1 MiB. The slot that got its values first loses them first.
 pub const MOVED_VALUES_MAX: usize = 131_072;
 

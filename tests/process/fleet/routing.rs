@@ -317,14 +317,19 @@ async fn unused_lifts_the_minimum_hold_at_another_cluster() {
 
 /// Sends a Redis command, and returns the first line of the reply.
 async fn redis_call(address: &str, words: &[&str]) -> String {
-    let mut connection = BufReader::new(TcpStream::connect(address).await.unwrap());
+    let mut connection = BufReader::new(TcpStream::connect(address).await.expect("connects"));
     let parts = words
         .iter()
         .map(|word| format!("${}\r\n{word}\r\n", word.len()));
     let command = format!("*{}\r\n{}", words.len(), parts.collect::<Vec<_>>().concat());
-    connection.write_all(command.as_bytes()).await.unwrap();
+    connection
+        .write_all(command.as_bytes())
+        .await
+        .expect("is sent");
     let mut reply = String::new();
-    in_time(connection.read_line(&mut reply)).await.unwrap();
+    in_time(connection.read_line(&mut reply))
+        .await
+        .expect("a reply");
     reply.trim_end().to_owned()
 }
 

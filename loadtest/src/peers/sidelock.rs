@@ -133,7 +133,15 @@ impl Cluster {
                 .await
                 .is_ok_and(|mode| mode["sessions"][0]["safe_for_ms"].as_u64().unwrap_or(0) > 0)
         })
-        .await?;
+        .await
+        .map_err(|error| {
+            // The folder is removed with the cluster.
+            let log = std::fs::read_to_string(self.folder.path().join(format!("{name}.log")));
+            let log = log.unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            let end = lines[lines.len().saturating_sub(5)..].join(" ");
+            anyhow::anyhow!("{error}; its log ends with: {end}")
+        })?;
         Ok(Pod {
             process,
             url,

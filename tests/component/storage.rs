@@ -19,6 +19,7 @@ use sidelock::core::storage::log_store::LogStore;
 use sidelock::core::storage::rocksdb_engine::RocksDbEngine;
 use sidelock::core::storage::snapshot_file::Snapshot;
 use sidelock::core::storage::state_machine::StateMachine;
+use sidelock::platform::clock::BootClock;
 use sidelock::platform::storage_engine::{
     BackgroundJob, Engine, KeyReader, Keyspace, ScanVisitor, SnapshotJob, SyncCallback, Syncer,
     WriteBatch,
@@ -388,7 +389,8 @@ async fn a_vote_and_an_entry_wait_until_they_are_durable() {
     let dir = temporary();
     let engine = Arc::new(RocksDbEngine::open(&dir.path().join("db")).expect("opens"));
     let syncer = Arc::new(ManualSyncer::default());
-    let storage = Storage::open_with_syncer(dir.path(), engine, syncer.clone());
+    let storage =
+        Storage::open_with_syncer(dir.path(), engine, syncer.clone(), Arc::new(BootClock));
     let mut node = opened(storage.expect("opens")).expect("opens");
     let mut log = node.log.clone();
     let given = vote(3);

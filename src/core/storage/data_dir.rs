@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use super::disk_delay::DiskDelay;
 use super::disk_identity::{self, DiskIdentity};
 use super::error::StorageError;
 use super::fsync::{DurableWriter, MetricsSlot, SyncThread};
@@ -19,6 +20,7 @@ use super::snapshot_file::{IncomingSnapshot, SnapshotDir};
 use super::state_machine::{self, AppliedTable, InitialState, StateMachine};
 use super::stored_messages::{put_message, read_message};
 use crate::raft_types::Membership;
+use sidelock_platform::clock::{BootClock, SharedClock};
 use sidelock_platform::storage_engine::{Engine, Keyspace, SnapshotJob, Syncer, WriteBatch};
 use sidelock_telemetry::core_metrics::CoreMetrics;
 use sidelock_wire::disk::VoterSettings;
@@ -60,10 +62,10 @@ impl Storage {
         let metrics = MetricsSlot::default();
         let syncer = SyncThread::start(Arc::clone(&engine), Arc::clone(&metrics));
         let syncer = syncer.map_err(|source| StorageError::io(dir, source))?;
-        Self::open_with_parts(dir, engine, Arc::new(syncer), metrics)
+        Self::open_with_parts(dir, engine, Arc::new(syncer), Arc::new(BootClock), metrics)
     }
 
-    /// Like [`Storage::open_with_engine`], with a syncer too: simulations run without any thread.
+    /// Like [`Storage::open_with_engine`], with a syncer and a clock too: simulations run without any thread.
     ///
     /// # Errors
     /// See [`Storage::open`].
@@ -71,14 +73,16 @@ impl Storage {
         dir: &Path,
         engine: Arc<dyn Engine>,
         syncer: Arc<dyn Syncer>,
+        clock: SharedClock,
     ) -> Result<Self, StorageError> {
-        Self::open_with_parts(dir, engine, syncer, MetricsSlot::default())
+        Self::open_with_parts(dir, engine, syncer, clock, MetricsSlot::default())
     }
 
     fn open_with_parts(
         dir: &Path,
         engine: Arc<dyn Engine>,
         syncer: Arc<dyn Syncer>,
+        clock: SharedClock,
         metrics: MetricsSlot,
     ) -> Result<Self, StorageError> {
         let identity = disk_identity::load_or_create(&*engine, dir)?;
@@ -86,7 +90,7 @@ impl Storage {
         Ok(Self {
             disk: Arc::new(OpenDisk {
                 dir: dir.to_owned(),
-                writer: DurableWriter::new(engine, syncer),
+                writer: DurableWriter::new(engine, syncer, clock),
                 metrics,
             }),
             identity: Arc::new(watch::Sender::new(identity)),
@@ -97,6 +101,22 @@ impl Storage {
     /// Reports fsyncs and snapshots to these metrics. Only the first call counts.
     pub fn set_metrics(&self, metrics: Arc<CoreMetrics>) {
         self.disk.metrics.get_or_init(|| metrics);
+    }
+
+    /// How slow the disk is. Cheap, and never waits for the disk.
+    pub fn disk_delay(&self) -> DiskDelay {
+        self.disk.writer.delay()
+    }
+
+    /// Starts a tiny write and a sync, which add one sample to [`DiskDelay::recent`]. Does nothing while the disk has work.
+    pub fn probe_disk(&self) {
+        let writer = &self.disk.writer;
+        let mut batch = WriteBatch::default();
+        batch.delete(Keyspace::Meta, keys::probe());
+        // The writer records a failure.
+        if writer.delay().pending.is_zero() && writer.write(&batch).is_ok() {
+            writer.on_durable(drop);
+        }
     }
 
     /// Whether the directory once had the first format.

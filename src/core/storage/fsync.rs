@@ -3,12 +3,13 @@
 
 use std::io;
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 
 use tokio::sync::{oneshot, watch};
 
-use sidelock_platform::clock::{BootClock, Clock};
+use super::disk_delay::{DelayMeter, DiskDelay};
+use sidelock_platform::clock::{BootClock, Clock, SharedClock};
 use sidelock_platform::storage_engine::{Engine, SyncCallback, Syncer, WriteBatch};
 use sidelock_telemetry::core_metrics::CoreMetrics;
 
@@ -23,16 +24,24 @@ pub(crate) struct DurableWriter {
     engine: Arc<dyn Engine>,
     syncer: Arc<dyn Syncer>,
     failure: Arc<FirstFailure>,
+    clock: SharedClock,
+    meter: Arc<Mutex<DelayMeter>>,
 }
 
 impl DurableWriter {
     /// `syncer` makes the writes of `engine` durable.
-    pub fn new(engine: Arc<dyn Engine>, syncer: Arc<dyn Syncer>) -> Self {
+    pub fn new(engine: Arc<dyn Engine>, syncer: Arc<dyn Syncer>, clock: SharedClock) -> Self {
         Self {
             engine,
             syncer,
             failure: Arc::new(FirstFailure(watch::Sender::new(None))),
+            clock,
+            meter: Arc::default(),
         }
+    }
+
+    pub fn delay(&self) -> DiskDelay {
+        lock(&self.meter).delay(self.clock.now())
     }
 
     pub fn engine(&self) -> &dyn Engine {
@@ -65,7 +74,10 @@ impl DurableWriter {
     /// Calls `waiter` like [`Syncer::when_durable`]. After a failed write, every waiter gets an error.
     pub fn on_durable(&self, waiter: impl FnOnce(io::Result<()>) + Send + 'static) {
         let failure = Arc::clone(&self.failure);
+        let (meter, clock) = (Arc::clone(&self.meter), Arc::clone(&self.clock));
+        lock(&meter).on_submitted(clock.now());
         self.syncer.when_durable(Box::new(move |synced| {
+            lock(&meter).on_synced(clock.now());
             let synced = synced.map_err(|error| failure.record("fsync", &error));
             waiter(synced.and_then(|()| failure.check()));
         }));
@@ -80,6 +92,10 @@ impl DurableWriter {
         });
         receiver.await.map_err(io::Error::other)?
     }
+}
+
+fn lock(meter: &Mutex<DelayMeter>) -> MutexGuard<'_, DelayMeter> {
+    meter.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The thread that calls fsync.

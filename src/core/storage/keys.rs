@@ -9,6 +9,7 @@
 //! | meta | 0xffffffff, 1 | Identity | permanent, overwritten |
 //! | meta | 0xffffffff, 2 | MigrationMark | permanent, overwritten |
 //! | meta | 0xffffffff, 3 | VoterSettings | permanent, overwritten |
+//! | meta | 0xffffffff, 4 | none | only deleted, to probe the disk |
 //! | state | 0, 0 | Applied | permanent, overwritten by each write of state |
 //! | state | 0, 1 | Counters | as in the lock table |
 //! | state | 0, 2, session | Session | as in the lock table |
@@ -79,6 +80,11 @@ pub(super) fn migration() -> Vec<u8> {
 /// The last known settings of the voters.
 pub(super) fn voter_settings() -> Vec<u8> {
     [&NODE_PREFIX.to_be_bytes()[..], &[3]].concat()
+}
+
+/// A key without a value. A probe of the disk deletes it.
+pub(super) fn probe() -> Vec<u8> {
+    [&NODE_PREFIX.to_be_bytes()[..], &[4]].concat()
 }
 
 /// A log entry.

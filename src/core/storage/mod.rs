@@ -1,6 +1,7 @@
 //! The disk of a node: Raft log, lock table and snapshots.
 
 pub mod data_dir;
+pub mod disk_delay;
 pub mod disk_identity;
 mod entry_cache;
 pub mod error;

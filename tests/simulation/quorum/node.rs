@@ -190,6 +190,7 @@ impl Node {
             self.dir.path(),
             Arc::new(self.disk.clone()),
             Arc::new(self.disk.clone()),
+            self.clock.clone(),
         );
         let storage = storage.expect("synced data can be read");
         runtime.spawn(run_process(ProcessParts {

@@ -369,7 +369,11 @@ impl Executor {
         let reply = timeout(ANSWER_TIMEOUT, send).await;
         reply.unwrap_or_else(|_elapsed| {
             let retry_after = RETRY_INTERVAL;
-            let error = Unavailable::NoQuorum { retry_after };
+            let error = match self.sidecar.mode_view().outage {
+                Some(cause) => Unavailable::Outage { cause, retry_after },
+                // The cluster answers other requests.
+                None => Unavailable::Overloaded { retry_after },
+            };
             Err(match is_read {
                 true => error.into(),
                 false => error.with_unknown_outcome(None).into(),

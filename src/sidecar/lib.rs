@@ -9,6 +9,7 @@ pub mod fleet;
 pub mod ids;
 pub mod lock_manager;
 pub mod name_prefix;
+pub mod outage;
 pub mod policies;
 mod problem;
 pub mod reads;

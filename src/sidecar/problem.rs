@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::service::{ClaimError, ClaimView, LockContention, Unavailable};
+use crate::service::{ClaimError, ClaimView, LockContention, Outage, Unavailable};
 use sidelock_config::duration::HumanDuration;
 use sidelock_table::claim::{ClaimSummary, WaitEdge};
 use sidelock_table::id::{ClaimId, LockName};
@@ -187,21 +187,9 @@ impl From<Unavailable> for Problem {
             Unavailable::OutcomeUnknown { cause, claim_id } => {
                 return unknown_outcome_problem(*cause, claim_id.as_ref());
             }
-            Unavailable::NoQuorum { retry_after } => (
-                ProblemCode::NoQuorum,
-                "the cluster has no quorum, so nothing was changed; try again later".into(),
-                Some(retry_after),
-            ),
-            Unavailable::CoreUnreachable { retry_after } => (
-                ProblemCode::CoreUnreachable,
-                "no node of the cluster answers, so nothing was changed; try again later".into(),
-                Some(retry_after),
-            ),
-            Unavailable::CredentialsRefused { why, retry_after } => (
-                ProblemCode::CredentialsRefused,
-                why.to_string().into(),
-                Some(retry_after),
-            ),
+            Unavailable::Outage { cause, retry_after } => {
+                return outage_problem(&cause).with_retry_after(retry_after);
+            }
             Unavailable::Jeopardy { retry_after } => (
                 ProblemCode::Jeopardy,
                 "the session's safe deadline has passed, and the cluster has not confirmed the session yet; \
@@ -248,6 +236,22 @@ impl From<Unavailable> for Problem {
             ),
         };
         Self::new(code, detail).with_retry_after(retry_after)
+    }
+}
+
+fn outage_problem(cause: &Outage) -> Problem {
+    let detail = match cause {
+        Outage::CredentialsRefused { .. } | Outage::LeaderCredentialsRefused { .. } => {
+            cause.to_string()
+        }
+        _ => format!("{cause}, so nothing was changed; try again later"),
+    };
+    let problem = Problem::new(cause.code(), detail)
+        .with_title(cause.kind().title())
+        .with_extension("cause", cause.kind().as_str());
+    match cause.node() {
+        Some(node) => problem.with_extension("node", node),
+        None => problem,
     }
 }
 
@@ -336,15 +340,16 @@ mod tests {
     #[test]
     fn each_cause_of_unavailability_has_its_own_code() {
         let retry_after = Duration::from_secs(1);
-        let why = "the node rejects this sidecar's certificate".into();
+        let (node, why) = ("n:1".into(), "the node rejects the certificate".into());
+        let outage = |cause| Unavailable::Outage { cause, retry_after };
         for (error, code) in [
-            (Unavailable::NoQuorum { retry_after }, "no-quorum"),
+            (outage(Outage::NoQuorum), "no-quorum"),
             (
-                Unavailable::CoreUnreachable { retry_after },
+                outage(Outage::CoreUnreachable { failure: None }),
                 "core-unreachable",
             ),
             (
-                Unavailable::CredentialsRefused { why, retry_after },
+                outage(Outage::CredentialsRefused { node, why }),
                 "credentials-refused",
             ),
             // Not `jeopardy`: the client's own claims are not affected.

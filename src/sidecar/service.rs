@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 pub use super::claim_state::{ClaimReason, ClaimState};
+pub use super::outage::{Outage, OutageKind};
 use sidelock_config::duration::HumanDuration;
 use sidelock_config::limits::WAIT_MS_MAX;
 use sidelock_platform::clock::Instant;
@@ -252,12 +253,8 @@ impl SidecarMode {
 /// Why the sidecar cannot do everything at present.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ModeReason {
-    /// Cluster nodes answer, but there is no leader with a quorum.
-    NoQuorum,
-    /// No cluster node answers.
-    CoreUnreachable,
-    /// A cluster node and this sidecar do not accept each other's credentials.
-    CredentialsRefused,
+    /// The cluster has decided nothing for too long.
+    Outage(OutageKind),
     /// The session's safe deadline has passed, and the cluster has not confirmed the session yet.
     Jeopardy,
     /// The session was lost, and the next one is not open yet.
@@ -272,9 +269,7 @@ impl ModeReason {
     /// The text for clients and logs.
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::NoQuorum => "no-quorum",
-            Self::CoreUnreachable => "core-unreachable",
-            Self::CredentialsRefused => "credentials-refused",
+            Self::Outage(kind) => kind.as_str(),
             Self::Jeopardy => "jeopardy",
             Self::SessionLost => "session-lost",
             Self::Draining => "draining",
@@ -306,6 +301,8 @@ pub struct ClusterMode {
 pub struct ModeView {
     /// The mode and its reason.
     pub status: ModeStatus,
+    /// Why the cluster does not answer, while the sidecar waits for it. In the mode `normal`, the wait is not long yet.
+    pub outage: Option<Outage>,
     /// How long the mode has not changed.
     pub unchanged_for: Duration,
     /// How long ago a quorum was last seen.
@@ -660,23 +657,11 @@ pub struct PolicyNote {
 /// Why the cluster cannot decide at present. Nothing was changed, except with [`Self::OutcomeUnknown`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    /// Cluster nodes answer, but there is no leader with a quorum.
-    #[error("the cluster has no quorum")]
-    NoQuorum {
-        /// When trying again may make sense.
-        retry_after: Duration,
-    },
-    /// No cluster node answers.
-    #[error("no cluster node answers")]
-    CoreUnreachable {
-        /// When trying again may make sense.
-        retry_after: Duration,
-    },
-    /// A cluster node and this sidecar do not accept each other's credentials.
-    #[error("{why}")]
-    CredentialsRefused {
-        /// The problem, and how to solve it.
-        why: Arc<str>,
+    /// The cluster does not answer.
+    #[error("{cause}")]
+    Outage {
+        /// Why, as far as the sidecar knows.
+        cause: Outage,
         /// When trying again may make sense.
         retry_after: Duration,
     },

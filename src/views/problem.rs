@@ -108,6 +108,7 @@ pub struct Problem(Box<ProblemParts>);
 #[derive(Debug, Clone)]
 struct ProblemParts {
     code: ProblemCode,
+    title: &'static str,
     detail: Cow<'static, str>,
     retry_after: Option<Duration>,
     extensions: Map<String, Value>,
@@ -119,6 +120,7 @@ impl Problem {
     pub fn new(code: ProblemCode, detail: impl Into<Cow<'static, str>>) -> Self {
         Self(Box::new(ProblemParts {
             code,
+            title: code.title(),
             detail: detail.into(),
             retry_after: None,
             extensions: Map::new(),
@@ -135,6 +137,13 @@ impl Problem {
     #[must_use]
     pub fn with_extension(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.extensions.insert(name.to_owned(), value.into());
+        self
+    }
+
+    /// Replaces the title, for a code that has several causes.
+    #[must_use]
+    pub fn with_title(mut self, title: &'static str) -> Self {
+        self.0.title = title;
         self
     }
 
@@ -174,7 +183,7 @@ impl Problem {
         let ProblemParts { code, detail, .. } = &*self.0;
         ProblemBody {
             r#type: format!("{TYPE_BASE}{}", code.as_str()),
-            title: code.title(),
+            title: self.0.title,
             status: code.status().as_u16(),
             detail,
             instance,

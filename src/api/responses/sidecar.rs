@@ -9,20 +9,20 @@ use sidelock_sidecar::service::{
 use sidelock_views::json_values::ms;
 
 /// Explains the reason of a mode to people.
-fn describe_reason(reason: ModeReason) -> &'static str {
-    match reason {
-        ModeReason::NoQuorum => "nodes of the cluster answer, but none leads a quorum",
-        ModeReason::CoreUnreachable => "no node of the cluster answers",
-        ModeReason::CredentialsRefused => {
-            "sidecar and cluster do not accept each other's certificate or token; the sidecar's log has the details"
-        }
+fn describe_reason(reason: ModeReason, view: &ModeView) -> String {
+    let text = match reason {
+        ModeReason::Outage(kind) => match &view.outage {
+            Some(outage) => return outage.to_string(),
+            None => kind.title(),
+        },
         ModeReason::Jeopardy => {
             "the session's safe deadline has passed, and the cluster has not confirmed the session yet"
         }
         ModeReason::SessionLost => "the session was lost, and the next one is not open yet",
         ModeReason::Draining => "the sidecar is stopping",
         ModeReason::Overloaded => "too many claims wait to be sent to the cluster",
-    }
+    };
+    text.to_owned()
 }
 
 /// The mode of the sidecar: what it can do at the moment.
@@ -37,15 +37,15 @@ pub(crate) struct ModeBody {
     sidelock_mode: &'static str,
     /// How long the sidecar has been in this mode.
     since_ms: u64,
-    /// Why the sidecar cannot do everything; absent if it can. Open enum: no-quorum, core-unreachable,
-    /// credentials-refused, jeopardy, session-lost, draining, overloaded.
+    /// Why the sidecar cannot do everything; absent if it can. Open enum: no-quorum, node-cut-off, leader-unreachable,
+    /// leader-silent, core-unreachable, credentials-refused, jeopardy, session-lost, draining, overloaded.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "no-quorum")]
     reason: Option<&'static str>,
     /// The reason, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    detail: Option<&'static str>,
+    detail: Option<String>,
     /// How long ago the sidecar last knew of a quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -95,7 +95,10 @@ impl From<&ModeView> for ModeBody {
             sidelock_mode: view.status.mode.as_str(),
             since_ms: ms(view.unchanged_for),
             reason: view.status.reason.map(ModeReason::as_str),
-            detail: view.status.reason.map(describe_reason),
+            detail: view
+                .status
+                .reason
+                .map(|reason| describe_reason(reason, view)),
             quorum_seen_ms_ago: view.last_quorum_ago.map(ms),
             sessions: view.sessions.iter().map(SessionStatusBody::from).collect(),
             clusters: view.clusters.iter().map(ClusterModeBody::from).collect(),

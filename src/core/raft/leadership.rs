@@ -31,6 +31,8 @@ pub struct MemberList {
     /// Index of the log entry that set the membership; `None` before the cluster has formed.
     pub log_index: Option<u64>,
     pub nodes: Vec<(u64, String)>,
+    /// Raft ids of the members that do not vote.
+    pub learners: Vec<u64>,
 }
 
 /// A node whose disk fails aborts its tasks, but still answers operators. It must not go on naming a leader.
@@ -153,6 +155,7 @@ fn leadership_from_metrics(
         members: MemberList {
             log_index: log_id.map(|id| id.index),
             nodes: nodes.collect(),
+            learners: membership.learner_ids().collect(),
         },
         serving: leads && has_applied_own_term && quorum_age.is_some_and(is_within_lease),
         quorum_silence: if has_leader { Duration::ZERO } else { lease },

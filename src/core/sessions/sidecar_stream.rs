@@ -452,7 +452,11 @@ impl SidecarStream {
             .filter(|_| self.sent_members_index != now.log_index)?;
         self.sent_members_index = now.log_index;
         let nodes = now.nodes.into_iter();
-        let nodes = nodes.map(|(id, address)| v1::Node { id, address });
+        let nodes = nodes.map(|(id, address)| v1::Node {
+            id,
+            address,
+            is_learner: now.learners.contains(&id),
+        });
         Some(v1::Members {
             index,
             nodes: nodes.collect(),

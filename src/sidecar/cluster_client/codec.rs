@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::frame::{
-    ClosedLocks, ClusterEvent, IncomingFrame, LeaderStatus, OperationResponse, OutgoingFrame,
-    OutgoingQuery, QueryResponse, ReadRefusal, ReadReply, ReadRequest, RenewalOutcome,
-    RenewalResponse,
+    ClosedLocks, ClusterEvent, ClusterMember, IncomingFrame, LeaderStatus, NodeReport,
+    OperationResponse, OutgoingFrame, OutgoingQuery, QueryResponse, ReadRefusal, ReadReply,
+    ReadRequest, RenewalOutcome, RenewalResponse,
 };
 use crate::service::{BreakAnswer, DiagnosticResult, HistoryView, LockView, Page, TokenStatus};
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
@@ -65,11 +65,28 @@ pub fn encode(frame: &OutgoingFrame, cluster_id: &str, to: u64) -> v1::SidecarFr
     }
 }
 
+fn decode_node_report(frame: &v1::CoreFrame) -> Option<NodeReport> {
+    let leader = frame.leader.as_ref()?;
+    let members = frame.members.iter().flat_map(|members| &members.nodes);
+    let members = members.map(|node| ClusterMember {
+        raft_id: node.id,
+        address: node.address.as_str().into(),
+        is_voter: !node.is_learner,
+    });
+    Some(NodeReport {
+        raft_id: frame.from,
+        term: leader.term,
+        leader: (leader.id != 0).then(|| (leader.id, leader.address.as_str().into())),
+        members: members.collect(),
+    })
+}
+
 /// A frame of a node.
 ///
 /// # Errors
 /// A field that no node sends. The stream cannot be used then.
 pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
+    let node_report = decode_node_report(&frame);
     let leader = frame.leader.map(|leader| LeaderStatus {
         term: leader.term,
         is_leader: leader.serving,
@@ -83,6 +100,7 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
     let events: Result<Vec<_>, _> = events.collect();
     Ok(IncomingFrame {
         leader_status: leader,
+        node_report,
         session_snapshot: attached,
         renewal_responses: renewals.collect::<Result<_, _>>()?,
         operation_responses: replies.collect::<Result<_, _>>()?,

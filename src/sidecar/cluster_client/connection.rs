@@ -18,7 +18,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Request};
 
 use super::codec;
-use super::frame::{IncomingFrame, OutgoingFrame};
+use super::frame::{ConnectFailure, IncomingFrame, OutgoingFrame};
 use super::nodes::NodeDirectory;
 use crate::ids::StreamRef;
 use sidelock_config::text_file;
@@ -68,8 +68,8 @@ pub trait StreamHost: Send + Sync + 'static {
     fn add_stream(&self, stream: StreamRef);
     /// A stream has ended.
     fn remove_stream(&self, stream: StreamRef);
-    /// A node cannot be reached. `error` is set if the reason is credentials.
-    fn record_connect_failure(&self, node: usize, error: Option<Arc<str>>);
+    /// An attempt to keep a stream to a node has ended, with this failure if there was one.
+    fn record_connect_failure(&self, node: usize, failure: Option<ConnectFailure>);
     /// A node has sent a frame.
     fn receive_frame(&self, stream: StreamRef, frame: IncomingFrame);
     /// The frame that a new stream starts with, before the node has sent anything.
@@ -114,7 +114,15 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
             }
             Ok(()) => None,
         };
-        host.record_connect_failure(node, credential_error.clone());
+        let failure = ended.as_ref().err().map(|error| ConnectFailure {
+            address: address.as_str().into(),
+            raft_id: None,
+            why: credential_error
+                .clone()
+                .unwrap_or_else(|| error_with_causes(error).into()),
+            is_about_credentials: credential_error.is_some(),
+        });
+        host.record_connect_failure(node, failure);
         match ended {
             Ok(()) => tracing::debug!(address, "a cluster node has closed its stream"),
             // Logged once for each outage and each reason.

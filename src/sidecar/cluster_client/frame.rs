@@ -185,6 +185,8 @@ impl ReadRequest {
 pub struct IncomingFrame {
     /// Whether the node is the leader.
     pub leader_status: Option<LeaderStatus>,
+    /// What the node knows of its cluster. Comes with `leader_status`.
+    pub node_report: Option<NodeReport>,
     /// The reply to [`OutgoingFrame::open_session`].
     pub session_snapshot: Option<SessionSnapshot>,
     /// Replies to renewals.
@@ -233,6 +235,40 @@ pub struct LeaderStatus {
     pub no_quorum_for: Duration,
     /// A request for the session had no effect, so the stream has none.
     pub has_open_failed: bool,
+}
+
+/// What a node knows of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NodeReport {
+    /// Of the node itself.
+    pub raft_id: u64,
+    /// The Raft term.
+    pub term: u64,
+    /// Raft id and address of the leader, if the node is in contact with one.
+    pub leader: Option<(u64, Arc<str>)>,
+    /// Empty if they have not changed.
+    pub members: Vec<ClusterMember>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterMember {
+    pub raft_id: u64,
+    /// HOST:PORT.
+    pub address: Arc<str>,
+    pub is_voter: bool,
+}
+
+/// Why there is no stream to a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConnectFailure {
+    /// HOST:PORT.
+    pub address: Arc<str>,
+    /// Of the node that has last answered at the address.
+    pub raft_id: Option<u64>,
+    /// The error, for people.
+    pub why: Arc<str>,
+    /// Whether the node and the sidecar do not accept each other's certificate or token.
+    pub is_about_credentials: bool,
 }
 
 /// The reply to a renewal.

@@ -230,7 +230,11 @@ pub fn merge_modes(mut views: Vec<(Arc<str>, ModeView)>) -> ModeView {
     let clusters: Vec<ClusterMode> = clusters.collect();
     let sessions = views.iter().flat_map(|(_, view)| view.sessions.clone());
     let sessions = sessions.collect();
-    views.sort_by_key(|(_, view)| std::cmp::Reverse(view.status.mode));
+    // Among equal modes, the cluster that has not answered for the longest time explains most.
+    views.sort_by_key(|(_, view)| {
+        let waited = view.outage.as_ref().map(|_| view.last_quorum_ago);
+        std::cmp::Reverse((view.status.mode, view.status.reason.is_some(), waited))
+    });
     let (_, worst) = views.swap_remove(0);
     ModeView {
         sessions,

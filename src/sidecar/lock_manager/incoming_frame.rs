@@ -2,8 +2,6 @@
 //!
 //! Only frames on the newest stream to a node count, and of these only what is about the attached session.
 
-use std::sync::Arc;
-
 use super::leave_notices::leave_notices;
 use super::responses::CallerResponse;
 use super::state::LockManager;
@@ -11,7 +9,7 @@ use crate::claims::claim::ClaimPhase;
 use crate::claims::lifecycle::EndOptions;
 use crate::cluster_client::cluster_identity::ClusterLineage;
 use crate::cluster_client::frame::{
-    ClusterEvent, IncomingFrame, LeaderStatus, OperationResponse, RenewalResponse,
+    ClusterEvent, ConnectFailure, IncomingFrame, LeaderStatus, OperationResponse, RenewalResponse,
 };
 use crate::durable::promises::Promises;
 use crate::ids::{ClaimKey, StreamRef};
@@ -34,9 +32,9 @@ impl LockManager {
         self.session.add_stream(now, stream);
     }
 
-    /// A node cannot be reached. `error` is set if the reason is credentials.
-    pub fn record_connect_failure(&mut self, node: usize, error: Option<Arc<str>>) {
-        self.session.record_connect_failure(node, error);
+    /// An attempt to keep a stream to a node has ended, with this failure if there was one.
+    pub fn record_connect_failure(&mut self, node: usize, failure: Option<ConnectFailure>) {
+        self.session.record_connect_failure(node, failure);
     }
 
     /// The cluster was restored from a backup, which has ended the session. Streams to nodes of the old cluster do not count
@@ -60,6 +58,9 @@ impl LockManager {
     pub fn receive_frame(&mut self, now: Instant, stream: StreamRef, frame: IncomingFrame) {
         if !self.session.is_current_stream(stream) {
             return;
+        }
+        if let Some(report) = frame.node_report {
+            self.session.record_node_report(stream, report);
         }
         if let Some(status) = frame.leader_status {
             self.handle_leader_status(now, stream, status);

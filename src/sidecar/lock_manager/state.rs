@@ -203,14 +203,9 @@ impl LockManager {
 
     /// The error for requests that need the cluster while it cannot decide.
     pub fn unavailable_error(&mut self) -> Unavailable {
-        let retry_after = self.retry_estimator.for_missing_quorum();
-        match self.session.credential_error() {
-            _ if self.session.has_connection() => Unavailable::NoQuorum { retry_after },
-            Some(error) => Unavailable::CredentialsRefused {
-                why: error.clone(),
-                retry_after,
-            },
-            None => Unavailable::CoreUnreachable { retry_after },
+        Unavailable::Outage {
+            cause: self.session.outage(),
+            retry_after: self.retry_estimator.for_missing_quorum(),
         }
     }
 

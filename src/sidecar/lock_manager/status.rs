@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::state::LockManager;
 use crate::service::{
-    ModeStatus, ModeView, NodeConnectionView, SessionView, SidecarMode, StatusView,
+    ModeStatus, ModeView, NodeConnectionView, Outage, SessionView, SidecarMode, StatusView,
 };
 use sidelock_platform::clock::Instant;
 
@@ -19,12 +19,21 @@ impl LockManager {
         self.session.recorded_mode()
     }
 
+    /// Why requests are not answered, if they are not.
+    pub fn outage(&self) -> Outage {
+        self.session.outage()
+    }
+
     /// The mode, its reason, and the session.
     pub fn mode_view(&self, now: Instant) -> ModeView {
         let safe_deadline = self.session.safe_deadline(now);
         let confirmed_at = self.session.quorum_confirmed_at();
         ModeView {
             status: self.session.mode_status(now, self.is_draining),
+            outage: self
+                .session
+                .awaits_quorum(now)
+                .then(|| self.session.outage()),
             unchanged_for: self.session.mode_duration(now),
             last_quorum_ago: confirmed_at.map(|at| now.since(at)),
             sessions: vec![SessionView {

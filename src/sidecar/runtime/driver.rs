@@ -22,7 +22,7 @@ use crate::claims::moving::DepartedClaim;
 use crate::cluster_client::cluster_identity::{ClusterIdentity, ClusterLineage, NodeOrigin};
 use crate::cluster_client::connection;
 use crate::cluster_client::connection::{ConnectOptions, StreamError, StreamHost};
-use crate::cluster_client::frame::{IncomingFrame, OutgoingFrame};
+use crate::cluster_client::frame::{ConnectFailure, IncomingFrame, OutgoingFrame};
 use crate::cluster_client::nodes::{DISCOVERED_NODES_MAX, NodeDirectory};
 use crate::ids::{CallerId, StreamRef};
 use crate::lock_manager::state::{CallerResponse, Completion, LockManager, LockManagerConfig};
@@ -346,7 +346,7 @@ impl Driver {
             .record_events(now, state.lock_manager.take_telemetry_events());
         state.send_responses();
         self.drain.update(&state.lock_manager);
-        self.publish_mode(state.lock_manager.mode_status());
+        self.publish_mode(&state.lock_manager);
         let nodes_with_frames: Vec<usize> = state
             .lock_manager
             .streams()
@@ -409,7 +409,8 @@ impl Driver {
     }
 
     /// Logs the mode and wakes everybody who waits for it, if it has changed.
-    fn publish_mode(&self, status: ModeStatus) {
+    fn publish_mode(&self, manager: &LockManager) {
+        let status = manager.mode_status();
         let has_changed = self.mode_status.send_if_modified(|before| {
             let has_changed = *before != status;
             *before = status;
@@ -421,11 +422,13 @@ impl Driver {
             }
             let mode = status.mode.as_str();
             let reason = status.reason.map_or("", ModeReason::as_str);
-            // A drain was requested, so it is no reason to warn.
-            if status.reason == Some(ModeReason::Draining) {
-                tracing::info!(mode, reason, "sidecar mode changed");
-            } else {
-                tracing::warn!(mode, reason, "sidecar mode changed");
+            match status.reason {
+                // A drain was requested, so it is no reason to warn.
+                Some(ModeReason::Draining) => tracing::info!(mode, reason, "sidecar mode changed"),
+                Some(ModeReason::Outage(_)) => {
+                    tracing::warn!(mode, reason, cause = %manager.outage(), "sidecar mode changed");
+                }
+                _ => tracing::warn!(mode, reason, "sidecar mode changed"),
             }
         }
     }
@@ -504,8 +507,8 @@ impl StreamHost for Driver {
         self.step(|state, now| state.lock_manager.remove_stream(now, stream));
     }
 
-    fn record_connect_failure(&self, node: usize, error: Option<Arc<str>>) {
-        self.step(|state, _| state.lock_manager.record_connect_failure(node, error));
+    fn record_connect_failure(&self, node: usize, failure: Option<ConnectFailure>) {
+        self.step(|state, _| state.lock_manager.record_connect_failure(node, failure));
     }
 
     fn receive_frame(&self, stream: StreamRef, mut frame: IncomingFrame) {

@@ -1,7 +1,7 @@
 //! The sidecar's session with the cluster: the lease, the operations under way, the streams to the nodes, and what is
 //! known of the quorum.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +9,16 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::lease::{AttachOutcome, RETRY_PAUSE, SessionConfig, SessionLease, earliest};
+use super::node_reports::{KnownLeader, NodeReports};
 use super::operation_queue::{OperationPurpose, OperationQueue, RequestTarget, TracedOperation};
 use super::quorum::QuorumMonitor;
 use crate::cluster_client::frame::{
-    LeaderStatus, OperationResponse, OutgoingFrame, RenewalOutcome, RenewalResponse,
+    ConnectFailure, LeaderStatus, NodeReport, OperationResponse, OutgoingFrame, RenewalOutcome,
+    RenewalResponse,
 };
 use crate::ids::{CallerId, ClaimKey, StreamRef};
 use crate::recovery::record::SavedSession;
-use crate::service::{ClaimReason, ModeReason, ModeStatus, SidecarMode};
+use crate::service::{ClaimReason, ModeReason, ModeStatus, Outage, SidecarMode};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::{DelegationReturn, OpenSession, Operation};
@@ -33,8 +35,7 @@ pub struct ClusterSession {
     connections: Vec<NodeConnection>,
     /// Streams on which the session was requested before the node has reported whether it is the leader.
     early_requests: BTreeSet<StreamRef>,
-    /// Why the last stream to a node failed, if the reason was credentials. By node.
-    credential_errors: BTreeMap<usize, Arc<str>>,
+    node_reports: NodeReports,
     rng: StdRng,
 }
 
@@ -107,7 +108,7 @@ impl ClusterSession {
             quorum: QuorumMonitor::new(now, no_quorum_after),
             connections: vec![NodeConnection::default(); node_count],
             early_requests: BTreeSet::new(),
-            credential_errors: BTreeMap::new(),
+            node_reports: NodeReports::default(),
             rng,
         }
     }
@@ -136,7 +137,6 @@ impl ClusterSession {
 
     /// A stream to a node is open.
     pub fn add_stream(&mut self, now: Instant, stream: StreamRef) {
-        self.credential_errors.remove(&stream.node);
         // Nodes can be discovered later.
         if self.connections.len() <= stream.node {
             self.connections
@@ -153,6 +153,7 @@ impl ClusterSession {
         if !self.is_current_stream(stream) {
             return;
         }
+        self.node_reports.remove_report(stream.node);
         self.update_connection(now, stream.node, |connection| {
             connection.stream_number = None;
             connection.is_leader = false;
@@ -161,13 +162,10 @@ impl ClusterSession {
         self.lease.renew_by(now);
     }
 
-    /// A node cannot be reached. `error` is set if the reason is credentials.
-    pub fn record_connect_failure(&mut self, node: usize, error: Option<Arc<str>>) {
+    /// An attempt to keep a stream to a node has ended, with this failure if there was one.
+    pub fn record_connect_failure(&mut self, node: usize, failure: Option<ConnectFailure>) {
         self.early_requests.retain(|stream| stream.node != node);
-        match error {
-            Some(error) => self.credential_errors.insert(node, error),
-            None => self.credential_errors.remove(&node),
-        };
+        self.node_reports.record_failure(node, failure);
     }
 
     /// The open stream to each node.
@@ -201,9 +199,24 @@ impl ClusterSession {
         self.streams().next().is_some()
     }
 
-    /// Why a node and this sidecar do not accept each other's credentials, if that is so.
-    pub fn credential_error(&self) -> Option<&Arc<str>> {
-        self.credential_errors.values().next()
+    /// A node has reported what it knows of its cluster.
+    pub fn record_node_report(&mut self, stream: StreamRef, report: NodeReport) {
+        self.node_reports.record_report(stream.node, report);
+    }
+
+    /// The leader that the nodes name, whether or not the sidecar reaches it.
+    pub fn known_leader(&self) -> Option<KnownLeader> {
+        self.node_reports.leader()
+    }
+
+    /// Why requests are not answered, if they are not.
+    pub fn outage(&self) -> Outage {
+        self.node_reports.outage()
+    }
+
+    /// Whether the sidecar waits for a leader, or for an answer that needs a quorum.
+    pub fn awaits_quorum(&self, now: Instant) -> bool {
+        self.quorum.loss_deadline().is_some() || self.quorum.is_lost(now)
     }
 
     /// A node has reported whether it is the leader.
@@ -560,11 +573,7 @@ impl ClusterSession {
     pub fn mode_status(&self, now: Instant, is_draining: bool) -> ModeStatus {
         let mode = self.mode(now);
         let reason = match mode {
-            SidecarMode::ReadOnly if self.has_connection() => Some(ModeReason::NoQuorum),
-            SidecarMode::ReadOnly if self.credential_error().is_some() => {
-                Some(ModeReason::CredentialsRefused)
-            }
-            SidecarMode::ReadOnly => Some(ModeReason::CoreUnreachable),
+            SidecarMode::ReadOnly => Some(ModeReason::Outage(self.outage().kind())),
             SidecarMode::Jeopardy => Some(ModeReason::Jeopardy),
             SidecarMode::Normal if is_draining => Some(ModeReason::Draining),
             SidecarMode::Normal if self.lease.is_reopening() => Some(ModeReason::SessionLost),

@@ -4,6 +4,7 @@ pub mod backoff;
 pub mod cluster_session;
 pub mod concurrency_limit;
 pub mod lease;
+pub mod node_reports;
 pub mod operation_queue;
 pub mod quorum;
 pub mod safe_deadline;

@@ -6,7 +6,7 @@ use sidelock_sidecar::cluster_client::frame::{
 use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
 use sidelock_sidecar::recovery::record::{SavedRecord, SavedState};
 use sidelock_sidecar::recovery::record_codec::{decode, encode};
-use sidelock_sidecar::service::{ClaimError, ClaimRequest, Unavailable};
+use sidelock_sidecar::service::{ClaimError, ClaimRequest, Outage, Unavailable};
 use sidelock_table::id::Seq;
 use sidelock_table::reply::DurableReply;
 use sidelock_views::problem::Problem;
@@ -115,7 +115,10 @@ fn a_request_that_was_never_sent_has_changed_nothing() {
     assert!(
         matches!(
             result,
-            Err(ClaimError::Unavailable(Unavailable::CoreUnreachable { .. }))
+            Err(ClaimError::Unavailable(Unavailable::Outage {
+                cause: Outage::CoreUnreachable { .. },
+                ..
+            }))
         ),
         "{result:?}"
     );

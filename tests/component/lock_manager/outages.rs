@@ -5,7 +5,7 @@ use sidelock_sidecar::cluster_client::frame::{
 };
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock_sidecar::service::{
-    ClaimError, ClaimRequest, ClaimState, Consistency, HolderView, LockView, ModeReason,
+    ClaimError, ClaimRequest, ClaimState, Consistency, HolderView, LockView, ModeReason, Outage,
     ReleaseAnswer, SidecarMode, Unavailable,
 };
 use sidelock_table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
@@ -39,13 +39,19 @@ fn without_a_quorum_new_claims_wait_for_3_seconds_and_are_then_refused_at_once()
     for caller in [held, later] {
         assert!(matches!(
             bench.claim_result(caller),
-            Err(ClaimError::Unavailable(Unavailable::CoreUnreachable { .. }))
+            Err(ClaimError::Unavailable(Unavailable::Outage {
+                cause: Outage::CoreUnreachable { .. },
+                ..
+            }))
         ));
     }
     assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
     assert!(matches!(
         bench.claim_now("e", request("a")),
-        Err(ClaimError::Unavailable(Unavailable::CoreUnreachable { .. }))
+        Err(ClaimError::Unavailable(Unavailable::Outage {
+            cause: Outage::CoreUnreachable { .. },
+            ..
+        }))
     ));
 }
 
@@ -55,7 +61,10 @@ fn a_core_that_answers_without_a_leader_is_no_quorum() {
     bench.leader(false);
     bench.pass(NO_QUORUM_AFTER);
     match bench.claim_now("c", request("a")) {
-        Err(ClaimError::Unavailable(Unavailable::NoQuorum { retry_after })) => {
+        Err(ClaimError::Unavailable(Unavailable::Outage {
+            cause: Outage::NoQuorum,
+            retry_after,
+        })) => {
             assert!(!retry_after.is_zero());
         }
         other => panic!("{other:?}"),
@@ -63,14 +72,17 @@ fn a_core_that_answers_without_a_leader_is_no_quorum() {
 }
 
 #[test]
-fn a_leader_that_acknowledges_nothing_is_no_quorum() {
+fn a_leader_that_acknowledges_nothing_is_named() {
     let mut bench = Bench::open();
     let caller = bench.claim_later("c", request("a"));
     bench.send();
     bench.pass(NO_QUORUM_AFTER);
     assert!(matches!(
         bench.claim_result(caller),
-        Err(ClaimError::Unavailable(Unavailable::NoQuorum { .. }))
+        Err(ClaimError::Unavailable(Unavailable::Outage {
+            cause: Outage::LeaderSilent { .. },
+            ..
+        }))
     ));
     // The claim was sent. If the cluster grants it later, the sidecar returns it.
     let seq = bench.last_acquire().0;
@@ -205,11 +217,11 @@ fn a_linearizable_read_is_refused_rather_than_stale() {
     bench.pass(NO_QUORUM_AFTER + 1);
     assert!(matches!(
         bench.response_to(caller),
-        Some(CallerResponse::Read(Err(Unavailable::NoQuorum { .. })))
+        Some(CallerResponse::Read(Err(Unavailable::Outage { .. })))
     ));
     assert!(matches!(
         start_read(&mut bench, Consistency::Linearizable),
-        Completion::Ready(Err(Unavailable::NoQuorum { .. }))
+        Completion::Ready(Err(Unavailable::Outage { .. }))
     ));
 }
 

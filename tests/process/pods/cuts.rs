@@ -262,7 +262,7 @@ async fn without_a_quorum_locks_can_be_read_but_not_granted() {
         setup.cores.signal(node, Signal::STOP);
     }
     let mode = setup.until_mode("read-only").await;
-    assert_eq!(mode["reason"], "no-quorum", "{mode}");
+    assert_eq!(mode["reason"], "node-cut-off", "{mode}");
     for lock in ["delegated", "free"] {
         let refused = setup
             .pod

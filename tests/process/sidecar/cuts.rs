@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, Consistency,
-    LockQuery, ReleaseAnswer, Sidecar, SidecarMode, Unavailable,
+    LockQuery, Outage, ReleaseAnswer, Sidecar, SidecarMode, Unavailable,
 };
 
 use crate::proxied_node::{
@@ -137,7 +137,10 @@ async fn without_a_connection_claims_are_refused_and_releases_accepted() {
     proxy.cut();
     assert!(matches!(
         claim(&driver, "d", exclusive("b")).await,
-        Err(ClaimError::Unavailable(Unavailable::CoreUnreachable { .. }))
+        Err(ClaimError::Unavailable(Unavailable::Outage {
+            cause: Outage::CoreUnreachable { .. },
+            ..
+        }))
     ));
     assert_eq!(driver.current_mode(), SidecarMode::ReadOnly);
     // The sidecar can verify only the tokens of its own claims.
@@ -145,7 +148,10 @@ async fn without_a_connection_claims_are_refused_and_releases_accepted() {
     assert!(own.is_ok_and(|own| own.is_held && own.is_current));
     assert!(matches!(
         in_time(driver.verify_token(&name("a"), token(2))).await,
-        Err(Unavailable::CoreUnreachable { .. })
+        Err(Unavailable::Outage {
+            cause: Outage::CoreUnreachable { .. },
+            ..
+        })
     ));
     assert!(in_time(driver.renew(&id("c"), None, None)).await.is_ok());
     let released = in_time(driver.release(&id("c"))).await;

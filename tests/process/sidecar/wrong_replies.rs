@@ -89,10 +89,7 @@ async fn a_reply_to_another_query_is_reported_as_unusable() {
         .lock(&lock, Consistency::Linearizable, None, Duration::ZERO)
         .await;
     // Retry until the sidecar is connected.
-    while matches!(
-        read,
-        Err(Unavailable::CoreUnreachable { .. } | Unavailable::NoQuorum { .. })
-    ) {
+    while matches!(read, Err(Unavailable::Outage { .. })) {
         read = driver
             .lock(&lock, Consistency::Linearizable, None, Duration::ZERO)
             .await;

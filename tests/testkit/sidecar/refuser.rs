@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use sidelock_sidecar::service::{
     BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView, Consistency,
     ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView,
-    LockQuery, LockView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar,
+    LockQuery, LockView, ModeStatus, ModeView, Outage, Page, ReadResult, ReleaseAnswer, Sidecar,
     SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext, Unavailable,
 };
 use sidelock_table::command::{PolicySet, Transaction};
@@ -28,7 +28,8 @@ const NORMAL: ModeStatus = ModeStatus {
     reason: None,
 };
 
-const NO_QUORUM: Unavailable = Unavailable::NoQuorum {
+const NO_QUORUM: Unavailable = Unavailable::Outage {
+    cause: Outage::NoQuorum,
     retry_after: Duration::from_millis(1200),
 };
 
@@ -193,6 +194,7 @@ impl Sidecar for Refuser {
     fn mode_view(&self) -> ModeView {
         ModeView {
             status: NORMAL,
+            outage: None,
             unchanged_for: Duration::ZERO,
             last_quorum_ago: None,
             sessions: Vec::new(),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use sidelock_platform::clock::Instant;
 use sidelock_sidecar::cluster_client::frame::{
-    ClusterEvent, IncomingFrame, LeaderStatus, OperationResponse, OutgoingFrame, RenewalOutcome,
-    RenewalResponse,
+    ClusterEvent, IncomingFrame, LeaderStatus, NodeReport, OperationResponse, OutgoingFrame,
+    RenewalOutcome, RenewalResponse,
 };
 use sidelock_sidecar::ids::{CallerId, StreamRef};
 use sidelock_sidecar::lock_manager::state::{
@@ -213,6 +213,12 @@ impl Bench {
         });
         self.receive(IncomingFrame {
             leader_status: leader,
+            node_report: Some(NodeReport {
+                raft_id: 1,
+                term: 1,
+                leader: serving.then(|| (1, "node:1".into())),
+                members: Vec::new(),
+            }),
             ..IncomingFrame::default()
         });
     }

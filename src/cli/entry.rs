@@ -17,7 +17,7 @@ use super::operator::{
 use super::server::{core, dev, dev_process, injector, sidecar};
 use super::{certs, completion, drill, durable, healthcheck, openapi, print, run};
 use crate::config::file::{self, OptionScope};
-use crate::platform::file_descriptors;
+use crate::platform::{file_descriptors, runtime_thread};
 use crate::telemetry::logs::LogOptions;
 use crate::telemetry::{logs, panics};
 
@@ -110,9 +110,12 @@ fn run_server(
     command: impl Future<Output = CommandResult>,
 ) -> CommandResult {
     dev_process::end_with_parent()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if name == "core" {
+        // `command` runs on this thread, so Raft's threads keep the higher priority.
+        runtime.on_thread_start(runtime_thread::lower_priority());
+    }
+    let runtime = runtime.enable_all().build()?;
     {
         // The exporters of traces start tasks on the runtime.
         let _guard = runtime.enter();

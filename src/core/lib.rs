@@ -12,6 +12,7 @@ pub mod raft;
 pub mod raft_codec;
 pub mod raft_types;
 pub mod replay_server;
+mod runtimes;
 pub mod sessions;
 pub mod settings;
 pub mod storage;

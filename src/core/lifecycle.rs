@@ -20,12 +20,14 @@ use super::raft::failover;
 use super::raft::group::{GroupError, RaftGroup};
 use super::raft::network::{Network, PeerChannels, ReplicaId};
 use super::raft::peer_addresses::PeerAddresses;
+use super::runtimes::Runtimes;
 use super::sessions::replicated_table::ReplicatedTable;
 use super::sessions::table_age;
 use super::sessions::table_reader::TableReader;
 use super::storage::data_dir::Storage;
 use super::storage::disk_identity::{ClusterBinding, Departure};
 use sidelock_platform::clock::SharedClock;
+use sidelock_platform::delay_gauge::DelayGauge;
 use sidelock_telemetry::core_metrics::CoreMetrics;
 
 /// Time for the Raft group to stop after a failure.
@@ -42,6 +44,8 @@ pub(super) struct NodeLifecycle {
     pub(super) table: watch::Sender<Option<ReplicatedTable>>,
     pub(super) peer_channels: PeerChannels,
     pub(super) metrics: Arc<CoreMetrics>,
+    pub(super) runtimes: Runtimes,
+    pub(super) edge_delay: DelayGauge,
 }
 
 /// Runs the node until it stops by itself, and publishes the reason. `serving` is cancelled then, unless `shutdown` has
@@ -118,6 +122,7 @@ impl NodeLifecycle {
             self.config.log_retention,
             &self.storage,
             network.clone(),
+            Some(self.runtimes.apply.clone()),
         )
         .await?;
         let (table, tasks) = ReplicatedTable::start(
@@ -128,6 +133,7 @@ impl NodeLifecycle {
             Some(self.storage.dir()),
         );
         table.set_history_retention(self.config.history);
+        table.watch_edge_delay(self.edge_delay.clone());
         let reader = table.reader().clone();
         tracing::info!(
             cluster_id = group.cluster_id(),
@@ -142,9 +148,15 @@ impl NodeLifecycle {
             // `settings_check` gives the permit for each term.
             group.set_serving_permit(ServingPermit::Never);
         }
-        group.run();
         // Dropping the set aborts the tasks.
-        let mut tasks: JoinSet<()> = tasks.into_iter().chain([leadership]).collect();
+        let mut tasks: JoinSet<()> = tasks.into_iter().collect();
+        {
+            let _raft = self.runtimes.raft.enter();
+            group.run();
+            tasks.spawn(leadership);
+            let node = self.local_node.clone();
+            tasks.spawn(support_raft(node, group.clone(), network.clone()));
+        }
         tokio::select! {
             reason = group.stopped() => {
                 if group.has_storage_failure() {
@@ -162,16 +174,14 @@ impl NodeLifecycle {
         }
     }
 
-    /// Gives a new group its members and its table version, replaces dead leaders, and lets preferred nodes lead. Keeps the
-    /// addresses and settings of the members and the age of the table up to date. Never ends.
+    /// Gives a new group its members and its table version, and lets preferred nodes lead. Keeps the settings of the members
+    /// and the age of the table up to date. Runs on the edge, and never ends.
     async fn support_group(&self, group: &RaftGroup, reader: &TableReader, network: &Network) {
         tokio::join!(
             bootstrap::initialize_group(&self.local_node, group),
             finalize::finalize_new_cluster(&self.local_node, group),
             settings_check::monitor(&self.local_node, group),
-            failover::replace_dead_leaders(group, network),
             preferred_leader::give_way(&self.local_node, group),
-            update_peer_addresses(group, self.local_node.peer_addresses()),
             table_age::track(group, reader, network, &self.clock),
         );
     }
@@ -200,6 +210,15 @@ impl NodeLifecycle {
             }
         }
     }
+}
+
+/// Replaces dead leaders, and keeps the addresses of the members up to date. Runs on Raft's thread, so nothing here may block
+/// or read the table. Never ends.
+async fn support_raft(node: LocalNode, group: RaftGroup, network: Network) {
+    tokio::join!(
+        failover::replace_dead_leaders(&group, &network),
+        update_peer_addresses(&group, node.peer_addresses()),
+    );
 }
 
 /// Follows the addresses in the newest membership. Never ends.

@@ -2,11 +2,15 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use futures::stream::{BoxStream, StreamExt};
 use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 
 use super::admin::authorization::PUBLIC_PATHS;
@@ -17,14 +21,19 @@ use super::membership::service::membership_server;
 use super::node_config::{Config, StartError};
 use super::raft::group::CurrentGroup;
 use super::raft::service::raft_server;
+use super::runtimes::Runtimes;
 use super::sessions::replicated_table::CurrentTable;
 use super::sessions::service::session_server;
 use super::storage::data_dir::Storage;
 use sidelock_http::server::{Server, ServerLimits, ServerTls};
 use sidelock_platform::connection_limit::ConnectionLimit;
+use sidelock_platform::delay_gauge::DelayGauge;
 use sidelock_platform::file_descriptors;
 use sidelock_platform::listener;
-use sidelock_tls::listener::{ClientAuth, ConnectionListener, HANDSHAKE_TIMEOUT, ListenerTls};
+use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
+use sidelock_tls::connection::Connection;
+use sidelock_tls::dispatcher::{ConnectionDispatcher, Destination};
+use sidelock_tls::listener::{ClientAuth, HANDSHAKE_TIMEOUT, ListenerTls};
 
 /// An idle connection is probed after this time, and closed if the probe gets no answer within the same time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -59,8 +68,19 @@ pub(super) struct GrpcServices {
     pub(super) table: CurrentTable,
     pub(super) storage: Storage,
     pub(super) local_node: LocalNode,
+    pub(super) metrics: Arc<CoreMetrics>,
     /// Concurrent streams of sidecars.
     pub(super) sessions_max: usize,
+}
+
+type IncomingConnections = BoxStream<'static, io::Result<Connection>>;
+
+pub(super) struct GrpcListener {
+    socket: TcpListener,
+    slots: ConnectionLimit,
+    dispatcher: ConnectionDispatcher,
+    for_raft: IncomingConnections,
+    for_edge: IncomingConnections,
 }
 
 pub(super) struct HttpListener {
@@ -71,21 +91,28 @@ pub(super) struct HttpListener {
 
 /// The open listeners with their addresses.
 pub(super) struct NodeListeners {
-    pub(super) grpc: ConnectionListener,
+    pub(super) grpc: GrpcListener,
     pub(super) http: HttpListener,
     pub(super) grpc_address: SocketAddr,
     pub(super) http_address: SocketAddr,
 }
 
 impl NodeListeners {
-    pub(super) async fn open(config: &Config, limits: ListenerLimits) -> Result<Self, StartError> {
-        let (grpc, grpc_address) = bind(config.grpc_listen).await?;
+    pub(super) async fn open(
+        config: &Config,
+        limits: ListenerLimits,
+        runtimes: &Runtimes,
+        edge_delay: &DelayGauge,
+    ) -> Result<Self, StartError> {
+        // A socket belongs to the runtime that opens it.
+        let bound = runtimes.accept.spawn(bind(config.grpc_listen)).await;
+        let (grpc, grpc_address) = bound.expect("binding a port does not panic")?;
         let (http, http_address) = bind(config.http_listen).await?;
         let listen_error = |address| move |source| StartError::Listen { address, source };
         let access = &config.access_control;
         Ok(Self {
             grpc: limits
-                .grpc_listener(grpc, access)
+                .grpc_listener(grpc, access, runtimes, edge_delay)
                 .map_err(listen_error(config.grpc_listen))?,
             http: limits
                 .http_listener(http, access)
@@ -135,9 +162,19 @@ impl ListenerLimits {
         self,
         listener: TcpListener,
         access: &AccessControl,
-    ) -> io::Result<ConnectionListener> {
+        runtimes: &Runtimes,
+        edge_delay: &DelayGauge,
+    ) -> io::Result<GrpcListener> {
         let tls = listener_tls(access, access.client_auth(), "h2");
-        ConnectionListener::new(listener, tls, ConnectionLimit::new(self.grpc, 0))
+        let (raft, for_raft) = Destination::new(runtimes.raft.clone());
+        let (edge, for_edge) = Destination::new(runtimes.edge.clone());
+        Ok(GrpcListener {
+            socket: listener,
+            slots: ConnectionLimit::new(self.grpc, 0),
+            dispatcher: ConnectionDispatcher::new(tls, raft, edge, edge_delay.clone())?,
+            for_raft: for_raft.boxed(),
+            for_edge: for_edge.boxed(),
+        })
     }
 
     /// Clients need no certificate here, because probes and scrapers have none.
@@ -171,15 +208,46 @@ fn listener_tls(
     })
 }
 
-/// Serves gRPC until `shutdown` is cancelled.
-pub(super) async fn serve_grpc(
-    listener: ConnectionListener,
-    shutdown: CancellationToken,
-    services: GrpcServices,
-    access: AccessControl,
-) {
-    let nodes_only = access.nodes_only();
-    let raft = raft_server(services.group, services.storage);
+impl GrpcListener {
+    /// Spawns the tasks that serve gRPC until `shutdown` is cancelled.
+    pub(super) fn serve(
+        self,
+        runtimes: &Runtimes,
+        shutdown: &CancellationToken,
+        services: GrpcServices,
+        access: AccessControl,
+    ) -> Vec<JoinHandle<()>> {
+        let metrics = Arc::clone(&services.metrics);
+        let count = move |_: &_| metrics.count_event(CountedEvent::RaftConnection);
+        let for_raft = self.for_raft.inspect(count).boxed();
+        let raft = serve_grpc(for_raft, node_routes(&services, &access), shutdown.clone());
+        let edge = serve_grpc(
+            self.for_edge,
+            all_routes(services, access),
+            shutdown.clone(),
+        );
+        let accept = self
+            .dispatcher
+            .run(self.socket, self.slots, shutdown.clone());
+        vec![
+            runtimes.accept.spawn(accept),
+            runtimes.edge.spawn(edge),
+            runtimes.raft.spawn(raft),
+        ]
+    }
+}
+
+/// The services for other nodes. Raft's thread serves no others.
+fn node_routes(services: &GrpcServices, access: &AccessControl) -> Routes {
+    let raft = raft_server(services.group.clone(), services.storage.clone());
+    let membership = membership_server(services.local_node.clone());
+    Routes::new(InterceptedService::new(raft, access.nodes_only()))
+        .add_service(InterceptedService::new(membership, access.nodes_only()))
+}
+
+/// The edge serves nodes too: those of earlier releases, and those behind a proxy, arrive without the mark of a node.
+fn all_routes(services: GrpcServices, access: AccessControl) -> Routes {
+    let routes = node_routes(&services, &access);
     let region = &services.local_node.config().region;
     let settings = services.local_node.settings().clone();
     let sessions = session_server(
@@ -189,7 +257,10 @@ pub(super) async fn serve_grpc(
         settings,
         services.sessions_max,
     );
-    let membership = membership_server(services.local_node);
+    routes.add_service(sessions)
+}
+
+async fn serve_grpc(incoming: IncomingConnections, routes: Routes, shutdown: CancellationToken) {
     let served = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_INTERVAL))
@@ -197,10 +268,8 @@ pub(super) async fn serve_grpc(
         .initial_connection_window_size(2 * WINDOW_BYTES)
         .max_concurrent_streams(Some(STREAMS_MAX))
         .http2_max_header_list_size(Some(HEADER_BYTES_MAX))
-        .add_service(InterceptedService::new(raft, nodes_only.clone()))
-        .add_service(InterceptedService::new(membership, nodes_only))
-        .add_service(sessions)
-        .serve_with_incoming_shutdown(listener.into_stream(), shutdown.cancelled_owned())
+        .add_routes(routes)
+        .serve_with_incoming_shutdown(incoming, shutdown.cancelled_owned())
         .await;
     if let Err(error) = served {
         tracing::error!(%error, "gRPC server failed");

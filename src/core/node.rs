@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -22,11 +23,13 @@ use super::membership::peer_client::PeerClient;
 pub use super::node_config::{Config, StartError};
 use super::node_config::{check_peers, check_plaintext, local_node_config};
 use super::raft::network::PeerChannels;
+use super::runtimes::{self, NodeThreads};
 use super::settings::known::KnownSettings;
 use super::settings::setting::OwnSettings;
 use super::storage::data_dir::Storage;
 use sidelock_config::limits;
 use sidelock_platform::clock::SharedClock;
+use sidelock_platform::delay_gauge::DelayGauge;
 use sidelock_telemetry::core_metrics::CoreMetrics;
 use sidelock_telemetry::metrics_push;
 use sidelock_tls::connector::Connector;
@@ -38,7 +41,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the clocks are compared.
 const CLOCK_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A running node. [`CoreNode::shutdown`] stops it in order; dropping it aborts its tasks.
+/// A running node. [`CoreNode::shutdown`] stops it in order; dropping it aborts its tasks and ends its threads.
 pub struct CoreNode {
     grpc_address: SocketAddr,
     http_address: SocketAddr,
@@ -47,29 +50,34 @@ pub struct CoreNode {
     disk_failure: watch::Receiver<Option<Arc<str>>>,
     shutdown_token: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
+    _threads: NodeThreads,
 }
 
 impl CoreNode {
     /// Opens the data directory and listens. On return, the node answers operators; it serves sidecars when it belongs to a
-    /// cluster with a leader.
+    /// cluster with a leader. Raft gets threads of its own, with the priority of the calling thread.
     ///
     /// # Errors
     /// See [`StartError`].
     pub async fn start(config: Config, clock: SharedClock) -> Result<Self, StartError> {
         check_plaintext(&config)?;
         check_peers(&config)?;
-        let storage = open_storage(config.data_dir.clone()).await?;
+        let threads = NodeThreads::start().map_err(StartError::Thread)?;
+        let runtimes = threads.runtimes();
+        let edge_delay = DelayGauge::new(clock.clone());
+        let storage = open_storage(config.data_dir.clone(), &runtimes.apply).await?;
         let metrics = Arc::new(CoreMetrics::default());
         storage.set_metrics(Arc::clone(&metrics));
         let limits = ListenerLimits::new(config.single_node);
-        let listeners = NodeListeners::open(&config, limits).await?;
+        let listeners = NodeListeners::open(&config, limits, &runtimes, &edge_delay).await?;
         let (grpc_address, http_address) = (listeners.grpc_address, listeners.http_address);
         let restore = open_backup(&config, &storage).await?;
         let addresses = (grpc_address, http_address);
         let node_config = local_node_config(&config, &storage, addresses, restore)?;
 
         let access_control = config.access_control.clone();
-        let peer_channels = PeerChannels::new(Connector::new(access_control.credentials.clone()));
+        let connector = Connector::new(access_control.credentials.clone());
+        let peer_channels = PeerChannels::new(connector, runtimes.raft.clone());
         let (group_sender, group) = watch::channel(None);
         let (table_sender, table) = watch::channel(None);
         let (reason_sender, stop_reason) = watch::channel(None);
@@ -111,6 +119,7 @@ impl CoreNode {
             table,
             storage: storage.clone(),
             local_node: local_node.clone(),
+            metrics: Arc::clone(&metrics),
             sessions_max: limits.sessions_max(),
         };
         let disk_failure = storage.watch_failure();
@@ -123,6 +132,8 @@ impl CoreNode {
             table: table_sender,
             peer_channels,
             metrics,
+            runtimes,
+            edge_delay,
         };
         let tasks = spawn_tasks(listeners, admin, services, lifecycle, reason_sender);
         tracing::info!(grpc = %grpc_address, http = %http_address, "core node listening");
@@ -134,6 +145,7 @@ impl CoreNode {
             disk_failure,
             shutdown_token,
             tasks,
+            _threads: threads,
         })
     }
 
@@ -193,8 +205,9 @@ impl Drop for CoreNode {
     }
 }
 
-async fn open_storage(dir: PathBuf) -> Result<Storage, StartError> {
-    let opened = tokio::task::spawn_blocking(move || Storage::open(&dir)).await;
+/// The storage's threads inherit the priority of `runtime`.
+async fn open_storage(dir: PathBuf, runtime: &Handle) -> Result<Storage, StartError> {
+    let opened = runtime.spawn_blocking(move || Storage::open(&dir)).await;
     Ok(opened.expect("opening the storage does not panic")?)
 }
 
@@ -228,8 +241,14 @@ fn spawn_tasks(
     // gRPC also ends when the node stops by itself. Operators are still answered then.
     let serving = shutdown.child_token();
     let metrics = report_metrics(admin.metrics_collector.clone(), shutdown.clone());
-    let lifecycle = lifecycle::run(lifecycle, shutdown.clone(), serving.clone(), stop_reason);
-    let grpc = listeners::serve_grpc(listeners.grpc, serving, services, access_control.clone());
+    let runtimes = &lifecycle.runtimes;
+    let probe = runtimes::probe_edge(runtimes.edge.clone(), lifecycle.edge_delay.clone());
+    let probe = serving.clone().run_until_cancelled_owned(probe);
+    let mut tasks = listeners
+        .grpc
+        .serve(runtimes, &serving, services, access_control.clone());
+    tasks.push(runtimes.accept.spawn(async { probe.await.unwrap_or(()) }));
+    let lifecycle = lifecycle::run(lifecycle, shutdown.clone(), serving, stop_reason);
     let http = listeners::serve_http(listeners.http, shutdown.clone(), router::router(admin));
     let files = async move {
         tokio::select! {
@@ -237,13 +256,13 @@ fn spawn_tasks(
             () = access_control.watch_files() => {}
         }
     };
-    vec![
-        tokio::spawn(grpc),
+    tasks.extend([
         tokio::spawn(http),
         tokio::spawn(files),
         tokio::spawn(metrics),
         tokio::spawn(lifecycle),
-    ]
+    ]);
+    tasks
 }
 
 /// Samples the clocks, and pushes the metrics if a collector is configured.

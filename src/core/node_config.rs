@@ -81,6 +81,8 @@ impl Config {
 pub enum StartError {
     #[error(transparent)]
     Storage(#[from] StorageError),
+    #[error("cannot start a thread: {0}")]
+    Thread(std::io::Error),
     #[error("cannot listen on {address}: {source}")]
     Listen {
         address: SocketAddr,

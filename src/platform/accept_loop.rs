@@ -58,11 +58,10 @@ pub async fn accept_connections<L, D>(
             () = closing.cancelled() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             (socket, permit) = next => match socket {
-                Ok(socket) => {
-                    if let Some(slot) = slots.admit(permit) {
-                        connections.spawn(handle(socket, Arc::new(slot)));
-                    }
-                }
+                Ok(socket) => match slots.admit(permit) {
+                    Some(slot) => drop(connections.spawn(handle(socket, Arc::new(slot)))),
+                    None => tracing::warn!("connection refused: all slots are in use; raise the limit of open files"),
+                },
                 Err(error) => pause_after_error(&error).await,
             },
         }

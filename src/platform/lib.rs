@@ -3,12 +3,14 @@
 pub mod accept_loop;
 pub mod clock;
 pub mod connection_limit;
+pub mod delay_gauge;
 pub mod directory_lock;
 pub mod file_descriptors;
 pub mod guarded_body;
 pub mod host;
 pub mod listener;
 pub mod private_files;
+pub mod runtime_thread;
 pub mod storage_engine;
 
 /// The version of this program. In a release, the commit follows in parentheses.

@@ -25,6 +25,7 @@ pub struct CoreMetrics {
     counters: BTreeMap<&'static str, Counter>,
     sync: Histogram,
     entry_commands: Histogram,
+    edge_delay: Histogram,
     commit: TracedHistogram,
     wait: TracedHistogram,
     handover: TracedHistogram,
@@ -53,9 +54,11 @@ pub enum CountedEvent {
     SnapshotFailure,
     /// A history record that the collector did not take in time.
     LostLogRecord,
+    /// Raft's thread got a connection of another node.
+    RaftConnection,
 }
 
-const EVENT_COUNTERS: [(CountedEvent, &str); 9] = [
+const EVENT_COUNTERS: [(CountedEvent, &str); 10] = [
     (CountedEvent::Election, "sidelock_elections"),
     (CountedEvent::Grant, "sidelock_core_grants"),
     (CountedEvent::SessionExpired, "sidelock_sessions_expired"),
@@ -68,6 +71,7 @@ const EVENT_COUNTERS: [(CountedEvent, &str); 9] = [
     (CountedEvent::Snapshot, "sidelock_snapshots"),
     (CountedEvent::SnapshotFailure, "sidelock_snapshot_failures"),
     (CountedEvent::LostLogRecord, "sidelock_history_records_lost"),
+    (CountedEvent::RaftConnection, "sidelock_raft_connections"),
 ];
 
 /// These counters exist from the start: an alert would miss the first increase of a counter that is not there yet.
@@ -174,6 +178,7 @@ impl Default for CoreMetrics {
             refusals,
             sync: registry.seconds_histogram("sidelock_log_sync_seconds"),
             entry_commands: registry.size_histogram("sidelock_entry_commands"),
+            edge_delay: registry.seconds_histogram("sidelock_edge_delay_seconds"),
             commit: registry.traced_histogram("sidelock_commit_seconds"),
             wait: registry.traced_histogram("sidelock_wait_seconds"),
             handover: registry.traced_histogram("sidelock_hand_over_seconds"),
@@ -191,7 +196,7 @@ impl CoreMetrics {
         }
     }
 
-    /// Sets the total number of late ticks.
+    /// Sets the total number of stalls.
     pub fn set_stalls(&self, ticks: u64) {
         if let Some(counter) = self.counters.get("sidelock_stalls") {
             counter
@@ -213,6 +218,11 @@ impl CoreMetrics {
         let commands = u32::try_from(commands).unwrap_or(u32::MAX);
         self.entry_commands.observe(f64::from(commands));
         self.commit.observe(took, trace_id);
+    }
+
+    /// Records how long a message or a handshake waited for the threads that serve sidecars.
+    pub fn record_edge_delay(&self, delay: Duration) {
+        self.edge_delay.observe(delay.as_secs_f64());
     }
 
     pub fn record_operation(&self, kind: &'static str) {

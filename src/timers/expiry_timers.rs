@@ -9,6 +9,8 @@
 //!   third of the session's TTL. Every living sidecar renews within that time.
 //! - This grace period counts only time in which the node could read renewals. Further stalls and elections interrupt it,
 //!   but do not restart it. So a leader that stalls again and again still ends dead sessions.
+//! - While the node is overloaded, renewals and new connections wait although the timers tick. The grace period then passes
+//!   slowly. It does pass, so no load keeps a dead session for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -73,6 +75,11 @@ impl ExpiryTimers {
     /// How often this process stalled.
     pub fn stall_count(&self) -> u64 {
         self.grace.stall_count()
+    }
+
+    /// See [`GracePeriod::record_edge_delay`].
+    pub fn record_edge_delay(&mut self, now: Instant, delay: Duration) {
+        self.grace.record_edge_delay(now, delay);
     }
 
     pub fn grace_period(&self) -> &GracePeriod {

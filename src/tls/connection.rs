@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
@@ -34,13 +35,34 @@ pub type PlainOrTls = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 #[derive(Debug)]
 pub struct Connection {
-    pub(super) stream: PlainOrTls,
-    pub(super) info: ConnectionInfo,
-    pub(super) slot: Arc<ConnectionSlot>,
-    pub(super) idle_timeout: Option<IdleTimeout>,
+    stream: PlainOrTls,
+    /// Bytes that were taken from the stream before the server got it.
+    unread: Bytes,
+    info: ConnectionInfo,
+    slot: Arc<ConnectionSlot>,
+    idle_timeout: Option<IdleTimeout>,
 }
 
 impl Connection {
+    pub(super) fn new(
+        stream: PlainOrTls,
+        info: ConnectionInfo,
+        slot: &Arc<ConnectionSlot>,
+    ) -> Self {
+        Self {
+            stream,
+            unread: Bytes::new(),
+            info,
+            slot: Arc::clone(slot),
+            idle_timeout: None,
+        }
+    }
+
+    /// The server reads these bytes first.
+    pub(super) fn with_unread(self, unread: Bytes) -> Self {
+        Self { unread, ..self }
+    }
+
     pub fn info(&self) -> &ConnectionInfo {
         &self.info
     }
@@ -66,7 +88,7 @@ impl Connection {
 
 /// See [`Connection::with_idle_timeout`].
 #[derive(Debug)]
-pub(super) struct IdleTimeout {
+struct IdleTimeout {
     timeout: Duration,
     timer: Pin<Box<Sleep>>,
     /// Whether bytes have arrived since the timer started.
@@ -120,7 +142,13 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buffer.filled().len();
-        let read = Pin::new(&mut this.stream).poll_read(context, buffer);
+        let read = if this.unread.is_empty() {
+            Pin::new(&mut this.stream).poll_read(context, buffer)
+        } else {
+            let count = this.unread.len().min(buffer.remaining());
+            buffer.put_slice(&this.unread.split_to(count));
+            Poll::Ready(Ok(()))
+        };
         match &mut this.idle_timeout {
             None => read,
             Some(idle_timeout) if read.is_ready() => {

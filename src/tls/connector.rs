@@ -17,6 +17,7 @@ use tower::Service;
 
 use super::connection::{HTTP2_PREFACE, PlainOrTls};
 use super::credentials::Credentials;
+use super::node_mark::NODE_PROTOCOL;
 use super::resolver::Resolver;
 
 /// A node that takes longer to accept a connection counts as unreachable. The look-up of its name has a limit of its own.
@@ -25,12 +26,15 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub const ALERT_TEXT: &str = "received fatal alert";
 /// The first byte of a TLS alert.
 const ALERT_RECORD_TYPE: [u8; 1] = [21];
+/// The shortest frame that can follow the HTTP/2 preface. A node waits for it.
+const EMPTY_SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
 
 /// Clones share the credentials and the known addresses.
 #[derive(Debug, Clone, Default)]
 pub struct Connector {
     credentials: Option<Credentials>,
     resolver: Arc<Resolver>,
+    is_node: bool,
 }
 
 impl Connector {
@@ -39,7 +43,16 @@ impl Connector {
         Self {
             credentials,
             resolver: Arc::default(),
+            is_node: false,
         }
+    }
+
+    /// Gives TLS connections the [mark](super::node_mark) of a node. Only for calls between nodes: such a connection does not
+    /// reach the services for sidecars.
+    #[must_use]
+    pub fn with_node_mark(mut self) -> Self {
+        self.is_node = true;
+        self
     }
 
     pub fn credentials(&self) -> Option<&Credentials> {
@@ -52,7 +65,8 @@ impl Connector {
         let uri = Uri::try_from(format!("http://{address}")).ok()?;
         let connection = self.clone().connect(uri).await.ok()?;
         let mut io = connection.into_inner();
-        io.write_all(HTTP2_PREFACE).await.ok()?;
+        let first_bytes = [HTTP2_PREFACE, EMPTY_SETTINGS].concat();
+        io.write_all(&first_bytes).await.ok()?;
         let mut first_byte = [0];
         match io.read(&mut first_byte).await {
             Err(error) => Some(error.to_string()).filter(|text| text.contains(ALERT_TEXT)),
@@ -78,7 +92,11 @@ impl Connector {
             return Ok(PlainOrTls::Left(socket));
         };
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let config = credentials.client_config().map_err(io::Error::other)?;
+        let mut config = credentials.client_config().map_err(io::Error::other)?;
+        if self.is_node {
+            let protocols = &mut Arc::make_mut(&mut config).alpn_protocols;
+            protocols.push(NODE_PROTOCOL.to_vec());
+        }
         let stream = TlsConnector::from(config).connect(name, socket).await?;
         Ok(PlainOrTls::Right(Box::new(stream.into())))
     }

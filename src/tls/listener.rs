@@ -1,30 +1,25 @@
-//! Accepts connections and, with TLS, completes their handshakes. A slow handshake does not delay other clients.
+//! The TLS settings of a listener, and the server's side of a handshake.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures::stream::{self, Stream};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 
-use super::connection::{Connection, ConnectionInfo, PlainOrTls};
+use super::connection::ConnectionInfo;
 use super::credentials::{CredentialChanges, Credentials};
 use super::identity;
 pub use super::rustls_config::ClientAuth;
 use super::rustls_config::TlsError;
-use sidelock_platform::accept_loop::{configure_socket, pause_after_error};
-use sidelock_platform::connection_limit::{ConnectionLimit, ConnectionSlot};
+use sidelock_platform::connection_limit::ConnectionSlot;
 
 /// How long the clients of a node have for their handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// An HTTP/2 connection on which nothing arrives for this long is closed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the configuration for the next handshake. A connection keeps the certificate with which it began.
 pub type ServerConfigSource = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
@@ -38,94 +33,11 @@ pub struct ListenerTls {
     pub protocol: &'static str,
 }
 
-pub struct ConnectionListener {
-    listener: TcpListener,
-    tls: Option<TlsState>,
-    connection_limit: ConnectionLimit,
-    handshakes: JoinSet<Option<Connection>>,
-}
-
 /// The settings, and the configuration made from the current files.
 struct TlsState {
     settings: ListenerTls,
     changes: CredentialChanges,
     config: Arc<ServerConfig>,
-}
-
-impl ConnectionListener {
-    /// Without `tls`, connections are not encrypted. A client whose handshake is incomplete can be disconnected to make room
-    /// for another one.
-    ///
-    /// # Errors
-    /// If the credentials contain no certificate for a server.
-    pub fn new(
-        listener: TcpListener,
-        tls: Option<ListenerTls>,
-        connection_limit: ConnectionLimit,
-    ) -> io::Result<Self> {
-        Ok(Self {
-            listener,
-            tls: tls.map(TlsState::new).transpose()?,
-            connection_limit,
-            handshakes: JoinSet::new(),
-        })
-    }
-
-    /// Waits for the next connection. With TLS, its handshake is complete.
-    pub async fn accept(&mut self) -> Connection {
-        loop {
-            tokio::select! {
-                Some(result) = self.handshakes.join_next(), if !self.handshakes.is_empty() => {
-                    if let Ok(Some(connection)) = result {
-                        return connection;
-                    }
-                }
-                accepted = accept_socket(&self.listener, &self.connection_limit) => match accepted {
-                    Ok((socket, peer, Some(slot))) => {
-                        if let Some(connection) = self.start_connection(socket, peer, slot) {
-                            return connection;
-                        }
-                    }
-                    Ok((_, peer, None)) => {
-                        tracing::warn!(%peer, "connection refused: all slots are in use; raise the limit of open files");
-                    }
-                    Err(error) => pause_after_error(&error).await,
-                }
-            }
-        }
-    }
-
-    /// An endless stream of connections, for HTTP/2 servers.
-    pub fn into_stream(self) -> impl Stream<Item = io::Result<Connection>> + Send + 'static {
-        stream::unfold(self, |mut listener| async {
-            let connection = listener.accept().await;
-            Some((Ok(connection.with_idle_timeout(IDLE_TIMEOUT)), listener))
-        })
-    }
-
-    /// Returns the connection, or starts its handshake if the listener uses TLS.
-    fn start_connection(
-        &mut self,
-        socket: TcpStream,
-        peer: SocketAddr,
-        slot: ConnectionSlot,
-    ) -> Option<Connection> {
-        let Some(tls) = &mut self.tls else {
-            return Some(Connection {
-                stream: PlainOrTls::Left(socket),
-                info: ConnectionInfo {
-                    address: peer,
-                    encrypted: false,
-                    identity: None,
-                },
-                slot: Arc::new(slot),
-                idle_timeout: None,
-            });
-        };
-        self.handshakes
-            .spawn(handshake(tls.current_config(), socket, peer, slot));
-        None
-    }
 }
 
 impl TlsState {
@@ -172,31 +84,6 @@ impl ListenerTls {
     }
 }
 
-async fn accept_socket(
-    listener: &TcpListener,
-    slots: &ConnectionLimit,
-) -> io::Result<(TcpStream, SocketAddr, Option<ConnectionSlot>)> {
-    let permit = slots.acquire_socket().await;
-    let (socket, peer) = listener.accept().await?;
-    configure_socket(&socket)?;
-    Ok((socket, peer, slots.admit(permit)))
-}
-
-async fn handshake(
-    config: Arc<ServerConfig>,
-    socket: TcpStream,
-    peer: SocketAddr,
-    slot: ConnectionSlot,
-) -> Option<Connection> {
-    let (stream, info) = accept_tls(config, socket, peer, &slot, HANDSHAKE_TIMEOUT).await?;
-    Some(Connection {
-        stream: PlainOrTls::Right(Box::new(stream.into())),
-        info,
-        slot: Arc::new(slot),
-        idle_timeout: None,
-    })
-}
-
 /// Completes a handshake. Returns `None`, and logs the cause, if it fails, takes too long, or its slot is needed.
 pub async fn accept_tls(
     config: Arc<ServerConfig>,
@@ -205,25 +92,37 @@ pub async fn accept_tls(
     slot: &ConnectionSlot,
     time_limit: Duration,
 ) -> Option<(TlsStream<TcpStream>, ConnectionInfo)> {
-    let acceptor = TlsAcceptor::from(config);
+    let handshake = TlsAcceptor::from(config).accept(socket);
+    let stream = limit_handshake(handshake, peer, slot, time_limit).await?;
+    let info = client_info(&stream, peer);
+    Some((stream, info))
+}
+
+/// Returns `None`, and logs the cause, if the handshake fails, takes too long, or its slot is needed.
+pub(super) async fn limit_handshake<T>(
+    handshake: impl Future<Output = io::Result<T>>,
+    peer: SocketAddr,
+    slot: &ConnectionSlot,
+    time_limit: Duration,
+) -> Option<T> {
     let result = tokio::select! {
-        result = timeout(time_limit, acceptor.accept(socket)) => result,
+        // After the handshake, another task may wait for the slot, and only one can.
+        biased;
+        result = timeout(time_limit, handshake) => result,
         () = slot.close_requested() => {
             tracing::info!(%peer, "closed a connection during its handshake to make room for another one");
             return None;
         }
     };
-    let stream = match result {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => {
-            tracing::info!(%peer, %error, "TLS handshake failed");
-            return None;
-        }
-        Err(_elapsed) => {
-            tracing::info!(%peer, "TLS handshake timed out");
-            return None;
-        }
-    };
+    match result {
+        Ok(Ok(output)) => return Some(output),
+        Ok(Err(error)) => tracing::info!(%peer, %error, "TLS handshake failed"),
+        Err(_elapsed) => tracing::info!(%peer, "TLS handshake timed out"),
+    }
+    None
+}
+
+pub(super) fn client_info(stream: &TlsStream<TcpStream>, peer: SocketAddr) -> ConnectionInfo {
     let certificates = stream.get_ref().1.peer_certificates();
     let leaf = certificates.and_then(<[_]>::first);
     let identity = leaf
@@ -233,10 +132,9 @@ pub async fn accept_tls(
         // The client has the same rights as one without a certificate.
         tracing::info!(%peer, "the certificate contains no valid identity, or several");
     }
-    let info = ConnectionInfo {
+    ConnectionInfo {
         address: peer,
         encrypted: true,
         identity,
-    };
-    Some((stream, info))
+    }
 }

@@ -259,9 +259,10 @@ impl From<StartError> for Failure {
             | StartError::Peers(_)
             | StartError::WrongNodeId { .. }
             | StartError::Plaintext { .. } => Self::usage(error),
-            StartError::Storage(_) | StartError::Listen { .. } | StartError::Restore(_) => {
-                Self::new(exit::FAILED, error)
-            }
+            StartError::Storage(_)
+            | StartError::Thread(_)
+            | StartError::Listen { .. }
+            | StartError::Restore(_) => Self::new(exit::FAILED, error),
         }
     }
 }

@@ -9,9 +9,11 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::{LinearizerOption, ReadPolicy, SnapshotPolicy};
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
+use super::apply_runtime::OffloadedStateMachine;
 use super::candidacy::{ElectionHold, ElectionHolds, ServingPermit};
 use super::leader_evidence::LeaderEvidence;
 use super::leadership::{Leadership, publish_leadership};
@@ -23,7 +25,7 @@ use crate::raft_types::{
 use crate::storage::data_dir::Storage;
 use crate::storage::error::StorageError;
 use crate::storage::snapshot_file::SnapshotFile;
-use crate::storage::state_machine::{AppliedTable, StateMachine};
+use crate::storage::state_machine::AppliedTable;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::command::Command;
 use sidelock_table::reply::Reply;
@@ -139,7 +141,7 @@ pub struct RaftGroup(Arc<RaftGroupInner>);
 
 struct RaftGroupInner {
     replica_id: ReplicaId,
-    raft: openraft::Raft<TypeConfig, StateMachine>,
+    raft: openraft::Raft<TypeConfig, OffloadedStateMachine>,
     applied_table: AppliedTable,
     is_migrated: bool,
     leadership: watch::Receiver<Leadership>,
@@ -151,7 +153,7 @@ struct RaftGroupInner {
 
 impl RaftGroup {
     /// Builds the group; [`RaftGroup::run`] starts it. The caller spawns the returned future, which keeps
-    /// [`RaftGroup::leadership`] up to date until the group stops.
+    /// [`RaftGroup::leadership`] up to date until the group stops. Entries are applied on `apply_runtime`, if there is one.
     ///
     /// # Errors
     /// If the timings contradict each other, or if the stored log cannot be read.
@@ -161,6 +163,7 @@ impl RaftGroup {
         retention: LogRetention,
         storage: &Storage,
         network: N,
+        apply_runtime: Option<Handle>,
     ) -> Result<(Self, BoxFuture<'static, ()>), GroupError>
     where
         N: RaftNetworkFactory<TypeConfig> + HeartbeatNetwork + Clone,
@@ -174,7 +177,7 @@ impl RaftGroup {
             config,
             network.clone(),
             log_store,
-            state_machine,
+            OffloadedStateMachine::new(state_machine, apply_runtime),
         )
         .await
         .map_err(|fatal| GroupError::Raft(Box::new(fatal)))?;
@@ -196,7 +199,7 @@ impl RaftGroup {
         Ok((group, Box::pin(publisher)))
     }
 
-    /// Starts to take part: from now on the node may vote, store entries and lead.
+    /// Starts to take part: from now on the node may vote, store entries and lead. Raft runs on the current runtime.
     pub fn run(&self) {
         self.0.raft.run();
     }
@@ -414,7 +417,7 @@ impl RaftGroup {
     }
 
     /// openraft itself, for the network, for membership changes and for simulations.
-    pub fn raft(&self) -> &openraft::Raft<TypeConfig, StateMachine> {
+    pub fn raft(&self) -> &openraft::Raft<TypeConfig, OffloadedStateMachine> {
         &self.0.raft
     }
 }

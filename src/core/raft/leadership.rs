@@ -7,9 +7,9 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use super::apply_runtime::OffloadedStateMachine;
 use super::candidacy::ServingPermit;
 use crate::raft_types::{Member, TypeConfig};
-use crate::storage::state_machine::StateMachine;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leadership {
@@ -49,7 +49,7 @@ impl Drop for ResetOnDrop<'_> {
 /// openraft's metrics keep naming a leader that has died until there is a new one. After a restart, they name the leader
 /// of before. So this also asks openraft when it last had contact to a leader: at every change, and regularly.
 pub(super) async fn publish_leadership(
-    raft: openraft::Raft<TypeConfig, StateMachine>,
+    raft: openraft::Raft<TypeConfig, OffloadedStateMachine>,
     sender: watch::Sender<Leadership>,
     mut permit: watch::Receiver<ServingPermit>,
     lease: Duration,

@@ -1,5 +1,6 @@
 //! The Raft group of this node, and its messages to and from the other nodes.
 
+pub mod apply_runtime;
 pub mod candidacy;
 pub mod commit_merger;
 pub mod failover;

@@ -16,6 +16,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
@@ -29,6 +30,7 @@ use crate::raft_codec::vote_to_proto;
 use crate::raft_types::{Member, TypeConfig, Vote, split_raft_id};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
 use sidelock_tls::connector::Connector;
+use sidelock_tls::node_mark::NODE_WINDOW_BYTES;
 use sidelock_wire::v1;
 use sidelock_wire::v1::membership_client::MembershipClient;
 use sidelock_wire::v1::raft_client::RaftClient;
@@ -41,8 +43,6 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection without any incoming data is probed after this time, and closed if the probe gets no answer within the
 /// same time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Unacknowledged bytes on one stream, after which the sender waits.
-const WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes of one chunk of a snapshot.
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -66,16 +66,19 @@ impl ReplicaId {
 }
 
 /// Connections to other nodes, by address. A connection is never removed; there are as many as addresses were ever known.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct PeerChannels {
     connector: Connector,
+    runtime: Handle,
     channels: Arc<Mutex<BTreeMap<String, Channel>>>,
 }
 
 impl PeerChannels {
-    pub fn new(connector: Connector) -> Self {
+    /// The connections run on `runtime`, whoever calls through them.
+    pub fn new(connector: Connector, runtime: Handle) -> Self {
         Self {
-            connector,
+            connector: connector.with_node_mark(),
+            runtime,
             channels: Arc::default(),
         }
     }
@@ -90,12 +93,13 @@ impl PeerChannels {
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
+        let _runtime = self.runtime.enter();
         let channel = Endpoint::from_shared(format!("http://{address}"))?
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_INTERVAL)
             .keep_alive_while_idle(true)
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(2 * WINDOW_BYTES)
+            .initial_stream_window_size(NODE_WINDOW_BYTES)
+            .initial_connection_window_size(2 * NODE_WINDOW_BYTES)
             .connect_with_connector_lazy(self.connector.clone());
         channels.insert(address.to_owned(), channel.clone());
         Ok(channel)

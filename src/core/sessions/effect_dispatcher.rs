@@ -148,6 +148,12 @@ impl EffectDispatcher {
         self.timers().expiry.stall_count()
     }
 
+    /// See [`ExpiryTimers::record_edge_delay`].
+    pub fn record_edge_delay(&self, delay: Duration) {
+        let now = self.clock.now();
+        self.timers().expiry.record_edge_delay(now, delay);
+    }
+
     /// Returns the commands that are due; `serving_term` as in [`ExpiryTimers::tick`].
     pub fn tick(&self, now: Instant, serving_term: Option<u64>) -> Vec<Command> {
         let mut timers = self.timers();

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
@@ -19,6 +19,7 @@ use super::queries::QueryHandler;
 use super::table_reader::TableReader;
 use crate::raft::group::RaftGroup;
 use sidelock_platform::clock::SharedClock;
+use sidelock_platform::delay_gauge::DelayGauge;
 use sidelock_table::id::Revision;
 use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
 
@@ -36,6 +37,7 @@ struct ReplicatedTableInner {
     proposer: Proposer,
     reader: TableReader,
     telemetry: LeaderTelemetry,
+    edge_delay: OnceLock<DelayGauge>,
 }
 
 impl ReplicatedTable {
@@ -64,6 +66,7 @@ impl ReplicatedTable {
             proposer: proposer.clone(),
             reader,
             telemetry,
+            edge_delay: OnceLock::new(),
         }));
         let (timers, deadlocks) = (table.clone(), table.clone());
         let tasks: [BoxFuture<'static, ()>; 5] = [
@@ -79,6 +82,11 @@ impl ReplicatedTable {
     /// Sets how much history the cluster keeps while this node leads.
     pub fn set_history_retention(&self, retention: HistoryRetention) {
         self.0.dispatcher.set_history_retention(retention);
+    }
+
+    /// While this gauge shows long delays, sessions and leases get more time. Only the first call counts.
+    pub fn watch_edge_delay(&self, gauge: DelayGauge) {
+        self.0.edge_delay.get_or_init(|| gauge);
     }
 
     pub fn group(&self) -> &RaftGroup {
@@ -158,6 +166,10 @@ impl ReplicatedTable {
                 known_leader = leader;
                 let metrics = self.0.telemetry.metrics();
                 metrics.count_event(CountedEvent::Election);
+            }
+            if let Some(delay) = self.0.edge_delay.get().and_then(DelayGauge::take) {
+                self.0.telemetry.metrics().record_edge_delay(delay);
+                self.0.dispatcher.record_edge_delay(delay);
             }
             let due = self.0.dispatcher.tick(clock.now(), serving_term);
             if !due.is_empty() {

@@ -384,6 +384,7 @@ async fn run(parts: ProcessParts) -> String {
         RETENTION,
         &parts.storage,
         network.clone(),
+        None,
     );
     let (group, watcher) = match built.await {
         Ok(built) => built,

@@ -127,6 +127,8 @@ fn run_server(
     }
     let result = runtime.block_on(command);
     runtime.block_on(crate::telemetry::exit_flush::flush());
+    // Dropping the runtime would wait without a limit for a thread that hangs on a disk.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
     result
 }
 

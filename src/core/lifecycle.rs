@@ -21,6 +21,7 @@ use super::raft::group::{GroupError, RaftGroup};
 use super::raft::network::{Network, PeerChannels, ReplicaId};
 use super::raft::peer_addresses::PeerAddresses;
 use super::runtimes::Runtimes;
+use super::sessions::applied_times::AppliedTimesLog;
 use super::sessions::replicated_table::ReplicatedTable;
 use super::sessions::table_age;
 use super::sessions::table_reader::TableReader;
@@ -116,6 +117,7 @@ impl NodeLifecycle {
             self.peer_channels.clone(),
             self.local_node.peer_addresses().clone(),
         );
+        let applied_times = AppliedTimesLog::open(&self.storage).await;
         let (group, leadership) = RaftGroup::build(
             replica_id,
             self.config.timings,
@@ -130,7 +132,7 @@ impl NodeLifecycle {
             self.clock.clone(),
             self.config.breaks_allowed,
             Arc::clone(&self.metrics),
-            Some(self.storage.dir()),
+            applied_times,
         );
         table.set_history_retention(self.config.history);
         table.watch_edge_delay(self.edge_delay.clone());

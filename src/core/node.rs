@@ -27,6 +27,7 @@ use super::runtimes::{self, NodeThreads};
 use super::settings::known::KnownSettings;
 use super::settings::setting::OwnSettings;
 use super::storage::data_dir::Storage;
+use super::storage::disk_delay::HUNG_AFTER;
 use sidelock_config::limits;
 use sidelock_platform::clock::SharedClock;
 use sidelock_platform::delay_gauge::DelayGauge;
@@ -185,8 +186,11 @@ impl CoreNode {
             }
         }
         self.shutdown_token.cancel();
-        if let Some(group) = self.local_node.group() {
-            group.stop().await;
+        // Raft may be waiting for a hung disk.
+        if let Some(group) = self.local_node.group()
+            && timeout(HUNG_AFTER, group.stop()).await.is_err()
+        {
+            tracing::warn!("Raft group did not stop in time");
         }
         for mut task in std::mem::take(&mut self.tasks) {
             if timeout(DRAIN_TIMEOUT, &mut task).await.is_err() {
@@ -265,14 +269,16 @@ fn spawn_tasks(
     tasks
 }
 
-/// Samples the clocks, and pushes the metrics if a collector is configured.
+/// Samples the clocks and the disk, and pushes the metrics if a collector is configured.
 async fn report_metrics(collector: MetricsCollector, shutdown: CancellationToken) {
+    collector.sample_disk().await;
     let source = collector.clone();
     let push = metrics_push::run("core", Arc::new(move || source.collect().encode_protobuf()));
     let sample = async {
         loop {
             collector.sample_clocks();
             tokio::time::sleep(CLOCK_SAMPLE_INTERVAL).await;
+            collector.sample_disk().await;
         }
     };
     tokio::select! {

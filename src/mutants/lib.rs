@@ -200,6 +200,8 @@ mutants! {
     VoteUnsynced by "storage a_vote_and_an_entry_wait_until_they_are_durable",
     /// A node acknowledges a log entry before the entry is durable.
     EntryUnsynced by "quorum",
+    /// Log entries that another leader has replaced are read from the disk until their removal is written.
+    TruncatedStayReadable by "storage truncated_entries_are_gone_before_the_disk_has_removed_them",
     /// Log entries that another leader has replaced stay in the cache.
     TruncatedStayCached by "storage openraft_suite_passes",
     /// The storage does not get new history records.

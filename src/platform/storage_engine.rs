@@ -93,9 +93,18 @@ pub trait Engine: KeyReader + Send + Sync + 'static {
 /// Called once the writes are durable, or cannot become durable.
 pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Makes writes durable and then calls the waiters.
+/// Runs the writes of a disk in order, makes them durable, and then calls the waiters. No method waits for the disk.
 pub trait Syncer: Send + Sync + 'static {
-    /// Calls `waiter` once all writes that returned before this call are durable. Waiters are called in order. After the first
-    /// failure, all of them get an error. Blocks while very many are waiting.
+    /// Calls `waiter` once the writes of all earlier jobs are durable. Waiters are called in order. After the first
+    /// failure, all of them get an error.
     fn when_durable(&self, waiter: SyncCallback);
+
+    /// Runs `job` after all earlier jobs, and treats `waiter` like [`Syncer::when_durable`]. The default suits only an engine
+    /// that never blocks.
+    fn submit(&self, job: BackgroundJob, waiter: Option<SyncCallback>) {
+        job();
+        if let Some(waiter) = waiter {
+            self.when_durable(waiter);
+        }
+    }
 }

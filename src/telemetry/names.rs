@@ -110,6 +110,7 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_snapshot_failures", Counter, &[], "Snapshots that could not be created"),
     metric(Core, "sidelock_history_records_lost", Counter, &[], "History records that were not exported as log records, because the collector did not accept them in time"),
     metric(Core, "sidelock_storage_failed", Gauge, &[], "1 if a write or a sync has failed, else 0; the node then accepts no more writes"),
+    metric(Core, "sidelock_disk_pending_seconds", Gauge, &[], "Age of the oldest write or sync of the data directory that has not finished, else 0; it grows while the disk hangs"),
     metric(Core, "sidelock_disk_free_bytes", Gauge, &[], "Free space in the file system of the data directory"),
     metric(Core, "sidelock_disk_size_bytes", Gauge, &[], "Size of the file system of the data directory"),
     metric(Core, "sidelock_backup_last_success_seconds", Gauge, &[], "Unix time of the last complete and confirmed backup that this node has written; 0 if there was none"),

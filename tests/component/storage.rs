@@ -12,7 +12,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use openraft::{RaftSnapshotBuilder, StorageError as RaftStorageError};
-use sidelock::core::raft_types::TypeConfig;
+use sidelock::core::raft_types::{LogEntry, TypeConfig};
 use sidelock::core::storage::data_dir::Storage;
 use sidelock::core::storage::error::StorageError;
 use sidelock::core::storage::log_store::LogStore;
@@ -288,11 +288,31 @@ async fn a_data_directory_is_one_disk_of_one_process() {
     );
 }
 
-/// An engine whose fsync can fail.
+/// An engine whose fsync can fail, and whose writes can stall or fail.
 struct FaultyEngine {
     inner: RocksDbEngine,
     broken: AtomicBool,
     syncs: AtomicU64,
+    /// Writes wait while this is locked.
+    write_gate: tokio::sync::Mutex<()>,
+    next_write_fails: AtomicBool,
+}
+
+impl FaultyEngine {
+    fn open(dir: &TempDir) -> Arc<Self> {
+        Arc::new(Self {
+            inner: RocksDbEngine::open(&dir.path().join("db")).expect("opens"),
+            broken: AtomicBool::new(false),
+            syncs: AtomicU64::new(0),
+            write_gate: tokio::sync::Mutex::default(),
+            next_write_fails: AtomicBool::new(false),
+        })
+    }
+
+    fn node(self: &Arc<Self>, dir: &TempDir) -> support::Opened {
+        let storage = Storage::open_with_engine(dir.path(), Arc::clone(self) as Arc<dyn Engine>);
+        opened(storage.expect("opens")).expect("opens")
+    }
 }
 
 impl KeyReader for FaultyEngine {
@@ -313,7 +333,11 @@ impl KeyReader for FaultyEngine {
 
 impl Engine for FaultyEngine {
     fn write(&self, batch: &WriteBatch) -> io::Result<()> {
-        self.inner.write(batch)
+        drop(futures::executor::block_on(self.write_gate.lock()));
+        match self.next_write_fails.swap(false, Ordering::SeqCst) {
+            true => Err(io::Error::other("a write of a test failed")),
+            false => self.inner.write(batch),
+        }
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -336,11 +360,7 @@ impl Engine for FaultyEngine {
 #[tokio::test]
 async fn a_failed_fsync_fails_what_waits_and_is_never_retried() {
     let dir = temporary();
-    let engine = Arc::new(FaultyEngine {
-        inner: RocksDbEngine::open(&dir.path().join("db")).expect("opens"),
-        broken: AtomicBool::new(false),
-        syncs: AtomicU64::new(0),
-    });
+    let engine = FaultyEngine::open(&dir);
     let storage = Storage::open_with_engine(dir.path(), Arc::clone(&engine) as Arc<dyn Engine>);
     let mut node = opened(storage.expect("opens")).expect("opens");
     run(&mut node, &mut Workload::default(), 5).await;
@@ -408,11 +428,7 @@ async fn a_vote_and_an_entry_wait_until_they_are_durable() {
 #[tokio::test]
 async fn one_fsync_serves_all_that_gathered() {
     let dir = temporary();
-    let engine = Arc::new(FaultyEngine {
-        inner: RocksDbEngine::open(&dir.path().join("db")).expect("opens"),
-        broken: AtomicBool::new(false),
-        syncs: AtomicU64::new(0),
-    });
+    let engine = FaultyEngine::open(&dir);
     let storage = Storage::open_with_engine(dir.path(), Arc::clone(&engine) as Arc<dyn Engine>);
     let node = opened(storage.expect("opens")).expect("opens");
     let before = engine.syncs.load(Ordering::SeqCst);
@@ -443,4 +459,95 @@ async fn one_fsync_serves_all_that_gathered() {
     });
     scanned.expect("readable");
     assert_eq!(count, 400);
+}
+
+fn blank_entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<LogEntry> {
+    indexes
+        .map(|index| entry(term, index, Vec::new()))
+        .collect()
+}
+
+/// Appends without waiting until the entries are durable.
+async fn queue(log: &mut LogStore, entries: Vec<LogEntry>) {
+    let callback = openraft::storage::IOFlushed::noop();
+    log.append(entries, callback).await.expect("queued");
+}
+
+#[tokio::test]
+async fn entries_are_read_and_applied_while_their_writes_stall() {
+    let dir = temporary();
+    let engine = FaultyEngine::open(&dir);
+    let mut node = engine.node(&dir);
+    let stall = engine.write_gate.lock().await;
+    // More than the cache keeps of written entries.
+    let entries = blank_entries(1, 0..3_000);
+    for chunk in entries.chunks(100) {
+        queue(&mut node.log, chunk.to_vec()).await;
+    }
+    assert_eq!(read_all(&mut node.log).await.len(), 3_000);
+    apply(&mut node.machine, entries).await.expect("applied");
+    let mut builder = node.machine.get_snapshot_builder().await;
+    assert!(!node.storage.disk_delay().pending.is_zero());
+
+    drop(stall);
+    let snapshot = builder.build_snapshot().await.expect("built");
+    assert_eq!(snapshot.meta.last_log_id, Some(log_id(1, 2_999)));
+}
+
+#[tokio::test]
+async fn truncated_entries_are_gone_before_the_disk_has_removed_them() {
+    let dir = temporary();
+    let engine = FaultyEngine::open(&dir);
+    let mut log = engine.node(&dir).log;
+    append(&mut log, blank_entries(1, 0..3_000))
+        .await
+        .expect("durable");
+    // This append evicts the older entries from the cache.
+    append(&mut log, blank_entries(1, 3_000..3_001))
+        .await
+        .expect("durable");
+    let _stall = engine.write_gate.lock().await;
+    log.truncate_after(Some(log_id(1, 9)))
+        .await
+        .expect("queued");
+    assert_eq!(read_all(&mut log).await.len(), 10);
+
+    log.purge(log_id(1, 7)).await.expect("queued");
+    queue(&mut log, blank_entries(2, 10..11)).await;
+    let ids: Vec<_> = read_all(&mut log)
+        .await
+        .iter()
+        .map(|it| it.log_id)
+        .collect();
+    assert_eq!(ids, [log_id(1, 8), log_id(1, 9), log_id(2, 10)]);
+}
+
+#[tokio::test]
+async fn appends_wait_without_blocking_when_too_much_is_unwritten() {
+    let dir = temporary();
+    let engine = FaultyEngine::open(&dir);
+    let mut log = engine.node(&dir).log;
+    let stall = engine.write_gate.lock().await;
+    queue(&mut log, blank_entries(1, 0..40_000)).await;
+    let mut more = Box::pin(queue(&mut log, blank_entries(1, 40_000..80_000)));
+    assert!(futures::poll!(&mut more).is_pending());
+    drop(stall);
+    more.await;
+}
+
+#[tokio::test]
+async fn no_write_follows_a_failed_one() {
+    let dir = temporary();
+    let engine = FaultyEngine::open(&dir);
+    let mut log = engine.node(&dir).log;
+    let stall = engine.write_gate.lock().await;
+    engine.next_write_fails.store(true, Ordering::SeqCst);
+    queue(&mut log, blank_entries(1, 0..1)).await;
+    let mut second = Box::pin(append(&mut log, blank_entries(1, 1..2)));
+    assert!(futures::poll!(&mut second).is_pending());
+    drop(stall);
+    let error = second.await.expect_err("not durable");
+    assert!(error.to_string().contains("write failed"), "{error}");
+    let key = sidelock::core::storage::keys::entry(1);
+    assert_eq!(engine.get(Keyspace::Log, &key).expect("readable"), None);
 }

@@ -165,6 +165,15 @@ groups:
           summary: A node could not write to its disk
           description: '{{ $labels.instance }} accepts no more data and will stop. If a cluster of three nodes loses another one, apps get no locks.'
           runbook: https://sidelock.dev/docs/runbooks/storage-failed.md
+      # A sync that never returns is in no histogram, so SidelockFsyncSlow misses it.
+      - alert: SidelockDiskHung
+        expr: sidelock_disk_pending_seconds > 10
+        labels:
+          severity: ticket
+        annotations:
+          summary: A node's disk hangs
+          description: '{{ $labels.instance }} has waited {{ $value | humanizeDuration }} for a write or a sync. If a cluster of three nodes loses another one, apps get no locks.'
+          runbook: https://sidelock.dev/docs/runbooks/disk-hung.md
       - alert: SidelockDiskFilling
         expr: sidelock_disk_free_bytes / sidelock_disk_size_bytes < 0.15
         for: 5m

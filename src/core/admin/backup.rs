@@ -52,8 +52,16 @@ async fn record_drill(
     caller: Option<Extension<ConnectionInfo>>,
 ) -> Result<Response, Problem> {
     authorize_change(&admin, caller.as_deref(), (Right::Admin, ""))?;
-    let dir = admin.local_node.storage().dir();
-    let recorded = RecoveryTask::Drill.record_success(dir);
+    let storage = admin.local_node.storage();
+    let dir = storage.dir().to_owned();
+    let recorded = match storage.check_not_hung() {
+        Ok(()) => {
+            storage
+                .write_file(move || RecoveryTask::Drill.record_success(&dir))
+                .await
+        }
+        hung => hung,
+    };
     recorded.map_err(|error| unavailable(ProblemCode::NotReady, error))?;
     Ok(NO_CONTENT.into_response())
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::clock_rate::ClockRate;
-use crate::backup::last_success::RecoveryTask;
+use super::disk_gauges::DiskGauges;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
@@ -19,6 +19,7 @@ use sidelock_tls::credentials::Credentials;
 pub struct MetricsCollector {
     metrics: Arc<CoreMetrics>,
     storage: Storage,
+    disk_gauges: DiskGauges,
     table: CurrentTable,
     settings: KnownSettings,
     credentials: Option<Credentials>,
@@ -36,6 +37,7 @@ impl MetricsCollector {
         Self {
             metrics: Arc::clone(metrics),
             storage: storage.clone(),
+            disk_gauges: DiskGauges::new(storage.dir()),
             table: table.clone(),
             settings,
             credentials,
@@ -48,7 +50,12 @@ impl MetricsCollector {
         self.storage.watch_failure().borrow().is_some()
     }
 
-    /// Returns all metrics with their current values.
+    /// Reads the gauges that come from the file system. Returns soon even if the disk hangs.
+    pub async fn sample_disk(&self) {
+        self.disk_gauges.refresh().await;
+    }
+
+    /// Returns all metrics with their current values, and those of the last [`Self::sample_disk`].
     pub fn collect(&self) -> &Registry {
         let table = self.table.borrow().clone();
         let mut stats = CoreStats::default();
@@ -67,23 +74,9 @@ impl MetricsCollector {
             .unwrap_or_else(PoisonError::into_inner);
         set("sidelock_clock_rate_error_ppm", rate.error_ppm());
         drop(rate);
-        let tasks = [
-            ("sidelock_backup_last_success_seconds", RecoveryTask::Backup),
-            ("sidelock_drill_last_success_seconds", RecoveryTask::Drill),
-        ];
-        for (name, task) in tasks {
-            set(name, task.last_success(self.storage.dir()).unwrap_or(0.0));
-        }
-        if let Ok(disk) = rustix::fs::statvfs(self.storage.dir()) {
-            set(
-                "sidelock_disk_free_bytes",
-                to_gauge(disk.f_bavail.saturating_mul(disk.f_frsize)),
-            );
-            set(
-                "sidelock_disk_size_bytes",
-                to_gauge(disk.f_blocks.saturating_mul(disk.f_frsize)),
-            );
-        }
+        let pending = self.storage.disk_delay().pending;
+        set("sidelock_disk_pending_seconds", pending.as_secs_f64());
+        stats.gauges.extend(self.disk_gauges.values());
         if let Some(table) = table {
             let progress = LogProgress::of(table.group());
             collect_group(table.group(), progress, &mut stats);
@@ -178,10 +171,7 @@ fn collect_replica_lag(group: &RaftGroup, last_index: u64, stats: &mut CoreStats
     stats.replica_lag = lags.collect();
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "indexes and bytes stay below 2^53"
-)]
+#[expect(clippy::cast_precision_loss, reason = "indexes stay below 2^53")]
 fn to_gauge(number: u64) -> f64 {
     number as f64
 }

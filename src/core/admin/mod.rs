@@ -8,6 +8,7 @@ mod cluster;
 mod cluster_status;
 mod consistent_read;
 pub mod context;
+mod disk_gauges;
 mod fleet;
 mod lock_backend;
 pub mod metrics;

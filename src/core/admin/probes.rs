@@ -40,7 +40,7 @@ async fn livez() -> Response {
 
 /// Check whether the node is ready
 ///
-/// A node is ready if it knows a leader, is not far behind it, and has the cluster's access rules and keys for tokens.
+/// A node is ready if its disk does not hang, and if it knows a leader, is not far behind it, and has the cluster's access rules and keys for tokens.
 #[utoipa::path(
     get, path = "/readyz", operation_id = "getReadiness", tag = "node",
     responses(
@@ -52,6 +52,9 @@ async fn readyz(State(admin): AdminState) -> Result<Response, Problem> {
     if let Some(obstacle) = admin.refusal() {
         return Err(unavailable(ProblemCode::NotReady, obstacle));
     }
+    // Before the other obstacles, which a hung disk can cause.
+    let disk = admin.local_node.storage().check_not_hung();
+    disk.map_err(|hung| unavailable(ProblemCode::NotReady, hung))?;
     match find_obstacle(&admin) {
         None => Ok(json_response(OK, &HealthBody { status: "ready" })),
         Some(obstacle) => {
@@ -86,6 +89,7 @@ fn find_obstacle(admin: &AdminContext) -> Option<&'static str> {
     responses((status = 200, description = "The metrics as OpenMetrics text", content_type = "application/openmetrics-text", body = String)),
 )]
 async fn scrape(State(admin): AdminState) -> Response {
+    admin.metrics_collector.sample_disk().await;
     let text = admin.metrics_collector.collect().encode_text();
     ([(header::CONTENT_TYPE, OPENMETRICS_MEDIA_TYPE)], text).into_response()
 }

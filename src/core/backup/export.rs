@@ -41,12 +41,13 @@ pub struct BackupStream {
 /// still written, because this node may be the last one. The backup of a drill does not count either: nobody keeps it.
 ///
 /// # Errors
-/// If the Raft group has stopped, or if the disk fails.
+/// If the Raft group has stopped, or if the disk fails or hangs.
 pub async fn start_backup(
     storage: &Storage,
     table: &ReplicatedTable,
     purpose: RecoveryTask,
 ) -> io::Result<BackupStream> {
+    storage.check_not_hung()?;
     let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, table.reader().wait_until_confirmed());
     let is_confirmed = confirmed.await.is_ok();
     if !is_confirmed {
@@ -74,22 +75,24 @@ pub async fn start_backup(
     let data_dir = storage.dir().to_owned();
     let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
     // The view of the database is taken after the end was chosen, so it contains all entries up to the end.
-    storage.spawn_with_view(Box::new(move |view| {
-        let writer = ChunkWriter {
-            sender: sender.clone(),
-            chunk: Vec::with_capacity(CHUNK_BYTES),
-        };
-        let written = job.write(view, writer);
-        let written =
-            written.and_then(|()| match is_confirmed && purpose == RecoveryTask::Backup {
-                true => RecoveryTask::Backup.record_success(&data_dir),
-                false => Ok(()),
-            });
-        if let Err(error) = written {
-            // The caller may have stopped reading.
-            sender.blocking_send(Err(error)).ok();
-        }
-    }))?;
+    storage
+        .spawn_with_view(Box::new(move |view| {
+            let writer = ChunkWriter {
+                sender: sender.clone(),
+                chunk: Vec::with_capacity(CHUNK_BYTES),
+            };
+            let written = job.write(view, writer);
+            let written =
+                written.and_then(|()| match is_confirmed && purpose == RecoveryTask::Backup {
+                    true => RecoveryTask::Backup.record_success(&data_dir),
+                    false => Ok(()),
+                });
+            if let Err(error) = written {
+                // The caller may have stopped reading.
+                sender.blocking_send(Err(error)).ok();
+            }
+        }))
+        .await?;
     Ok(BackupStream {
         end,
         is_confirmed,

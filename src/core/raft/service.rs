@@ -127,8 +127,12 @@ impl Raft for RaftService {
         let group = check_route(&self.group, head.route.as_ref())?;
         let vote = messages::required_vote(head.vote.as_ref()).map_err(malformed_status)?;
         let meta = messages::snapshot_meta_from_bytes(&head.meta).map_err(malformed_status)?;
-        let incoming = self.storage.receive_snapshot().map_err(disk_status)?;
+        self.storage.check_not_hung().map_err(disk_status)?;
+        let storage = self.storage.clone();
+        let incoming = run_blocking(move || storage.receive_snapshot()).await?;
         let snapshot = write_chunks(incoming, head.bytes, chunks).await?;
+        // The last clone removes the file if Raft refuses the snapshot.
+        let _last_clone = DropOffRuntime(Some(snapshot.clone()));
         let snapshot = Snapshot { meta, snapshot };
         let response = group.raft().install_full_snapshot(vote, snapshot).await;
         let response = response.map_err(|fatal| stopped_status(&fatal))?;
@@ -213,10 +217,11 @@ async fn append_replies(
 
 /// Writes chunks to the disk until the announced number of bytes has arrived.
 async fn write_chunks(
-    mut incoming: IncomingSnapshot,
+    incoming: IncomingSnapshot,
     bytes: u64,
     mut chunks: Streaming<v1::SnapshotChunk>,
 ) -> Result<SnapshotFile, Status> {
+    let mut incoming = DropOffRuntime(Some(incoming));
     let mut received = 0;
     while let Some(chunk) = chunks.message().await? {
         received += chunk.data.len() as u64;
@@ -226,7 +231,8 @@ async fn write_chunks(
             ));
         }
         incoming = run_blocking(move || {
-            incoming.write(&chunk.data)?;
+            let file = incoming.0.as_mut().expect("taken only at the end");
+            file.write(&chunk.data)?;
             Ok(incoming)
         })
         .await?;
@@ -236,7 +242,19 @@ async fn write_chunks(
             "the snapshot has fewer bytes than announced",
         ));
     }
-    run_blocking(move || incoming.finish()).await
+    let file = incoming.0.take().expect("taken only here");
+    run_blocking(move || file.finish()).await
+}
+
+/// Drops a temporary file on a thread that may block, also when the call is cancelled.
+struct DropOffRuntime<T: Send + 'static>(Option<T>);
+
+impl<T: Send + 'static> Drop for DropOffRuntime<T> {
+    fn drop(&mut self) {
+        if let (Some(file), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
+            runtime.spawn_blocking(move || drop(file));
+        }
+    }
 }
 
 async fn run_blocking<T: Send + 'static>(

@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::storage::data_dir::Storage;
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::Revision;
 
@@ -23,7 +24,54 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 pub type AppliedTime = (Instant, Revision);
 
-pub struct AppliedTimesFile {
+/// The file for async code: other threads read and write it.
+pub struct AppliedTimesLog {
+    storage: Storage,
+    file: AppliedTimesFile,
+    /// What earlier processes have recorded since boot, oldest first.
+    pub(super) restored: Vec<AppliedTime>,
+}
+
+impl AppliedTimesLog {
+    /// `None` if the file cannot be used. Leases then start anew after a restart.
+    pub async fn open(storage: &Storage) -> Option<Self> {
+        let dir = storage.dir().to_owned();
+        let opened = storage
+            .run_blocking(move || AppliedTimesFile::open(&dir))
+            .await;
+        let (file, restored) = opened.inspect_err(|error| {
+            tracing::warn!(%error, "cannot read when entries were applied: leases of durable claims start anew");
+        }).ok()?;
+        Some(Self {
+            storage: storage.clone(),
+            file,
+            restored,
+        })
+    }
+
+    /// Adds `last` if it is new. Replaces a file that has grown too large by `all`.
+    pub(super) async fn save(
+        mut self,
+        last: Option<AppliedTime>,
+        all: impl FnOnce() -> Vec<AppliedTime>,
+    ) -> io::Result<Self> {
+        let Some(last) = last.filter(|(_, revision)| self.file.is_new(*revision)) else {
+            return Ok(self);
+        };
+        let mut file = self.file;
+        let append = move || Ok((file.append(last)?, file));
+        let (is_large, mut file) = self.storage.write_file(append).await?;
+        if is_large {
+            let all = all();
+            let rewrite = move || file.rewrite(&all).map(|()| file);
+            file = self.storage.run_blocking(rewrite).await?;
+        }
+        self.file = file;
+        Ok(self)
+    }
+}
+
+struct AppliedTimesFile {
     path: PathBuf,
     boot_id: Vec<u8>,
     file: File,

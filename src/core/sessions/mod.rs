@@ -1,6 +1,6 @@
 //! Serves sidecars on the leader: their streams, log entries for their requests, session timers, and reads.
 
-mod applied_times;
+pub mod applied_times;
 mod attempt_log;
 pub mod command_bytes;
 mod deadlock_search;

@@ -1,13 +1,11 @@
 //! The lock table as this node serves it: connects the Raft group with proposals, reads, timers and telemetry.
 
-use std::io;
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::applied_times::AppliedTimesFile;
+use super::applied_times::AppliedTimesLog;
 use super::deadlock_search::{DeadlockSearch, SEARCH_PAUSE};
 use super::effect_dispatcher::EffectDispatcher;
 use super::expiry_timers::TICK_INTERVAL;
@@ -42,19 +40,22 @@ struct ReplicatedTableInner {
 
 impl ReplicatedTable {
     /// Becomes the listener of the group's table. The caller spawns the futures: they propose entries, confirm reads, run
-    /// the timers, search for deadlocks, and export the history. With `breaks_allowed`, sidecars may break locks, as in `sidelock dev`. With a
-    /// `data_dir`, the leases of durable claims go on while no process runs.
+    /// the timers, search for deadlocks, and export the history. With `breaks_allowed`, sidecars may break locks, as in `sidelock dev`. With
+    /// `applied_times`, the leases of durable claims go on while no process runs.
     pub fn start(
         group: RaftGroup,
         clock: SharedClock,
         breaks_allowed: bool,
         metrics: Arc<CoreMetrics>,
-        data_dir: Option<&Path>,
+        applied_times: Option<AppliedTimesLog>,
     ) -> (Self, [BoxFuture<'static, ()>; 5]) {
         let (export, send_history) = HistoryExport::from_environment(&metrics);
         let telemetry = LeaderTelemetry::new(metrics, export, clock.clone());
         let dispatcher = Arc::new(EffectDispatcher::new(clock.clone(), telemetry.clone()));
-        let applied_times = data_dir.and_then(|dir| open_applied_times(dir, &dispatcher));
+        let applied_times = applied_times.map(|mut log| {
+            dispatcher.restore_applied_times(&std::mem::take(&mut log.restored));
+            log
+        });
         group.applied_table().set_listener(dispatcher.clone());
         let proposer = Proposer::new(telemetry.clone());
         let (reader, confirm_reads) =
@@ -72,7 +73,12 @@ impl ReplicatedTable {
         let tasks: [BoxFuture<'static, ()>; 5] = [
             Box::pin(proposer.run(group)),
             Box::pin(confirm_reads),
-            Box::pin(async move { timers.run_timers(clock, applied_times).await }),
+            Box::pin(async move {
+                tokio::join!(
+                    timers.run_timers(clock),
+                    timers.save_applied_times(applied_times)
+                );
+            }),
             Box::pin(async move { deadlocks.search_deadlocks().await }),
             send_history,
         ];
@@ -152,7 +158,7 @@ impl ReplicatedTable {
     }
 
     /// Proposes what the timers report as due. The sleep only triggers the check; the clock decides what is due.
-    async fn run_timers(&self, clock: SharedClock, mut applied_times: Option<AppliedTimesFile>) {
+    async fn run_timers(&self, clock: SharedClock) {
         let leadership = self.0.group.leadership();
         let mut known_leader = None;
         loop {
@@ -177,37 +183,20 @@ impl ReplicatedTable {
                 self.0.proposer.enqueue(due);
             }
             self.0.proposer.flush_lease_renewals();
-            if let Some(file) = &mut applied_times
-                && let Err(error) = self.save_last_change(file)
-            {
+        }
+    }
+
+    /// Runs beside the timers, which must not wait for the disk.
+    async fn save_applied_times(&self, mut log: Option<AppliedTimesLog>) {
+        let dispatcher = &self.0.dispatcher;
+        while let Some(open) = log {
+            tokio::time::sleep(TICK_INTERVAL).await;
+            let saved = open
+                .save(dispatcher.last_change(), || dispatcher.applied_times())
+                .await;
+            log = saved.inspect_err(|error| {
                 tracing::warn!(%error, "cannot save when entries were applied: after a restart, leases start anew");
-                applied_times = None;
-            }
-        }
-    }
-
-    fn save_last_change(&self, file: &mut AppliedTimesFile) -> io::Result<()> {
-        let last = self.0.dispatcher.last_change();
-        let Some(last) = last.filter(|(_, revision)| file.is_new(*revision)) else {
-            return Ok(());
-        };
-        if file.append(last)? {
-            file.rewrite(&self.0.dispatcher.applied_times())?;
-        }
-        Ok(())
-    }
-}
-
-/// Reads when earlier processes applied which revision. Without the file, leases start anew after a restart.
-fn open_applied_times(dir: &Path, dispatcher: &EffectDispatcher) -> Option<AppliedTimesFile> {
-    match AppliedTimesFile::open(dir) {
-        Ok((file, times)) => {
-            dispatcher.restore_applied_times(&times);
-            Some(file)
-        }
-        Err(error) => {
-            tracing::warn!(%error, "cannot read when entries were applied: leases of durable claims start anew");
-            None
+            }).ok();
         }
     }
 }

@@ -9,8 +9,9 @@ use tokio::sync::watch;
 
 use super::disk_delay::DiskDelay;
 use super::disk_identity::{self, DiskIdentity};
+use super::disk_thread::{DiskThread, MetricsSlot};
+use super::durable_writer::DurableWriter;
 use super::error::StorageError;
-use super::fsync::{DurableWriter, MetricsSlot, SyncThread};
 use super::keys;
 use super::log_store::LogStore;
 use super::migration;
@@ -60,7 +61,7 @@ impl Storage {
     /// See [`Storage::open`].
     pub fn open_with_engine(dir: &Path, engine: Arc<dyn Engine>) -> Result<Self, StorageError> {
         let metrics = MetricsSlot::default();
-        let syncer = SyncThread::start(Arc::clone(&engine), Arc::clone(&metrics));
+        let syncer = DiskThread::start(Arc::clone(&engine), Arc::clone(&metrics));
         let syncer = syncer.map_err(|source| StorageError::io(dir, source))?;
         Self::open_with_parts(dir, engine, Arc::new(syncer), Arc::new(BootClock), metrics)
     }
@@ -144,7 +145,7 @@ impl Storage {
         StateMachine::open(Arc::clone(&self.disk))
     }
 
-    /// Creates a file for a snapshot that a leader is about to send.
+    /// Creates a file for a snapshot that a leader is about to send. Blocks on the disk.
     pub fn receive_snapshot(&self) -> io::Result<IncomingSnapshot> {
         SnapshotDir::new(&self.disk.dir).create_incoming()
     }
@@ -188,7 +189,7 @@ impl Storage {
         let mut batch = disk_identity::write_identity(&identity);
         state_machine::put_initial_state(&mut batch, state, membership);
         let writer = &self.disk.writer;
-        writer.write(&batch)?;
+        writer.write_then(batch, || (), None)?;
         writer.wait_until_durable().await?;
         self.identity.send_replace(identity);
         Ok(())
@@ -207,16 +208,43 @@ impl Storage {
     /// The settings become durable with the next log entry or vote.
     ///
     /// # Errors
-    /// If the write fails.
+    /// If the disk has failed.
     pub fn set_voter_settings(&self, settings: &VoterSettings) -> io::Result<()> {
         let mut batch = WriteBatch::default();
         put_message(&mut batch, Keyspace::Meta, keys::voter_settings(), settings);
         self.disk.writer.write(&batch)
     }
 
-    /// Runs a job in a thread of its own, with a fixed view of the stored data.
-    pub fn spawn_with_view(&self, job: SnapshotJob) -> io::Result<()> {
-        self.disk.engine().spawn_with_snapshot(job)
+    /// Runs a job in a thread of its own, with a fixed view of all data that was handed to the disk so far.
+    pub async fn spawn_with_view(&self, job: SnapshotJob) -> io::Result<()> {
+        self.disk.writer.spawn_with_view(job).wait().await
+    }
+
+    /// Runs a short write to a file of the data directory on the disk thread.
+    pub async fn write_file<T: Send + 'static>(
+        &self,
+        write: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.disk.writer.run_in_order(write).wait().await
+    }
+
+    /// Runs long work with the data directory on a thread of its own.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.disk.run_blocking(work).await
+    }
+
+    /// Fails while the disk has been busy with one write or sync for too long.
+    pub fn check_not_hung(&self) -> io::Result<()> {
+        match self.disk.writer.hung_for() {
+            None => Ok(()),
+            Some(hung) => Err(io::Error::other(format!(
+                "the disk of this node hangs: a write or a sync has not finished for {} s",
+                hung.as_secs()
+            ))),
+        }
     }
 
     /// Marks the storage as failed because of what was read from it. All later writes fail.

@@ -1,4 +1,5 @@
-//! The newest log entries in memory, so that apply and replication rarely read from the disk.
+//! The newest log entries in memory, so that apply and replication rarely read from the disk. Entries that the
+//! disk thread has not written yet exist only here.
 
 use std::collections::VecDeque;
 
@@ -12,28 +13,46 @@ const BYTES_MAX: usize = 1 << 20;
 /// The last entries of the log, without a gap.
 #[derive(Default)]
 pub(crate) struct EntryCache {
-    /// Each with its stored size in bytes.
-    entries: VecDeque<(LogEntry, usize)>,
+    entries: VecDeque<CachedEntry>,
     bytes: usize,
+}
+
+struct CachedEntry {
+    entry: LogEntry,
+    /// The stored size.
+    bytes: usize,
+    /// The number of the append that writes the entry. An index would not do, because a truncation uses it again.
+    append: u64,
 }
 
 impl EntryCache {
     /// Index of the oldest cached entry.
     pub fn first_index(&self) -> Option<u64> {
-        self.entries.front().map(|(entry, _)| entry.log_id.index)
+        self.entries.front().map(|first| first.entry.log_id.index)
     }
 
-    /// Appends an entry. If it does not follow the last one, the cache is emptied first.
-    pub fn push(&mut self, entry: LogEntry, bytes: usize) {
-        let index = entry.log_id.index;
-        let follows = |(last, _): &(LogEntry, usize)| last.log_id.index + 1 == index;
-        if !self.entries.back().is_none_or(follows) {
+    /// Appends an entry. If it does not follow the last one, the cache is emptied first, and the result is false.
+    pub fn push(&mut self, entry: LogEntry, bytes: usize, append: u64) -> bool {
+        let last = self.entries.back();
+        let follows = last.is_none_or(|last| last.entry.log_id.index + 1 == entry.log_id.index);
+        if !follows {
             self.entries.clear();
             self.bytes = 0;
         }
         self.bytes += bytes;
-        self.entries.push_back((entry, bytes));
-        while self.entries.len() > ENTRIES_MAX || (self.bytes > BYTES_MAX && self.entries.len() > 1)
+        self.entries.push_back(CachedEntry {
+            entry,
+            bytes,
+            append,
+        });
+        follows
+    }
+
+    /// Removes the oldest entries beyond the limits, but only those of appends up to `written`.
+    pub fn evict(&mut self, written: u64) {
+        while (self.entries.len() > ENTRIES_MAX
+            || (self.bytes > BYTES_MAX && self.entries.len() > 1))
+            && self.entries.front().is_some_and(|it| it.append <= written)
         {
             self.pop_front();
         }
@@ -46,18 +65,18 @@ impl EntryCache {
         };
         let skip = usize::try_from(start - first).unwrap_or(usize::MAX);
         let mut bytes = 0;
-        let entries = self.entries.iter().skip(skip).take_while(|(entry, size)| {
-            let more = entry.log_id.index < end && bytes < bytes_max;
-            bytes += size;
+        let entries = self.entries.iter().skip(skip).take_while(|cached| {
+            let more = cached.entry.log_id.index < end && bytes < bytes_max;
+            bytes += cached.bytes;
             more
         });
-        entries.map(|(entry, _)| entry.clone()).collect()
+        entries.map(|cached| cached.entry.clone()).collect()
     }
 
     /// Removes all entries from index `from` on.
     pub fn truncate(&mut self, from: u64) {
-        let newer = |(entry, _): &(LogEntry, usize)| entry.log_id.index >= from;
-        while let Some((_, bytes)) = self.entries.pop_back_if(|last| newer(last)) {
+        let newer = |cached: &CachedEntry| cached.entry.log_id.index >= from;
+        while let Some(CachedEntry { bytes, .. }) = self.entries.pop_back_if(|last| newer(last)) {
             self.bytes -= bytes;
         }
     }
@@ -70,7 +89,7 @@ impl EntryCache {
     }
 
     fn pop_front(&mut self) {
-        if let Some((_, bytes)) = self.entries.pop_front() {
+        if let Some(CachedEntry { bytes, .. }) = self.entries.pop_front() {
             self.bytes -= bytes;
         }
     }

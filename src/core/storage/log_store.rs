@@ -1,14 +1,18 @@
 //! Step 7 of a claim: the Raft log on disk. One fsync makes all entries durable that arrived during the previous one.
+//!
+//! Every change takes effect in memory at once, and the disk thread writes it later. No method blocks its thread.
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
+use super::durable_writer::WriteBudget;
 use super::entry_cache::EntryCache;
 use super::error::StorageError;
 use super::keys;
@@ -17,7 +21,7 @@ use super::stored_messages::{decode_message, put_message, read_message};
 use crate::raft_codec;
 use crate::raft_types::{LogEntry, LogId, TypeConfig, Vote};
 use sidelock_mutants::{self as mutants, Mutant};
-use sidelock_platform::storage_engine::{Keyspace, WriteBatch};
+use sidelock_platform::storage_engine::{Keyspace, SyncCallback, WriteBatch};
 use sidelock_wire::{disk, v1};
 
 /// Bytes that one read returns, as stored: one append to a lagging follower carries no more.
@@ -31,6 +35,9 @@ struct LogStoreInner {
     disk: Arc<OpenDisk>,
     /// Never locked across an await or a read of the disk.
     state: Mutex<LogStoreState>,
+    budget: WriteBudget,
+    /// The number of the last append that can be read from the disk.
+    written_appends: Arc<AtomicU64>,
 }
 
 /// The part of the log that is kept in memory.
@@ -45,6 +52,9 @@ struct LogStoreState {
     /// a restarted node some waiting.
     committed_is_unsaved: bool,
     cache: EntryCache,
+    appends: u64,
+    /// Lets a reader notice that entries were replaced while it waited for the disk.
+    truncations: u64,
 }
 
 impl LogStore {
@@ -70,6 +80,8 @@ impl LogStore {
         Ok(Self(Arc::new(LogStoreInner {
             disk,
             state: Mutex::new(state),
+            budget: WriteBudget::new(),
+            written_appends: Arc::default(),
         })))
     }
 
@@ -78,13 +90,23 @@ impl LogStore {
     }
 
     /// Returns entries of `start..end`: all of them, or as many as reach `bytes_max`, but at least one.
-    fn read_entries(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
+    async fn read_entries(
+        &self,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<LogEntry>> {
         let mut entries: Vec<LogEntry> = Vec::new();
         let mut bytes = 0;
         let mut next = start;
+        let mut truncations = self.state().truncations;
         while bytes < bytes_max {
             let (from, to) = {
                 let state = self.state();
+                if state.truncations != truncations {
+                    entries.clear();
+                    (bytes, next, truncations) = (0, start, state.truncations);
+                }
                 let from = next.max(next_index(state.purged));
                 let purged_meanwhile = from > next && !entries.is_empty();
                 if from >= end || purged_meanwhile {
@@ -95,9 +117,18 @@ impl LogStore {
                     entries.extend(state.cache.range(from, end, bytes_max - bytes));
                     break;
                 }
-                (from, end.min(cached_from))
+                let to = end.min(cached_from).min(state.readable_end());
+                if from >= to {
+                    break;
+                }
+                (from, to)
             };
-            let (read, size) = self.read_from_disk(from, to, bytes_max - bytes)?;
+            let (disk, bytes_left) = (Arc::clone(&self.0.disk), bytes_max - bytes);
+            let read = move || read_from_disk(&disk, from, to, bytes_left);
+            let (read, size) = self.0.disk.run_blocking(read).await?;
+            if self.state().truncations != truncations {
+                continue;
+            }
             next = match read.last() {
                 Some(last) => last.log_id.index + 1,
                 // The log begins after `to`.
@@ -110,33 +141,6 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// Returns entries of `from..to` with their size in bytes.
-    fn read_from_disk(
-        &self,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-    ) -> io::Result<(Vec<LogEntry>, usize)> {
-        let mut entries: Vec<LogEntry> = Vec::new();
-        let mut bytes = 0;
-        scan_entries(&self.0.disk, from, to, |entry, length| {
-            let has_gap = entries
-                .last()
-                .is_some_and(|last| last.log_id.index + 1 != entry.log_id.index);
-            if has_gap {
-                return Err(gap_error(&self.0.disk, &entry.log_id));
-            }
-            bytes += length;
-            entries.push(entry);
-            Ok(if bytes < bytes_max {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            })
-        })?;
-        Ok((entries, bytes))
-    }
-
     /// A vote counts only after its fsync.
     async fn wait_until_vote_durable(&self) -> io::Result<()> {
         if mutants::is_active(Mutant::VoteUnsynced) {
@@ -145,17 +149,47 @@ impl LogStore {
         self.0.disk.writer.wait_until_durable().await
     }
 
-    /// An entry is acknowledged only after its fsync.
-    fn acknowledge_when_durable(&self, callback: IOFlushed<TypeConfig>) {
-        if mutants::is_active(Mutant::EntryUnsynced) {
-            return callback.io_completed(Ok(()));
-        }
-        let writer = &self.0.disk.writer;
-        writer.on_durable(move |result| callback.io_completed(result));
+    /// Hands an append to the disk thread, and returns its number. Waits while too much of the log is unwritten.
+    async fn queue_append(
+        &self,
+        batch: WriteBatch,
+        callback: IOFlushed<TypeConfig>,
+    ) -> io::Result<u64> {
+        let reserved = self.0.budget.reserve(&batch).await;
+        let number = {
+            let mut state = self.state();
+            state.appends += 1;
+            state.appends
+        };
+        let written_appends = Arc::clone(&self.0.written_appends);
+        let on_written = move || {
+            written_appends.store(number, Ordering::Release);
+            drop(reserved);
+        };
+        let waiter = acknowledge_when_durable(callback);
+        self.0.disk.writer.write_then(batch, on_written, waiter)?;
+        Ok(number)
     }
 }
 
+/// An entry is acknowledged only after its fsync.
+fn acknowledge_when_durable(callback: IOFlushed<TypeConfig>) -> Option<SyncCallback> {
+    if mutants::is_active(Mutant::EntryUnsynced) {
+        callback.io_completed(Ok(()));
+        return None;
+    }
+    Some(Box::new(move |result| callback.io_completed(result)))
+}
+
 impl LogStoreState {
+    /// The index after the last entry. The disk may still have truncated entries beyond it.
+    fn readable_end(&self) -> u64 {
+        if mutants::is_active(Mutant::TruncatedStayReadable) {
+            return u64::MAX;
+        }
+        next_index(self.last_log_id)
+    }
+
     /// Truncated entries must leave the cache too.
     fn truncate_cache(&mut self, from: u64) {
         if !mutants::is_active(Mutant::TruncatedStayCached) {
@@ -170,11 +204,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: RB,
     ) -> Result<Vec<LogEntry>, io::Error> {
         let (start, end) = range_bounds(&range);
-        self.read_entries(start, end, usize::MAX)
+        self.read_entries(start, end, usize::MAX).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        self.read_entries(start, end, READ_BYTES_MAX)
+        self.read_entries(start, end, READ_BYTES_MAX).await
     }
 
     /// Reads in chunks, because a node that was away may have to apply many entries.
@@ -188,9 +222,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let (start, end) = range_bounds(&range);
         let log = self.clone();
         let chunks = stream::try_unfold(start, move |next| {
-            let chunk = log.read_entries(next, end, READ_BYTES_MAX);
+            let log = log.clone();
             async move {
-                let chunk = chunk?;
+                let chunk = log.read_entries(next, end, READ_BYTES_MAX).await?;
                 let Some(last) = chunk.last().filter(|_| next < end) else {
                     return Ok(None);
                 };
@@ -269,15 +303,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 state.committed_is_unsaved = false;
             }
         }
-        self.0.disk.writer.write(&batch)?;
+        // Queued before the entries can be read and applied, so that state follows its entries on the disk.
+        let number = self.queue_append(batch, callback).await?;
+        let mut has_gap = false;
         {
             let mut state = self.state();
             for (entry, bytes) in written {
                 state.last_log_id = Some(entry.log_id);
-                state.cache.push(entry, bytes);
+                has_gap |= !state.cache.push(entry, bytes, number);
             }
+            state
+                .cache
+                .evict(self.0.written_appends.load(Ordering::Acquire));
         }
-        self.acknowledge_when_durable(callback);
+        if has_gap {
+            // Only openraft's test suite leaves gaps. The entries before one must be read from the disk.
+            self.0.disk.writer.wait_until_durable().await?;
+        }
         Ok(())
     }
 
@@ -290,6 +332,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.0.disk.writer.write(&batch)?;
         let mut state = self.state();
         state.truncate_cache(from);
+        state.truncations += 1;
         state.last_log_id = state.last_log_id.min(last).max(state.purged);
         Ok(())
     }
@@ -322,9 +365,37 @@ fn load_entries(disk: &OpenDisk, state: &mut LogStoreState) -> Result<(), Storag
             return Err(gap_error(disk, &log_id));
         }
         state.last_log_id = Some(log_id);
-        state.cache.push(entry, bytes);
+        state.cache.push(entry, bytes, 0);
+        state.cache.evict(0);
         Ok(ControlFlow::Continue(()))
     })
+}
+
+/// Returns entries of `from..to` with their size in bytes.
+fn read_from_disk(
+    disk: &OpenDisk,
+    from: u64,
+    to: u64,
+    bytes_max: usize,
+) -> io::Result<(Vec<LogEntry>, usize)> {
+    let mut entries: Vec<LogEntry> = Vec::new();
+    let mut bytes = 0;
+    scan_entries(disk, from, to, |entry, length| {
+        let has_gap = entries
+            .last()
+            .is_some_and(|last| last.log_id.index + 1 != entry.log_id.index);
+        if has_gap {
+            return Err(gap_error(disk, &entry.log_id));
+        }
+        bytes += length;
+        entries.push(entry);
+        Ok(if bytes < bytes_max {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        })
+    })?;
+    Ok((entries, bytes))
 }
 
 /// Visits the entries of `from..to`, each with its stored size in bytes.

@@ -3,10 +3,11 @@
 pub mod data_dir;
 pub mod disk_delay;
 pub mod disk_identity;
+mod disk_thread;
+mod durable_writer;
 mod entry_cache;
 pub mod error;
 pub(crate) mod frames;
-mod fsync;
 pub mod keys;
 pub mod log_store;
 mod migration;

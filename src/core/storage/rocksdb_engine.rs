@@ -31,10 +31,12 @@ const LOG_MEMTABLE_BYTES: usize = 8 * MIB;
 const STATE_MEMTABLE_BYTES: usize = 8 * MIB;
 /// The meta keyspace holds a handful of keys.
 const META_MEMTABLE_BYTES: usize = MIB;
+/// Writes wait only if flushes fall this far behind. The default of two stops them whenever a memtable fills during a flush.
+const MEMTABLES_PER_FAMILY: i32 = 4;
 /// A column family that is rarely flushed keeps old WAL files. When these reach this size, RocksDB flushes it. This also
 /// limits how much a start has to replay.
 const WAL_BYTES_MAX: u64 = 64 * MIB as u64;
-/// Effectively never: a stalled append would stall heartbeats, and the node would lose its leadership.
+/// Effectively never. All column families share one write-ahead log, so a stall of any of them would stop all grants.
 const NO_STALL: i32 = 1 << 30;
 
 pub struct RocksDbEngine {
@@ -226,17 +228,14 @@ fn family_options(space: Keyspace, memtable_bytes: usize, cache: &Cache) -> Opti
     options.set_write_buffer_size(memtable_bytes);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
+    options.set_max_write_buffer_number(MEMTABLES_PER_FAMILY);
+    options.set_level_zero_slowdown_writes_trigger(NO_STALL);
+    options.set_level_zero_stop_writes_trigger(NO_STALL);
+    options.set_soft_pending_compaction_bytes_limit(0);
+    options.set_hard_pending_compaction_bytes_limit(0);
     match space {
-        Keyspace::Log => {
-            options.set_max_write_buffer_number(4);
-            // Log entries are short-lived and read once, so compression would not pay.
-            options.set_compression_type(DBCompressionType::None);
-            options.set_level_zero_slowdown_writes_trigger(NO_STALL);
-            options.set_level_zero_stop_writes_trigger(NO_STALL);
-            options.set_soft_pending_compaction_bytes_limit(0);
-            options.set_hard_pending_compaction_bytes_limit(0);
-        }
-        Keyspace::Meta => options.set_compression_type(DBCompressionType::None),
+        // Log entries are short-lived and read once, so compression would not pay.
+        Keyspace::Log | Keyspace::Meta => options.set_compression_type(DBCompressionType::None),
         Keyspace::State => {
             options.set_compression_type(DBCompressionType::Lz4);
             blocks.set_bloom_filter(10.0, false);

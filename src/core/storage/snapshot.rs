@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use super::durable_writer::PendingResult;
 use super::error::StorageError;
 use super::keys;
 use super::open_disk::OpenDisk;
@@ -23,14 +24,20 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Each attempt reads the whole state, and may fill the disk for a moment.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// The file that the writing thread returns.
-type PendingFile = oneshot::Receiver<io::Result<(SnapshotMeta, SnapshotFile)>>;
+/// A snapshot that a thread is going to write.
+struct PendingFile {
+    started: PendingResult<()>,
+    file: oneshot::Receiver<io::Result<(SnapshotMeta, SnapshotFile)>>,
+}
 
 /// The current snapshot, shared by the state machine and its snapshot builder.
 #[derive(Clone)]
 pub(super) struct CurrentSnapshot {
     dir: SnapshotDir,
+    /// Never locked while the disk works.
     snapshot: Arc<Mutex<Option<Snapshot>>>,
+    /// Locked while a file gets its name and the others are removed.
+    publishing: Arc<Mutex<()>>,
 }
 
 impl CurrentSnapshot {
@@ -41,6 +48,7 @@ impl CurrentSnapshot {
         Ok(Self {
             dir,
             snapshot: Arc::new(Mutex::new(snapshot)),
+            publishing: Arc::default(),
         })
     }
 
@@ -51,16 +59,31 @@ impl CurrentSnapshot {
 
     /// Makes this the current snapshot, unless a newer one was installed meanwhile. The state that it contains must be
     /// durable already.
-    pub fn publish(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<Snapshot> {
-        let mut current = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(newer) = &*current
+    pub async fn publish(
+        &self,
+        disk: &OpenDisk,
+        meta: SnapshotMeta,
+        file: SnapshotFile,
+    ) -> io::Result<Snapshot> {
+        let this = self.clone();
+        disk.run_blocking(move || this.replace(meta, file)).await
+    }
+
+    fn replace(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<Snapshot> {
+        let _publishing = self
+            .publishing
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        // Also keeps the old file open until the lock below is free: closing a removed file takes time.
+        let before = self.get();
+        if let Some(newer) = &before
             && newer.meta.last_log_id > meta.last_log_id
         {
             return Ok(newer.clone());
         }
         let snapshot = file.publish(&self.dir, &meta)?;
         let snapshot = Snapshot { meta, snapshot };
-        *current = Some(snapshot.clone());
+        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some(snapshot.clone());
         Ok(snapshot)
     }
 }
@@ -89,18 +112,19 @@ impl SnapshotBuilder {
             disk: Arc::downgrade(disk),
             current_snapshot: current.clone(),
             retries: retries && stored.is_ok(),
-            first_attempt: Some(stored.and_then(|()| start_writing(disk, current))),
+            first_attempt: Some(stored.map(|()| start_writing(disk, current))),
         }
     }
 
     async fn attempt(&mut self, disk: &OpenDisk) -> io::Result<Snapshot> {
         let first = self.first_attempt.take();
-        let pending = first.unwrap_or_else(|| start_writing(disk, &self.current_snapshot))?;
-        let (meta, file) = pending.await.map_err(io::Error::other)??;
+        let pending = first.unwrap_or_else(|| Ok(start_writing(disk, &self.current_snapshot)))?;
+        pending.started.wait().await?;
+        let (meta, file) = pending.file.await.map_err(io::Error::other)??;
         // State is written without an fsync. Without this one, a crash could leave the snapshot, and a log purged up to
         // it, but not the state that both belong to.
         disk.writer.wait_until_durable().await?;
-        self.current_snapshot.publish(meta, file)
+        self.current_snapshot.publish(disk, meta, file).await
     }
 }
 
@@ -133,15 +157,16 @@ impl openraft::RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 /// Fixes the stored state of this moment and starts a thread that writes it.
-fn start_writing(disk: &OpenDisk, current: &CurrentSnapshot) -> io::Result<PendingFile> {
-    let (sender, pending) = oneshot::channel();
-    let draft = current.dir.create_draft()?;
-    disk.engine().spawn_with_snapshot(Box::new(move |view| {
-        let result = write_snapshot(view, draft, &|| sender.is_closed());
+fn start_writing(disk: &OpenDisk, current: &CurrentSnapshot) -> PendingFile {
+    let (sender, file) = oneshot::channel();
+    let dir = current.dir.clone();
+    let started = disk.writer.spawn_with_view(Box::new(move |view| {
+        let draft = dir.create_draft();
+        let result = draft.and_then(|draft| write_snapshot(view, draft, &|| sender.is_closed()));
         // The builder may have been dropped.
         sender.send(result).ok();
-    }))?;
-    Ok(pending)
+    }));
+    PendingFile { started, file }
 }
 
 /// Writes all state of `view` into the draft, unless `is_cancelled`.
@@ -188,18 +213,15 @@ pub(super) async fn read_snapshot(
     disk: &OpenDisk,
     snapshot: SnapshotFile,
 ) -> io::Result<(SnapshotMeta, SnapshotRecords)> {
-    let (sender, receiver) = oneshot::channel();
-    disk.engine().spawn_background(Box::new(move || {
+    disk.run_blocking(move || {
         let mut records = Vec::new();
-        let read = snapshot_file::read(&snapshot, &mut |key, value| {
+        let meta = snapshot_file::read(&snapshot, &mut |key, value| {
             let key = keys::with_prefix(key);
             keys::decode_value(&key, value)?;
             records.push((key, value.to_vec()));
             Ok(())
-        });
-        // The receiver is gone if the Raft group has stopped.
-        sender.send(read.map(|meta| (meta, records))).ok();
-    }))?;
-    let read = receiver.await.map_err(io::Error::other)?;
-    read.map_err(io::Error::from)
+        })?;
+        Ok((meta, records))
+    })
+    .await
 }

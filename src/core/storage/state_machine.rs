@@ -8,6 +8,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{EntryPayload, OptionalSend};
 
+use super::durable_writer::WriteBudget;
 use super::error::StorageError;
 use super::keys;
 use super::open_disk::OpenDisk;
@@ -79,6 +80,7 @@ pub struct StateMachine {
     current_snapshot: CurrentSnapshot,
     /// History up to this revision is deleted from the disk.
     history_dropped: Revision,
+    budget: WriteBudget,
 }
 
 impl StateMachine {
@@ -106,6 +108,7 @@ impl StateMachine {
             membership,
             current_snapshot,
             history_dropped: Revision::default(),
+            budget: WriteBudget::new(),
         };
         Ok((machine, table))
     }
@@ -139,7 +142,7 @@ impl StateMachine {
     }
 
     /// Writes all objects that changed since the last call, and the index of the last applied entry, as one batch.
-    fn write_changes(&mut self) -> io::Result<()> {
+    async fn write_changes(&mut self) -> io::Result<()> {
         let mut batch = WriteBatch::default();
         let (changed, dropped) = {
             let mut shared = self.table.lock();
@@ -161,12 +164,20 @@ impl StateMachine {
         self.put_applied(&mut batch);
         // No fsync: the batch comes after its entries in the same write-ahead log. So a crash leaves the state after some
         // entry, and Raft replays the later ones.
-        self.disk.writer.write(&batch)
+        self.write(batch).await
     }
 
-    fn start_snapshot(&mut self, retries: bool) -> SnapshotBuilder {
+    /// Hands a batch to the disk thread. Waits while too much state is unwritten.
+    async fn write(&self, batch: WriteBatch) -> io::Result<()> {
+        let reserved = self.budget.reserve(&batch).await;
+        self.disk
+            .writer
+            .write_then(batch, move || drop(reserved), None)
+    }
+
+    async fn start_snapshot(&mut self, retries: bool) -> SnapshotBuilder {
         // The snapshot is read from the disk, so all changes must be there.
-        let stored = self.write_changes();
+        let stored = self.write_changes().await;
         SnapshotBuilder::start(&self.disk, &self.current_snapshot, stored, retries)
     }
 
@@ -201,7 +212,7 @@ impl StateMachine {
             batch.put(Keyspace::State, key, value);
         }
         self.put_applied(&mut batch);
-        self.disk.writer.write(&batch)?;
+        self.write(batch).await?;
         // Raft purges the log up to the snapshot next, so the state must be durable by then.
         self.disk.writer.wait_until_durable().await?;
         self.history_dropped = Revision::default();
@@ -235,7 +246,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responder.send(reply);
             }
             if is_worth_storing {
-                self.write_changes()?;
+                self.write_changes().await?;
             }
         }
         Ok(())
@@ -243,11 +254,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     /// openraft forces a snapshot only during its start, which retries would hold up for ever.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        Some(self.start_snapshot(!force))
+        Some(self.start_snapshot(!force).await)
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        self.start_snapshot(false)
+        self.start_snapshot(false).await
     }
 
     async fn install_snapshot(
@@ -263,7 +274,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             ));
         }
         self.replace_state(meta, records).await?;
-        self.current_snapshot.publish(found, snapshot)?;
+        self.current_snapshot
+            .publish(&self.disk, found, snapshot)
+            .await?;
         Ok(())
     }
 

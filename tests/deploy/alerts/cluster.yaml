@@ -239,6 +239,29 @@ tests:
         alertname: SidelockStorageFailed
         exp_alerts: []
 
+  - name: a disk hangs, and another is only slow
+    interval: 1m
+    input_series:
+      - series: sidelock_disk_pending_seconds{instance="1"}
+        values: 0 0 30 90 0
+      - series: sidelock_disk_pending_seconds{instance="2"}
+        values: 4x4
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: SidelockDiskHung
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: SidelockDiskHung
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: "1"}
+            exp_annotations:
+              summary: A node's disk hangs
+              description: 1 has waited 30s for a write or a sync. If a cluster of three nodes loses another one, apps get no locks.
+              runbook: https://sidelock.dev/docs/runbooks/disk-hung.md
+      - eval_time: 4m
+        alertname: SidelockDiskHung
+        exp_alerts: []
+
   # From 50 % free to none in 50 minutes.
   - name: disk fills up
     interval: 1m

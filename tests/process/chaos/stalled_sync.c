@@ -1,20 +1,21 @@
 // Preloaded into a process, this stalls fsync and fdatasync while the file $FAULT_CONTROL/PID exists. A stalled call
-// appends a byte to that file.
+// appends a byte to that file. If PID.files is a link to a directory, writes to the files in there stall too.
 
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static int sync_when_allowed(long call, int file) {
+static void wait_until_allowed(void) {
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/%d", getenv("FAULT_CONTROL"), getpid());
     int control = open(path, O_WRONLY | O_APPEND | O_CLOEXEC);
     if (control >= 0) {
-        if (write(control, "x", 1) != 1) {
+        if (syscall(SYS_write, control, "x", 1) != 1) {
             abort();
         }
         close(control);
@@ -22,9 +23,29 @@ static int sync_when_allowed(long call, int file) {
     while (access(path, F_OK) == 0) {
         usleep(1000);
     }
-    return (int)syscall(call, file);
 }
 
-int fsync(int file) { return sync_when_allowed(SYS_fsync, file); }
+static int is_in_stalled_directory(int file) {
+    char link[PATH_MAX], directory[PATH_MAX], path[PATH_MAX];
+    snprintf(link, sizeof link, "%s/%d.files", getenv("FAULT_CONTROL"), getpid());
+    ssize_t length = readlink(link, directory, sizeof directory);
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    return length > 0 && readlink(link, path, sizeof path) > length && memcmp(path, directory, (size_t)length) == 0;
+}
 
-int fdatasync(int file) { return sync_when_allowed(SYS_fdatasync, file); }
+int fsync(int file) {
+    wait_until_allowed();
+    return (int)syscall(SYS_fsync, file);
+}
+
+int fdatasync(int file) {
+    wait_until_allowed();
+    return (int)syscall(SYS_fdatasync, file);
+}
+
+ssize_t write(int file, const void *bytes, size_t count) {
+    if (is_in_stalled_directory(file)) {
+        wait_until_allowed();
+    }
+    return syscall(SYS_write, file, bytes, count);
+}

@@ -1,7 +1,8 @@
 //! A grant waits for the kernel to sync the disks of a majority, and for no other disk. Both rest on RocksDB and openraft, so
-//! `stalled_sync.c` stalls the system call below them.
+//! `stalled_sync.c` stalls the system calls below them. A node shows that its disk hangs, and still answers and stops.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
@@ -24,7 +25,9 @@ impl Site {
     async fn start() -> Self {
         let library = Preload::compile(include_str!("stalled_sync.c"));
         fs::create_dir(&library.control).expect("it is ours");
-        let mut cluster = TestCluster::new(3).started_by(&library.launcher());
+        // With one worker, any blocked task silences the whole node.
+        let launcher = [&library.launcher()[..], &["env", "TOKIO_WORKER_THREADS=1"]].concat();
+        let mut cluster = TestCluster::new(3).started_by(&launcher);
         cluster.start_founders(3);
         let pod = Pod::start(&cluster.cores(), &["--no-delegations"]).await;
         pod.take("first", "first").await;
@@ -43,6 +46,23 @@ impl Site {
 
     fn stall(&self, node: u16) {
         fs::write(self.control_file(node), "").expect("it is ours");
+    }
+
+    fn stall_writes_too(&self, node: u16) {
+        let data_dir = self
+            .cluster
+            .data_dir(node)
+            .canonicalize()
+            .expect("it is there");
+        symlink(data_dir, self.control_file(node).with_extension("files")).expect("it is ours");
+        self.stall(node);
+    }
+
+    async fn pending_seconds(&self, node: u16) -> Option<f64> {
+        let metrics = self.cluster.metrics(node).await?;
+        let mut lines = metrics.lines();
+        let value = lines.find_map(|line| line.strip_prefix("sidelock_disk_pending_seconds "));
+        value?.parse().ok()
     }
 
     async fn until_stalled(&self, node: u16) {
@@ -82,4 +102,35 @@ async fn a_grant_does_not_wait_for_the_leaders_sync() {
     assert_eq!(site.claim().await, 201);
     site.until_stalled(site.leader).await;
     assert_eq!(site.cluster.leader().await, site.leader);
+}
+
+#[tokio::test]
+async fn a_hung_sync_shows_in_readiness_and_metrics_until_it_ends() {
+    let site = Site::start().await;
+    let follower = site.leader % 3 + 1;
+    site.stall(follower);
+    assert_eq!(site.claim().await, 201);
+    site.cluster
+        .not_ready(follower, "disk of this node hangs")
+        .await;
+    assert!(site.pending_seconds(follower).await.unwrap() > 5.0);
+    assert_eq!(site.cluster.get(follower, "/livez").await.unwrap().0, 200);
+
+    fs::remove_file(site.control_file(follower)).unwrap();
+    let is_ready = async || (site.cluster.get(follower, "/readyz").await?.0 == 200).then_some(());
+    site.cluster.until("a ready node", is_ready).await;
+}
+
+#[tokio::test]
+async fn a_leader_whose_writes_hang_stops_no_grant_and_ends_on_sigterm() {
+    let mut site = Site::start().await;
+    site.stall_writes_too(site.leader);
+    assert_eq!(site.claim().await, 201);
+    site.until_stalled(site.leader).await;
+    site.cluster
+        .not_ready(site.leader, "disk of this node hangs")
+        .await;
+    assert!(site.pending_seconds(site.leader).await.unwrap() > 5.0);
+    site.pod.take("third", "third").await;
+    assert!(site.cluster.stop(site.leader).await);
 }

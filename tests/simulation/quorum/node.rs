@@ -15,6 +15,7 @@ use sidelock::core::raft::leader_evidence::AppendStreamGuard;
 use sidelock::core::raft::network::ReplicaId;
 use sidelock::core::raft::service::RaftService;
 use sidelock::core::raft_types::{Member, Membership};
+use sidelock::core::sessions::applied_times::AppliedTimesLog;
 use sidelock::core::sessions::replicated_table::ReplicatedTable;
 use sidelock::core::sessions::sidecar_stream::{ConnectedSidecar, SidecarStream};
 use sidelock::core::storage::data_dir::Storage;
@@ -197,7 +198,6 @@ impl Node {
             member: self.member.clone(),
             cluster_id: self.cluster_id.clone(),
             initial_state: self.initial_state.clone(),
-            dir: self.dir.path().to_owned(),
             storage,
             calls: self.outputs.calls.clone(),
             clock: Arc::clone(&self.clock),
@@ -332,7 +332,6 @@ struct ProcessParts {
     member: Member,
     cluster_id: String,
     initial_state: Option<(InitialState, Membership)>,
-    dir: PathBuf,
     storage: Storage,
     calls: Calls,
     clock: Arc<SimulatedClock>,
@@ -395,7 +394,7 @@ async fn run(parts: ProcessParts) -> String {
         parts.clock,
         false,
         Arc::default(),
-        Some(&parts.dir),
+        AppliedTimesLog::open(&parts.storage).await,
     );
     let (_, current_group) = watch::channel(Some(group.clone()));
     group.run();

@@ -57,9 +57,10 @@ mutants: setup ## Check that the tests find each of the deliberate bugs (src/mut
 	@scripts/mutants
 
 .PHONY: chaos
-chaos: setup ## Kill and pause real processes for ten minutes: make chaos SECONDS=600 SEED=1
+chaos: build ## Kill and pause real processes for ten minutes, then run all gray failures: make chaos SECONDS=600 SEED=1
 	@SIDELOCK_CHAOS_SECONDS=$(or $(SECONDS),600) SIDELOCK_CHAOS_LOCKS=24 SIDELOCK_SEED=$(or $(SEED),1) \
 		scripts/test --test chaos -- --ignored --nocapture no_guarantee_breaks
+	@SIDELOCK_SEED=$(or $(SEED),1) scripts/gray bin/sidelock all
 
 .PHONY: micro
 micro: setup ## Compare single functions with the stored baseline: make micro STORE=1 stores a new one

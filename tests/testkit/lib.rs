@@ -2,6 +2,7 @@
 
 #[cfg(feature = "cluster")]
 pub mod cluster;
+pub mod faults;
 #[cfg(feature = "sidecar")]
 pub mod sidecar;
 pub mod table;

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use sidelock_testkit::sidecar::linearizability::{self, Grant, Mode};
 
 use crate::client::{Client, Granted, Kind, NotGranted, now_ms};
 use crate::guarded::Guarded;
-use crate::linearizability::{self, Grant, Mode};
 use crate::{APP_KINDS, lock_name, locks, pool};
 
 /// The longest time between read and write, without a pause.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::sidecar::linearizability::Mode;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::linearizability::Mode;
 use crate::{TTL_MS, lock_name};
 
 const TIMEOUT: Duration = Duration::from_secs(20);

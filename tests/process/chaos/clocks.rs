@@ -87,7 +87,7 @@ async fn outlive_leases(pod: &Pod, name: &str, jump: impl Fn()) {
 #[tokio::test]
 #[ignore = "slow: waits for leases to end"]
 async fn jumping_wall_clocks_change_no_lease() {
-    let clock = Preload::compile(include_str!("wall_clock.c"));
+    let clock = Preload::compile(sidelock_testkit::faults::host::WALL_CLOCK);
     shift(&clock, 0);
     let launcher = clock.launcher();
     let mut cluster = TestCluster::new(3).started_by(&launcher);

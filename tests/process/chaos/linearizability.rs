@@ -1,227 +1,135 @@
-//! Checks whether the observed grants of one lock are linearizable.
-//!
-//! An exclusive grant needs a free lock and has a greater token than all earlier grants. Because tokens are unique,
-//! only one order of the grants is possible, so the check takes linear time. A test compares it with stateright's
-//! search over all orders.
-//!
-//! For shared claims and semaphores the check is weaker: of two incompatible claims, the one with the smaller token
-//! must end before the other one is granted, and no more permits are held at once than there are.
+//! Tests the check for linearizability on which the runs rely.
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    Exclusive,
-    Shared,
-    /// One of `of` permits.
-    Permit {
-        of: usize,
-    },
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use sidelock_testkit::sidecar::linearizability::{Grant, Mode, check};
+use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
+
+#[derive(Clone, Debug, Default)]
+struct Lock {
+    held: Option<u64>,
+    newest: u64,
 }
 
-/// A granted claim. All times are in milliseconds of the same clock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Grant {
-    pub mode: Mode,
-    pub token: u64,
-    /// When the app sent the request.
-    pub requested_at: u64,
-    /// When the response arrived.
-    pub granted_at: u64,
-    /// The claim certainly held until then: the app released it later, or had a promise until then.
-    pub held_until: u64,
+#[derive(Clone, Debug, PartialEq)]
+enum Op {
+    Acquire,
+    End(u64),
 }
 
-pub fn check(grants: &[Grant]) -> Result<(), String> {
-    let (exclusive, others): (Vec<Grant>, Vec<Grant>) = grants
-        .iter()
-        .partition(|grant| grant.mode == Mode::Exclusive);
-    check_exclusive(&exclusive)?;
-    for one in &others {
-        for other in &exclusive {
-            let (first, second) = match one.token < other.token {
-                true => (one, other),
-                false => (other, one),
-            };
-            if first.held_until > second.granted_at || first.token == second.token {
-                return Err(format!("{second:?} while this held: {first:?}"));
+#[derive(Clone, Debug, PartialEq)]
+enum Ret {
+    Token(u64),
+    Ended,
+}
+
+impl SequentialSpec for Lock {
+    type Op = Op;
+    type Ret = Ret;
+
+    fn invoke(&mut self, op: &Op) -> Ret {
+        if let Op::End(token) = op
+            && self.held == Some(*token)
+        {
+            self.held = None;
+        }
+        Ret::Ended
+    }
+
+    fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool {
+        match (op, ret) {
+            (Op::Acquire, Ret::Token(token)) => {
+                let may = self.held.is_none() && *token > self.newest;
+                (self.held, self.newest) = (Some(*token), *token);
+                may
             }
-        }
-    }
-    check_permits(&others)
-}
-
-/// At every grant, at most `of` permits may be held.
-fn check_permits(grants: &[Grant]) -> Result<(), String> {
-    for grant in grants {
-        let Mode::Permit { of } = grant.mode else {
-            continue;
-        };
-        let held = grants.iter().filter(|other| {
-            other.granted_at <= grant.granted_at && grant.granted_at < other.held_until
-        });
-        let held = held.count();
-        if held > of {
-            return Err(format!("{grant:?} overlaps with too many others: {held}"));
-        }
-    }
-    Ok(())
-}
-
-fn check_exclusive(grants: &[Grant]) -> Result<(), String> {
-    let mut grants = grants.to_vec();
-    grants.sort_by_key(|grant| grant.token);
-    let mut free_from = 0;
-    let mut before: Option<Grant> = None;
-    for grant in grants {
-        if before.is_some_and(|before| before.token == grant.token) {
-            return Err(format!("a token given twice: {before:?}, {grant:?}"));
-        }
-        let at = grant.requested_at.max(free_from);
-        if at > grant.granted_at {
-            return Err(format!(
-                "{grant:?} while this held, or out of order: {before:?}"
-            ));
-        }
-        free_from = at.max(grant.held_until);
-        before = Some(grant);
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
-    use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
-
-    use super::*;
-
-    #[derive(Clone, Debug, Default)]
-    struct Lock {
-        held: Option<u64>,
-        newest: u64,
-    }
-
-    #[derive(Clone, Debug, PartialEq)]
-    enum Op {
-        Acquire,
-        End(u64),
-    }
-
-    #[derive(Clone, Debug, PartialEq)]
-    enum Ret {
-        Token(u64),
-        Ended,
-    }
-
-    impl SequentialSpec for Lock {
-        type Op = Op;
-        type Ret = Ret;
-
-        fn invoke(&mut self, op: &Op) -> Ret {
-            if let Op::End(token) = op
-                && self.held == Some(*token)
-            {
-                self.held = None;
+            (Op::End(_), Ret::Ended) => {
+                self.invoke(op);
+                true
             }
-            Ret::Ended
+            _ => false,
         }
+    }
+}
 
-        fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool {
-            match (op, ret) {
-                (Op::Acquire, Ret::Token(token)) => {
-                    let may = self.held.is_none() && *token > self.newest;
-                    (self.held, self.newest) = (Some(*token), *token);
-                    may
+/// Events of the same time happen in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum What {
+    Asked,
+    Ends,
+    Granted,
+}
+
+/// Searches all orders. A claim can end at any time after `held_until`.
+fn is_linearizable(grants: &[Grant]) -> bool {
+    let mut events: Vec<(u64, What, usize)> = Vec::new();
+    for (at, grant) in grants.iter().enumerate() {
+        events.push((grant.requested_at, What::Asked, at));
+        events.push((grant.granted_at, What::Granted, at));
+        events.push((grant.held_until, What::Ends, at));
+    }
+    events.sort();
+    let mut tester = LinearizabilityTester::new(Lock::default());
+    for (_, what, at) in events {
+        let token = grants[at].token;
+        match what {
+            What::Asked => tester.on_invoke((at, 0), Op::Acquire).map(|_| ()),
+            What::Granted => tester.on_return((at, 0), Ret::Token(token)).map(|_| ()),
+            What::Ends => tester.on_invoke((at, 1), Op::End(token)).map(|_| ()),
+        }
+        .expect("each claim is a thread");
+    }
+    tester.is_consistent()
+}
+
+fn grant(mode: Mode, token: u64, granted_at: u64, held_until: u64) -> Grant {
+    Grant {
+        mode,
+        token,
+        requested_at: granted_at,
+        granted_at,
+        held_until,
+    }
+}
+
+#[test]
+fn only_compatible_claims_may_overlap() {
+    let (exclusive, shared) = (Mode::Exclusive, Mode::Shared);
+    check(&[grant(shared, 1, 0, 9), grant(shared, 2, 1, 8)]).expect("they share");
+    check(&[grant(shared, 1, 0, 5), grant(exclusive, 2, 5, 8)]).expect("one after the other");
+    check(&[grant(shared, 1, 0, 5), grant(exclusive, 2, 4, 8)]).expect_err("at the same time");
+    check(&[grant(shared, 3, 0, 4), grant(exclusive, 2, 5, 8)]).expect_err("the tokens went back");
+    let permit = Mode::Permit { of: 2 };
+    let two = [grant(permit, 1, 0, 9), grant(permit, 2, 1, 9)];
+    check(&two).expect("there are two");
+    check(&[two[0], two[1], grant(permit, 3, 9, 10)]).expect("two have ended");
+    check(&[two[0], two[1], grant(permit, 3, 8, 10)]).expect_err("a third");
+}
+
+#[test]
+fn the_check_agrees_with_a_search_over_all_orders() {
+    let mut rng = StdRng::seed_from_u64(1);
+    let (mut good, mut bad) = (0, 0);
+    for _ in 0..3_000 {
+        let count = rng.random_range(1..5);
+        let grants: Vec<Grant> = (0..count)
+            .map(|_| {
+                let requested_at = rng.random_range(0..12);
+                let granted_at = requested_at + rng.random_range(0..8);
+                let held_until = granted_at + rng.random_range(0..3);
+                let token = rng.random_range(1..6);
+                Grant {
+                    mode: Mode::Exclusive,
+                    token,
+                    requested_at,
+                    granted_at,
+                    held_until,
                 }
-                (Op::End(_), Ret::Ended) => {
-                    self.invoke(op);
-                    true
-                }
-                _ => false,
-            }
-        }
+            })
+            .collect();
+        let verdict = check(&grants).is_ok();
+        assert_eq!(verdict, is_linearizable(&grants), "{grants:?}");
+        if verdict { good += 1 } else { bad += 1 }
     }
-
-    /// Events of the same time happen in this order.
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-    enum What {
-        Asked,
-        Ends,
-        Granted,
-    }
-
-    /// Searches all orders. A claim can end at any time after `held_until`.
-    fn is_linearizable(grants: &[Grant]) -> bool {
-        let mut events: Vec<(u64, What, usize)> = Vec::new();
-        for (at, grant) in grants.iter().enumerate() {
-            events.push((grant.requested_at, What::Asked, at));
-            events.push((grant.granted_at, What::Granted, at));
-            events.push((grant.held_until, What::Ends, at));
-        }
-        events.sort();
-        let mut tester = LinearizabilityTester::new(Lock::default());
-        for (_, what, at) in events {
-            let token = grants[at].token;
-            match what {
-                What::Asked => tester.on_invoke((at, 0), Op::Acquire).map(|_| ()),
-                What::Granted => tester.on_return((at, 0), Ret::Token(token)).map(|_| ()),
-                What::Ends => tester.on_invoke((at, 1), Op::End(token)).map(|_| ()),
-            }
-            .expect("each claim is a thread");
-        }
-        tester.is_consistent()
-    }
-
-    fn grant(mode: Mode, token: u64, granted_at: u64, held_until: u64) -> Grant {
-        Grant {
-            mode,
-            token,
-            requested_at: granted_at,
-            granted_at,
-            held_until,
-        }
-    }
-
-    #[test]
-    fn only_compatible_claims_may_overlap() {
-        let (exclusive, shared) = (Mode::Exclusive, Mode::Shared);
-        check(&[grant(shared, 1, 0, 9), grant(shared, 2, 1, 8)]).expect("they share");
-        check(&[grant(shared, 1, 0, 5), grant(exclusive, 2, 5, 8)]).expect("one after the other");
-        check(&[grant(shared, 1, 0, 5), grant(exclusive, 2, 4, 8)]).expect_err("at the same time");
-        check(&[grant(shared, 3, 0, 4), grant(exclusive, 2, 5, 8)])
-            .expect_err("the tokens went back");
-        let permit = Mode::Permit { of: 2 };
-        let two = [grant(permit, 1, 0, 9), grant(permit, 2, 1, 9)];
-        check(&two).expect("there are two");
-        check(&[two[0], two[1], grant(permit, 3, 9, 10)]).expect("two have ended");
-        check(&[two[0], two[1], grant(permit, 3, 8, 10)]).expect_err("a third");
-    }
-
-    #[test]
-    fn the_check_agrees_with_a_search_over_all_orders() {
-        let mut rng = StdRng::seed_from_u64(1);
-        let (mut good, mut bad) = (0, 0);
-        for _ in 0..3_000 {
-            let count = rng.random_range(1..5);
-            let grants: Vec<Grant> = (0..count)
-                .map(|_| {
-                    let requested_at = rng.random_range(0..12);
-                    let granted_at = requested_at + rng.random_range(0..8);
-                    let held_until = granted_at + rng.random_range(0..3);
-                    let token = rng.random_range(1..6);
-                    Grant {
-                        mode: Mode::Exclusive,
-                        token,
-                        requested_at,
-                        granted_at,
-                        held_until,
-                    }
-                })
-                .collect();
-            let verdict = check(&grants).is_ok();
-            assert_eq!(verdict, is_linearizable(&grants), "{grants:?}");
-            if verdict { good += 1 } else { bad += 1 }
-        }
-        assert!(good > 300 && bad > 300, "{good} good, {bad} bad");
-    }
+    assert!(good > 300 && bad > 300, "{good} good, {bad} bad");
 }

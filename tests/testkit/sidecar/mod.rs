@@ -2,6 +2,7 @@
 
 pub mod belief;
 pub mod guarded;
+pub mod linearizability;
 pub mod random_claims;
 pub mod refuser;
 pub mod settings;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sidelock::core::sessions::expiry_timers::{EXPIRIES_PER_TICK, ExpiryTimers, TICK_INTERVAL};
-use sidelock::core::sessions::grace_period::STALL_THRESHOLD;
+use sidelock::core::sessions::grace_period::{OVERLOAD_THRESHOLD, STALL_THRESHOLD};
 use sidelock::platform::clock::Instant;
 use sidelock::table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
 use sidelock::table::collections::lock_queue::QueuePosition;
@@ -244,6 +244,46 @@ fn a_stalled_leader_gives_sessions_another_renewal_interval() {
         assert_eq!(command, expire(1, 1));
         assert_eq!(first, earliest, "gap {gap}");
     }
+}
+
+/// The first expiry of a session with a TTL of 3 s, if the edge has this delay until a time. The ticks are punctual.
+fn expiry_with_edge_delay(delay: Duration, until: u64) -> u64 {
+    let mut expiry = ExpiryTimers::default();
+    run(&mut expiry, 0, 0, TERM);
+    apply(&mut expiry, 0, &[timer(1, 0, 3_000)]);
+    let mut fired = (0..100).flat_map(|probe| {
+        let from = probe * 250;
+        if from < until {
+            expiry.record_edge_delay(at(from), delay);
+        }
+        run(&mut expiry, from, from + 200, TERM)
+    });
+    fired.next().expect("the session is ended").0
+}
+
+#[test]
+fn an_overloaded_leader_waits_longer_but_still_ends_expired_sessions() {
+    let long = OVERLOAD_THRESHOLD + Duration::from_millis(1);
+    // The timer expires between 3 000 and 3 188. An overload lasts for a second after the last long delay.
+    for (delay, until, expected) in [
+        (OVERLOAD_THRESHOLD, u64::MAX, 3_000..=3_200),
+        (long, 1_000, 3_000..=3_200),
+        (long, 4_000, 5_400..=5_600),
+        (long, u64::MAX, 9_000..=9_300),
+    ] {
+        let first = expiry_with_edge_delay(delay, until);
+        assert!(expected.contains(&first), "{delay:?} to {until}: {first}");
+    }
+}
+
+#[test]
+fn a_leader_whose_every_tick_is_late_still_ends_expired_sessions() {
+    let mut expiry = ExpiryTimers::default();
+    apply(&mut expiry, 0, &[timer(1, 0, 3_000)]);
+    let mut ticks = (0..100).map(|tick| tick * 600);
+    let first = ticks.find(|now| !expiry.tick(at(*now), TERM).is_empty());
+    let first = first.expect("the session is ended");
+    assert!((9_000..=12_000).contains(&first), "{first}");
 }
 
 #[test]

@@ -8,5 +8,6 @@ mod operators;
 mod reach;
 mod rotation;
 mod rules;
+mod saturation;
 mod settings;
 mod tokens;

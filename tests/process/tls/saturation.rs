@@ -1,0 +1,352 @@
+//! A node whose processors are saturated is slow, but causes no election and ends no healthy session.
+//!
+//! The nodes run in this process. They share one thread as their edge, which the tests saturate on a machine of any speed.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use reqwest::Method;
+use sidelock::core::auth::access::AccessControl;
+use sidelock::core::node::{Config, CoreNode};
+use sidelock::core::sessions::grace_period::OVERLOAD_THRESHOLD;
+use sidelock::platform::clock::{BootClock, Clock, Instant};
+use sidelock::platform::file_descriptors;
+use sidelock::platform::runtime_thread::RuntimeThread;
+use sidelock::sidecar::runtime::driver::{self, Driver};
+use sidelock::sidecar::service::{ClaimState, Sidecar};
+use sidelock::tls::connector::Connector;
+use sidelock::tls::credentials::Credentials;
+use sidelock::tls::node_mark::NODE_WINDOW_BYTES;
+use sidelock::tls::pem;
+use sidelock::wire::v1;
+use sidelock::wire::v1::cluster_client::ClusterClient;
+use sidelock::wire::v1::membership_client::MembershipClient;
+use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::proxied_node::{Proxy, claim_granted, exclusive, id, in_time};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
+use tonic::Code;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::cluster::{Certificates, plain, send_to_node, until};
+
+/// Longer than the time after which followers start an election, and than a sidecar's ping interval and a second.
+const FAULT_DURATION: Duration = Duration::from_millis(2_600);
+
+/// A node reads its clock for each entry while it holds the table's lock. So a slow reading is a long command.
+#[derive(Default)]
+struct SlowCommandClock {
+    is_next_command_long: AtomicBool,
+}
+
+impl Clock for SlowCommandClock {
+    fn now(&self) -> Instant {
+        let applies = std::thread::current().name() == Some("sidelock-apply");
+        if applies && self.is_next_command_long.swap(false, Ordering::Relaxed) {
+            std::thread::sleep(FAULT_DURATION);
+        }
+        BootClock.now()
+    }
+}
+
+struct Nodes {
+    nodes: Vec<CoreNode>,
+    clocks: Vec<Arc<SlowCommandClock>>,
+    edge: RuntimeThread,
+    certificates: Certificates,
+    has_tls: bool,
+}
+
+impl Nodes {
+    async fn start(has_tls: bool) -> Self {
+        let mut this = Self {
+            nodes: Vec::new(),
+            clocks: Vec::new(),
+            edge: RuntimeThread::start("edge").expect("a thread"),
+            certificates: Certificates::new(),
+            has_tls,
+        };
+        let authority = &this.certificates.authority;
+        this.certificates.issue(authority, "pod", "pod");
+        let addresses = [1, 2, 3].map(|id| (id, SocketAddr::from(([127, 0, 0, 1], free_port()))));
+        for (node_id, grpc_listen) in addresses {
+            let config = Config {
+                node_id,
+                grpc_listen,
+                peers: addresses.map(|(id, at)| (id, at.to_string())).into(),
+                single_node: false,
+                access_control: AccessControl {
+                    credentials: this.credentials("core"),
+                    ..AccessControl::default()
+                },
+                ..Config::single_node(this.certificates.path(&format!("data{node_id}")))
+            };
+            let clock = Arc::new(SlowCommandClock::default());
+            let node = this
+                .edge
+                .handle()
+                .spawn(CoreNode::start(config, clock.clone()));
+            this.nodes
+                .push(node.await.expect("no panic").expect("a node"));
+            this.clocks.push(clock);
+        }
+        this
+    }
+
+    fn credentials(&self, file: &str) -> Option<Credentials> {
+        self.has_tls
+            .then(|| self.certificates.credentials(Some(file)))
+    }
+
+    /// The value of a series, with its labels.
+    async fn metric(&self, node: usize, series: &str) -> f64 {
+        let address = self.nodes[node].http_addr();
+        let text = match self.credentials("pod") {
+            Some(credentials) => {
+                let url = format!("https://{address}/metrics");
+                let answer = async || send_to_node(&credentials, Method::GET, &url, None).await;
+                until("metrics", answer).await.1
+            }
+            None => {
+                let answer = plain().get(format!("http://{address}/metrics")).send();
+                answer.await.expect("metrics").text().await.expect("text")
+            }
+        };
+        let mut lines = text.lines();
+        let value = lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        value.and_then(|value| value.parse().ok()).expect(series)
+    }
+
+    /// The leader's index and its term.
+    async fn leader(&self) -> (usize, f64) {
+        until("a leader", async || {
+            for node in 0..self.nodes.len() {
+                if self.metric(node, "sidelock_raft_serving").await > 0.0 {
+                    return Some((node, self.metric(node, "sidelock_raft_term").await));
+                }
+            }
+            None
+        })
+        .await
+    }
+
+    /// How many samples of the edge delay were longer than the threshold of an overload.
+    async fn long_delays(&self, node: usize) -> f64 {
+        let limit = OVERLOAD_THRESHOLD.as_secs_f64();
+        let short = format!("sidelock_edge_delay_seconds_bucket{{le=\"{limit}\"}}");
+        let all = self.metric(node, "sidelock_edge_delay_seconds_count").await;
+        all - self.metric(node, &short).await
+    }
+
+    /// A sidecar that holds a lock, with a proxy to each node.
+    async fn holder(&self, lock: &str, session_ttl: Duration) -> (Arc<Driver>, Vec<Proxy>) {
+        let mut proxies = Vec::new();
+        for node in &self.nodes {
+            proxies.push(Proxy::at("127.0.0.1:0", node.grpc_addr()).await);
+        }
+        let addresses = proxies.iter().map(|proxy| proxy.address.to_string());
+        let mut config = driver::Config::new(addresses.collect(), lock.to_owned());
+        config.tls = self.credentials("pod");
+        config.lock_manager.session_ttl = session_ttl;
+        let sidecar = Driver::start(config, Arc::new(BootClock));
+        let has_session = || sidecar.mode_view().sessions.first()?.session_id;
+        until("a session", async || has_session()).await;
+        let mut request = exclusive(lock);
+        request.ttl = Duration::from_secs(600);
+        claim_granted(&sidecar, lock, request).await;
+        (sidecar, proxies)
+    }
+
+    /// Nothing runs on the edge until the result is dropped.
+    async fn block_edge(&self) -> mpsc::SyncSender<()> {
+        let (release, released) = mpsc::sync_channel(0);
+        let (report, blocked) = oneshot::channel();
+        self.edge.handle().spawn(async move {
+            report.send(()).ok();
+            released.recv().ok();
+        });
+        blocked.await.expect("the edge runs");
+        release
+    }
+
+    /// A new connection with the mark of a node.
+    fn marked_channel(&self, node: usize, credentials: &str) -> Channel {
+        let address = format!("http://{}", self.nodes[node].grpc_addr());
+        let connector = Connector::new(self.credentials(credentials)).with_node_mark();
+        let endpoint = Endpoint::from_shared(address).expect("an address");
+        let endpoint = endpoint.initial_stream_window_size(NODE_WINDOW_BYTES);
+        endpoint.connect_with_connector_lazy(connector)
+    }
+
+    async fn until_answers_new_node(&self, node: usize) {
+        until("an answer to a node", async || {
+            let mut client = MembershipClient::new(self.marked_channel(node, "core"));
+            client.identify(v1::IdentifyRequest {}).await.ok()
+        })
+        .await;
+    }
+}
+
+async fn assert_holds(sidecar: &Driver, claim: &str) {
+    let view = in_time(sidecar.claim_view(&id(claim), None, Duration::ZERO)).await;
+    assert_eq!(view.expect("a known claim").state, ClaimState::Granted);
+}
+
+/// Starts handshakes without a pause. Each costs the node a key exchange and a signature, and the client next to nothing.
+fn flood_with_handshakes(address: SocketAddr, clients: usize) -> JoinSet<()> {
+    let config = ClientConfig::builder_with_provider(pem::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .expect("TLS 1.3")
+        .with_root_certificates(RootCertStore::empty())
+        .with_no_client_auth();
+    let mut hello = Vec::new();
+    let client = ClientConnection::new(Arc::new(config), address.ip().into());
+    client
+        .expect("a client")
+        .write_tls(&mut hello)
+        .expect("a hello");
+    let start_handshake = async move |hello: &[u8]| -> io::Result<u8> {
+        let mut socket = TcpStream::connect(address).await?;
+        socket.write_all(hello).await?;
+        socket.read_u8().await
+    };
+    let client = |hello: Vec<u8>| async move {
+        loop {
+            start_handshake(&hello).await.ok();
+        }
+    };
+    (0..clients).map(|_| client(hello.clone())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flood_of_handshakes_ends_only_dead_sessions_and_causes_no_election() {
+    const DEAD_TTL: Duration = Duration::from_secs(3);
+    file_descriptors::raise_limit().unwrap();
+    let nodes = Nodes::start(true).await;
+    let (healthy, _proxies) = nodes.holder("healthy", Duration::from_secs(10)).await;
+    let (leader, term) = nodes.leader().await;
+    // A bare stream, because a sidecar would find another way to the cluster.
+    let address = format!("http://{}", nodes.nodes[leader].grpc_addr());
+    let channel = Endpoint::from_shared(address).unwrap();
+    let channel = channel.connect_with_connector_lazy(Connector::new(nodes.credentials("pod")));
+    let (frames, outgoing) = tokio::sync::mpsc::channel(1);
+    let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
+    let dead = ClusterClient::new(channel).session(outgoing).await;
+    let mut dead = dead.unwrap().into_inner();
+
+    // Other work takes most of the edge, in steps that are too short for a stall.
+    let other_work = nodes.edge.handle().spawn(async {
+        loop {
+            std::thread::sleep(Duration::from_millis(50));
+            tokio::task::yield_now().await;
+        }
+    });
+    let flood = flood_with_handshakes(nodes.nodes[leader].grpc_addr(), 500);
+    let is_overloaded = async || (nodes.long_delays(leader).await > 0.0).then_some(());
+    until("an overload", is_overloaded).await;
+    nodes.until_answers_new_node(leader).await;
+
+    let open = v1::OpenSession {
+        key: vec![7; 16],
+        ttl_ms: u32::try_from(DEAD_TTL.as_millis()).unwrap(),
+        generation: 1,
+        ..v1::OpenSession::default()
+    };
+    let frame = v1::SidecarFrame {
+        open: Some(open),
+        ..v1::SidecarFrame::default()
+    };
+    let opened = BootClock.now();
+    frames.send(frame).await.unwrap();
+    while in_time(dead.message())
+        .await
+        .unwrap()
+        .unwrap()
+        .attached
+        .is_none()
+    {}
+    let expired = async || {
+        nodes
+            .metric(leader, "sidelock_sessions_expired_total")
+            .await
+    };
+    until("an expiry", async || (expired().await > 0.0).then_some(())).await;
+    let lived = BootClock.now().since(opened);
+    assert!(lived > 2 * DEAD_TTL, "no grace period: {lived:?}");
+
+    other_work.abort();
+    drop(flood);
+    assert_eq!(nodes.leader().await, (leader, term));
+    assert_eq!(expired().await, 1.0);
+    assert_holds(&healthy, "healthy").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_blocked_edge_causes_no_election_and_no_reconnection() {
+    for has_tls in [true, false] {
+        let nodes = Nodes::start(has_tls).await;
+        let (sidecar, proxies) = nodes.holder("held", Duration::from_secs(10)).await;
+        let (leader, term) = nodes.leader().await;
+        let connections = proxies[leader].connection_count();
+
+        let blocked = nodes.block_edge().await;
+        let duration = tokio::time::sleep(FAULT_DURATION);
+        tokio::join!(duration, nodes.until_answers_new_node(leader));
+        drop(blocked);
+
+        let was_seen = async || (nodes.long_delays(leader).await > 0.0).then_some(());
+        until("a long delay", was_seen).await;
+        assert_eq!(nodes.leader().await, (leader, term), "TLS: {has_tls}");
+        assert_eq!(proxies[leader].connection_count(), connections);
+        assert_holds(&sidecar, "held").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_command_causes_no_election() {
+    let nodes = Nodes::start(true).await;
+    let (sidecar, _proxies) = nodes.holder("held", Duration::from_secs(10)).await;
+    let (leader, term) = nodes.leader().await;
+    for clock in &nodes.clocks {
+        clock.is_next_command_long.store(true, Ordering::Relaxed);
+    }
+    // The next renewal is the long command.
+    let slow_commits = async || {
+        let all = nodes.metric(leader, "sidelock_commit_seconds_count").await;
+        all - nodes
+            .metric(leader, "sidelock_commit_seconds_bucket{le=\"2.5\"}")
+            .await
+    };
+    until("a long command", async || {
+        (slow_commits().await > 0.0).then_some(())
+    })
+    .await;
+    assert_eq!(nodes.leader().await, (leader, term));
+    assert_holds(&sidecar, "held").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_mark_of_a_node_gives_a_sidecar_neither_rights_nor_the_thread_of_raft() {
+    let nodes = Nodes::start(true).await;
+    nodes.leader().await;
+    let channel = nodes.marked_channel(0, "pod");
+    let mut client = MembershipClient::new(channel.clone());
+    let refused = client.identify(v1::IdentifyRequest {}).await.unwrap_err();
+    assert_eq!(refused.code(), Code::PermissionDenied);
+    // Only the edge has this service.
+    let client = ClusterClient::new(channel);
+    until("a stream", async || {
+        client.clone().session(tokio_stream::pending()).await.ok()
+    })
+    .await;
+    let mut client = ClusterClient::new(nodes.marked_channel(0, "core"));
+    let refused = client.session(tokio_stream::pending()).await.unwrap_err();
+    assert_eq!(refused.code(), Code::Unimplemented);
+    assert!(nodes.metric(0, "sidelock_raft_connections_total").await > 0.0);
+}

@@ -52,7 +52,8 @@ impl SidecarBackend {
     fn check_history<T>(&self, read: ReadResult<T>, consistency: Consistency) -> ReadOutcome<T> {
         if consistency == Consistency::Linearizable && !read.linearizable {
             let text = "the cluster cannot confirm that the history is complete; try again later";
-            let problem = Problem::new(ProblemCode::NoQuorum, text);
+            let problem =
+                Problem::new(ProblemCode::NoQuorum, text).with_title("Not confirmed in time");
             return Err(problem.with_retry_after(Duration::from_secs(1)));
         }
         Ok(self.with_freshness(read))

@@ -20,6 +20,8 @@ pub(super) fn count_request(
 pub fn collect_metrics(sidecar: &dyn Sidecar) -> &Registry {
     let status = sidecar.status();
     let sessions = status.mode.sessions.iter();
+    let connected = status.cores.iter().filter(|node| node.connected);
+    let (tunnels, direct): (Vec<_>, Vec<_>) = connected.partition(|node| node.through.is_some());
     let stats = SidecarStats {
         claims_granted: status.granted,
         claims_queued: status.queued,
@@ -29,7 +31,8 @@ pub fn collect_metrics(sidecar: &dyn Sidecar) -> &Registry {
             .map(|session| session.safe_for)
             .min()
             .unwrap_or_default(),
-        connected_nodes: status.cores.iter().filter(|node| node.connected).count() as u64,
+        connected_nodes: direct.len() as u64,
+        tunnels: tunnels.len() as u64,
         operations_sent: status.operations_sent,
         frames_sent: status.frames_sent,
         in_flight: status.operations_in_flight,

@@ -65,6 +65,12 @@ pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(10);
 pub const SESSION_TTL_MAX: Duration = Duration::from_mins(5);
 /// Bytes of a sidecar's name, which the cluster stores with the session and sends with each of its claims.
 pub const SIDECAR_NAME_BYTES_MAX: usize = 256;
+/// Tunnels that a node carries for one connection of a sidecar. A sidecar uses one, and tries several while it searches.
+pub const TUNNELS_PER_CONNECTION_MAX: usize = 4;
+/// Bytes of one message in a tunnel: about one TLS record. A node holds one such message for each direction.
+pub const TUNNEL_CHUNK_BYTES: usize = 16 * 1024;
+/// Tunnels of each node that `GET /v1/cluster` lists. It counts all of them.
+pub const TUNNELS_LISTED_MAX: usize = 100;
 /// Longest `wait_ms`: one hour. Proxies and people give up earlier; others send `wait_forever`.
 pub const WAIT_MS_MAX: u64 = 3_600_000;
 /// Longest `min_hold_ms` of a claim that is not durable: the longest lease, because the claim must live that long.

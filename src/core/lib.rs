@@ -16,6 +16,7 @@ mod runtimes;
 pub mod sessions;
 pub mod settings;
 pub mod storage;
+pub mod tunnels;
 
 pub use admin::openapi::openapi_text;
 pub use admin::router::api_paths;

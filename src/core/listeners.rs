@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::Router;
 use futures::stream::{BoxStream, StreamExt};
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -25,6 +26,7 @@ use super::runtimes::Runtimes;
 use super::sessions::replicated_table::CurrentTable;
 use super::sessions::service::session_server;
 use super::storage::data_dir::Storage;
+use super::tunnels::service::{TunnelContext, tunnel_server};
 use sidelock_http::server::{Server, ServerLimits, ServerTls};
 use sidelock_platform::connection_limit::ConnectionLimit;
 use sidelock_platform::delay_gauge::DelayGauge;
@@ -32,6 +34,7 @@ use sidelock_platform::file_descriptors;
 use sidelock_platform::listener;
 use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
 use sidelock_tls::connection::Connection;
+use sidelock_tls::connector::Connector;
 use sidelock_tls::dispatcher::{ConnectionDispatcher, Destination};
 use sidelock_tls::listener::{ClientAuth, HANDSHAKE_TIMEOUT, ListenerTls};
 
@@ -69,7 +72,9 @@ pub(super) struct GrpcServices {
     pub(super) storage: Storage,
     pub(super) local_node: LocalNode,
     pub(super) metrics: Arc<CoreMetrics>,
-    /// Concurrent streams of sidecars.
+    /// Shares its addresses with the connections between nodes, but has no mark of a node.
+    pub(super) connector: Connector,
+    /// Concurrent streams and tunnels of sidecars.
     pub(super) sessions_max: usize,
 }
 
@@ -223,7 +228,7 @@ impl GrpcListener {
         let raft = serve_grpc(for_raft, node_routes(&services, &access), shutdown.clone());
         let edge = serve_grpc(
             self.for_edge,
-            all_routes(services, access),
+            all_routes(services, access, shutdown.clone()),
             shutdown.clone(),
         );
         let accept = self
@@ -246,18 +251,34 @@ fn node_routes(services: &GrpcServices, access: &AccessControl) -> Routes {
 }
 
 /// The edge serves nodes too: those of earlier releases, and those behind a proxy, arrive without the mark of a node.
-fn all_routes(services: GrpcServices, access: AccessControl) -> Routes {
+fn all_routes(
+    services: GrpcServices,
+    access: AccessControl,
+    shutdown: CancellationToken,
+) -> Routes {
     let routes = node_routes(&services, &access);
     let region = &services.local_node.config().region;
     let settings = services.local_node.settings().clone();
+    let session_permits = Arc::new(Semaphore::new(services.sessions_max));
+    let known_addresses = services.connector.known_addresses();
+    let tunnels = tunnel_server(TunnelContext {
+        group: services.group,
+        peer_addresses: services.local_node.peer_addresses().clone(),
+        access_control: access.clone(),
+        connector: services.connector,
+        registry: services.local_node.tunnels().clone(),
+        session_permits: Arc::clone(&session_permits),
+        shutdown,
+    });
     let sessions = session_server(
         services.table,
         region,
         access,
         settings,
-        services.sessions_max,
+        session_permits,
+        known_addresses,
     );
-    routes.add_service(sessions)
+    routes.add_service(sessions).add_service(tunnels)
 }
 
 async fn serve_grpc(incoming: IncomingConnections, routes: Routes, shutdown: CancellationToken) {

@@ -78,7 +78,7 @@ impl CoreNode {
 
         let access_control = config.access_control.clone();
         let connector = Connector::new(access_control.credentials.clone());
-        let peer_channels = PeerChannels::new(connector, runtimes.raft.clone());
+        let peer_channels = PeerChannels::new(connector.clone(), runtimes.raft.clone());
         let (group_sender, group) = watch::channel(None);
         let (table_sender, table) = watch::channel(None);
         let (reason_sender, stop_reason) = watch::channel(None);
@@ -109,6 +109,7 @@ impl CoreNode {
                 &table,
                 settings,
                 access_control.credentials.clone(),
+                local_node.tunnels().clone(),
             ),
             shutdown_token: shutdown_token.clone(),
             page_permits: Arc::new(Semaphore::new(limits::LIVE_PAGES_MAX)),
@@ -121,6 +122,7 @@ impl CoreNode {
             storage: storage.clone(),
             local_node: local_node.clone(),
             metrics: Arc::clone(&metrics),
+            connector,
             sessions_max: limits.sessions_max(),
         };
         let disk_failure = storage.watch_failure();

@@ -55,4 +55,15 @@ pub struct HealthBody {
     /// Open enum: live, ready.
     #[schema(example = "live")]
     pub status: &'static str,
+    /// Only at a ready sidecar whose cluster does not answer: why, as `reason` of the mode.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub reason: Option<&'static str>,
+}
+
+impl HealthBody {
+    pub fn of(status: &'static str) -> Self {
+        let reason = None;
+        Self { status, reason }
+    }
 }

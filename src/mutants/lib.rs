@@ -50,6 +50,13 @@ mutants! {
     SessionOwnerIgnored by "rules only_the_owner_of_a_session_can_attach_to_it",
     /// The core allows requests that no rule allows.
     RightsIgnored by "tls probes_need_no_certificate_and_all_else_a_rule",
+    // The way to the leader.
+    /// A sidecar that does not reach the leader asks no other node to carry its connection.
+    NoTunnel by "tls a_holder_keeps_its_lock_however_the_direct_way_fails",
+    /// A node carries the connection of a sidecar that no rule allows anything.
+    TunnelWithoutRights by "tls a_tunnel_needs_rights_and_leads_only_to_other_members",
+    /// A sidecar ignores the addresses at which the nodes reach each other.
+    LearnedAddressIgnored by "tls a_sidecar_finds_a_moved_node_despite_its_name_server",
     // Restores from a backup.
     /// The sessions of a backup go on in the restored cluster.
     OldSessionRestored by "rules a_restore_ends_all_sessions_and_their_claims",

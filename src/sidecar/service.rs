@@ -372,6 +372,8 @@ pub struct NodeConnectionView {
     pub connected: bool,
     /// Whether the node is the leader.
     pub leader: bool,
+    /// HOST:PORT of the node that carries the connection, if it is a tunnel.
+    pub through: Option<String>,
 }
 
 /// The result of a read, and how current it is.

@@ -39,6 +39,7 @@ struct ScrapedMetrics {
     delegations: IntegerGauge,
     session_safe: FloatGauge,
     connected_nodes: IntegerGauge,
+    tunnels: IntegerGauge,
     operations_sent: Counter,
     frames_sent: Counter,
     in_flight: IntegerGauge,
@@ -54,6 +55,7 @@ pub struct SidecarStats {
     /// Time left until the safe deadline of the session.
     pub session_safe: Duration,
     pub connected_nodes: u64,
+    pub tunnels: u64,
     pub operations_sent: u64,
     pub frames_sent: u64,
     /// Operations that the cluster has not answered yet.
@@ -141,6 +143,7 @@ impl Default for SidecarMetrics {
                     .register("sidelock_session_safe_seconds", FloatGauge::default()),
                 connected_nodes: registry
                     .register("sidelock_core_connected", IntegerGauge::default()),
+                tunnels: registry.register("sidelock_core_tunnels", IntegerGauge::default()),
                 operations_sent: registry
                     .register("sidelock_core_operations_sent", Counter::default()),
                 frames_sent: registry.register("sidelock_core_frames_sent", Counter::default()),
@@ -241,6 +244,7 @@ impl SidecarMetrics {
         scraped.delegations.set(stats.delegations);
         scraped.session_safe.set(stats.session_safe.as_secs_f64());
         scraped.connected_nodes.set(stats.connected_nodes);
+        scraped.tunnels.set(stats.tunnels);
         scraped.in_flight.set(stats.in_flight);
         for (counter, count) in [
             (&scraped.local_grants, stats.local_grants),

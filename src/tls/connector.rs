@@ -7,14 +7,20 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::{TlsConnector, TlsStream};
+use tokio_util::either::Either;
+use tonic::transport::{Channel, Endpoint};
 use tower::Service;
 
+use super::address_book::{AddressBook, KnownAddresses};
 use super::connection::{HTTP2_PREFACE, PlainOrTls};
 use super::credentials::Credentials;
 use super::node_mark::NODE_PROTOCOL;
@@ -22,6 +28,10 @@ use super::resolver::Resolver;
 
 /// A node that takes longer to accept a connection counts as unreachable. The look-up of its name has a limit of its own.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The next address of a name is tried beside the earlier ones after this time, as in RFC 8305.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(200);
+/// How long to wait for the name server if an address was learned.
+const LOOKUP_TIMEOUT_WITH_FALLBACK: Duration = Duration::from_millis(150);
 /// Part of every error that the other side reports through TLS.
 pub const ALERT_TEXT: &str = "received fatal alert";
 /// The first byte of a TLS alert.
@@ -35,6 +45,7 @@ pub struct Connector {
     credentials: Option<Credentials>,
     resolver: Arc<Resolver>,
     is_node: bool,
+    address_book: Arc<AddressBook>,
 }
 
 impl Connector {
@@ -44,6 +55,7 @@ impl Connector {
             credentials,
             resolver: Arc::default(),
             is_node: false,
+            address_book: Arc::default(),
         }
     }
 
@@ -57,6 +69,51 @@ impl Connector {
 
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
+    }
+
+    /// Another node reports where `HOST:PORT` is. TLS still verifies the name.
+    pub fn learn_address(&self, address: &str, socket_address: SocketAddr) {
+        self.address_book.learn(address, socket_address);
+    }
+
+    /// The last connection to `HOST:PORT` has led to the wrong server. True if the next one tries another address first.
+    pub fn avoid_last_address(&self, address: &str) -> bool {
+        self.address_book.avoid_last_used(address)
+    }
+
+    pub fn known_addresses(&self) -> watch::Receiver<KnownAddresses> {
+        self.address_book.subscribe()
+    }
+
+    /// A TCP connection to `HOST:PORT`, without TLS.
+    ///
+    /// # Errors
+    /// If no address of the name accepts it in time.
+    pub async fn open_socket(&self, address: &str) -> io::Result<TcpStream> {
+        let uri = Uri::try_from(format!("http://{address}")).map_err(io::Error::other)?;
+        let candidates = self.candidates(&uri).await?;
+        timeout(CONNECT_TIMEOUT, connect_to_any(candidates)).await?
+    }
+
+    /// A channel on a connection that exists already. The channel does not connect again when it breaks.
+    ///
+    /// # Errors
+    /// If the handshake fails.
+    pub async fn connect_over(
+        &self,
+        endpoint: Endpoint,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> Result<Channel, tonic::transport::Error> {
+        let (connector, mut stream) = (self.clone(), Some(stream));
+        let once = tower::service_fn(move |uri: Uri| {
+            let (connector, stream) = (connector.clone(), stream.take());
+            async move {
+                let stream = stream.ok_or(io::ErrorKind::NotConnected)?;
+                let secured = connector.secure(host_and_port(&uri)?.0, stream).await;
+                secured.map(TokioIo::new)
+            }
+        });
+        endpoint.connect_with_connector(once).await
     }
 
     /// Asks a node why it rejects our credentials. With TLS 1.3 the node reports that only after our side of the handshake,
@@ -78,18 +135,47 @@ impl Connector {
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<PlainOrTls>> {
-        let (host, port) = host_and_port(&uri)?;
-        let addresses = self.resolver.resolve(host, port).await?;
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, self.open(host, &addresses));
-        Ok(TokioIo::new(connected.await??))
+        let ((host, _), name) = (host_and_port(&uri)?, authority(&uri));
+        let candidates = self.candidates(&uri).await?;
+        let mut used = None;
+        let connect = async {
+            let socket = connect_to_any(candidates).await?;
+            let address = socket.peer_addr()?;
+            used = Some(address);
+            self.address_book.record_use(name, address);
+            self.secure(host, socket).await
+        };
+        let connected = timeout(CONNECT_TIMEOUT, connect).await;
+        let connected = connected.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
+        match (used, &connected) {
+            (Some(address), Ok(_)) => self.address_book.publish(name, address),
+            // Another server may have got the address.
+            (Some(_), Err(_)) => _ = self.address_book.avoid_last_used(name),
+            (None, _) => {}
+        }
+        connected.map(TokioIo::new)
+    }
+
+    async fn candidates(&self, uri: &Uri) -> io::Result<Vec<SocketAddr>> {
+        let ((host, port), name) = (host_and_port(uri)?, authority(uri));
+        let lookup = self.resolver.resolve(host, port);
+        let resolved = if self.address_book.has_learned(name) {
+            let resolved = timeout(LOOKUP_TIMEOUT_WITH_FALLBACK, lookup).await;
+            resolved.ok().and_then(Result::ok).unwrap_or_default()
+        } else {
+            lookup.await?
+        };
+        Ok(self.address_book.candidates(name, resolved))
     }
 
     /// With TLS, verifies that the server is `host`.
-    async fn open(&self, host: &str, addresses: &[SocketAddr]) -> io::Result<PlainOrTls> {
-        let socket = TcpStream::connect(addresses).await?;
-        socket.set_nodelay(true)?;
+    async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        host: &str,
+        socket: S,
+    ) -> io::Result<Either<S, Box<TlsStream<S>>>> {
         let Some(credentials) = &self.credentials else {
-            return Ok(PlainOrTls::Left(socket));
+            return Ok(Either::Left(socket));
         };
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let mut config = credentials.client_config().map_err(io::Error::other)?;
@@ -98,7 +184,7 @@ impl Connector {
             protocols.push(NODE_PROTOCOL.to_vec());
         }
         let stream = TlsConnector::from(config).connect(name, socket).await?;
-        Ok(PlainOrTls::Right(Box::new(stream.into())))
+        Ok(Either::Right(Box::new(stream.into())))
     }
 }
 
@@ -114,6 +200,29 @@ impl Service<Uri> for Connector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         Box::pin(self.clone().connect(uri))
     }
+}
+
+/// Starts the next attempt when one fails, or takes long. Returns the first connection, or the last error.
+async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let mut untried = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut last_error = io::Error::other("the name has no address");
+    loop {
+        attempts.extend(untried.next().map(TcpStream::connect));
+        tokio::select! {
+            ended = attempts.next() => match ended {
+                Some(Ok(socket)) => return socket.set_nodelay(true).map(|()| socket),
+                Some(Err(error)) => last_error = error,
+                None => return Err(last_error),
+            },
+            () = sleep(NEXT_ADDRESS_DELAY), if untried.len() > 0 => {}
+        }
+    }
+}
+
+/// `HOST:PORT`.
+fn authority(uri: &Uri) -> &str {
+    uri.authority().map_or("", |authority| authority.as_str())
 }
 
 fn host_and_port(uri: &Uri) -> io::Result<(&str, u16)> {

@@ -1,6 +1,7 @@
 //! Mutual TLS between sidecars and nodes, and the identities in their certificates. `core::auth` decides what an identity
 //! may do.
 
+pub mod address_book;
 pub mod certificate_authority;
 pub mod connection;
 pub mod connector;

@@ -118,6 +118,24 @@ pub struct MemberBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub cannot_lead: Option<String>,
+    /// The number of sidecars whose connections it carries to another node; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub tunnel_count: Option<u32>,
+    /// The first 100 of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub tunnels: Option<Vec<TunnelBody>>,
+}
+
+/// A sidecar that reaches a node only through another one.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = Tunnel)]
+pub struct TunnelBody {
+    /// The name of the sidecar, and its verified identity in brackets.
+    pub sidecar: String,
+    /// The id of the node that it does not reach.
+    pub to: u16,
 }
 
 /// A node with an empty data directory that has asked to join.

@@ -13,6 +13,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".sidelock.disk.Entry.normal")
         .bytes(".sidelock.v1.SnapshotChunk.data")
         .bytes(".sidelock.v1.CoreFrame.trust_bundle")
+        .bytes(".sidelock.v1.TunnelRequest.data")
+        .bytes(".sidelock.v1.TunnelReply.data")
         .compile_fds(files)?;
     Ok(())
 }

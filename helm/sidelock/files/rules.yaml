@@ -279,9 +279,19 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: Sidecars see no quorum
+          summary: Sidecars get no answers from the cluster
           description: 'Sidecars that are read-only: {{ $value }}. The apps next to them get no new locks.'
           runbook: https://sidelock.dev/docs/runbooks/sidecar-read-only.md
+      # From the nodes' metric, because sidecars are not scraped everywhere.
+      - alert: SidelockSidecarsTunnelled
+        expr: sum by (cluster, cell) (sidelock_tunnels_carried) > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: Sidecars reach the leader only through another node
+          description: 'Connections that nodes carry for sidecars: {{ $value }}. The direct way to the leader is broken.'
+          runbook: https://sidelock.dev/docs/runbooks/sidecars-tunnelled.md
       - alert: SidelockLeasesLost
         expr: sum by (cluster, cell) (increase(sidelock_claims_ended_total{state="lost"}[15m])) > 0
         labels:

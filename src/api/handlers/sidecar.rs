@@ -12,7 +12,7 @@ use crate::requests::action_bodies::parse_empty;
 use crate::requests::query::QueryParams;
 use crate::responses::sidecar::{DrainBody, ModeBody, StatusBody};
 use sidelock_http::json::{ACCEPTED, HealthBody, OK, json_response};
-use sidelock_sidecar::service::Unavailable;
+use sidelock_sidecar::service::{ModeReason, Unavailable};
 use sidelock_telemetry::registry::OPENMETRICS_MEDIA_TYPE;
 use sidelock_ui as ui;
 use sidelock_views::problem::Problem;
@@ -82,7 +82,7 @@ pub(crate) async fn get_status(
     responses((status = 200, description = "The process is alive", body = HealthBody)),
 )]
 pub(crate) async fn livez() -> Response {
-    json_response(OK, &HealthBody { status: "live" })
+    json_response(OK, &HealthBody::of("live"))
 }
 
 /// Check whether the sidecar accepts requests
@@ -100,7 +100,12 @@ pub(crate) async fn readyz(State(state): State<Arc<AppState>>) -> Result<Respons
     if state.sidecar.is_draining() {
         return Err(Unavailable::Draining.into());
     }
-    Ok(json_response(OK, &HealthBody { status: "ready" }))
+    let reason = match state.sidecar.subscribe_mode().borrow().reason {
+        Some(ModeReason::Outage(kind)) => Some(kind.as_str()),
+        Some(_) | None => None,
+    };
+    let status = "ready";
+    Ok(json_response(OK, &HealthBody { status, reason }))
 }
 
 /// Drain the sidecar

@@ -156,6 +156,10 @@ pub(crate) struct CoreNodeBody<'a> {
     connected: bool,
     /// Whether the node reports that it is the leader.
     leader: bool,
+    /// The address of the node that carries this connection; absent if it is direct. The direct way has an entry of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    through: Option<&'a str>,
 }
 
 impl<'a> From<&'a StatusView> for StatusBody<'a> {
@@ -178,6 +182,7 @@ impl<'a> From<&'a NodeConnectionView> for CoreNodeBody<'a> {
             address: &view.address,
             connected: view.connected,
             leader: view.leader,
+            through: view.through.as_deref(),
         }
     }
 }

@@ -13,8 +13,10 @@ use crate::cli::answers;
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::print;
-use crate::views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody};
+use crate::views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody, TunnelBody};
 
+/// For each node. `--json` has more.
+const TUNNELS_PRINTED_MAX: usize = 10;
 /// A membership change waits until the new node has caught up.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -162,10 +164,26 @@ fn print_table(status: &ClusterStatusBody) -> CommandResult {
         let reason = member.cannot_lead.as_ref()?;
         Some(format!("node {} cannot lead: {reason}", member.node))
     });
-    for line in differences.chain(obstacles) {
+    let tunnels = members.iter().flat_map(describe_tunnels);
+    for line in differences.chain(obstacles).chain(tunnels) {
         print::line(&print::sanitize(&line))?;
     }
     Ok(exit::OK)
+}
+
+/// For example `sidecar shop-1 reaches node 1 only through node 2`.
+fn describe_tunnels(carrier: &MemberBody) -> Vec<String> {
+    let node = carrier.node;
+    let listed = carrier.tunnels.iter().flatten().take(TUNNELS_PRINTED_MAX);
+    let lines = listed.map(|TunnelBody { sidecar, to }| {
+        format!("sidecar {sidecar} reaches node {to} only through node {node}")
+    });
+    let mut lines: Vec<String> = lines.collect();
+    let more = (carrier.tunnel_count.unwrap_or(0) as usize).saturating_sub(lines.len());
+    if more > 0 {
+        lines.push(format!("sidecars through node {node}: {more} more"));
+    }
+    lines
 }
 
 /// For example `--history-age differs: 1h at node 3; 24h at nodes 1, 2`.

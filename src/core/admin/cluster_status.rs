@@ -5,9 +5,10 @@ use futures::future::join_all;
 use crate::membership::local_node::LocalNode;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
+use crate::raft_types::split_raft_id;
 use crate::settings::setting::Setting;
-use sidelock_views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody};
-use sidelock_wire::v1::IdentifyReply;
+use sidelock_views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody, TunnelBody};
+use sidelock_wire::v1::{CarriedTunnel, IdentifyReply};
 
 /// A node that has not applied more committed entries than this is not ready.
 pub const READY_LAG_MAX: u64 = 1_000;
@@ -90,6 +91,7 @@ fn member_body(
     leader_id: Option<u64>,
 ) -> MemberBody {
     let role = if node.is_voter { "voter" } else { "learner" };
+    let carrier = report.filter(|it| it.tunnel_count > 0);
     MemberBody {
         node: node.member.node_id,
         incarnation: node.member.incarnation,
@@ -110,10 +112,19 @@ fn member_body(
         region: report
             .map(|it| it.region.clone())
             .filter(|region| !region.is_empty()),
+        tunnel_count: carrier.map(|it| it.tunnel_count),
+        tunnels: carrier.map(|it| it.tunnels.iter().map(tunnel_body).collect()),
         table_version_max: report.map(|it| it.table_version),
         settings: report.and_then(|it| Some(it.settings.as_ref()?.values.clone())),
         cannot_lead: report
             .map(|it| it.cannot_lead.clone())
             .filter(|reason| !reason.is_empty()),
+    }
+}
+
+fn tunnel_body(tunnel: &CarriedTunnel) -> TunnelBody {
+    TunnelBody {
+        sidecar: tunnel.sidecar.clone(),
+        to: split_raft_id(tunnel.to).map_or(0, |(node_id, _)| node_id),
     }
 }

@@ -9,6 +9,7 @@ use crate::raft::status::{LogProgress, MemberStatus};
 use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
 use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
+use crate::tunnels::registry::TunnelRegistry;
 use sidelock_platform::clock::{BootClock, Clock, RawClock};
 use sidelock_telemetry::core_metrics::{CoreMetrics, CoreStats};
 use sidelock_telemetry::registry::Registry;
@@ -23,6 +24,7 @@ pub struct MetricsCollector {
     table: CurrentTable,
     settings: KnownSettings,
     credentials: Option<Credentials>,
+    tunnels: TunnelRegistry,
     clock_rate: Arc<Mutex<ClockRate>>,
 }
 
@@ -33,6 +35,7 @@ impl MetricsCollector {
         table: &CurrentTable,
         settings: KnownSettings,
         credentials: Option<Credentials>,
+        tunnels: TunnelRegistry,
     ) -> Self {
         Self {
             metrics: Arc::clone(metrics),
@@ -41,6 +44,7 @@ impl MetricsCollector {
             table: table.clone(),
             settings,
             credentials,
+            tunnels,
             clock_rate: Arc::default(),
         }
     }
@@ -67,6 +71,7 @@ impl MetricsCollector {
             "sidelock_may_lead",
             flag(self.settings.obstacle().is_none()),
         );
+        set("sidelock_tunnels_carried", self.tunnels.open_count().into());
         self.sample_clocks();
         let rate = self
             .clock_rate

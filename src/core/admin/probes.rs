@@ -35,7 +35,7 @@ pub(super) struct Operations;
     responses((status = 200, description = "The process is alive", body = HealthBody)),
 )]
 async fn livez() -> Response {
-    json_response(OK, &HealthBody { status: "live" })
+    json_response(OK, &HealthBody::of("live"))
 }
 
 /// Check whether the node is ready
@@ -56,7 +56,7 @@ async fn readyz(State(admin): AdminState) -> Result<Response, Problem> {
     let disk = admin.local_node.storage().check_not_hung();
     disk.map_err(|hung| unavailable(ProblemCode::NotReady, hung))?;
     match find_obstacle(&admin) {
-        None => Ok(json_response(OK, &HealthBody { status: "ready" })),
+        None => Ok(json_response(OK, &HealthBody::of("ready"))),
         Some(obstacle) => {
             let reason = admin.local_node.inactive_reason();
             let reason = reason.unwrap_or_else(|| obstacle.to_owned());

@@ -17,6 +17,11 @@ pub(super) fn unavailable(code: ProblemCode, detail: impl Display) -> Problem {
     Problem::new(code, detail.to_string()).with_retry_after(RETRY_AFTER)
 }
 
+/// One node cannot know whether the others have a quorum.
+fn not_confirmed(detail: impl Display) -> Problem {
+    unavailable(ProblemCode::NoQuorum, detail).with_title("Not confirmed in time")
+}
+
 /// Only the reserved connections are left, which are for probes.
 pub(crate) fn connections_exhausted() -> Problem {
     let text =
@@ -34,7 +39,8 @@ fn not_leader(leader: Option<String>) -> Problem {
                 .with_extension("leader", leader)
                 .with_header(header::LOCATION, location)
         }
-        _ => unavailable(ProblemCode::NoQuorum, "no leader is known"),
+        _ => unavailable(ProblemCode::NoQuorum, "no leader is known")
+            .with_title("No leader is known"),
     }
 }
 
@@ -42,7 +48,7 @@ fn not_leader(leader: Option<String>) -> Problem {
 pub(super) fn from_read_error(error: &ReadError, leader: Option<String>) -> Problem {
     match error {
         ReadError::NotLeader => not_leader(leader),
-        ReadError::NoQuorum => unavailable(ProblemCode::NoQuorum, error),
+        ReadError::NoQuorum => not_confirmed(error),
         ReadError::Stopped(_) => unavailable(ProblemCode::NotReady, error),
     }
 }
@@ -51,7 +57,7 @@ pub(super) fn from_read_error(error: &ReadError, leader: Option<String>) -> Prob
 pub(super) fn from_propose_error(error: &ProposeError, leader: Option<String>) -> Problem {
     match error {
         ProposeError::NotLeader => not_leader(leader),
-        ProposeError::UnknownOutcome => unavailable(ProblemCode::NoQuorum, error),
+        ProposeError::UnknownOutcome => not_confirmed(error),
         ProposeError::Stopped(_) => unavailable(ProblemCode::NotReady, error),
     }
 }
@@ -65,7 +71,7 @@ impl From<MembershipError> for Problem {
             MembershipError::NotFound(text) => Self::new(ProblemCode::NotFound, text),
             MembershipError::Rejected(text) => Self::new(ProblemCode::MembershipConflict, text),
             MembershipError::PeerCall(_) => unavailable(ProblemCode::NodeUnreachable, error),
-            MembershipError::UnknownOutcome(_) => unavailable(ProblemCode::NoQuorum, error),
+            MembershipError::UnknownOutcome(_) => not_confirmed(error),
         }
     }
 }

@@ -162,6 +162,15 @@ impl Rights {
         })
     }
 
+    /// Whether the caller may read or claim any lock at all.
+    pub fn allows_some_lock(&self) -> bool {
+        [Right::Read, Right::Claim].into_iter().any(|right| {
+            self.check(right, |rules, identity| {
+                rules.allows_some(identity, right, "")
+            })
+        })
+    }
+
     fn check(&self, right: Right, is_granted: impl Fn(&AccessRules, &str) -> bool) -> bool {
         match (&self.identity, &self.rules) {
             // Without TLS, only this machine can connect.

@@ -17,6 +17,7 @@ use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
 use crate::storage::disk_identity::{ClusterBinding, Departure, DiskIdentity};
 use crate::storage::state_machine::InitialState;
+use crate::tunnels::registry::TunnelRegistry;
 use sidelock_platform::clock::SharedClock;
 use sidelock_table::version;
 use sidelock_wire::v1;
@@ -61,6 +62,7 @@ struct LocalNodeInner {
     clock: SharedClock,
     peer_client: PeerClient,
     peer_addresses: PeerAddresses,
+    tunnels: TunnelRegistry,
     join_requests: JoinRequests,
     inactive_reason: Mutex<Option<String>>,
     /// Held while the disk is bound to a cluster.
@@ -87,6 +89,7 @@ impl LocalNode {
             clock,
             peer_client,
             peer_addresses: PeerAddresses::default(),
+            tunnels: TunnelRegistry::default(),
             join_requests: JoinRequests::default(),
             inactive_reason: Mutex::default(),
             binding_lock: tokio::sync::Mutex::default(),
@@ -122,6 +125,10 @@ impl LocalNode {
 
     pub fn peer_addresses(&self) -> &PeerAddresses {
         &self.0.peer_addresses
+    }
+
+    pub fn tunnels(&self) -> &TunnelRegistry {
+        &self.0.tunnels
     }
 
     /// Nodes that have recently asked to join.
@@ -182,6 +189,8 @@ impl LocalNode {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             region: self.0.config.region.clone(),
             prefers_leading: self.0.config.prefers_leading,
+            tunnel_count: self.0.tunnels.open_count(),
+            tunnels: self.0.tunnels.list(),
             settings: Some(self.0.settings.own()),
             cannot_lead: obstacle.map(|it| it.to_string()).unwrap_or_default(),
         }

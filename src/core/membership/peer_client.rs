@@ -1,5 +1,6 @@
 //! Calls other nodes outside of Raft: to find each other, to form a cluster, and to join one.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -111,6 +112,22 @@ impl PeerClient {
         let mut client = self.client(address)?;
         let call = client.check_in(request);
         into_reply(address, timeout(CHECK_IN_TIMEOUT, call).await)
+    }
+
+    /// Where the host name in `address` has last led.
+    pub fn socket_address(&self, address: &str) -> Option<SocketAddr> {
+        let known = self.0.connector().known_addresses();
+        known.borrow().get(address).copied()
+    }
+
+    /// The host name in `address` does not lead to its node. Later calls also try `socket_address`.
+    pub fn redirect(&self, address: &str, socket_address: SocketAddr) {
+        let connector = self.0.connector();
+        if self.socket_address(address) != Some(socket_address) {
+            connector.avoid_last_address(address);
+        }
+        connector.learn_address(address, socket_address);
+        self.0.reconnect(address);
     }
 
     fn client(&self, address: &str) -> Result<MembershipClient<Channel>, PeerCallError> {

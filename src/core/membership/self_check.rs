@@ -196,6 +196,7 @@ async fn check_in(
         member: Some(member_to_proto(&own)),
         process_nonce: node.node_info().process_nonce.to_be_bytes().to_vec(),
         update_address,
+        socket_address: own_socket_address(node).await.unwrap_or_default(),
     };
     let others = members.iter().filter(|(id, _)| **id != own.raft_id());
     let others = others.map(|(_, member)| &member.grpc_address);
@@ -221,6 +222,16 @@ async fn check_in(
         }
     }
     result
+}
+
+/// The IP address and port at which this process answers under its own host name. A copy of the disk on another machine
+/// finds none, so it cannot draw the calls of other nodes to itself.
+async fn own_socket_address(node: &LocalNode) -> Option<String> {
+    let (client, address) = (node.peer_client(), &node.config().grpc_address);
+    // The search for copies has connected already.
+    let socket_address = client.socket_address(address)?;
+    let found = client.node_info(address).await.ok()?;
+    (found.process_nonce == node.node_info().process_nonce).then(|| socket_address.to_string())
 }
 
 /// Explains a lost leader if the other nodes call this one at a wrong address.

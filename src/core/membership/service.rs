@@ -1,5 +1,7 @@
 //! The gRPC service by which nodes find each other, form a cluster, and follow members that move.
 
+use std::net::SocketAddr;
+
 use futures::future::join;
 use tonic::{Request, Response, Status};
 
@@ -82,8 +84,13 @@ impl Membership for MembershipService {
         reply.known_address = known.grpc_address.clone();
         let has_moved = (&known.grpc_address, &known.http_address)
             != (&sender.grpc_address, &sender.http_address);
+        let process_nonce = process_nonce_from_bytes(&request.process_nonce);
+        if let Ok(socket_address) = request.socket_address.parse()
+            && (&known.grpc_address, known.disk_id) == (&sender.grpc_address, sender.disk_id)
+        {
+            self.correct_stale_name(known, socket_address).await;
+        }
         if request.update_address && has_moved {
-            let process_nonce = process_nonce_from_bytes(&request.process_nonce);
             let moved = self.relocate(&group, known, &sender, process_nonce).await;
             reply.refusal = moved.err().unwrap_or_default();
         }
@@ -161,6 +168,17 @@ impl MembershipService {
             std::io::ErrorKind::AlreadyExists => Status::failed_precondition(error.to_string()),
             _ => Status::unavailable(format!("disk: {error}")),
         })
+    }
+
+    /// A member has restarted under its old name. This node's name server may still have its old IP address. If the
+    /// member's disk answers under the name, nothing changes: the sender may run from a copy.
+    async fn correct_stale_name(&self, member: &Member, socket_address: SocketAddr) {
+        let (client, address) = (self.node.peer_client(), &member.grpc_address);
+        let found = client.node_info(address).await;
+        if !found.is_ok_and(|it| it.disk_id == member.disk_id) {
+            tracing::info!(address, %socket_address, "a member's name does not lead to it; also trying the address that it reports");
+            client.redirect(address, socket_address);
+        }
     }
 
     /// Uses the new address of a member from now on. The same process must answer there, and no other process with the same

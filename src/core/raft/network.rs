@@ -65,7 +65,7 @@ impl ReplicaId {
     }
 }
 
-/// Connections to other nodes, by address. A connection is never removed; there are as many as addresses were ever known.
+/// Connections to other nodes, by address. There are as many as addresses were ever known.
 #[derive(Debug, Clone)]
 pub struct PeerChannels {
     connector: Connector,
@@ -81,6 +81,16 @@ impl PeerChannels {
             runtime,
             channels: Arc::default(),
         }
+    }
+
+    pub fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    /// The next call to `HOST:PORT` uses a new connection.
+    pub fn reconnect(&self, address: &str) {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        channels.remove(address);
     }
 
     /// Returns the connection to `HOST:PORT`. It is established on first use, and again after it broke; both times the

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::replicated_table::CurrentTable;
@@ -12,23 +12,26 @@ use super::sidecar_stream::{ConnectedSidecar, SidecarStream};
 use crate::auth::access::AccessControl;
 use crate::settings::eligibility::Obstacle;
 use crate::settings::known::KnownSettings;
+use sidelock_tls::address_book::KnownAddresses;
 use sidelock_wire::v1::cluster_server::{Cluster, ClusterServer};
 use sidelock_wire::{FRAME_BYTES_MAX, v1};
 
-/// The gRPC service for a tonic server. It accepts at most `sessions_max` streams at a time.
+/// The gRPC service for a tonic server. Each stream takes one of the permits.
 pub fn session_server(
     table: CurrentTable,
     region: &str,
     access_control: AccessControl,
     settings: KnownSettings,
-    sessions_max: usize,
+    session_permits: Arc<Semaphore>,
+    known_addresses: watch::Receiver<KnownAddresses>,
 ) -> ClusterServer<SessionService> {
     let service = SessionService {
         table,
         region: region.into(),
         access_control,
         settings,
-        session_permits: Arc::new(Semaphore::new(sessions_max)),
+        session_permits,
+        known_addresses,
     };
     ClusterServer::new(service)
         .max_decoding_message_size(FRAME_BYTES_MAX)
@@ -42,6 +45,7 @@ pub struct SessionService {
     settings: KnownSettings,
     /// One permit for each stream, so that some connections remain for the other nodes.
     session_permits: Arc<Semaphore>,
+    known_addresses: watch::Receiver<KnownAddresses>,
 }
 
 #[tonic::async_trait]
@@ -71,6 +75,7 @@ impl Cluster for SessionService {
             credentials,
             node_region: Arc::clone(&self.region),
             permit: Some(Arc::new(permit)),
+            known_addresses: Some(self.known_addresses.clone()),
         };
         let stream = SidecarStream::new(table, sidecar, request.into_inner());
         let settings = self.settings.clone();

@@ -1,5 +1,6 @@
 //! The stream of one sidecar: receives its requests, and sends replies, events and changes of the leader.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -25,6 +26,7 @@ use sidelock_table::reply::{Reply, SequencedReply};
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_telemetry::names;
 use sidelock_telemetry::traces::SpanHandle;
+use sidelock_tls::address_book::KnownAddresses;
 use sidelock_tls::credentials::{CredentialChanges, Credentials};
 use sidelock_wire::convert::fleet::encode_placement;
 use sidelock_wire::convert::policy::{encode_closed_locks, encode_policies};
@@ -46,6 +48,8 @@ pub struct ConnectedSidecar {
     pub node_region: Arc<str>,
     /// Counts against the number of streams that a node serves.
     pub permit: Option<Arc<OwnedSemaphorePermit>>,
+    /// Where this node reaches other nodes.
+    pub known_addresses: Option<watch::Receiver<KnownAddresses>>,
 }
 
 pub struct SidecarStream {
@@ -132,6 +136,10 @@ impl SidecarStream {
                     Err(_) => return Err(Status::unavailable("this node is stopping")),
                 },
                 () = trust_changed(&mut self.trust_changes), if self.trust_changes.is_some() => self.trust_bundle_due = true,
+                Some(()) = addresses_changed(&mut self.sidecar.known_addresses) => {
+                    let socket_addresses = self.socket_addresses();
+                    return Ok(Some(v1::CoreFrame { socket_addresses, ..self.empty_frame() }));
+                }
                 opened = wait_for_open(&mut self.pending_open), if self.pending_open.is_some() => {
                     self.pending_open = None;
                     self.finish_open(opened)?;
@@ -434,10 +442,24 @@ impl SidecarStream {
                 .map(ToString::to_string)
                 .collect(),
             restored_at: origin.restored_at.0,
+            socket_addresses: self.socket_addresses(),
             fleet: self.fleet(),
             region: self.sidecar.node_region.to_string(),
             ..self.empty_frame()
         }
+    }
+
+    /// For a sidecar whose name server has old addresses of the members.
+    fn socket_addresses(&mut self) -> BTreeMap<String, String> {
+        let Some(known) = &mut self.sidecar.known_addresses else {
+            return BTreeMap::new();
+        };
+        let known = known.borrow_and_update().clone();
+        let members = &self.leadership.borrow().members.nodes;
+        let names = members.iter().map(|(_, name)| name);
+        names
+            .filter_map(|name| Some((name.clone(), known.get(name)?.to_string())))
+            .collect()
     }
 
     fn fleet(&self) -> Option<v1::Fleet> {
@@ -502,6 +524,11 @@ async fn trust_changed(changes: &mut Option<CredentialChanges>) {
         Some(changes) => changes.changed().await,
         None => std::future::pending().await,
     }
+}
+
+/// `None` if there will be no change.
+async fn addresses_changed(known: &mut Option<watch::Receiver<KnownAddresses>>) -> Option<()> {
+    known.as_mut()?.changed().await.ok()
 }
 
 async fn wait_for_open(

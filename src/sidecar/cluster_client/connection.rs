@@ -13,17 +13,21 @@ use std::time::Duration;
 use futures::stream::{self, Stream, StreamExt};
 use rand::Rng;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::Endpoint;
-use tonic::{Code, Request};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Streaming};
 
 use super::codec;
 use super::frame::{ConnectFailure, IncomingFrame, OutgoingFrame};
+use super::links::{Link, Links, Traffic};
 use super::nodes::NodeDirectory;
+use super::stream_error::{StreamError, error_with_causes, find_credential_error};
 use crate::ids::StreamRef;
 use sidelock_config::text_file;
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_tls::connector::{ALERT_TEXT, CONNECT_TIMEOUT, Connector};
+use sidelock_tls::connector::Connector;
 use sidelock_wire::v1::cluster_client::ClusterClient;
 use sidelock_wire::{FRAME_BYTES_MAX, v1};
 
@@ -53,6 +57,12 @@ pub trait StreamHost: Send + Sync + 'static {
     fn connect_options(&self) -> &ConnectOptions;
     /// The nodes that are called.
     fn node_directory(&self) -> MutexGuard<'_, NodeDirectory>;
+    /// The open connections.
+    fn links(&self) -> &Links;
+    /// Raft id and address of the leader that the nodes name.
+    fn known_leader(&self) -> Option<(u64, Arc<str>)>;
+    /// Whether the leader owes an answer on this stream.
+    fn awaits_reply_on(&self, stream: StreamRef) -> bool;
     /// Connects to members of the cluster that are not called yet.
     fn connect_to_members(self: &Arc<Self>, members: &v1::Members);
     /// The cluster's id; empty until a node has sent it.
@@ -88,6 +98,8 @@ pub trait StreamHost: Send + Sync + 'static {
 pub struct ConnectOptions {
     /// With or without TLS.
     pub connector: Connector,
+    /// For the list of tunnels at a node.
+    pub sidecar_name: Arc<str>,
     /// File with a token for the cluster. It is read again for each stream, because tokens are replaced.
     pub token_file: Option<PathBuf>,
 }
@@ -97,10 +109,13 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
     let mut pause = RECONNECT_PAUSE_MIN;
     let mut was_logged = false;
     let mut logged_error = None;
-    while host.node_directory().retain_if_needed(node) {
-        let mut has_answered = false;
+    let mut last_raft_id = None;
+    while is_still_needed(&*host, node) {
+        let mut raft_id = None;
         let started_at = host.now();
-        let ended = run_stream(&host, node, &address, &mut has_answered).await;
+        let ended = run_direct_stream(&host, node, &address, &mut raft_id).await;
+        let has_answered = raft_id.is_some();
+        last_raft_id = raft_id.or(last_raft_id);
         // A node that ends each stream right after its first frame counts as unreachable.
         let has_worked = has_answered && host.now().since(started_at) > RECONNECT_PAUSE_MAX;
         let credential_error = match &ended {
@@ -117,7 +132,7 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
         };
         let failure = ended.as_ref().err().map(|error| ConnectFailure {
             address: address.as_str().into(),
-            raft_id: None,
+            raft_id: last_raft_id,
             why: credential_error
                 .clone()
                 .unwrap_or_else(|| error_with_causes(error).into()),
@@ -144,13 +159,24 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
             (pause * 2).min(RECONNECT_PAUSE_MAX)
         };
         let jittered = pause.mul_f64(rand::rng().random_range(0.0..1.0));
-        tokio::time::sleep(jittered).await;
+        host.links().pause_before_connect(jittered).await;
     }
+}
+
+/// The failure of a node that is not needed must not explain a later outage.
+fn is_still_needed<H: StreamHost>(host: &H, node: usize) -> bool {
+    let is_needed = host.node_directory().retain_if_needed(node);
+    if !is_needed {
+        host.record_connect_failure(node, None);
+    }
+    is_needed
 }
 
 /// As [`maintain_stream`], for a node that was not configured.
 pub async fn maintain_discovered_stream<H: StreamHost>(host: Arc<H>, node: usize, address: String) {
-    tokio::time::sleep(DISCOVERED_NODE_DELAY).await;
+    host.links()
+        .pause_before_connect(DISCOVERED_NODE_DELAY)
+        .await;
     if host.node_directory().retain_if_needed(node) {
         tracing::info!(
             address,
@@ -160,51 +186,122 @@ pub async fn maintain_discovered_stream<H: StreamHost>(host: Arc<H>, node: usize
     }
 }
 
-/// Opens a stream and handles its frames until it ends. Sets `has_answered` when the node has sent a frame.
-async fn run_stream<H: StreamHost>(
-    host: &Arc<H>,
-    node: usize,
-    address: &str,
-    has_answered: &mut bool,
-) -> Result<(), StreamError> {
-    let options = host.connect_options();
-    let channel = Endpoint::from_shared(format!("http://{address}"))?
+/// The settings of a connection to `HOST:PORT`.
+pub(super) fn endpoint(address: &str) -> Result<Endpoint, StreamError> {
+    Ok(Endpoint::from_shared(format!("http://{address}"))?
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
-        .connect_with_connector(options.connector.clone())
-        .await?;
-    let mut client = ClusterClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
+        .initial_connection_window_size(WINDOW_BYTES))
+}
+
+async fn run_direct_stream<H: StreamHost>(
+    host: &Arc<H>,
+    node: usize,
+    address: &str,
+    raft_id: &mut Option<u64>,
+) -> Result<(), StreamError> {
+    let connector = &host.connect_options().connector;
+    let endpoint = endpoint(address)?;
+    let channel = endpoint.connect_with_connector(connector.clone()).await?;
+    let ended = run_stream(host, node, channel, address, None, raft_id).await;
+    if raft_id.is_none() {
+        // Whatever listens there may not be the node.
+        connector.avoid_last_address(address);
+    }
+    ended
+}
+
+/// Opens a stream and handles its frames until it ends. Sets `raft_id` when the node has sent a frame. `carrier` is the
+/// address of the node that carries the channel, if it is a tunnel.
+pub(super) async fn run_stream<H: StreamHost>(
+    host: &Arc<H>,
+    node: usize,
+    channel: Channel,
+    address: &str,
+    carrier: Option<Arc<str>>,
+    raft_id: &mut Option<u64>,
+) -> Result<(), StreamError> {
     let stream = host.new_stream(node);
-    let peer_raft_id = Arc::new(AtomicU64::new(0));
+    let (peer_raft_id, traffic) = (Arc::<AtomicU64>::default(), Arc::<Traffic>::default());
     let outgoing = FrameSender {
         host: Arc::clone(host),
         stream,
         peer_raft_id: Arc::clone(&peer_raft_id),
+        traffic: Arc::clone(&traffic),
     };
-    let mut request = Request::new(outgoing.into_frames());
-    if let Some(path) = &options.token_file {
-        let token = read_bearer_token(path).await?;
-        request.metadata_mut().insert("authorization", token);
-    }
+    // The connection stays open for as long as the request's frames do not end.
+    let ended = CancellationToken::new();
+    let _end_on_drop = ended.clone().drop_guard();
+    let frames = outgoing.into_frames().take_until(ended.cancelled_owned());
+    let request = authorized_request(host.connect_options(), frames).await?;
+    let mut client = ClusterClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX);
     let accepted = timeout(ACCEPT_TIMEOUT, client.session(request)).await;
     let mut incoming = accepted
         .map_err(|_| StreamError::AcceptTimeout)??
         .into_inner();
-    let mut open = None;
-    let mut snapshot_parts = codec::SessionSnapshotParts::default();
-    while let Some(mut frame) = incoming.message().await? {
-        host.check_cluster(&frame)?;
-        open.get_or_insert_with(|| OpenStream::new(host.as_ref(), stream));
-        if peer_raft_id.swap(frame.from, Ordering::Relaxed) != frame.from {
-            host.node_directory().set_connected(node, frame.from);
+    let Some(first) = incoming.message().await? else {
+        return Ok(());
+    };
+    host.check_cluster(&first)?;
+    let is_misdirected = check_node(&**host, address, &first)?;
+    *raft_id = Some(first.from);
+    peer_raft_id.store(first.from, Ordering::Relaxed);
+    let link = Arc::new(Link::new(channel, first.from, address.into(), carrier));
+    let _open = OpenStream::new(&**host, stream, &link);
+    let links = host.links();
+    let has_twin = || (links.direct_to(link.raft_id).len() > 1).then_some(());
+    let supervise = async {
+        tokio::select! {
+            () = links.detect_stalls(&link, &traffic, || host.awaits_reply_on(stream)) => Ok(()),
+            () = link.closing.cancelled() => Err(StreamError::AcceptTimeout),
+            () = links.wait_for(has_twin), if is_misdirected => Err(StreamError::OtherNode),
         }
+    };
+    tokio::select! {
+        biased;
+        ended = receive_frames(host, stream, first, incoming, &traffic) => ended,
+        ended = supervise => ended,
+    }
+}
+
+/// Checks that the name of a member has not led to another one. True if it has, but the stream is the only way to that node.
+fn check_node<H: StreamHost>(
+    host: &H,
+    address: &str,
+    first: &v1::CoreFrame,
+) -> Result<bool, StreamError> {
+    let members = || first.members.iter().flat_map(|members| &members.nodes);
+    let is_misdirected = members().any(|it| it.address == address)
+        && members().any(|it| it.id == first.from && it.address != address);
+    if !is_misdirected {
+        return Ok(false);
+    }
+    let connector = &host.connect_options().connector;
+    learn_addresses(connector, first);
+    match connector.avoid_last_address(address) || !host.links().direct_to(first.from).is_empty() {
+        true => Err(StreamError::OtherNode),
+        false => Ok(true),
+    }
+}
+
+async fn receive_frames<H: StreamHost>(
+    host: &Arc<H>,
+    stream: StreamRef,
+    mut frame: v1::CoreFrame,
+    mut incoming: Streaming<v1::CoreFrame>,
+    traffic: &Traffic,
+) -> Result<(), StreamError> {
+    let connector = &host.connect_options().connector;
+    let mut snapshot_parts = codec::SessionSnapshotParts::default();
+    loop {
+        traffic.frames_received.fetch_add(1, Ordering::Relaxed);
+        learn_addresses(connector, &frame);
         if let Some(members) = &frame.members {
             host.connect_to_members(members);
         }
-        if let Some(credentials) = options.connector.credentials()
+        if let Some(credentials) = connector.credentials()
             && !frame.trust_bundle.is_empty()
         {
             credentials.learn_authorities(&frame.trust_bundle)?;
@@ -212,24 +309,41 @@ async fn run_stream<H: StreamHost>(
         frame.attached = frame
             .attached
             .and_then(|part| snapshot_parts.add_part(part));
+        let names_leader = frame.leader.is_some();
         host.receive_frame(stream, codec::decode(frame)?);
-        *has_answered = true;
+        if names_leader {
+            host.links().notify_change();
+        }
+        let Some(next) = incoming.message().await? else {
+            return Ok(());
+        };
+        host.check_cluster(&next)?;
+        frame = next;
     }
-    Ok(())
 }
 
-/// An error with its causes. For example, only a cause reports that a certificate is not trusted.
-fn error_with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        let more = inner.to_string();
-        if !text.ends_with(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = inner.source();
+fn learn_addresses(connector: &Connector, frame: &v1::CoreFrame) {
+    if mutants::is_active(Mutant::LearnedAddressIgnored) {
+        return;
     }
-    text
+    for (address, socket_address) in &frame.socket_addresses {
+        if let Ok(socket_address) = socket_address.parse() {
+            connector.learn_address(address, socket_address);
+        }
+    }
+}
+
+/// A request with the sidecar's token, if it has one.
+pub(super) async fn authorized_request<T>(
+    options: &ConnectOptions,
+    body: T,
+) -> Result<Request<T>, StreamError> {
+    let mut request = Request::new(body);
+    if let Some(path) = &options.token_file {
+        let token = read_bearer_token(path).await?;
+        request.metadata_mut().insert("authorization", token);
+    }
+    Ok(request)
 }
 
 /// The value of the `authorization` header. It must not appear in logs.
@@ -246,86 +360,6 @@ async fn read_bearer_token(path: &Path) -> Result<AsciiMetadataValue, StreamErro
     Ok(value)
 }
 
-/// Why a stream has ended, or could not be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum StreamError {
-    /// There is no connection.
-    #[error("transport: {0}")]
-    Transport(#[from] tonic::transport::Error),
-    /// The node has ended the stream.
-    #[error("the node has ended the stream: {0}")]
-    Status(#[from] tonic::Status),
-    /// The node did not accept the stream in time.
-    #[error("the node does not answer")]
-    AcceptTimeout,
-    /// The node belongs neither to the cluster of this sidecar nor to a successor of it.
-    #[error(
-        "the node belongs to cluster {theirs:?}, but this sidecar uses cluster {ours:?}: check --core, and after a restore, the clock and --token-floor of the nodes"
-    )]
-    OtherCluster {
-        /// The cluster of this sidecar.
-        ours: Arc<str>,
-        /// The cluster of this node.
-        theirs: String,
-    },
-    /// The token cannot be read.
-    #[error("{}: {why}", path.display())]
-    TokenFile {
-        /// The file.
-        path: PathBuf,
-        /// The problem.
-        why: String,
-    },
-    /// The node has sent an invalid list of certificate authorities.
-    #[error(transparent)]
-    TrustBundle(#[from] sidelock_tls::TlsError),
-    /// The node has sent a malformed frame.
-    #[error(transparent)]
-    Malformed(#[from] sidelock_wire::convert::ConvertError),
-}
-
-/// If credentials are the reason why there is no stream: who has refused whose, and what to do.
-async fn find_credential_error(
-    connector: &Connector,
-    address: &str,
-    error: &StreamError,
-    has_answered: bool,
-) -> Option<Arc<str>> {
-    let mut why = error_with_causes(error);
-    if let StreamError::TokenFile { .. } = error {
-        return Some(
-            format!("the token for the cluster cannot be read ({why}): check --token-file").into(),
-        );
-    }
-    let mut is_refused = false;
-    if let StreamError::Status(status) = error {
-        is_refused = matches!(
-            status.code(),
-            Code::Unauthenticated | Code::PermissionDenied
-        );
-        if is_refused {
-            why = status.message().to_owned();
-        } else if !has_answered
-            && let Ok(Some(alert)) =
-                timeout(CONNECT_TIMEOUT, connector.fetch_tls_alert(address)).await
-        {
-            why = alert;
-        }
-    }
-    let what = if is_refused || why.contains(ALERT_TEXT) {
-        "the cluster refuses this sidecar's certificate or token"
-    } else if why.contains("invalid peer certificate") {
-        "this sidecar does not trust the cluster's certificate"
-    } else if why.contains("received corrupt message") {
-        "this sidecar uses TLS, but the cluster does not"
-    } else {
-        return None;
-    };
-    Some(
-        format!("{what} ({why}): check --tls-cert, --tls-key and --tls-ca, or --token-file").into(),
-    )
-}
-
 /// An open stream. Dropping it notifies the sidecar, whatever the reason for the end.
 struct OpenStream<'a, H: StreamHost> {
     host: &'a H,
@@ -333,9 +367,12 @@ struct OpenStream<'a, H: StreamHost> {
 }
 
 impl<'a, H: StreamHost> OpenStream<'a, H> {
-    fn new(host: &'a H, stream: StreamRef) -> Self {
+    fn new(host: &'a H, stream: StreamRef, link: &Arc<Link>) -> Self {
         tracing::debug!(node = stream.node, "stream to a cluster node is open");
         host.add_stream(stream);
+        host.node_directory()
+            .set_connected(stream.node, link.raft_id);
+        host.links().insert(stream.node, Arc::clone(link));
         Self { host, stream }
     }
 }
@@ -350,6 +387,7 @@ impl<H: StreamHost> Drop for OpenStream<'_, H> {
             .node_directory()
             .set_disconnected(self.stream.node);
         self.host.remove_stream(self.stream);
+        self.host.links().remove(self.stream.node);
     }
 }
 
@@ -359,6 +397,7 @@ struct FrameSender<H> {
     stream: StreamRef,
     /// Raft id of the node, once it has sent it.
     peer_raft_id: Arc<AtomicU64>,
+    traffic: Arc<Traffic>,
 }
 
 impl<H: StreamHost> FrameSender<H> {
@@ -380,6 +419,7 @@ impl<H: StreamHost> FrameSender<H> {
             // frames.
             tokio::task::yield_now().await;
             if let Some(frame) = self.host.take_frame(self.stream) {
+                self.traffic.frame_sent.notify_one();
                 let to = self.peer_raft_id.load(Ordering::Relaxed);
                 return codec::encode(&frame, &self.host.cluster_id(), to);
             }

@@ -4,4 +4,8 @@ pub mod cluster_identity;
 pub mod codec;
 pub mod connection;
 pub mod frame;
+pub mod links;
 pub mod nodes;
+mod route;
+pub mod stream_error;
+pub mod tunnel;

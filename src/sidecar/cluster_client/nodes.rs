@@ -1,5 +1,7 @@
 //! Which cluster nodes the sidecar connects to: the configured ones, and members of the cluster that these name.
 
+use std::sync::Arc;
+
 /// The sidecar connects to at most this many nodes that are not configured.
 pub const DISCOVERED_NODES_MAX: usize = 16;
 
@@ -46,6 +48,12 @@ impl NodeDirectory {
     pub fn addresses(&self) -> impl Iterator<Item = (usize, &str)> {
         let slots = self.slots.iter().enumerate();
         slots.filter_map(|(index, node)| Some((index, node.as_ref()?.address.as_str())))
+    }
+
+    /// The members by Raft id and address, as far as a node has listed them.
+    pub fn members(&self) -> Vec<(u64, Arc<str>)> {
+        let listed = self.members.iter().filter(|(id, _)| *id != UNKNOWN_ID);
+        listed.map(|(id, at)| (*id, at.as_str().into())).collect()
     }
 
     /// A stream is open, and the node has sent its Raft id.

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::state::LockManager;
+use crate::ids::StreamRef;
 use crate::service::{
     ModeStatus, ModeView, NodeConnectionView, Outage, SessionView, SidecarMode, StatusView,
 };
+use crate::session::node_reports::KnownLeader;
 use sidelock_platform::clock::Instant;
 
 impl LockManager {
@@ -22,6 +24,16 @@ impl LockManager {
     /// Why requests are not answered, if they are not.
     pub fn outage(&self) -> Outage {
         self.session.outage()
+    }
+
+    /// The leader that the nodes name, whether or not the sidecar reaches it.
+    pub fn known_leader(&self) -> Option<KnownLeader> {
+        self.session.known_leader()
+    }
+
+    /// Whether the leader owes an answer on this stream.
+    pub fn awaits_reply_on(&self, now: Instant, stream: StreamRef) -> bool {
+        self.session.leader_stream() == Some(stream) && self.session.awaits_quorum(now)
     }
 
     /// The mode, its reason, and the session.
@@ -55,6 +67,7 @@ impl LockManager {
             address: address.to_owned(),
             connected: self.session.stream_to(node).is_some(),
             leader: leader.is_some_and(|leader| leader.node == node),
+            through: None,
         });
         StatusView {
             mode: self.mode_view(now),

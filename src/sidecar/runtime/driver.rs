@@ -20,10 +20,12 @@ use super::telemetry::SidecarTelemetry;
 use crate::claims::claim::Claim;
 use crate::claims::moving::DepartedClaim;
 use crate::cluster_client::cluster_identity::{ClusterIdentity, ClusterLineage, NodeOrigin};
-use crate::cluster_client::connection;
-use crate::cluster_client::connection::{ConnectOptions, StreamError, StreamHost};
+use crate::cluster_client::connection::{ConnectOptions, StreamHost};
 use crate::cluster_client::frame::{ConnectFailure, IncomingFrame, OutgoingFrame};
+use crate::cluster_client::links::Links;
 use crate::cluster_client::nodes::{DISCOVERED_NODES_MAX, NodeDirectory};
+use crate::cluster_client::stream_error::StreamError;
+use crate::cluster_client::{connection, tunnel};
 use crate::ids::{CallerId, StreamRef};
 use crate::lock_manager::state::{CallerResponse, Completion, LockManager, LockManagerConfig};
 use crate::name_prefix::NamePrefix;
@@ -117,6 +119,9 @@ impl Config {
 pub struct Driver {
     pub(crate) clock: SharedClock,
     node_directory: Mutex<NodeDirectory>,
+    links: Links,
+    /// The index of the tunnel's stream, after those of all nodes.
+    pub(crate) tunnel_node: usize,
     pub(crate) connect_options: ConnectOptions,
     state: Mutex<DriverState>,
     /// Wakes the stream of a node when there is a frame for it.
@@ -222,6 +227,7 @@ impl Driver {
         let nodes_max = config.core_addresses.len() + DISCOVERED_NODES_MAX;
         let connect_options = ConnectOptions {
             connector: Connector::new(config.tls),
+            sidecar_name: config.lock_manager.identity.clone(),
             token_file: config.token_file,
         };
         let telemetry = SidecarTelemetry::new(
@@ -234,7 +240,9 @@ impl Driver {
             policies: Policies::default(),
             name_prefix: manager.name_prefix().clone(),
             region: config.region,
-            stream_wakers: (0..nodes_max).map(|_| AtomicWaker::new()).collect(),
+            stream_wakers: (0..=nodes_max).map(|_| AtomicWaker::new()).collect(),
+            links: Links::default(),
+            tunnel_node: nodes_max,
             state: Mutex::new(DriverState {
                 lock_manager: manager,
                 response_senders: HashMap::new(),
@@ -275,6 +283,7 @@ impl Driver {
                 }
             });
         }
+        driver.spawn(tunnel::maintain_tunnel(Arc::clone(&driver), nodes_max));
         driver.spawn(Arc::clone(&driver).run_timers());
         driver
     }
@@ -452,6 +461,20 @@ impl StreamHost for Driver {
         self.node_directory
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn links(&self) -> &Links {
+        &self.links
+    }
+
+    fn known_leader(&self) -> Option<(u64, Arc<str>)> {
+        let leader = self.lock_state().lock_manager.known_leader()?;
+        Some((leader.raft_id, leader.address))
+    }
+
+    fn awaits_reply_on(&self, stream: StreamRef) -> bool {
+        let state = self.lock_state();
+        state.lock_manager.awaits_reply_on(self.clock.now(), stream)
     }
 
     /// Only a node that answers can name further members. An unreachable address does not lead to another way around

@@ -450,7 +450,14 @@ impl Sidecar for Driver {
 
     fn status(&self) -> StatusView {
         let nodes = self.node_directory();
-        self.step(|state, now| state.lock_manager.status_view(now, nodes.addresses()))
+        let tunnel = self.links().tunnel();
+        let to_leader = tunnel.as_ref().map(|it| (self.tunnel_node, &*it.address));
+        let addresses = nodes.addresses().chain(to_leader);
+        let mut status = self.step(|state, now| state.lock_manager.status_view(now, addresses));
+        if let Some((tunnel, view)) = tunnel.zip(status.cores.last_mut()) {
+            view.through = tunnel.carrier.as_deref().map(str::to_owned);
+        }
+        status
     }
 
     fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView {

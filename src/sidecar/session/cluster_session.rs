@@ -184,7 +184,7 @@ impl ClusterSession {
         self.stream_to(stream.node) == Some(stream)
     }
 
-    /// The stream to the leader.
+    /// The stream to the leader. Of several, that with the greatest index, which is the tunnel if there is one.
     pub fn leader_stream(&self) -> Option<StreamRef> {
         let connections = self.connections.iter().enumerate();
         let leaders = connections.filter(|(_, connection)| connection.is_leader);

@@ -21,9 +21,32 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: a}
             exp_annotations:
-              summary: Sidecars see no quorum
+              summary: Sidecars get no answers from the cluster
               description: 'Sidecars that are read-only: 1. The apps next to them get no new locks.'
               runbook: https://sidelock.dev/docs/runbooks/sidecar-read-only.md
+
+  # In cluster "a", the tunnels move from one node to another. In "b", there is one for two minutes.
+  - name: tunnels fire only if they stay
+    interval: 1m
+    input_series:
+      - series: sidelock_tunnels_carried{cluster="a", instance="1"}
+        values: 0x1 2x2 0x10
+      - series: sidelock_tunnels_carried{cluster="a", instance="2"}
+        values: 0x4 2x10
+      - series: sidelock_tunnels_carried{cluster="b", instance="3"}
+        values: 0x5 1x1 0x10
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: SidelockSidecarsTunnelled
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: SidelockSidecarsTunnelled
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: a}
+            exp_annotations:
+              summary: Sidecars reach the leader only through another node
+              description: 'Connections that nodes carry for sidecars: 2. The direct way to the leader is broken.'
+              runbook: https://sidelock.dev/docs/runbooks/sidecars-tunnelled.md
 
   # In cluster "a", one of two sidecars loses three leases. In "b", both lose one. In "c", claims only expire.
   - name: lost leases

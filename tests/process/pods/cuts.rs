@@ -101,6 +101,31 @@ async fn losing_a_follower_has_no_effect_on_a_sidecar() {
 
 #[tokio::test]
 #[ignore = "slow: needs root and ip netns"]
+async fn a_holder_keeps_its_lock_if_its_only_node_is_cut_off_from_the_leader() {
+    let setup = setup().await;
+    let leader = setup.leader().await;
+    let (only, between) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    setup.pod.take("held", "a").await;
+    setup.until_connected(only, true).await;
+    for (one, other) in [(POD, leader), (POD, between), (only, leader)] {
+        setup.net.cut(one, other);
+    }
+    let carrier = format!("{}:5626", address(only));
+    let tunnel = setup.pod.until("a tunnel", async || {
+        let status = setup.pod.get("/v1/status").await.body;
+        let mut cores = status["cores"].as_array()?.iter();
+        let is_tunnel = cores.any(|core| core["leader"] == true && core["through"] == carrier);
+        is_tunnel.then_some(())
+    });
+    tunnel.await;
+    setup.until_mode("normal").await;
+    setup.pod.take("during", "b").await;
+    let renewed = setup.pod.send(Method::POST, "/v1/claims/held/renew", None);
+    assert_eq!(renewed.await.status, 200);
+}
+
+#[tokio::test]
+#[ignore = "slow: needs root and ip netns"]
 async fn a_sidecar_without_a_connection_is_read_only_until_it_is_back() {
     let setup = setup().await;
     let held = setup.pod.take("held", "a").await;

@@ -137,34 +137,69 @@ pub struct Cluster {
     grpc: [u16; 4],
     http: [u16; 4],
     plain: reqwest::Client,
+    /// The IP address of each node that has a host name.
+    named_hosts: BTreeMap<usize, String>,
+    /// See [`Self::separate_networks`].
+    network_library: Option<PathBuf>,
 }
 
 impl Cluster {
     /// Starts the nodes and waits for a leader. In their flags, `{node}` stands for the node id.
     pub async fn start(certificates: Certificates, more: &[&str]) -> Self {
+        let mut cluster = Self::prepare(certificates, more);
+        cluster.start_nodes().await;
+        cluster
+    }
+
+    /// A cluster whose nodes do not run yet.
+    pub fn prepare(certificates: Certificates, more: &[&str]) -> Self {
         let node_flags: Vec<String> = more.iter().map(|more| (*more).to_owned()).collect();
-        let mut cluster = Self {
+        Self {
             certificates,
             nodes: BTreeMap::new(),
-            node_flags: node_flags.clone(),
+            node_flags,
             sidecars: Vec::new(),
             grpc: [(); 4].map(|()| free_port()),
             http: [(); 4].map(|()| free_port()),
             plain: plain(),
-        };
-        for node in 1..=3 {
-            cluster.start_node(node, &node_flags);
+            named_hosts: BTreeMap::new(),
+            network_library: None,
         }
-        let nobody = cluster.certificates.credentials(None);
+    }
+
+    pub async fn start_nodes(&mut self) {
         for node in 1..=3 {
-            let url = cluster.operator(node, "/readyz");
+            self.start_node(node, &self.node_flags.clone());
+        }
+        let nobody = self.certificates.credentials(None);
+        for node in 1..=3 {
+            let url = self.operator(node, "/readyz");
             until("a node", async || {
                 let answer = send_to_node(&nobody, Method::GET, &url, None).await?;
                 (answer.0 == 200).then_some(())
             })
             .await;
         }
-        cluster
+    }
+
+    /// Each process that starts from now on obeys [`Self::set_network`].
+    pub fn separate_networks(&mut self) {
+        self.network_library = Some(crate::network::compile_library(
+            self.certificates.dir.path(),
+        ));
+    }
+
+    /// Gives an order of `network.c` to a process, such as `node-1` or `sidecar-0`.
+    pub fn set_network(&self, process: &str, subject: &str, order: &str) {
+        let dir = self.certificates.path(process);
+        fs::create_dir_all(&dir).expect("a folder");
+        replace(&dir.join(subject), order);
+    }
+
+    /// From its next start on, a node is called `nodeN.test` and listens at this IP address. All such nodes use one port.
+    pub fn set_named_host(&mut self, node: usize, ip: &str) {
+        self.grpc[node - 1] = self.grpc[0];
+        self.named_hosts.insert(node, ip.to_owned());
     }
 
     /// Starts a node that does not run. Node 4 asks to join.
@@ -173,9 +208,10 @@ impl Cluster {
             .map(|peer| format!("{peer}={}", self.grpc(peer)))
             .collect();
         let data_dir = self.certificates.path(&format!("data{node}"));
+        let ip = self.named_hosts.get(&node).map_or("127.0.0.1", |ip| ip);
         let mut args = vec!["core".to_owned(), "--node-id".to_owned(), node.to_string()];
         for (flag, value) in [
-            ("--grpc", self.grpc(node)),
+            ("--grpc", format!("{ip}:{}", self.grpc_port(node))),
             ("--http", format!("127.0.0.1:{}", self.http[node - 1])),
             ("--data-dir", data_dir.display().to_string()),
             match node {
@@ -225,7 +261,14 @@ impl Cluster {
     }
 
     pub fn grpc(&self, node: usize) -> String {
-        format!("127.0.0.1:{}", self.grpc[node - 1])
+        match self.named_hosts.contains_key(&node) {
+            true => format!("node{node}.test:{}", self.grpc_port(node)),
+            false => format!("127.0.0.1:{}", self.grpc_port(node)),
+        }
+    }
+
+    pub fn grpc_port(&self, node: usize) -> u16 {
+        self.grpc[node - 1]
     }
 
     /// A URL on the operator port of a node.
@@ -235,8 +278,13 @@ impl Cluster {
 
     /// Starts a sidecar. Returns its URL once it answers.
     pub async fn sidecar(&mut self, flags: &[String]) -> String {
+        self.sidecar_of(&self.cores(), flags).await
+    }
+
+    /// As [`Self::sidecar`], with this value of `--core`.
+    pub async fn sidecar_of(&mut self, cores: &str, flags: &[String]) -> String {
         let http = format!("127.0.0.1:{}", free_port());
-        let mut args: Vec<String> = ["sidecar", "--core", &self.cores(), "--http", &http]
+        let mut args: Vec<String> = ["sidecar", "--core", cores, "--http", &http]
             .map(str::to_owned)
             .into();
         args.extend_from_slice(flags);
@@ -308,7 +356,12 @@ impl Cluster {
             .append(true)
             .open(self.certificates.path(&format!("{name}.log")))
             .expect("a log");
-        Command::new(env!("CARGO_BIN_EXE_sidelock"))
+        let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        if let Some(library) = &self.network_library {
+            command.env("LD_PRELOAD", library);
+            command.env("FAULT_CONTROL", self.certificates.path(name));
+        }
+        command
             .args(args)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

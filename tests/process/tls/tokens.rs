@@ -9,7 +9,7 @@ use sidelock::platform::clock;
 use crate::cluster::{Certificates, Cluster, until};
 
 pub const ISSUER: &str = "https://kubernetes.default.svc";
-const POD: &str = "system:serviceaccount:shop:till";
+pub const POD: &str = "system:serviceaccount:shop:till";
 
 /// Signs tokens like a Kubernetes API server.
 pub struct Signer {

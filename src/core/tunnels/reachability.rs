@@ -1,0 +1,72 @@
+//! Whether a member answers this node promptly. All sidecars ask for a tunnel at once when the leader hangs or is
+//! overloaded. One probe then answers them all, and the leader gets no further connections.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use tonic::Code;
+use tonic::transport::Endpoint;
+
+use sidelock_tls::connector::Connector;
+use sidelock_wire::v1;
+use sidelock_wire::v1::tunnel_client::TunnelClient;
+
+/// Shorter than the time after which a sidecar gives up the direct way, so that a slow leader fails both.
+const PING_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the result of a probe counts.
+const RESULT_TTL: Duration = Duration::from_millis(300);
+
+/// When the last probe ended, and why it failed.
+type LastProbe = tokio::sync::Mutex<Option<(Instant, Result<(), String>)>>;
+
+/// Has an entry for each address that a member ever had.
+pub(super) struct Reachability {
+    connector: Connector,
+    probes: Mutex<BTreeMap<String, Arc<LastProbe>>>,
+}
+
+impl Reachability {
+    pub fn new(connector: Connector) -> Self {
+        let probes = Mutex::default();
+        Self { connector, probes }
+    }
+
+    /// # Errors
+    /// Why the member at this address does not count as reachable.
+    pub async fn check(&self, address: &str) -> Result<(), String> {
+        let last = {
+            let mut probes = self.probes.lock().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(probes.entry(address.to_owned()).or_default())
+        };
+        let mut last = last.lock().await;
+        if let Some((_, result)) = last.as_ref().filter(|(at, _)| at.elapsed() < RESULT_TTL) {
+            return result.clone();
+        }
+        let result = self.probe(address).await;
+        *last = Some((Instant::now(), result.clone()));
+        result
+    }
+
+    /// Uses a new connection, as a tunnel does. An old one can outlive a new firewall rule.
+    async fn probe(&self, address: &str) -> Result<(), String> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"));
+        let endpoint = endpoint.map_err(|error| error.to_string())?;
+        let channel = endpoint.connect_with_connector_lazy(self.connector.clone());
+        let mut client = TunnelClient::new(channel);
+        let connect_timeout = sidelock_tls::connector::CONNECT_TIMEOUT + PING_TIMEOUT;
+        // The first ping includes the handshake.
+        for limit in [connect_timeout, PING_TIMEOUT] {
+            match timeout(limit, client.ping(v1::PingRequest {})).await {
+                // Nodes of earlier releases do not know the method, but have answered.
+                Ok(Err(status)) if status.code() != Code::Unimplemented => {
+                    return Err(status.message().to_owned());
+                }
+                Ok(_) => {}
+                Err(_elapsed) => return Err("no answer in time".to_owned()),
+            }
+        }
+        Ok(())
+    }
+}

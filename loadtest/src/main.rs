@@ -2,6 +2,7 @@
 
 mod clients;
 mod commands;
+mod gray;
 mod measure;
 mod peers;
 mod report;
@@ -33,6 +34,9 @@ enum Command {
     /// Run the echo server
     #[command(hide = true)]
     Echo(commands::echo::Args),
+    /// Measure one system during one fault, inside the namespaces of the scenario `gray`
+    #[command(hide = true)]
+    Gray(commands::gray::Args),
     /// Simulate many idle sidecars
     #[command(hide = true)]
     Sessions(commands::sessions::Args),
@@ -49,6 +53,7 @@ async fn main() -> anyhow::Result<()> {
             Command::Train(args) => commands::train::run(args).await,
             Command::Report(args) => commands::report::run(&args),
             Command::Echo(args) => commands::echo::run(args).await,
+            Command::Gray(args) => commands::gray::run(args).await,
             Command::Sessions(args) => commands::sessions::run(args).await,
         }
     };

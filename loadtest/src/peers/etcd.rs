@@ -47,16 +47,9 @@ pub async fn start(built: &Path) -> anyhow::Result<EtcdCluster> {
         let client = format!("http://127.0.0.1:{client}");
         let peer = format!("http://127.0.0.1:{peer}");
         let name = format!("e{number}");
-        let mut command = Command::new(&binary);
-        command
-            .args(["--name", &name, "--log-level", "error"])
-            .arg("--data-dir")
-            .arg(folder.path().join(&name))
-            .args(["--listen-client-urls", &client])
-            .args(["--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer])
-            .args(["--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &cluster.join(",")]);
+        let mut command = node_command(&binary, &name, (&client, &peer), &cluster);
+        command.args(["--log-level", "error", "--data-dir"]);
+        command.arg(folder.path().join(&name));
         processes.push(Process::start(folder.path(), &name, &mut command)?);
     }
     let urls = nodes
@@ -78,7 +71,25 @@ pub async fn start(built: &Path) -> anyhow::Result<EtcdCluster> {
     Ok(EtcdCluster { servers, urls })
 }
 
-async fn find_leader(urls: &[String]) -> Option<String> {
+/// `cluster` has `NAME=PEER_URL` for each node.
+pub fn node_command(
+    binary: &Path,
+    name: &str,
+    (client, peer): (&str, &str),
+    cluster: &[String],
+) -> Command {
+    let mut command = Command::new(binary);
+    command
+        .args(["--name", name])
+        .args(["--listen-client-urls", client])
+        .args(["--advertise-client-urls", client])
+        .args(["--listen-peer-urls", peer])
+        .args(["--initial-advertise-peer-urls", peer])
+        .args(["--initial-cluster", &cluster.join(",")]);
+    command
+}
+
+pub async fn find_leader(urls: &[String]) -> Option<String> {
     for url in urls {
         let answer = http::once(Method::POST, url, "/v3/maintenance/status", &json!({})).await;
         let status = answer.ok()?.success().ok()?;

@@ -295,7 +295,7 @@ pub fn scratch(name: &str) -> anyhow::Result<tempfile::TempDir> {
 }
 
 /// The path of a program from Debian or from `peers/install`. The error says what is missing.
-fn program(built: Option<&Path>, name: &str) -> anyhow::Result<PathBuf> {
+pub fn program(built: Option<&Path>, name: &str) -> anyhow::Result<PathBuf> {
     let Some(built) = built else {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let found = std::env::split_paths(&path).map(|folder| folder.join(name));

@@ -67,6 +67,14 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
+        "gray",
+        &[
+            ("longest_pause_ms", "longest pause ms"),
+            ("locks_lost", "locks lost"),
+            ("locks_held", "of"),
+        ],
+    ),
+    (
         "tracing",
         &[
             ("pairs_per_s", "pairs/s"),

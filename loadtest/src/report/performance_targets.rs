@@ -26,6 +26,7 @@ pub fn targets(table: &Table) -> Vec<PerformanceTarget> {
     targets.extend(contention(table));
     targets.extend(size(table));
     targets.extend(time(table));
+    targets.push(gray(table));
     targets
 }
 
@@ -236,7 +237,7 @@ fn time(table: &Table) -> Vec<PerformanceTarget> {
         target("election timeout, ms", AtMost(1000.0), Some(election_ms)),
         target(
             "first grant after a leader's death, of etcd's time",
-            AtMost(0.25),
+            AtMost(0.1),
             first,
         ),
         target(
@@ -265,6 +266,28 @@ fn time(table: &Table) -> Vec<PerformanceTarget> {
             tail,
         ),
     ]
+}
+
+/// Pauses that differ by less than this are equal: a run tries to get a lock only every 50 ms.
+const PAUSE_RESOLUTION_MS: f64 = 100.0;
+
+fn gray(table: &Table) -> PerformanceTarget {
+    let is_worse = |case: &str| {
+        let excess = |figure| {
+            let of = |peer| median(table, "gray", case, peer, figure);
+            Some(of("sidelock")? - of("etcd-gateway")?)
+        };
+        Some(excess("locks_lost")? > 0.0 || excess("longest_pause_ms")? > PAUSE_RESOLUTION_MS)
+    };
+    let cases = table
+        .cases("gray")
+        .map(|case| is_worse(&case.name).map(f64::from));
+    let cases: Option<Vec<f64>> = cases.collect();
+    target(
+        "gray failures with a longer pause or more lost locks than etcd's",
+        Limit::AtMost(0.0),
+        cases.and_then(|cases| cases.into_iter().reduce(|a, b| a + b)),
+    )
 }
 
 fn median(table: &Table, scenario: &str, case: &str, peer: &str, figure: &str) -> Option<f64> {
@@ -331,5 +354,22 @@ mod tests {
         assert_eq!(reached("times that at 2 (sidelock, 1 pod)"), Some(true));
         assert_eq!(reached("times that at 2 (sidelock-kept, 1 pod)"), None);
         assert_eq!(reached("1,000,000 held"), None);
+    }
+
+    #[test]
+    fn a_gray_failure_is_worse_than_etcds_by_its_pause_or_by_a_lost_lock() {
+        let worse = |pause_ms, lost| {
+            let runs = [
+                run("gray", "resets", "etcd-gateway", "longest_pause_ms", 900.0),
+                run("gray", "resets", "etcd-gateway", "locks_lost", 0.0),
+                run("gray", "resets", "sidelock", "longest_pause_ms", pause_ms),
+                run("gray", "resets", "sidelock", "locks_lost", lost),
+            ];
+            gray(&Table::new(&runs)).measured
+        };
+        assert_eq!(worse(950.0, 0.0), Some(0.0));
+        assert_eq!(worse(1_100.0, 0.0), Some(1.0));
+        assert_eq!(worse(50.0, 1.0), Some(1.0));
+        assert_eq!(gray(&Table::new(&[])).measured, None);
     }
 }

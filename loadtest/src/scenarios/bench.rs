@@ -248,6 +248,8 @@ fn summary(run: &Run) -> String {
         ("gap_mean_ms", "ms gap"),
         ("ready_ms", "ms to ready"),
         ("first_grant_ms", "ms to the first grant"),
+        ("longest_pause_ms", "ms without a grant"),
+        ("locks_lost", "locks lost"),
         ("restart_s", "s to restart"),
         ("cores_used", "cores"),
     ];

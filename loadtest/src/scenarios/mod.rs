@@ -7,6 +7,7 @@ mod expiry;
 mod failover;
 mod fifo;
 mod fleet;
+mod gray;
 mod greedy;
 mod hand_over;
 mod held;
@@ -131,6 +132,12 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "two pods, 95 % of the locks their own",
         from: Form::Quick,
         run: |bench| Box::pin(locality::run(bench)),
+    },
+    Scenario {
+        name: "gray",
+        about: "packet filters, slow disks and full logs, beside etcd",
+        from: Form::Full,
+        run: |bench| Box::pin(gray::run(bench)),
     },
     Scenario {
         name: "clusters",

@@ -152,6 +152,11 @@ impl Monitor {
         responses.iter().all(|it| matches!(it, Some((200, _))))
     }
 
+    pub async fn has_tunnels(&self) -> bool {
+        let carries = |node: &Metrics| node.value("sidelock_tunnels_carried") > Some(0);
+        self.metrics().await.iter().any(carries)
+    }
+
     /// The terms in which nodes serve now, with these nodes.
     pub async fn leaders(&self) -> Vec<(u64, usize)> {
         let nodes = self.metrics().await.into_iter().enumerate();

@@ -74,9 +74,7 @@ impl Run {
         block_in_place(|| self.site.heal())?;
         let healed_at = now_ms();
 
-        let has_recovered =
-            async || apps.all_granted_since(healed_at) && self.monitor.all_ready().await;
-        let recovery = until("grants and ready nodes", has_recovered).await;
+        let recovery = self.recover(&apps, healed_at).await;
         tokio::time::sleep(AFTERMATH).await;
         stop.cancel();
         let ended_at = now_ms();
@@ -94,6 +92,14 @@ impl Run {
             evidence: self.evidence(&sidecar_times).await?,
             crashed: self.crashed()?,
         })
+    }
+
+    async fn recover(&self, apps: &Apps, healed_at: u64) -> Fallible<()> {
+        let has_grants = async || apps.all_granted_since(healed_at);
+        until("grants of all kinds", has_grants).await?;
+        until("ready nodes", async || self.monitor.all_ready().await).await?;
+        let is_direct = async || !self.monitor.has_tunnels().await;
+        until("the return to the direct way", is_direct).await
     }
 
     /// Returns the times of the sidecars, and makes the leader record its own time in the history of a lock.

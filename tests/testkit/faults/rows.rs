@@ -84,7 +84,7 @@ pub const ROWS: &[Row] = &[
     row("leader-cannot-receive",   &[OneWay(OTHERS, LEADER, Drop)],                     6, HandsOver, Neither),
     row("partial-partition",       &[Between(LEADER, FOLLOWER, Drop)],                  3, MayChange, Neither),
     row("leader-flaps",            &[Between(LEADER, OTHERS, Flap)],                    6, MayChange, Neither),
-    row("resets",                  &[Between(LEADER, OTHERS, Reset(5))],                6, MayChange, Neither),
+    row("resets",                  &[Between(LEADER, OTHERS, Reset(5))],                6, MayChange, Both),
     row("black-holes",             &[Between(LEADER, OTHERS, BlackHole)],               8, MayChange, Neither),
     row("all-syncs-300-650ms",     &[Slow(NODES, Sync, Delay::between(300, 650))],      3, Stays,     Neither),
     row("all-syncs-800ms",         &[syncs(NODES, 800)],                                4, Stays,     Nodes),

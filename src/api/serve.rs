@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::Method;
 use tokio_util::sync::CancellationToken;
 
 use sidelock_config::limits;
@@ -18,7 +19,7 @@ const LIMITS: ServerLimits = ServerLimits {
     // A claim can be bound to a connection, and must end when its machine disappears.
     keepalive: true,
     shutdown_grace: limits::SHUTDOWN_GRACE,
-    probe_paths: &["/livez", "/readyz", "/metrics"],
+    fits_reserve,
     connections_exhausted,
 };
 
@@ -45,8 +46,18 @@ pub async fn serve(
     tokio::join!(server.serve(listeners), close);
 }
 
+/// Probes, renewals and releases: callers that wait must not cost a holder its claim.
+fn fits_reserve(method: &Method, path: &str) -> bool {
+    match path.strip_prefix("/v1/claims/") {
+        Some(rest) => {
+            method == Method::DELETE || method == Method::POST && rest.ends_with("/renew")
+        }
+        None => matches!(path, "/livez" | "/readyz" | "/metrics"),
+    }
+}
+
 fn connections_exhausted() -> Problem {
-    let detail = "all connections of this sidecar are in use, so only /livez, /readyz and /metrics \
-         are answered; try again later";
+    let detail = "all connections of this sidecar are in use, so only renewals, releases, /livez, \
+         /readyz and /metrics are answered; try again later";
     Problem::new(ProblemCode::Overloaded, detail).with_retry_after(Duration::from_secs(1))
 }

@@ -61,7 +61,7 @@ pub(super) const HTTP_LIMITS: ServerLimits = ServerLimits {
     check_interval: Duration::from_secs(1),
     keepalive: false,
     shutdown_grace: Duration::from_secs(2),
-    probe_paths: PUBLIC_PATHS,
+    fits_reserve: |_, path| PUBLIC_PATHS.contains(&path),
     connections_exhausted,
 };
 

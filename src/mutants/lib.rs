@@ -222,6 +222,19 @@ mutants! {
     MinorityDeposes by "cluster a_leader_that_only_one_follower_has_lost_stays",
     /// openraft alone confirms reads, so a reply that a follower wrote before a read began can count for it.
     LateReplyConfirms by "quorum",
+    // Overload.
+    /// All sidecars wait in one queue at the leader.
+    SidecarsShareQueue by "service a_quiet_sidecar_gets_into_the_next_entry",
+    /// Releases, and renewals of Redis keys, wait behind claims at the leader.
+    ReleasesWaitForClaims by "service renewals_and_releases_pass_claims",
+    /// The release of a durable claim passes the request for that claim.
+    ReleasePassesClaim by "service a_release_stays_behind_the_request_for_its_claim",
+    /// An expiry passes a renewal that waits for room in an entry.
+    ExpiryPassesRenewal by "service an_expiry_waits_for_earlier_renewals_of_every_kind",
+    /// A leader with little processor time writes entries of the full size.
+    SlowLeaderFillsEntries by "service entries_shrink_while_the_leader_is_slow",
+    /// A sidecar limits and sends renewals and releases together with reads.
+    RenewalsCountAsReads by "lock_manager readers_and_claims_do_not_crowd_out_renewals_and_releases",
     // Claims.
     /// The sidecar keeps a grant that arrives after its claim has stopped waiting.
     LateGrantKept by "sim",

@@ -1,8 +1,9 @@
 //! Limits the connections of a listener, and decides which one to close when all slots are taken.
 //!
 //! A full listener closes an idle connection, preferably one that has not been used for long. If all connections are busy,
-//! new ones get reserved slots, in which only health probes are answered. When the reserve is full too, its oldest connection
-//! is closed. So probes get an answer however busy the listener is, and no request is interrupted to make room.
+//! new ones get reserved slots, in which only urgent requests such as health probes are answered. When the reserve is full
+//! too, its oldest connection is closed. So probes get an answer however busy the listener is, and no request in a normal slot
+//! is interrupted to make room.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -151,7 +151,8 @@ impl QueryHandler {
     async fn expire_overdue(&self, compares: &[Compare]) -> Result<(), v1::QueryError> {
         let overdue = self.reader.overdue_keys(compares);
         if !overdue.is_empty() {
-            let expired = self.proposer.propose(Command::ExpireLeases(overdue)).await;
+            let command = Command::ExpireLeases(overdue);
+            let expired = self.proposer.propose(command, &self.origin).await;
             expired.map_err(|error| proposal_error(&error))?;
         }
         Ok(())
@@ -264,8 +265,10 @@ impl QueryHandler {
             is_last: requested_ms >= hold_left_ms,
         };
         let confirms_grant = current.lease.number.0 == 0;
-        let renewed = self.proposer.renew_lease(renewal, confirms_grant).await;
-        let renewed = renewed.map_err(|error| proposal_error(&error))?;
+        let renewed = self
+            .proposer
+            .renew_lease(renewal, confirms_grant, &self.origin);
+        let renewed = renewed.await.map_err(|error| proposal_error(&error))?;
         Ok(self.reader.renewal_reply(id, renewed))
     }
 
@@ -274,7 +277,7 @@ impl QueryHandler {
     }
 
     async fn propose_durable(&self, command: Command) -> DurableResult {
-        match self.proposer.propose(command).await {
+        match self.proposer.propose(command, &self.origin).await {
             Ok(TableReply::Durable(reply)) => Ok(*reply),
             Ok(other) => unreachable!("a durable claim has the reply {other:?}"),
             Err(error) => Err(proposal_error(&error)),

@@ -76,6 +76,8 @@ struct ReplicaTimers {
     serving: bool,
     history: HistoryTrimmer,
     last_clock_step: Option<Instant>,
+    apply_started: Instant,
+    last_apply_time: Duration,
 }
 
 /// What readers can wait for.
@@ -152,6 +154,11 @@ impl EffectDispatcher {
     pub fn record_edge_delay(&self, delay: Duration) {
         let now = self.clock.now();
         self.timers().expiry.record_edge_delay(now, delay);
+    }
+
+    /// How long it took to apply the last entry and to distribute its effects.
+    pub fn last_apply_time(&self) -> Duration {
+        self.timers().last_apply_time
     }
 
     /// Returns the commands that are due; `serving_term` as in [`ExpiryTimers::tick`].
@@ -333,6 +340,10 @@ impl EffectDispatcher {
 }
 
 impl ApplyListener for EffectDispatcher {
+    fn before_apply(&self) {
+        self.timers().apply_started = self.clock.now();
+    }
+
     fn on_applied(&self, table: &Table, unix_ms: u64, effects: &[Effect]) {
         let now = self.clock.now();
         {
@@ -369,6 +380,8 @@ impl ApplyListener for EffectDispatcher {
         self.telemetry.record_applied(table, effects, |view| {
             self.timers().fill_durations(now, view)
         });
+        let mut timers = self.timers();
+        timers.last_apply_time = self.clock.now().since(timers.apply_started);
     }
 
     fn on_reloaded(&self, table: &Table) {

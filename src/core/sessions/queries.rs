@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::proposer::Proposer;
+use super::proposer::{Proposer, RequestFailure, RequestOrigin};
 use super::table_reader::TableReader;
 use crate::auth::access::Rights;
 use crate::auth::rules::Right;
@@ -43,8 +43,8 @@ impl DurableCaller<'_> {
 #[derive(Clone)]
 pub struct QueryHandler {
     pub reader: TableReader,
-    /// For breaks.
     pub proposer: Proposer,
+    pub origin: RequestOrigin,
     /// Whether sidecars may break locks through this node, as in `sidelock dev`.
     pub breaks_allowed: bool,
 }
@@ -261,7 +261,7 @@ impl QueryHandler {
             operator,
         });
         loop {
-            return match self.proposer.propose(command.clone()).await {
+            return match self.proposer.propose(command.clone(), &self.origin).await {
                 // One command breaks only so many claims.
                 Ok(TableReply::Broken(BreakReply::Partial)) => continue,
                 Ok(TableReply::Broken(reply)) => Ok(Reply::Broken(v1::Broken {
@@ -413,10 +413,13 @@ fn parse_lock_name(text: &str) -> Result<LockName, v1::QueryError> {
     LockName::parse(text).map_err(|_| v1::QueryError::Invalid)
 }
 
-pub(super) fn proposal_error(error: &ProposeError) -> v1::QueryError {
-    match error {
-        ProposeError::NotLeader => v1::QueryError::NotLeader,
-        ProposeError::UnknownOutcome | ProposeError::Stopped(_) => v1::QueryError::NoQuorum,
+pub(super) fn proposal_error(failure: &RequestFailure) -> v1::QueryError {
+    match failure {
+        RequestFailure::Overloaded => v1::QueryError::Overloaded,
+        RequestFailure::Proposal(ProposeError::NotLeader) => v1::QueryError::NotLeader,
+        RequestFailure::Proposal(ProposeError::UnknownOutcome | ProposeError::Stopped(_)) => {
+            v1::QueryError::NoQuorum
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use super::expiry_timers::TICK_INTERVAL;
 use super::history_export::HistoryExport;
 use super::history_retention::HistoryRetention;
 use super::leader_telemetry::LeaderTelemetry;
-use super::proposer::Proposer;
+use super::proposer::{Proposer, RequestOrigin};
 use super::queries::QueryHandler;
 use super::table_reader::TableReader;
 use crate::raft::group::RaftGroup;
@@ -57,7 +57,7 @@ impl ReplicatedTable {
             log
         });
         group.applied_table().set_listener(dispatcher.clone());
-        let proposer = Proposer::new(telemetry.clone());
+        let proposer = Proposer::new(dispatcher.clone());
         let (reader, confirm_reads) =
             TableReader::new(group.clone(), dispatcher.clone(), clock.clone());
         let table = Self(Arc::new(ReplicatedTableInner {
@@ -126,8 +126,9 @@ impl ReplicatedTable {
         self.0.dispatcher.stall_count()
     }
 
-    pub(super) fn query_handler(&self) -> QueryHandler {
+    pub(super) fn query_handler(&self, origin: RequestOrigin) -> QueryHandler {
         QueryHandler {
+            origin,
             reader: self.0.reader.clone(),
             proposer: self.0.proposer.clone(),
             breaks_allowed: self.0.breaks_allowed,

@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream, FuturesUnordered, Stream, StreamExt};
+use futures::stream::{self, BoxStream, Stream, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::task::coop::consume_budget;
 use tonic::Status;
 
 use super::leader_telemetry;
+use super::proposer::{RequestFailure, RequestOrigin};
 use super::queries;
 use super::replicated_table::ReplicatedTable;
+use super::running_queries::{QueryTurn, RunningQueries};
 use super::stream_outbox::{StreamEnd, StreamOutbox};
 use crate::auth::access::Rights;
 use crate::auth::redact;
 use crate::auth::rules::Right;
-use crate::raft::group::ProposeError;
 use crate::raft::leadership::{Leadership, MemberList};
 use sidelock_config::limits::{ATTEMPTS_REPORTED_MAX, SESSION_TTL_MAX, SIDECAR_NAME_BYTES_MAX};
 use sidelock_table::Table;
@@ -31,12 +33,11 @@ use sidelock_tls::credentials::{CredentialChanges, Credentials};
 use sidelock_wire::convert::fleet::encode_placement;
 use sidelock_wire::convert::policy::{encode_closed_locks, encode_policies};
 use sidelock_wire::convert::{self, ConvertError};
+use sidelock_wire::query_class::QueryClass;
 use sidelock_wire::v1;
 
 /// Far below the number of unread messages that ends a stream.
 const REPEATED_EVENTS_MAX: usize = 65_536;
-/// Concurrent queries of one sidecar, including long-polls.
-const QUERIES_MAX: usize = 16_384;
 
 /// The sidecar at the other end of a stream.
 #[derive(Debug, Clone, Default)]
@@ -74,10 +75,13 @@ pub struct SidecarStream {
     /// The session that this stream is attached to.
     session: Option<SessionId>,
     /// A request to open a session that is in the log. No further frames are read meanwhile.
-    pending_open: Option<BoxFuture<'static, Result<Reply, ProposeError>>>,
+    pending_open: Option<BoxFuture<'static, Result<Reply, RequestFailure>>>,
     /// Operations that came in the same frame as the pending open.
     parked_operations: Vec<(SequencedOperation, SpanHandle)>,
-    queries: FuturesUnordered<BoxFuture<'static, v1::QueryReply>>,
+    /// All queries but those of [`QueryClass::Read`].
+    claim_queries: RunningQueries,
+    /// These run only while the stream has nothing else to do.
+    reads: RunningQueries,
 }
 
 impl SidecarStream {
@@ -102,7 +106,8 @@ impl SidecarStream {
             session: None,
             pending_open: None,
             parked_operations: Vec::new(),
-            queries: FuturesUnordered::new(),
+            claim_queries: RunningQueries::default(),
+            reads: RunningQueries::default(),
         }
     }
 
@@ -145,18 +150,27 @@ impl SidecarStream {
                     self.finish_open(opened)?;
                 }
                 () = self.outbox.ready() => return self.pending_frame().map(Some),
-                Some(reply) = self.queries.next(), if !self.queries.is_empty() => {
-                    self.outbox.push_query_reply(reply);
-                }
+                turn = self.claim_queries.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
                 frame = self.incoming.next(), if self.pending_open.is_none() => match frame {
-                    Some(frame) => self.receive_frame(frame?)?,
+                    Some(frame) => self.receive_frame(frame?).await?,
                     None => return Ok(None),
                 },
+                turn = self.reads.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
             }
         }
     }
 
-    fn receive_frame(&mut self, frame: v1::SidecarFrame) -> Result<(), Status> {
+    async fn finish_turn(&mut self, turn: QueryTurn) {
+        for reply in turn.replies {
+            self.outbox.push_query_reply(reply);
+        }
+        if turn.is_used_up {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// A frame can have thousands of requests. Other streams get turns in between.
+    async fn receive_frame(&mut self, frame: v1::SidecarFrame) -> Result<(), Status> {
         self.check_route(&frame)?;
         let serving = self.leadership.borrow().serving;
         for renewal in frame.renewals {
@@ -167,6 +181,7 @@ impl SidecarStream {
             self.open_session(serving, open)?;
         }
         for operation in frame.operations {
+            consume_budget().await;
             let (parent, state) = (&operation.traceparent, &operation.tracestate);
             let span = SpanHandle::from_w3c("lock.operation", parent, state, None);
             let mut operation = SequencedOperation::try_from(operation).map_err(malformed_frame)?;
@@ -187,19 +202,34 @@ impl SidecarStream {
             self.record_attempts(attempts.try_into().map_err(malformed_frame)?);
         }
         for query in frame.queries {
-            if self.queries.len() >= QUERIES_MAX {
-                // Only this query fails. Too many reads must not end the stream, which the session's claims need.
-                let refused = queries::error_reply(query.id, v1::QueryError::Overloaded);
-                self.outbox.push_query_reply(refused);
-                continue;
-            }
-            let identity = Arc::clone(&self.identity);
-            let rights = self.sidecar.rights.clone();
-            let handler = self.table.query_handler();
-            let reply = handler.answer(query, rights, identity, self.session);
-            self.queries.push(Box::pin(reply));
+            consume_budget().await;
+            self.start_query(query);
         }
         Ok(())
+    }
+
+    fn start_query(&mut self, query: v1::Query) {
+        let class = QueryClass::of_query(&query);
+        let handler = self.table.query_handler(self.origin());
+        let running = match class {
+            QueryClass::Read => &mut self.reads,
+            _ => &mut self.claim_queries,
+        };
+        if !running.has_room(class) {
+            // Only this query fails. Too many reads must not end the stream, which the session's claims need.
+            let refused = queries::error_reply(query.id, v1::QueryError::Overloaded);
+            return self.outbox.push_query_reply(refused);
+        }
+        let identity = Arc::clone(&self.identity);
+        let rights = self.sidecar.rights.clone();
+        running.push(class, handler.answer(query, rights, identity, self.session));
+    }
+
+    fn origin(&self) -> RequestOrigin {
+        RequestOrigin {
+            sidecar: self.session_key,
+            outbox: Arc::clone(&self.outbox),
+        }
     }
 
     fn record_attempts(&self, attempts: FailedAttempts) {
@@ -290,13 +320,13 @@ impl SidecarStream {
             .dispatcher()
             .streams()
             .take_over(open.key, &self.outbox);
-        let proposer = self.table.proposer().clone();
-        let opened = async move { proposer.propose(Command::OpenSession(open)).await };
+        let (proposer, origin) = (self.table.proposer().clone(), self.origin());
+        let opened = async move { proposer.propose(Command::OpenSession(open), &origin).await };
         self.pending_open = Some(Box::pin(opened));
         Ok(())
     }
 
-    fn finish_open(&mut self, opened: Result<Reply, ProposeError>) -> Result<(), Status> {
+    fn finish_open(&mut self, opened: Result<Reply, RequestFailure>) -> Result<(), Status> {
         let parked = std::mem::take(&mut self.parked_operations);
         match opened {
             Ok(Reply::SessionOpened { session, .. }) => self.attach(session)?,
@@ -310,9 +340,7 @@ impl SidecarStream {
             }
             Ok(other) => unreachable!("an open has the reply {other:?}"),
             // The sidecar repeats the request when it learns which node leads.
-            Err(
-                ProposeError::NotLeader | ProposeError::UnknownOutcome | ProposeError::Stopped(_),
-            ) => {
+            Err(RequestFailure::Overloaded | RequestFailure::Proposal(_)) => {
                 self.leader_due = true;
                 self.open_failed = true;
             }
@@ -379,7 +407,7 @@ impl SidecarStream {
             Some(session) if serving && session == operation.session => {
                 self.table
                     .proposer()
-                    .enqueue_operation(operation, span, &self.outbox);
+                    .enqueue_operation(operation, span, self.origin());
             }
             // The stream has opened another session since.
             Some(_) if serving => {
@@ -532,8 +560,8 @@ async fn addresses_changed(known: &mut Option<watch::Receiver<KnownAddresses>>) 
 }
 
 async fn wait_for_open(
-    pending: &mut Option<BoxFuture<'static, Result<Reply, ProposeError>>>,
-) -> Result<Reply, ProposeError> {
+    pending: &mut Option<BoxFuture<'static, Result<Reply, RequestFailure>>>,
+) -> Result<Reply, RequestFailure> {
     match pending {
         Some(pending) => pending.await,
         None => std::future::pending().await,

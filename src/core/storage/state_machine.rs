@@ -32,6 +32,9 @@ use sidelock_wire::disk;
 /// Receives every applied entry in log order. The state machine calls it while it holds the table's lock, so it must be
 /// quick and must not call [`AppliedTable::read`].
 pub trait ApplyListener: Send + Sync {
+    /// Called before the first command of each entry.
+    fn before_apply(&self);
+
     /// Called after each entry, also after those without commands. `table` is the state after the entry.
     /// `unix_ms` is when the leader proposed the entry, or 0.
     fn on_applied(&self, table: &Table, unix_ms: u64, effects: &[Effect]);
@@ -127,6 +130,9 @@ impl StateMachine {
         let index = entry.log_id.index;
         let _span = apply_span(entry);
         let mut shared = self.table.lock();
+        if let Some(listener) = &shared.listener {
+            listener.before_apply();
+        }
         let mut replies = Vec::with_capacity(commands.len());
         let mut effects = Vec::new();
         for command in commands {

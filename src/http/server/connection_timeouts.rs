@@ -111,7 +111,7 @@ mod tests {
         check_interval: Duration::from_secs(5),
         keepalive: false,
         shutdown_grace: Duration::ZERO,
-        probe_paths: &[],
+        fits_reserve: |_, _| false,
         connections_exhausted: || unreachable!("there are no connections"),
     };
 

@@ -51,8 +51,8 @@ pub async fn method_not_allowed(request: Request) -> Problem {
 }
 
 /// For a request on a reserved connection. After a refusal, the connection is closed.
-pub(super) fn refuse_unless_probe(limits: &ServerLimits, request: &mut Request) {
-    if !limits.probe_paths.contains(&request.uri().path()) {
+pub(super) fn refuse_unless_urgent(limits: &ServerLimits, request: &mut Request) {
+    if !(limits.fits_reserve)(request.method(), request.uri().path()) {
         let close = HeaderValue::from_static("close");
         let problem = (limits.connections_exhausted)().with_header(header::CONNECTION, close);
         request.extensions_mut().insert(Refusal(problem));

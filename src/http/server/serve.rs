@@ -18,7 +18,7 @@ use tracing::debug;
 
 use super::connection::ClientConnection;
 use super::monitored_socket::MonitoredSocket;
-use super::refusal::{refuse_unless_probe, render_rejection};
+use super::refusal::{refuse_unless_urgent, render_rejection};
 use super::server_limits::ServerLimits;
 use super::socket::{AcceptedSocket, ClientSocket, Listener, enable_keepalive};
 use sidelock_config::limits;
@@ -120,7 +120,7 @@ impl Server {
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(client.clone());
             if slot.is_in_reserve() {
-                refuse_unless_probe(self.limits, &mut request);
+                refuse_unless_urgent(self.limits, &mut request);
             }
             // A router is always ready.
             let response = Service::<Request>::call(&mut self.router.clone(), request);

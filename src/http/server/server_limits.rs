@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use axum::http::Method;
+
 use sidelock_views::problem::Problem;
 
 #[derive(Debug)]
@@ -20,8 +22,8 @@ pub struct ServerLimits {
     pub keepalive: bool,
     /// How long requests may continue after a shutdown has started.
     pub shutdown_grace: Duration,
-    /// Paths that are answered even if all normal connections are in use.
-    pub probe_paths: &'static [&'static str],
-    /// The response for all other paths in that case.
+    /// Whether a request with this method and path is answered even if all normal connections are in use. Probes are.
+    pub fits_reserve: fn(&Method, &str) -> bool,
+    /// The response for all other requests in that case.
     pub connections_exhausted: fn() -> Problem,
 }

@@ -47,7 +47,7 @@ const LIMITS: ServerLimits = ServerLimits {
     check_interval: Duration::from_secs(1),
     keepalive: false,
     shutdown_grace: Duration::from_secs(4),
-    probe_paths: &["/livez", "/readyz"],
+    fits_reserve: |_, path| matches!(path, "/livez" | "/readyz"),
     connections_exhausted,
 };
 

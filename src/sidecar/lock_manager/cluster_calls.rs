@@ -1,12 +1,13 @@
 //! Sends requests about durable claims to the leader, and passes each reply to the part that waits for it.
 //!
-//! These requests have no number in the session, because any sidecar may send them. They travel as queries.
+//! These requests have no number in the session, because any sidecar may send them. They travel as queries, but do not
+//! count against the limit of reads.
 
 use std::time::Duration;
 
 use super::state::LockManager;
 use crate::cluster_client::frame::{ReadReply, ReadRequest};
-use crate::durable::calls::{Call, CallPurpose};
+use crate::durable::calls::{Call, CallPurpose, LeaseStep};
 use crate::ids::CallerId;
 use crate::service::{Consistency, ReadResult, Unavailable};
 use crate::telemetry_event::TelemetryEvent;
@@ -14,6 +15,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::id::{ClaimId, Revision};
 use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::query_class::QueryClass;
 
 /// The pause before a request is repeated that the cluster has not answered.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,11 +33,17 @@ impl LockManager {
         request: DurableRequest,
         purpose: CallPurpose,
     ) {
+        let class = match (QueryClass::of_request(&request), &purpose) {
+            (class, CallPurpose::Lease(_, LeaseStep::AwaitGrant)) => class,
+            // No grant depends on other long polls.
+            (QueryClass::GrantWait, _) => QueryClass::Read,
+            (class, _) => class,
+        };
         let call = Call {
             purpose,
             started_at: now,
         };
-        let request = ReadRequest::Durable(request);
+        let request = (ReadRequest::Durable(request), class);
         match self.start_query(now, caller, request, Consistency::Linearizable) {
             Ok(()) => {
                 self.calls.insert(caller, call);

@@ -7,6 +7,7 @@ use crate::ids::{CallerId, StreamRef};
 use crate::reads::pending::{FinishedRead, PendingReads, ReadOutcome};
 use crate::service::{Consistency, ReadResult, Unavailable};
 use sidelock_platform::clock::Instant;
+use sidelock_wire::query_class::QueryClass;
 
 /// The result of a read.
 type ReadAnswer = Result<ReadResult<ReadReply>, Unavailable>;
@@ -35,7 +36,12 @@ impl LockManager {
             }
         }
         let caller = self.responses.new_caller();
-        match self.start_query(now, caller, request, consistency) {
+        let class = match &request {
+            ReadRequest::Durable(request) => QueryClass::of_request(request),
+            ReadRequest::Break { .. } => QueryClass::Claim,
+            _ => QueryClass::Read,
+        };
+        match self.start_query(now, caller, (request, class), consistency) {
             Ok(()) => Completion::Pending(caller),
             Err(error) => Completion::Ready(Err(error)),
         }
@@ -46,7 +52,7 @@ impl LockManager {
         &mut self,
         now: Instant,
         caller: CallerId,
-        request: ReadRequest,
+        (request, class): (ReadRequest, QueryClass),
         consistency: Consistency,
     ) -> Result<(), Unavailable> {
         let is_quorum_lost = self.session.is_quorum_lost(now);
@@ -60,7 +66,7 @@ impl LockManager {
             !is_quorum_lost && (self.session.leader_stream().is_some() || !has_connection);
         if !self
             .reads
-            .start(caller, request, consistency, has_leader, deadline)
+            .start(caller, (request, class), consistency, has_leader, deadline)
         {
             return Err(self.overloaded_error());
         }

@@ -1,4 +1,5 @@
-//! Reads that wait for the cluster. Linearizable reads go to the leader, others to any node that answers.
+//! Queries that wait for the cluster: reads, and requests about durable claims. Linearizable queries go to the leader, others to
+//! any node that answers. Each [`QueryClass`] has its own limit, and the most urgent class goes first in a frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,18 +9,26 @@ use crate::cluster_client::frame::{
 };
 use crate::ids::{CallerId, StreamRef};
 use crate::service::{Consistency, ReadResult};
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::query_class::QueryClass;
 
 /// With this many pending reads, further ones are refused as overload.
 pub const READS_MAX: usize = 10_000;
+/// The same for new durable claims, for waits for their grants, and for give-backs.
+pub const DURABLE_REQUESTS_MAX: usize = 10_000;
+/// The same for renewals and releases, and for the reads before them. Room for the give-backs and for a request on each
+/// connection of the sidecar.
+pub const UPKEEP_REQUESTS_MAX: usize = 30_000;
 /// Most queries in one frame.
 const FRAME_QUERIES_MAX: usize = 1_000;
 
 #[derive(Debug)]
 struct PendingRead {
     request: ReadRequest,
+    class: QueryClass,
     caller: CallerId,
     /// Whether the read needs a linearizable response now.
     linearizable: bool,
@@ -82,8 +91,10 @@ pub struct PendingReads {
     last_id: u64,
     pending: BTreeMap<u64, PendingRead>,
     ids_by_caller: BTreeMap<CallerId, u64>,
-    /// Reads that are not sent yet. First those that any node can answer (`false`), then those for the leader.
-    unsent: BTreeSet<(bool, u64)>,
+    /// How many of `pending` belong to each class.
+    counts: [usize; QueryClass::ALL.len()],
+    /// Reads that are not sent yet. In each class, first those that any node can answer (`false`), then those for the leader.
+    unsent: BTreeSet<(QueryClass, bool, u64)>,
     /// Reads that need a linearizable response.
     linearizable: BTreeSet<u64>,
     /// Linearizable reads that a quorum answers at once. Reads that wait for a change are not among them: their
@@ -95,19 +106,21 @@ pub struct PendingReads {
 }
 
 impl PendingReads {
-    /// Adds a read that ends at the deadline. False if too many reads are pending.
+    /// Adds a read that ends at the deadline. False if too many of its class are pending.
     #[must_use]
     pub fn start(
         &mut self,
         caller: CallerId,
-        request: ReadRequest,
+        (request, class): (ReadRequest, QueryClass),
         consistency: Consistency,
         has_leader: bool,
         deadline: Instant,
     ) -> bool {
-        if self.pending.len() >= READS_MAX {
+        let class = own_class(class);
+        if self.counts[class as usize] >= pending_max(&request, class) {
             return false;
         }
+        self.counts[class as usize] += 1;
         self.last_id += 1;
         let (linearizable, may_fall_back) = match consistency {
             Consistency::Linearizable => (true, false),
@@ -124,6 +137,7 @@ impl PendingReads {
             self.last_id,
             PendingRead {
                 request,
+                class,
                 caller,
                 linearizable,
                 consistency,
@@ -135,7 +149,7 @@ impl PendingReads {
             },
         );
         self.ids_by_caller.insert(caller, self.last_id);
-        self.unsent.insert((linearizable, self.last_id));
+        self.unsent.insert((class, linearizable, self.last_id));
         self.by_deadline.insert((deadline, self.last_id));
         true
     }
@@ -147,16 +161,21 @@ impl PendingReads {
 
     /// Whether a query can be sent on this stream.
     pub fn has_queries_for(&self, stream: StreamRef, role: StreamRole) -> bool {
-        self.queries_for(stream, role).next().is_some()
+        !self.unsent.is_empty() && self.queries_for(stream, role).next().is_some()
     }
 
     fn queries_for(&self, stream: StreamRef, role: StreamRole) -> impl Iterator<Item = u64> {
-        let unsent = self.unsent.range(..=(role.is_leader, u64::MAX));
-        let unsent = unsent.filter_map(|(_, id)| Some((*id, self.pending.get(id)?)));
-        unsent
-            .take_while(move |(_, read)| {
+        let unsent_of = move |class| {
+            let range = (class, false, 0)..=(class, role.is_leader, u64::MAX);
+            let unsent = self.unsent.range(range);
+            let unsent = unsent.filter_map(|(_, _, id)| Some((*id, self.pending.get(id)?)));
+            unsent.take_while(move |(_, read)| {
                 !read.linearizable || role.query_barrier.is_none_or(|it| read.caller < it)
             })
+        };
+        QueryClass::ALL
+            .into_iter()
+            .flat_map(unsent_of)
             .filter(move |(_, read)| {
                 read.can_be_sent_on(stream, role) && self.may_use(read, stream)
             })
@@ -181,7 +200,7 @@ impl PendingReads {
         let mut queries = Vec::with_capacity(fitting.len());
         for id in fitting {
             if let Some(read) = self.pending.get_mut(&id) {
-                self.unsent.remove(&(read.linearizable, id));
+                self.unsent.remove(&(read.class, read.linearizable, id));
                 read.sent_on = Some(stream);
                 read.was_sent = true;
                 queries.push(OutgoingQuery {
@@ -244,14 +263,14 @@ impl PendingReads {
         for (id, read) in &mut self.pending {
             if read.sent_on == Some(stream) {
                 read.sent_on = None;
-                self.unsent.insert((read.linearizable, *id));
+                self.unsent.insert((read.class, read.linearizable, *id));
             }
         }
     }
 
     /// A node leads (again) and can answer what it has refused before.
     pub fn allow_retry_on(&mut self, stream: StreamRef) {
-        for (_, id) in &self.unsent {
+        for (_, _, id) in &self.unsent {
             if let Some(read) = self.pending.get_mut(id) {
                 read.refused_by = read.refused_by.filter(|by| *by != stream);
             }
@@ -267,9 +286,9 @@ impl PendingReads {
                 continue;
             };
             if read.may_fall_back {
-                self.unsent.remove(&(true, id));
+                self.unsent.remove(&(read.class, true, id));
                 read.fall_back();
-                self.unsent.insert((false, id));
+                self.unsent.insert((read.class, false, id));
             } else {
                 refused.push(id);
             }
@@ -341,12 +360,13 @@ impl PendingReads {
         } else {
             read.refused_by = Some(stream);
         }
-        self.unsent.insert((read.linearizable, id));
+        self.unsent.insert((read.class, read.linearizable, id));
     }
 
     fn finish(&mut self, id: u64) -> Option<FinishedRead> {
         let read = self.pending.remove(&id)?;
-        self.unsent.remove(&(read.linearizable, id));
+        self.counts[read.class as usize] -= 1;
+        self.unsent.remove(&(read.class, read.linearizable, id));
         self.linearizable.remove(&id);
         self.awaiting_quorum.remove(&id);
         self.by_deadline.remove(&(read.deadline, id));
@@ -375,6 +395,26 @@ impl PendingRead {
     }
 }
 
+fn pending_max(request: &ReadRequest, class: QueryClass) -> usize {
+    match (class, request) {
+        // Each new claim can cause a give-back. Those are repeated, and must leave room for the apps.
+        (_, ReadRequest::Durable(DurableRequest::Release(it))) if it.attempt.is_some() => {
+            DURABLE_REQUESTS_MAX
+        }
+        (QueryClass::Upkeep | QueryClass::Lookup, _) => UPKEEP_REQUESTS_MAX,
+        (QueryClass::Claim | QueryClass::GrantWait, _) => DURABLE_REQUESTS_MAX,
+        (QueryClass::Read, _) => READS_MAX,
+    }
+}
+
+/// Each class has its own limit and its own place in a frame.
+fn own_class(class: QueryClass) -> QueryClass {
+    if mutants::is_active(Mutant::RenewalsCountAsReads) {
+        return QueryClass::Read;
+    }
+    class
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -397,6 +437,7 @@ mod tests {
                 after_name: "".into(),
             };
             let deadline = Instant::from_boot(Duration::from_secs(1));
+            let request = (request, QueryClass::Read);
             assert!(reads.start(CallerId(1), request, consistency, true, deadline));
         };
         start(&mut reads, Consistency::Cached);

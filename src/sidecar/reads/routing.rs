@@ -7,6 +7,7 @@ use crate::ids::{CallerId, StreamRef};
 use crate::service::{Consistency, LockView, Page, ReadResult};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::Mode;
+use sidelock_wire::query_class::QueryClass;
 
 /// Pending reads and the cache.
 #[derive(Debug, Default)]
@@ -16,12 +17,12 @@ pub struct Reads {
 }
 
 impl Reads {
-    /// Starts a read that goes to the cluster. False if too many are pending.
+    /// Starts a read that goes to the cluster. False if too many of its class are pending.
     #[must_use]
     pub fn start(
         &mut self,
         caller: CallerId,
-        request: ReadRequest,
+        request: (ReadRequest, QueryClass),
         consistency: Consistency,
         has_leader: bool,
         deadline: Instant,

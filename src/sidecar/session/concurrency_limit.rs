@@ -1,6 +1,7 @@
 //! Limits the requests that the cluster gets at the same time, so that it answers all of them quickly. The limit grows
 //! by addition and shrinks by a factor (AIMD: Chiu and Jain, 1989).
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use sidelock_platform::clock::Instant;
@@ -13,6 +14,11 @@ pub const LIMIT_MAX: usize = 100_000;
 const LIMIT_INITIAL: usize = 4_096;
 /// Slower replies mean that requests queue at the cluster. Even a commit between regions takes less.
 const SLOW_REPLY: Duration = Duration::from_millis(250);
+/// With slow disks, replies come in batches with long silences, and a request waits for two of them however few there are. Only a
+/// longer wait means that requests queue.
+const SLOW_REPLY_SILENCES: u32 = 3;
+/// Silences that are remembered.
+const SILENCES_MAX: usize = 32;
 /// A slow reply reduces the limit to this share, in percent.
 const DECREASE_PERCENT: usize = 90;
 /// By how much the limit grows while as many requests are answered as it allows.
@@ -23,6 +29,10 @@ const INCREASE: f64 = 16.0;
 pub struct ConcurrencyLimit {
     limit: f64,
     last_decrease: Option<Instant>,
+    last_halving: Option<Instant>,
+    last_reply: Instant,
+    /// Long times without a reply although a request waited, each with its end. Oldest first.
+    silences: VecDeque<(Instant, Duration)>,
     /// Moving average over about ten replies.
     average_delay: Duration,
     /// Requests from before this time were delayed by an outage.
@@ -34,6 +44,9 @@ impl Default for ConcurrencyLimit {
         Self {
             limit: LIMIT_INITIAL as f64,
             last_decrease: None,
+            last_halving: None,
+            last_reply: Instant::default(),
+            silences: VecDeque::new(),
             average_delay: Duration::ZERO,
             outage_ended: None,
         }
@@ -68,21 +81,52 @@ impl ConcurrencyLimit {
         }
         let took = now.since(since);
         self.average_delay = (self.average_delay * 9 + took) / 10;
-        if took > SLOW_REPLY {
-            self.decrease(now, took);
-        } else if in_flight * 2 >= self.in_flight_max() {
-            self.limit = (self.limit + INCREASE / self.limit).min(LIMIT_MAX as f64);
+        self.record_silence(now, since);
+        let slow_reply = SLOW_REPLY.max(self.longest_silence(since) * SLOW_REPLY_SILENCES);
+        if took <= slow_reply {
+            if in_flight * 2 >= self.in_flight_max() {
+                self.limit = (self.limit + INCREASE / self.limit).min(LIMIT_MAX as f64);
+            }
+            return;
+        }
+        // With so few requests, this sidecar is not the cause, and keeps its room for a burst.
+        if in_flight < LIMIT_MIN {
+            return;
+        }
+        // Once for all requests that were sent under the same limit.
+        let is_due = |last: Option<Instant>| last.is_none_or(|at| at <= since);
+        if took > slow_reply * 2 && is_due(self.last_halving) {
+            // Small steps would take so long that requests time out in the queue, and the cluster works for nothing.
+            self.decrease(now, self.in_flight_max().min(in_flight) / 2);
+            self.last_halving = Some(now);
+        } else if is_due(self.last_decrease) {
+            self.decrease(now, self.in_flight_max() * DECREASE_PERCENT / 100);
         }
     }
 
-    /// Reduces the limit once for all requests that were sent under the same limit.
-    fn decrease(&mut self, now: Instant, took: Duration) {
-        if self.last_decrease.is_some_and(|at| now < at + took) {
-            return;
-        }
-        let left = self.in_flight_max().saturating_mul(DECREASE_PERCENT) / 100;
-        self.limit = left.max(LIMIT_MIN) as f64;
+    fn decrease(&mut self, now: Instant, limit: usize) {
+        self.limit = limit.max(LIMIT_MIN) as f64;
         self.last_decrease = Some(now);
+    }
+
+    fn record_silence(&mut self, now: Instant, since: Instant) {
+        let silence = now.since(self.last_reply.max(since));
+        self.last_reply = now;
+        if silence * SLOW_REPLY_SILENCES > SLOW_REPLY {
+            if self.silences.len() == SILENCES_MAX {
+                self.silences.pop_front();
+            }
+            self.silences.push_back((now, silence));
+        }
+    }
+
+    fn longest_silence(&self, since: Instant) -> Duration {
+        let later = self
+            .silences
+            .iter()
+            .rev()
+            .take_while(|(end, _)| *end > since);
+        later.map(|(_, length)| *length).max().unwrap_or_default()
     }
 }
 
@@ -131,6 +175,39 @@ mod tests {
             limit.record_reply(at(ms + 2), at(ms), 3);
         }
         assert_eq!(limit.in_flight_max(), before);
+    }
+
+    /// The limit after `count` entries, each of which takes `entry_ms` and answers at most `room` requests. So many apps
+    /// always have a request. A request waits for the entry that is being written, and then for its own.
+    fn after_entries(count: u64, entry_ms: u64, room: usize, apps: usize) -> usize {
+        let (mut limit, mut requests) = (ConcurrencyLimit::default(), VecDeque::new());
+        for entry in 0..count {
+            let written = requests.len().min(room);
+            while requests.len() < apps.min(limit.in_flight_max()) {
+                requests.push_back(at(entry * entry_ms));
+            }
+            let in_flight = requests.len();
+            for since in requests.drain(..written) {
+                limit.record_reply(at((entry + 1) * entry_ms), since, in_flight);
+            }
+        }
+        limit.in_flight_max()
+    }
+
+    #[test]
+    fn slow_disks_do_not_lower_the_limit() {
+        assert_eq!(after_entries(100, 2_000, 4_096, 1_500), LIMIT_INITIAL);
+    }
+
+    #[test]
+    fn a_long_queue_lowers_the_limit_within_seconds() {
+        let limit = after_entries(30, 200, 100, 1_500);
+        assert!((100..500).contains(&limit), "{limit}");
+    }
+
+    #[test]
+    fn slow_replies_do_not_lower_the_limit_of_a_quiet_sidecar() {
+        assert_eq!(after_entries(100, 200, 1, 10), LIMIT_INITIAL);
     }
 
     #[test]

@@ -175,7 +175,7 @@ async fn a_shutdown_ends_waiting_requests() {
 }
 
 #[tokio::test]
-async fn probes_are_answered_while_all_connections_are_in_use() {
+async fn probes_renewals_and_releases_are_answered_while_all_connections_are_in_use() {
     let refuser = Arc::new(Refuser::default());
     // Eight connections for all clients, four for probes, and four that may be closing.
     let served = Served::with_sockets(refuser, api::Config::default(), 16).await;
@@ -204,6 +204,10 @@ async fn probes_are_answered_while_all_connections_are_in_use() {
     for path in ["/livez", "/readyz", "/metrics"] {
         assert_eq!(served.send("GET", path, "").await.status, 200, "{path}");
     }
+    // The refuser answers these two in its own way.
+    let renewed = served.send("POST", "/v1/claims/held/renew", "{}").await;
+    let released = served.send("DELETE", "/v1/claims/held", "").await;
+    assert_eq!([renewed.status, released.status], [400, 202]);
     drop(waiting);
     served.stop().await;
 }

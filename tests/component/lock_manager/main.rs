@@ -7,6 +7,7 @@ mod durable;
 mod leases;
 mod many_claims;
 mod outages;
+mod overload;
 mod restarts;
 mod sessions;
 use sidelock_testkit::sidecar::test_bench;

@@ -6,4 +6,5 @@ mod deadlocks;
 mod expiry;
 mod leases;
 mod messages;
+mod overload;
 mod sessions;

@@ -10,5 +10,6 @@ mod drain;
 mod durable;
 mod members;
 mod net;
+mod overload;
 use sidelock_testkit::cluster::pod;
 mod restart;

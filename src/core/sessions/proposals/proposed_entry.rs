@@ -1,0 +1,199 @@
+//! A log entry that is being written, and the receivers of its replies.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::proposal_queue::{EntryContents, ReplyReceiver};
+use crate::raft::group::ProposeError;
+use crate::sessions::leader_telemetry::LeaderTelemetry;
+use crate::sessions::stream_outbox::StreamOutbox;
+use sidelock_platform::clock::Instant;
+use sidelock_table::command::{Command, Renewal};
+use sidelock_table::id::ClaimRef;
+use sidelock_table::reply::Reply;
+use sidelock_telemetry::names;
+use sidelock_telemetry::traces::SpanHandle;
+use sidelock_wire::convert;
+
+/// The receiver of a reply.
+pub enum ReplyTo {
+    /// A sidecar, for the renewal of its session.
+    Renewal(Renewal, Arc<StreamOutbox>),
+    /// A sidecar, for one of its operations.
+    Operation(Box<PendingOperation>),
+    /// A task of the stream with this outbox.
+    Caller(
+        oneshot::Sender<Result<Reply, ProposeError>>,
+        Arc<StreamOutbox>,
+    ),
+    /// Nobody. Sidecars learn the result of these commands by events.
+    Nobody,
+}
+
+/// The part of a sidecar's operation that its reply needs.
+pub struct PendingOperation {
+    pub claim: ClaimRef,
+    pub outbox: Arc<StreamOutbox>,
+    /// For the metrics.
+    pub kind: &'static str,
+    pub arrived: Instant,
+    pub span: SpanHandle,
+}
+
+/// If this is dropped before its replies are sent, the receivers learn that the outcome is unknown.
+pub struct ProposedEntry {
+    pub commands: Vec<Command>,
+    /// See [`EntryContents::receivers`].
+    receivers: Vec<ReplyTo>,
+    /// Recorded only if one of the operations is traced.
+    pub span: Arc<SpanHandle>,
+    pub unix_ms: u64,
+    started: Instant,
+    /// How long it took to collect the commands.
+    pub collect_time: Duration,
+    command_count: usize,
+}
+
+impl ProposedEntry {
+    /// The proposer has begun to collect the contents at `started`.
+    pub fn new(
+        contents: EntryContents<ReplyTo>,
+        started: Instant,
+        telemetry: &LeaderTelemetry,
+    ) -> Self {
+        let operations = contents.receivers.iter().filter_map(ReplyTo::operation);
+        let oldest_arrival = operations.map(|pending| pending.arrived).min();
+        telemetry.record_proposal(Some(oldest_arrival.unwrap_or(started)));
+        Self {
+            span: Arc::new(entry_span(&contents)),
+            command_count: contents.commands.len(),
+            commands: contents.commands,
+            receivers: contents.receivers,
+            unix_ms: telemetry.unix_ms(),
+            started,
+            collect_time: telemetry.now().since(started),
+        }
+    }
+
+    /// The number of commands, if each renewal counts as one.
+    pub fn request_count(&self) -> usize {
+        self.receivers.len()
+    }
+
+    pub fn send_replies(
+        mut self,
+        result: Result<Vec<Reply>, ProposeError>,
+        telemetry: &LeaderTelemetry,
+    ) {
+        let trace_id = self.span.trace_id().unwrap_or_default();
+        let duration = telemetry.now().since(self.started);
+        let metrics = telemetry.metrics();
+        metrics.record_commit(self.command_count, duration, &trace_id);
+        let mut receivers = std::mem::take(&mut self.receivers).into_iter();
+        let replies = match result {
+            Ok(replies) => replies,
+            Err(error) => {
+                for receiver in receivers {
+                    if let Some(pending) = receiver.operation() {
+                        telemetry.forget_operation(pending.claim);
+                    }
+                    receiver.fail(error.clone());
+                }
+                return;
+            }
+        };
+        let mut send = |reply| {
+            let receiver = receivers.next().expect("each request has a receiver");
+            receiver.send(reply, telemetry);
+        };
+        for reply in replies {
+            match reply {
+                Reply::Renewed(all) => {
+                    (all.into_iter()).for_each(|one| send(Reply::Renewed(vec![one])))
+                }
+                Reply::LeasesRenewed(all) => {
+                    (all.into_iter()).for_each(|one| send(Reply::LeasesRenewed(vec![one])))
+                }
+                reply => send(reply),
+            }
+        }
+    }
+}
+
+impl Drop for ProposedEntry {
+    fn drop(&mut self) {
+        for receiver in self.receivers.drain(..) {
+            receiver.fail(ProposeError::UnknownOutcome);
+        }
+    }
+}
+
+/// An entry serves many traces. So its span has a trace of its own, and links to the spans of its operations.
+fn entry_span(contents: &EntryContents<ReplyTo>) -> SpanHandle {
+    let operations = || {
+        let all = contents.receivers.iter().filter_map(ReplyTo::operation);
+        all.map(|it| &it.span).filter(|span| span.is_recording())
+    };
+    let span = SpanHandle::linked("raft.entry", operations());
+    if span.is_recording() {
+        span.set_integer(names::LOCK_ENTRY_COMMANDS, contents.commands.len());
+        operations().for_each(|operation| operation.link_span(&span));
+    }
+    span
+}
+
+impl ReplyReceiver for ReplyTo {
+    fn is_waiting(&self) -> bool {
+        match self {
+            Self::Renewal(_, outbox) => outbox.is_current(),
+            Self::Operation(pending) => pending.outbox.is_current(),
+            Self::Caller(sender, outbox) => !sender.is_closed() && outbox.is_current(),
+            Self::Nobody => true,
+        }
+    }
+}
+
+impl ReplyTo {
+    pub fn operation(&self) -> Option<&PendingOperation> {
+        match self {
+            Self::Operation(pending) => Some(pending),
+            Self::Renewal(..) | Self::Caller(..) | Self::Nobody => None,
+        }
+    }
+
+    pub fn fail(self, error: ProposeError) {
+        match self {
+            Self::Renewal(renewal, outbox) => {
+                outbox.push_renewal(convert::renewal_not_leader(renewal.session, renewal.number));
+            }
+            Self::Operation(pending) => {
+                let answer = convert::operation_not_leader(pending.claim.seq);
+                pending.outbox.push_reply(answer);
+            }
+            Self::Caller(sender, _) => drop(sender.send(Err(error))),
+            Self::Nobody => {}
+        }
+    }
+
+    fn send(self, reply: Reply, telemetry: &LeaderTelemetry) {
+        match (self, reply) {
+            (Self::Renewal(renewal, outbox), Reply::Renewed(replies)) => {
+                let (session, number) = (renewal.session, renewal.number);
+                outbox.push_renewal(convert::encode_renewal_reply(session, number, &replies[0]));
+            }
+            (Self::Operation(pending), Reply::Operated(reply)) => {
+                telemetry.record_reply(pending.kind, pending.claim, &reply);
+                let reply = convert::encode_operation_reply(pending.claim.seq, &reply);
+                pending.outbox.push_reply(reply);
+            }
+            (Self::Renewal(..) | Self::Operation(_), other) => {
+                unreachable!("a request of a session has the reply {other:?}")
+            }
+            // The caller may have stopped waiting.
+            (Self::Caller(sender, _), reply) => drop(sender.send(Ok(reply))),
+            (Self::Nobody, _) => {}
+        }
+    }
+}

@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ::http::Uri;
@@ -15,7 +15,8 @@ use serde_json::Value;
 
 use super::exit::{self, Failure};
 use super::staleness::Staleness;
-use crate::config::{address, text_file};
+use crate::config::address;
+use crate::config::token_file::TokenFile;
 use crate::tls::credentials::Credentials;
 use crate::tls::http_client;
 use crate::views::fleet::directory::CLUSTER_HEADER;
@@ -63,7 +64,7 @@ pub struct SidecarEndpoint {
 impl SidecarEndpoint {
     pub fn client(&self) -> Result<Client, Failure> {
         let mut client = Client::new(&self.url, ServerKind::Sidecar, None)?;
-        client.token_file.clone_from(&self.api_token_file);
+        client.token_file = self.api_token_file.clone().map(TokenFile::new);
         Ok(client)
     }
 
@@ -101,8 +102,7 @@ pub struct Client {
     /// The URL as the user wrote it. For a Unix socket, `base_url` does not contain its path.
     display_url: String,
     server_kind: ServerKind,
-    /// Read for each request, because tokens are replaced.
-    token_file: Option<PathBuf>,
+    token_file: Option<TokenFile>,
     /// See [`Self::only_for`].
     cluster: Option<String>,
     /// How long the response to a `GET` may take.
@@ -301,7 +301,7 @@ impl Client {
             .parse()
             .map_err(|error| self.unreachable(None, &error))?;
         let token = match &self.token_file {
-            Some(path) => Some(read_token(path).await?),
+            Some(file) => Some(read_token(file).await?),
             None => None,
         };
         let mut uri = first.clone();
@@ -519,11 +519,11 @@ impl From<ClientError> for Failure {
     }
 }
 
-async fn read_token(path: &Path) -> Result<String, ClientError> {
-    let token = text_file::read_token(path).await;
+async fn read_token(file: &TokenFile) -> Result<String, ClientError> {
+    let token = file.read().await;
     token.map_err(|error| ClientError::Problem {
         code: "unauthorized".to_owned(),
-        detail: format!("{}: {error}", path.display()),
+        detail: format!("{}: {error}", file.path().display()),
         retry_after: None,
         served_by: None,
     })

@@ -1,6 +1,5 @@
 //! `sidelock acquire`, `renew` and `release`: a lock that outlives the process that took it, for shells and pipelines.
 
-use std::io::Write;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -13,6 +12,8 @@ use super::exit::{self, CommandResult, Failure};
 use super::print;
 use super::run::{Signals, wait_for_termination};
 use crate::config::duration;
+use crate::platform::detached;
+use crate::telemetry::output::STDOUT;
 use crate::views::policies::{PolicyList, TtlRule};
 
 /// A sidecar answers from its copy of the policies. A new one waits for up to 3 s for that copy.
@@ -126,8 +127,9 @@ async fn print_claim(client: &Client, id: &str, as_json: bool) -> CommandResult 
         true => format!("{:#}", client.get(&format!("/v1/claims/{id}")).await?),
         false => id.to_owned(),
     };
-    let mut out = std::io::stdout().lock();
-    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+    // While a full pipe holds up the id, a signal must still give the lock back.
+    let written = detached::run(move || STDOUT.write_line(&text)).await;
+    match written.flatten() {
         Ok(()) => Ok(exit::OK),
         Err(error) => Err(Failure::new(
             exit::FAILED,

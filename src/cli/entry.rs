@@ -17,9 +17,10 @@ use super::operator::{
 use super::server::{core, dev, dev_process, injector, sidecar};
 use super::{certs, completion, drill, durable, healthcheck, openapi, print, run};
 use crate::config::file::{self, OptionScope};
+use crate::mutants::{self, Mutant};
 use crate::platform::{file_descriptors, runtime_thread};
 use crate::telemetry::logs::LogOptions;
-use crate::telemetry::{logs, panics};
+use crate::telemetry::{logs, output, panics};
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
@@ -27,9 +28,19 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(code) => return code,
     };
+    let _output = FlushOnDrop;
     match dispatch(cli.command) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => failure.report(),
+    }
+}
+
+/// Writes the last lines, also after a panic of the main thread.
+struct FlushOnDrop;
+
+impl Drop for FlushOnDrop {
+    fn drop(&mut self) {
+        output::flush_at_exit();
     }
 }
 
@@ -80,8 +91,8 @@ fn dispatch(command: Command) -> CommandResult {
         Command::Core(args) => run_server("core", logs, core::run(args)),
         Command::Sidecar(args) => run_server("sidecar", logs, sidecar::run(args)),
         Command::Injector(args) => run_server("injector", logs, injector::run(args)),
-        Command::Run(args) => run_client(run::run(args)),
-        Command::Acquire(args) => run_client(durable::run_acquire(args)),
+        Command::Run(args) => run_holder(run::run(args)),
+        Command::Acquire(args) => run_holder(durable::run_acquire(args)),
         Command::Renew(args) => run_client(durable::run_renew(args)),
         Command::Release(args) => run_client(durable::run_release(args)),
         Command::Locks(command) => run_client(locks::run(command)),
@@ -110,6 +121,7 @@ fn run_server(
     command: impl Future<Output = CommandResult>,
 ) -> CommandResult {
     dev_process::end_with_parent()?;
+    queue_output(&[&output::STDERR, &output::STDOUT])?;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if name == "core" {
         // `command` runs on this thread, so Raft's threads keep the higher priority.
@@ -130,6 +142,25 @@ fn run_server(
     // Dropping the runtime would wait without a limit for a thread that hangs on a disk.
     runtime.shutdown_timeout(std::time::Duration::from_secs(5));
     result
+}
+
+/// Runs a command that holds a lock. A second thread runs its renewals and connections, because the main thread starts
+/// programs and reads `/proc`, which can hang. Stdout has no queue: it carries a result, which must not be dropped.
+fn run_holder(command: impl Future<Output = CommandResult>) -> CommandResult {
+    queue_output(&[&output::STDERR])?;
+    panics::install_hook();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
+    runtime.block_on(command)
+}
+
+fn queue_output(streams: &[&'static output::Output]) -> std::io::Result<()> {
+    if mutants::is_active(Mutant::LogWriteBlocks) {
+        return Ok(());
+    }
+    streams.iter().try_for_each(|stream| stream.start_queue())
 }
 
 /// Runs a command that starts a cluster in this process, without logs.

@@ -1,10 +1,11 @@
 //! How commands end: exit codes that scripts can rely on, and the error type that carries them.
 
 use std::fmt;
-use std::io::{self, Write};
+use std::io;
 use std::process::ExitCode;
 
 use crate::core::backup::error::BackupError;
+use crate::telemetry::output::STDERR;
 
 pub const OK: u8 = 0;
 /// The answer is "no", or the command failed for a reason without a code of its own.
@@ -50,7 +51,9 @@ impl Failure {
     pub fn report(self) -> ExitCode {
         if !self.message.is_empty() {
             // If stderr is closed, `eprintln!` would panic and hide the exit code.
-            writeln!(std::io::stderr(), "sidelock: {}", self.message).ok();
+            STDERR
+                .write_line(&format!("sidelock: {}", self.message))
+                .ok();
         }
         ExitCode::from(self.exit_code)
     }

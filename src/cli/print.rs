@@ -1,6 +1,6 @@
 //! Output of commands: tables and JSON on stdout, notes on stderr.
 
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use comfy_table::{ContentArrangement, Table, presets};
@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::exit::{self, CommandResult, Failure};
 use crate::config::duration::HumanDuration;
 use crate::config::prefix;
+use crate::telemetry::output::{STDERR, STDOUT};
 
 /// Prints a table, or `empty` if it has no rows.
 pub fn table(headings: &[&str], rows: Vec<Vec<String>>, empty: &str) -> CommandResult {
@@ -35,8 +36,7 @@ pub fn json(value: &Value) -> CommandResult {
 
 /// Prints a line. A closed stdout (`| head`) is not an error.
 pub fn line(text: &str) -> CommandResult {
-    let mut out = std::io::stdout().lock();
-    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+    match STDOUT.write_line(text) {
         Ok(()) => Ok(exit::OK),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(exit::OK),
         Err(error) => Err(Failure::new(exit::FAILED, error)),
@@ -46,7 +46,9 @@ pub fn line(text: &str) -> CommandResult {
 /// Prints a note about the result on stderr, so that it does not disturb programs that read stdout.
 pub fn note(text: &str) {
     // If stderr is closed, there is nowhere to report it.
-    writeln!(std::io::stderr(), "sidelock: {}", sanitize(text)).ok();
+    STDERR
+        .write_line(&format!("sidelock: {}", sanitize(text)))
+        .ok();
 }
 
 /// Prints a warning if a prefix of lock names hardly matches what its author means.

@@ -124,6 +124,8 @@ pub const REDIS_LISTED_KEYS_MAX: usize = 10_000;
 /// Bytes of a file with options, rules, policies, certificates or a token, with YAML aliases expanded. Twice as much as a
 /// Kubernetes ConfigMap holds.
 pub const FILE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Bytes of log lines that wait for the reader of stderr, about 1,000 lines. Beyond that, the oldest ones are dropped.
+pub const LOG_QUEUE_BYTES_MAX: usize = 256 * 1024;
 /// Levels of nesting in a YAML file. Policies have five.
 pub const YAML_DEPTH_MAX: usize = 32;
 /// Keys and values in a YAML file: 200 for each of the most policies that a cluster can have.

@@ -18,20 +18,6 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_from(File::open(path)?)
 }
 
-/// Like [`read`], without blocking other tasks.
-pub async fn read_async(path: &Path) -> io::Result<Vec<u8>> {
-    let path = path.to_owned();
-    tokio::task::spawn_blocking(move || read(&path)).await?
-}
-
-/// Reads a token that this process sends, without the white space around it.
-pub async fn read_token(path: &Path) -> io::Result<String> {
-    match std::str::from_utf8(&read_async(path).await?).map(str::trim) {
-        Ok(token) if !token.contains(char::is_control) => Ok(token.to_owned()),
-        Ok(_) | Err(_) => Err(invalid("a token must be one line of text")),
-    }
-}
-
 /// Like [`read`], for the standard input or another stream.
 pub fn read_from(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();

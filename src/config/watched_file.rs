@@ -7,17 +7,21 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::file_reader::FileReader;
 use crate::text_file;
 
 /// How often the files are checked. Kubernetes itself takes up to a minute to update a mounted secret.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// After this time, a file counts as unreadable.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Parses the contents of the files, in the order of their paths. The error describes the problem.
 type ParseFn<T> = Box<dyn Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync>;
 
-/// The current value. If the files become unreadable or invalid, the last valid value stays.
+/// The current value. If the files hang, or become unreadable or invalid, the last valid value stays.
 pub struct WatchedFile<T> {
     paths: Vec<PathBuf>,
+    readers: Vec<FileReader>,
     parse: ParseFn<T>,
     contents: tokio::sync::Mutex<Vec<Vec<u8>>>,
     value: watch::Sender<Arc<T>>,
@@ -50,6 +54,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
             reason,
         })?;
         Ok(Self {
+            readers: paths.iter().cloned().map(FileReader::new).collect(),
             paths,
             parse: Box::new(parse),
             contents: tokio::sync::Mutex::new(contents),
@@ -105,9 +110,9 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
     pub async fn reload(&self) -> Result<bool, WatchedFileError> {
         let mut known = self.contents.lock().await;
         let mut contents = Vec::new();
-        for path in &self.paths {
-            let read = text_file::read_async(path).await;
-            contents.push(read.map_err(|source| read_error(path, source))?);
+        for reader in &self.readers {
+            let read = reader.read(READ_TIMEOUT).await;
+            contents.push(read.map_err(|source| read_error(reader.path(), source))?);
         }
         if *known == contents {
             return Ok(false);
@@ -150,6 +155,7 @@ fn join_paths(paths: &[PathBuf]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::file_reader::tests::{make_hang, replace};
 
     fn parse_number(bytes: &[Vec<u8>]) -> Result<u32, String> {
         let text = String::from_utf8_lossy(&bytes[0]);
@@ -176,6 +182,20 @@ mod tests {
         std::fs::remove_file(&path).expect("removed");
         assert!(file.reload().await.is_err());
         assert_eq!(*file.current(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_file_that_hangs_is_reported_and_can_be_replaced() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("number");
+        replace(&path, "1");
+        let file = WatchedFile::load(vec![path.clone()], parse_number).expect("a number");
+        make_hang(&path);
+        let error = file.reload().await.expect_err("hangs").to_string();
+        assert!(error.ends_with("number: reading it hangs"), "{error}");
+        assert_eq!(*file.current(), 1);
+        replace(&path, "2");
+        assert!(file.reload().await.expect("changed"));
     }
 
     #[test]

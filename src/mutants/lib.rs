@@ -235,6 +235,15 @@ mutants! {
     SlowLeaderFillsEntries by "service entries_shrink_while_the_leader_is_slow",
     /// A sidecar limits and sends renewals and releases together with reads.
     RenewalsCountAsReads by "lock_manager readers_and_claims_do_not_crowd_out_renewals_and_releases",
+    // Logs, files and the keys for tokens.
+    /// Threads write their log lines themselves, and wait for a full pipe.
+    LogWriteBlocks by "cli a_node_and_a_sidecar_work_while_nobody_reads_their_logs",
+    /// A sidecar cannot connect while its token file hangs.
+    LastTokenForgotten by "tls a_sidecar_whose_token_file_hangs_reconnects_with_its_last_token",
+    /// A node that restarts ignores the issuer's keys on its disk.
+    StoredKeysIgnored by "tls keys_survive_a_restart_of_all_nodes_while_the_issuer_is_down",
+    /// A node does not ask other nodes for the issuer's keys.
+    PeerKeysIgnored by "tls a_node_with_an_empty_disk_gets_the_keys_from_its_peers",
     // Claims.
     /// The sidecar keeps a grant that arrives after its claim has stopped waiting.
     LateGrantKept by "sim",

@@ -4,6 +4,7 @@ pub mod accept_loop;
 pub mod clock;
 pub mod connection_limit;
 pub mod delay_gauge;
+pub mod detached;
 pub mod directory_lock;
 pub mod file_descriptors;
 pub mod guarded_body;

@@ -13,6 +13,7 @@ pub mod otlp_config;
 mod otlp_failure;
 pub mod otlp_sender;
 mod otlp_transport;
+pub mod output;
 pub mod panics;
 pub mod propagation;
 pub mod registry;

@@ -9,7 +9,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
 use super::log_rate_limit::LogRateLimit;
-use super::{propagation, resource, traces};
+use super::otlp_transport::Destination;
+use super::{output, propagation, resource, traces};
 use sidelock_platform::clock::BootClock;
 
 /// Hides openraft's own lines: it logs each step at `info`, and at `warn` ten calls per second to a node that is down.
@@ -47,7 +48,7 @@ pub fn start(name: &str, options: LogOptions) {
         Ok(filter) => (filter, None),
         Err(error) => (None, Some(error)),
     };
-    let lines = fmt::layer().with_writer(std::io::stderr);
+    let lines = fmt::layer().with_writer(|| &output::STDERR);
     let lines = if quiet {
         lines.compact().with_target(false).without_time().boxed()
     } else if readable {
@@ -72,6 +73,7 @@ pub fn start(name: &str, options: LogOptions) {
     if let Some(error) = export_error {
         tracing::warn!(error, "cannot export traces");
     }
+    Destination::preload();
     propagation::check_configuration();
 }
 

@@ -54,6 +54,7 @@ use ReportedBy::{Both, Core, Sidecar};
 pub const METRICS: &[Metric] = &[
     metric(Both, "sidelock_build_info", Gauge, &["version"], "Always 1; the label is the version of Sidelock"),
     metric(Both, "sidelock_panics", Counter, &[], "Panics in any task; each is a bug in Sidelock and has an error line in the log"),
+    metric(Both, "sidelock_log_lines_dropped", Counter, &[], "Log lines that were lost because stderr was full or closed"),
     metric(Sidecar, "sidelock_http_requests", Counter, &["route", "method", "status"], "Requests that the local API answered"),
     metric(Sidecar, "sidelock_redis_commands", Counter, &["command", "outcome"], "Commands of Redis clients, by what they returned: ok, null or error"),
     metric(Sidecar, "sidelock_decisions", Counter, &["outcome"], "Decided claims: granted; refused; failed, because no decision was possible; late, more than 1 s after the end of the wait"),
@@ -117,6 +118,7 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_disk_size_bytes", Gauge, &[], "Size of the file system of the data directory"),
     metric(Core, "sidelock_backup_last_success_seconds", Gauge, &[], "Unix time of the last complete and confirmed backup that this node has written; 0 if there was none"),
     metric(Core, "sidelock_drill_last_success_seconds", Gauge, &[], "Unix time of the last successful `sidelock drill` with a backup of this node; 0 if there was none"),
+    metric(Core, "sidelock_token_keys_age_seconds", Gauge, &[], "Time since this node's keys for tokens were fetched from the issuer, or since its start if it has none; 0 without OIDC discovery"),
     metric(Both, "sidelock_certificate_valid_seconds", Gauge, &[], "Time until the certificate expires; only with TLS"),
     metric(Core, "sidelock_stalls", Counter, &[], "Late timer ticks, and periods in which the edge delay exceeded 0.25 s; after each, no session expires for a while"),
     metric(Core, "sidelock_edge_delay_seconds", Histogram, &[], "Time that a message or a TLS handshake waits for the threads that serve sidecars; sampled 4 to 20 times a second"),

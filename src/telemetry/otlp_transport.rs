@@ -1,10 +1,12 @@
 //! Connections to an OTLP collector, for all signals and both protocols. An `https://` endpoint gets nothing without TLS.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use http::Uri;
 use sidelock_config::text_file;
 use sidelock_tls::http_client::{self, root_cause};
+use sidelock_tls::http_resolver::HttpResolver;
 use sidelock_tls::{pem, public_roots};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
@@ -12,6 +14,7 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use super::otlp_config::{Protocol, Signal};
 
 /// A signal's endpoint with its certificates. All errors are texts that name the cause.
+#[derive(Clone)]
 pub(crate) struct Destination {
     uri: Uri,
     timeout: Duration,
@@ -21,7 +24,24 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
+    /// Reads the certificates of all signals at the start. Later, a volume that hangs would block a thread that serves.
+    pub(crate) fn preload() {
+        for signal in [Signal::Traces, Signal::Metrics, Signal::Logs] {
+            if let Ok(Some(protocol)) = signal.protocol() {
+                // The exporter reports the error.
+                Self::from_environment(signal, protocol).ok();
+            }
+        }
+    }
+
+    /// Only the first call for a signal reads files.
     pub(crate) fn from_environment(signal: Signal, protocol: Protocol) -> Result<Self, String> {
+        static LOADED: [OnceLock<Result<Destination, String>>; 3] = [const { OnceLock::new() }; 3];
+        let loaded = LOADED[signal as usize].get_or_init(|| Self::load(signal, protocol));
+        loaded.clone()
+    }
+
+    fn load(signal: Signal, protocol: Protocol) -> Result<Self, String> {
         // The error does not quote the endpoint, which may contain a password.
         let uri = signal.endpoint(protocol).trim().parse::<Uri>().ok();
         let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
@@ -45,7 +65,7 @@ impl Destination {
             .timeout(self.timeout)
             .connect_timeout(self.timeout);
         if !self.uses_tls() {
-            return Ok(endpoint.connect_lazy());
+            return Ok(endpoint.connect_with_connector_lazy(HttpResolver::connector()));
         }
         // tonic's errors would not name the file.
         self.client_config()?;
@@ -60,7 +80,7 @@ impl Destination {
         let endpoint = endpoint
             .tls_config(tls)
             .map_err(|error| root_cause(&error))?;
-        Ok(endpoint.connect_lazy())
+        Ok(endpoint.connect_with_connector_lazy(HttpResolver::connector()))
     }
 
     pub(crate) fn http_client(&self) -> Result<reqwest::Client, String> {
@@ -81,8 +101,7 @@ impl Destination {
 
     /// Uses the proxies of the environment, because a hosted collector is on the internet.
     fn http_builder(&self) -> Result<reqwest::ClientBuilder, String> {
-        let builder =
-            reqwest::ClientBuilder::new().tls_backend_preconfigured(self.client_config()?);
+        let builder = http_client::builder(self.client_config()?);
         Ok(builder.https_only(self.uses_tls()))
     }
 
@@ -130,6 +149,7 @@ fn read_certificate_and_key(signal: Signal) -> Result<Option<(PemFile, PemFile)>
     }
 }
 
+#[derive(Clone)]
 struct PemFile {
     /// `VARIABLE=PATH`, for errors.
     source: String,

@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{self, Metric};
 
-use super::{names, panics};
+use super::{names, output, panics};
 
 /// The media type of [`Registry::encode_text`].
 pub const OPENMETRICS_MEDIA_TYPE: &str =
@@ -73,8 +73,9 @@ impl TracedHistogram {
 #[derive(Debug, Default)]
 pub struct Registry {
     metrics: registry::Registry,
-    /// The counter of the whole process is copied here for each scrape.
+    /// The counters of the whole process are copied here for each scrape.
     panics: Counter,
+    dropped_lines: Counter,
 }
 
 impl Registry {
@@ -103,10 +104,12 @@ impl Registry {
         self.register(name, Histogram::new(SIZE_BUCKETS))
     }
 
-    /// Registers the metrics that every server has: its version and its panics.
+    /// Registers the metrics that every server has: its version, its panics and its dropped log lines.
     pub fn register_process(&mut self) {
         let panics = self.panics.clone();
         self.register("sidelock_panics", panics);
+        let dropped_lines = self.dropped_lines.clone();
+        self.register("sidelock_log_lines_dropped", dropped_lines);
         let info: Family<VersionLabels, IntegerGauge> =
             self.register("sidelock_build_info", Family::default());
         let version = env!("CARGO_PKG_VERSION");
@@ -128,6 +131,8 @@ impl Registry {
     fn refresh(&self) -> &registry::Registry {
         let panics = panics::count();
         self.panics.inner().store(panics, Ordering::Relaxed);
+        let dropped = output::dropped_lines();
+        self.dropped_lines.inner().store(dropped, Ordering::Relaxed);
         &self.metrics
     }
 }

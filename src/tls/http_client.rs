@@ -8,6 +8,7 @@ use reqwest::ClientBuilder;
 use tokio_rustls::rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 
 use super::credentials::Credentials;
+use super::http_resolver::HttpResolver;
 use super::pem;
 use super::rustls_config::TlsError;
 
@@ -34,11 +35,16 @@ pub fn config_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
         .expect("ring supports the default versions")
 }
 
-/// Proxies of the environment are for the internet, but these servers are on the local network.
-fn direct(config: ClientConfig) -> ClientBuilder {
+/// A client for any server. It uses the proxies of the environment.
+pub fn builder(config: ClientConfig) -> ClientBuilder {
     ClientBuilder::new()
         .tls_backend_preconfigured(config)
-        .no_proxy()
+        .dns_resolver(HttpResolver)
+}
+
+/// Proxies of the environment are for the internet, but these servers are on the local network.
+fn direct(config: ClientConfig) -> ClientBuilder {
+    builder(config).no_proxy()
 }
 
 /// The innermost cause is the one that people understand, such as "Connection refused".

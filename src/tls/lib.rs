@@ -8,6 +8,7 @@ pub mod connector;
 pub mod credentials;
 pub mod dispatcher;
 pub mod http_client;
+pub mod http_resolver;
 pub mod identity;
 pub mod listener;
 pub mod node_mark;

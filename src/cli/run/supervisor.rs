@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::args::Args;
 use super::child::Child;
@@ -17,6 +18,7 @@ use crate::cli::client::Client;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
 use crate::platform::clock::{BootClock, Clock, Instant};
+use crate::telemetry::output::{self, STDERR};
 
 /// Timers do not count the time during which the machine is suspended, but deadlines do. So no sleep is longer than this.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
@@ -40,6 +42,7 @@ pub async fn run(args: Args) -> CommandResult {
     // A shell's script or loop stops at Ctrl-C only if the program that it waits for was ended by SIGINT. Process 1 cannot
     // be ended that way.
     if interrupted && on_terminal && std::process::id() != 1 {
+        output::flush_at_exit();
         signal_hook::low_level::emulate_default_handler(Signal::INT.as_raw())?;
     }
     outcome
@@ -117,6 +120,11 @@ async fn run_command(
     signals: &mut Signals,
     on_terminal: bool,
 ) -> Result<CommandEnd, Failure> {
+    let (sender, lease) = watch::channel(lock.lease);
+    let renewals = renew_until_lost(client.clone(), lock.claim_id.clone(), lock.ttl, sender);
+    let mut renewing = AbortOnDropHandle::new(tokio::spawn(renewals));
+    // Our notes come before the output of the command.
+    STDERR.flush_briefly();
     let child = Child::start(
         &args.command,
         &[
@@ -126,14 +134,12 @@ async fn run_command(
         ],
         on_terminal,
     )?;
-    let (sender, lease) = watch::channel(lock.lease);
-    let mut renewing = pin!(renew_until_lost(client, &lock.claim_id, lock.ttl, &sender));
     let mut watching = pin!(acquire::wait_for_end(client, &lock.claim_id));
     loop {
         let reason = tokio::select! {
             biased;
             code = child.wait() => return Ok(CommandEnd::Exited(code)),
-            reason = &mut renewing => reason,
+            reason = &mut renewing => reason.unwrap_or_else(|error| error.to_string()),
             reason = &mut watching => reason,
             signal = signals.next() => {
                 child.forward(signal);
@@ -168,15 +174,20 @@ async fn wait_until_term(lease: &watch::Receiver<Lease>) {
 
 /// Renews the claim until the lock is lost. Returns the reason.
 async fn renew_until_lost(
-    client: &Client,
-    id: &str,
+    client: Client,
+    id: String,
     ttl: Duration,
-    lease: &watch::Sender<Lease>,
+    lease: watch::Sender<Lease>,
 ) -> String {
     loop {
         let next = lease.borrow().renew_at();
         sleep_until(next).await;
-        match acquire::renew(client, id, ttl, None).await {
+        let renewed = acquire::renew(&client, &id, ttl, None).await;
+        // The command is being stopped, or is about to be. A late answer must not change that.
+        if lease.borrow().term_at() <= BootClock.now() {
+            return std::future::pending().await;
+        }
+        match renewed {
             Ok(renewed) => {
                 lease.send_modify(|lease| *lease = lease.latest(renewed));
                 // If the response leaves little time, the next renewal would start at once.

@@ -1,7 +1,6 @@
 //! A child process of `sidelock dev`: this program with other arguments. The parent repeats its log lines.
 
 use std::io;
-use std::io::Write;
 use std::process::{ExitStatus, Stdio};
 
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
@@ -12,6 +11,7 @@ use tokio::process::{Child, Command};
 use crate::cli::page_args::TRACE_URL_VARIABLE;
 use crate::cli::print;
 use crate::telemetry::logs::{self, LogOptions};
+use crate::telemetry::output::STDERR;
 use crate::ui::TraceUrl;
 
 /// The process id of the parent, in the environment of a child.
@@ -70,7 +70,7 @@ pub async fn log_until_exit(
             false => json_line(name, &line),
         };
         // If stderr is closed, nobody reads the log.
-        writeln!(io::stderr(), "{line}").ok();
+        STDERR.write_line(&line).ok();
     }
     child.wait().await
 }

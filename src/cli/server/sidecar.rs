@@ -21,6 +21,7 @@ use crate::config::duration;
 use crate::config::limits::SIDECAR_NAME_BYTES_MAX;
 use crate::config::list::{self, List};
 use crate::config::prefix;
+use crate::config::token_file::TokenFile;
 use crate::platform::clock::BootClock;
 use crate::platform::{file_descriptors, host};
 use crate::sidecar::fleet::router::FleetSidecar;
@@ -147,7 +148,7 @@ pub async fn run(args: Args) -> CommandResult {
     let mut config = driver::Config {
         drain_timeout: args.drain_timeout,
         tls: args.tls.load_credentials()?,
-        token_file: args.token_file,
+        token_file: args.token_file.map(TokenFile::new),
         region: args.region.into(),
         ..driver::Config::new(args.core.concat(), identity)
     };

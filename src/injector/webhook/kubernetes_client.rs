@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::kubernetes_version::KubernetesVersion;
 use crate::sidecar_spec::SERVICE_ACCOUNT_DIR;
+use sidelock_platform::detached;
 use sidelock_tls::credentials::{CredentialFiles, Credentials};
 use sidelock_tls::http_client;
 
@@ -84,24 +85,38 @@ impl ApiServer {
     /// # Errors
     /// See [`ApiServerError`].
     pub async fn fetch_version(&self) -> Result<KubernetesVersion, ApiServerError> {
-        let version = tokio::time::timeout(REQUEST_TIMEOUT, self.request_version());
+        // Without a timeout: each further attempt on a volume that hangs would only keep another thread.
+        let server = self.clone();
+        let files = detached::run(move || server.read_files()).await;
+        let (credentials, token) = files.map_err(|error| io_error("thread", error))??;
+        let version = self.request_version(&credentials, &token);
+        let version = tokio::time::timeout(REQUEST_TIMEOUT, version);
         version.await.unwrap_or(Err(ApiServerError::Timeout))
     }
 
-    async fn request_version(&self) -> Result<KubernetesVersion, ApiServerError> {
+    /// Returns the trusted authorities and the token.
+    fn read_files(&self) -> Result<(Credentials, String), ApiServerError> {
         let files = CredentialFiles {
             certificate_and_key: None,
             authorities: self.ca_file.clone(),
         };
         let credentials = Credentials::load(&files)
             .map_err(|error| ApiServerError::Invalid(error.to_string()))?;
-        let token = tokio::fs::read_to_string(&self.token_file).await;
+        let token = std::fs::read_to_string(&self.token_file);
         let token = token.map_err(|error| io_error(self.token_file.display(), error))?;
+        Ok((credentials, token))
+    }
+
+    async fn request_version(
+        &self,
+        credentials: &Credentials,
+        token: &str,
+    ) -> Result<KubernetesVersion, ApiServerError> {
         let address = match self.host.contains(':') {
             true => format!("[{}]:{}", self.host, self.port),
             false => format!("{}:{}", self.host, self.port),
         };
-        let client = http_client::with_credentials(&credentials)
+        let client = http_client::with_credentials(credentials)
             .map_err(|error| invalid(self.ca_file.display(), error))?
             .redirect(redirect::Policy::none())
             .build()

@@ -4,7 +4,7 @@
 //! between.
 
 use std::future::poll_fn;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};
@@ -24,7 +24,7 @@ use super::links::{Link, Links, Traffic};
 use super::nodes::NodeDirectory;
 use super::stream_error::{StreamError, error_with_causes, find_credential_error};
 use crate::ids::StreamRef;
-use sidelock_config::text_file;
+use sidelock_config::token_file::TokenFile;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_tls::connector::Connector;
@@ -101,7 +101,7 @@ pub struct ConnectOptions {
     /// For the list of tunnels at a node.
     pub sidecar_name: Arc<str>,
     /// File with a token for the cluster. It is read again for each stream, because tokens are replaced.
-    pub token_file: Option<PathBuf>,
+    pub token_file: Option<TokenFile>,
 }
 
 /// Keeps a stream to a node open for as long as the node is needed.
@@ -339,20 +339,20 @@ pub(super) async fn authorized_request<T>(
     body: T,
 ) -> Result<Request<T>, StreamError> {
     let mut request = Request::new(body);
-    if let Some(path) = &options.token_file {
-        let token = read_bearer_token(path).await?;
+    if let Some(file) = &options.token_file {
+        let token = read_bearer_token(file).await?;
         request.metadata_mut().insert("authorization", token);
     }
     Ok(request)
 }
 
 /// The value of the `authorization` header. It must not appear in logs.
-async fn read_bearer_token(path: &Path) -> Result<AsciiMetadataValue, StreamError> {
+async fn read_bearer_token(file: &TokenFile) -> Result<AsciiMetadataValue, StreamError> {
     let unreadable = |why: &dyn std::fmt::Display| StreamError::TokenFile {
-        path: path.to_owned(),
+        path: file.path().to_owned(),
         why: why.to_string(),
     };
-    let token = text_file::read_token(path).await;
+    let token = file.read().await;
     let token = token.map_err(|error| unreadable(&error))?;
     let value = AsciiMetadataValue::try_from(format!("Bearer {token}"));
     let mut value = value.map_err(|_| unreadable(&"the file does not contain a valid token"))?;

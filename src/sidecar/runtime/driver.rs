@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -35,6 +34,7 @@ use crate::recovery::state_dir::{StateDir, StateFile};
 use crate::service::{ModeReason, ModeStatus, SidecarMode};
 use crate::session::safe_deadline::ClockMargin;
 use sidelock_config::limits::SESSION_TTL_DEFAULT;
+use sidelock_config::token_file::TokenFile;
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_table::id::ClaimId;
@@ -66,7 +66,7 @@ pub struct Config {
     /// Credentials for TLS with the cluster.
     pub tls: Option<Credentials>,
     /// File with a token that identifies the sidecar, instead of a certificate.
-    pub token_file: Option<PathBuf>,
+    pub token_file: Option<TokenFile>,
     /// Where the sidecar runs. If a node has the same region, cached reads go there.
     pub region: Arc<str>,
     /// The id of the cluster. Empty: that of the first node that answers.

@@ -128,7 +128,7 @@ impl Status {
 }
 
 /// The first of several free ports in a row.
-fn free_ports() -> u16 {
+pub fn free_ports() -> u16 {
     loop {
         let ports: Vec<u16> = (0..PORTS).map(|_| ports::free_port()).collect();
         if ports[ports.len() - 1] == ports[0] + PORTS - 1 {

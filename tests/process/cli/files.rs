@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::ArgMatches;
 use sidelock::config::api_token::ApiToken;
 use sidelock::config::file::{OptionScope, apply_defaults};
+use sidelock::config::token_file::TokenFile;
 use sidelock::config::watched_file::WatchedFile;
 use sidelock::config::{address, duration, list, text_file};
 use sidelock::core::auth::rules::{AccessRules, Right};
@@ -244,7 +245,7 @@ async fn files_of_windows_editors_are_read() {
         let file = saved(encode("\u{feff}0123456789abcdef\r\n"));
         let token = WatchedFile::load_one(file.path().to_owned(), ApiToken::parse).unwrap();
         assert!(!token.reload().await.unwrap());
-        let sent = text_file::read_token(file.path()).await.unwrap();
+        let sent = TokenFile::new(file.path().to_owned()).read().await.unwrap();
         assert!(token.current().matches(sent.as_bytes()));
         let chain = text_file::read(saved(encode(&pem.repeat(2))).path()).unwrap();
         assert_eq!(

@@ -4,6 +4,7 @@ mod fake_sidecar;
 use sidelock_testkit::cluster::panics;
 use sidelock_testkit::cluster::ports;
 
+mod blocked_output;
 mod dev_cluster;
 mod durable;
 mod files;

@@ -135,3 +135,34 @@ async fn all_signals_are_sent_before_an_orderly_stop() {
     };
     collector.until("all signals", has_all).await;
 }
+
+#[tokio::test]
+async fn a_collector_that_never_answers_holds_up_neither_grants_nor_the_exit() {
+    for protocol in ["grpc", "http/protobuf"] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // By name, so that the exporters use the resolver.
+        let url = format!("http://localhost:{}", listener.local_addr().unwrap().port());
+        let mut processes = Processes::start(&[
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", &url),
+            ("OTEL_EXPORTER_OTLP_PROTOCOL", protocol),
+            ("OTEL_EXPORTER_OTLP_TIMEOUT", "600000"),
+            ("OTEL_LOGS_EXPORTER", "otlp"),
+            ("OTEL_METRIC_EXPORT_INTERVAL", "50"),
+            ("OTEL_BSP_SCHEDULE_DELAY", "50"),
+            ("OTEL_BSP_MAX_QUEUE_SIZE", "8"),
+            ("TOKIO_WORKER_THREADS", "1"),
+        ])
+        .await;
+        let sidecar = processes.sidecar("pod").await;
+        let _silent = listener.accept().await.unwrap();
+        for number in 0..100 {
+            let id = format!("c{number}");
+            let claimed = processes.claim(&sidecar, &id, waiting(&id, 30_000), "");
+            assert_eq!(claimed.await.0, 201, "{protocol}");
+            processes.release(&sidecar, &id).await;
+        }
+        processes.finish();
+        let log = processes.log();
+        assert!(log.contains("stopping before the collector"), "{log}");
+    }
+}

@@ -14,10 +14,12 @@ use tokio_util::sync::CancellationToken;
 use super::admin::context::AdminContext;
 use super::admin::metrics::MetricsCollector;
 use super::admin::router;
+use super::auth::stored_keys;
 use super::backup::restore::RestoreSource;
 use super::lifecycle::{self, NodeLifecycle};
 use super::listeners::{self, GrpcServices, ListenerLimits, NodeListeners};
 use super::membership::change::{MembershipError, MembershipManager};
+use super::membership::key_exchange;
 use super::membership::local_node::LocalNode;
 use super::membership::peer_client::PeerClient;
 pub use super::node_config::{Config, StartError};
@@ -77,6 +79,9 @@ impl CoreNode {
         let node_config = local_node_config(&config, &storage, addresses, restore)?;
 
         let access_control = config.access_control.clone();
+        if let Some(keys) = access_control.issuer_keys() {
+            stored_keys::restore(keys, storage.dir()).await;
+        }
         let connector = Connector::new(access_control.credentials.clone());
         let peer_channels = PeerChannels::new(connector.clone(), runtimes.raft.clone());
         let (group_sender, group) = watch::channel(None);
@@ -247,6 +252,7 @@ fn spawn_tasks(
     // gRPC also ends when the node stops by itself. Operators are still answered then.
     let serving = shutdown.child_token();
     let metrics = report_metrics(admin.metrics_collector.clone(), shutdown.clone());
+    let issuer_keys = share_issuer_keys(admin.local_node.clone());
     let runtimes = &lifecycle.runtimes;
     let probe = runtimes::probe_edge(runtimes.edge.clone(), lifecycle.edge_delay.clone());
     let probe = serving.clone().run_until_cancelled_owned(probe);
@@ -260,6 +266,7 @@ fn spawn_tasks(
         tokio::select! {
             () = shutdown.cancelled() => {}
             () = access_control.watch_files() => {}
+            () = issuer_keys => {}
         }
     };
     tasks.extend([
@@ -269,6 +276,15 @@ fn spawn_tasks(
         tokio::spawn(lifecycle),
     ]);
     tasks
+}
+
+/// Stores the keys of the token issuer, and gets newer ones from other nodes. Never ends.
+async fn share_issuer_keys(node: LocalNode) {
+    if let Some(keys) = node.settings().issuer_keys() {
+        let storing = stored_keys::keep_current(keys, node.storage().dir().to_owned());
+        tokio::join!(storing, key_exchange::run(&node, keys));
+    }
+    std::future::pending().await
 }
 
 /// Samples the clocks and the disk, and pushes the metrics if a collector is configured.

@@ -72,6 +72,11 @@ impl MetricsCollector {
             flag(self.settings.obstacle().is_none()),
         );
         set("sidelock_tunnels_carried", self.tunnels.open_count().into());
+        let keys_age = self.settings.issuer_keys().map(|keys| keys.age());
+        set(
+            "sidelock_token_keys_age_seconds",
+            keys_age.unwrap_or_default().as_secs_f64(),
+        );
         self.sample_clocks();
         let rate = self
             .clock_rate

@@ -40,7 +40,7 @@ async fn livez() -> Response {
 
 /// Check whether the node is ready
 ///
-/// A node is ready if its disk does not hang, and if it knows a leader, is not far behind it, and has the cluster's access rules and keys for tokens.
+/// A node is ready if its disk does not hang, and if it knows a leader, is not far behind it, and has a valid certificate, the cluster's access rules, and keys for tokens.
 #[utoipa::path(
     get, path = "/readyz", operation_id = "getReadiness", tag = "node",
     responses(
@@ -49,7 +49,8 @@ async fn livez() -> Response {
     ),
 )]
 async fn readyz(State(admin): AdminState) -> Result<Response, Problem> {
-    if let Some(obstacle) = admin.refusal() {
+    let settings = admin.local_node.settings();
+    if let Some(obstacle) = admin.refusal().or_else(|| settings.admission_obstacle()) {
         return Err(unavailable(ProblemCode::NotReady, obstacle));
     }
     // Before the other obstacles, which a hung disk can cause.

@@ -42,7 +42,7 @@ impl TokenKeys {
         }
     }
 
-    /// False until the issuer has answered.
+    /// False until the issuer, the disk or another node has supplied keys.
     pub(crate) fn has_keys(&self) -> bool {
         match self {
             Self::File(_) => true,
@@ -57,6 +57,14 @@ impl AccessControl {
         match self.jwt_verifier {
             Some(_) => ClientAuth::Optional,
             None => ClientAuth::Required,
+        }
+    }
+
+    /// The keys for tokens, if they come from the issuer and not from a file.
+    pub(crate) fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
+        match self.jwt_verifier.as_ref()? {
+            TokenKeys::Issuer(keys) => Some(keys),
+            TokenKeys::File(_) => None,
         }
     }
 

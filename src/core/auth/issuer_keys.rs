@@ -1,5 +1,10 @@
 //! Gets the keys of a token issuer by OpenID Connect Discovery 1.0, section 4, and follows their rotation.
+//!
+//! Keys also come from the node's disk and from other nodes. Versions order them: a hybrid logical clock, which is the time of
+//! the fetch, but at least one more than the version before. So an answer of the issuer replaces all keys that the node has
+//! seen, whatever the wall clocks say.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,8 +17,10 @@ use tokio::time::{sleep, timeout};
 
 use super::jwt::{JwtIssuer, JwtVerifier};
 use sidelock_config::text_file;
+use sidelock_platform::clock::unix_nanos;
 use sidelock_tls::http_client::{self, root_cause};
 use sidelock_tls::{pem, public_roots};
+use sidelock_wire::v1::{IssuerKeySet, IssuerKeysRequest};
 
 /// Anybody can send a token with an unknown key id, so this limits the load on the issuer.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -31,8 +38,22 @@ pub struct IssuerKeys {
     issuer: JwtIssuer,
     discovery_url: Url,
     http: reqwest::Client,
-    verifier: watch::Sender<Option<Arc<JwtVerifier>>>,
-    unknown_key: Notify,
+    current: watch::Sender<Option<ParsedKeys>>,
+    fetch_needed: Notify,
+    created_unix_ms: u64,
+}
+
+#[derive(Debug)]
+struct ParsedKeys {
+    set: IssuerKeySet,
+    verifier: Arc<JwtVerifier>,
+}
+
+impl ParsedKeys {
+    fn has_same_keys(&self, other: &Self) -> bool {
+        let keys = |it: &Self| it.verifier.canonical_keys().collect::<BTreeSet<_>>();
+        keys(self) == keys(other)
+    }
 }
 
 #[derive(Deserialize)]
@@ -64,8 +85,7 @@ impl IssuerKeys {
             None => public_roots::load()?,
         };
         let tls = http_client::config_builder().with_root_certificates(roots);
-        let mut http = reqwest::ClientBuilder::new()
-            .tls_backend_preconfigured(tls.with_no_client_auth())
+        let mut http = http_client::builder(tls.with_no_client_auth())
             .https_only(discovery_url.scheme() == "https")
             .timeout(REQUEST_TIMEOUT);
         if is_loopback(&discovery_url) {
@@ -75,8 +95,9 @@ impl IssuerKeys {
             issuer,
             discovery_url,
             http: http.build().map_err(|error| root_cause(&error))?,
-            verifier: watch::Sender::new(None),
-            unknown_key: Notify::new(),
+            current: watch::Sender::new(None),
+            fetch_needed: Notify::new(),
+            created_unix_ms: unix_ms(),
         })
     }
 
@@ -84,19 +105,112 @@ impl IssuerKeys {
         &self.issuer
     }
 
-    pub(super) fn has_keys(&self) -> bool {
-        self.verifier.borrow().is_some()
+    pub(crate) fn has_keys(&self) -> bool {
+        self.current.borrow().is_some()
     }
 
-    /// Waits briefly for new keys if the token's key is unknown. `None` if the issuer has never answered.
+    /// The time since the keys were fetched, by the wall clock, for metrics. Without keys, the time since the start.
+    pub(crate) fn age(&self) -> Duration {
+        let since = self.version().unwrap_or(self.created_unix_ms);
+        Duration::from_millis(unix_ms().saturating_sub(since))
+    }
+
+    /// Waits briefly for new keys if the token's key is unknown. `None` if this node has no keys.
     pub(super) async fn verifier_for(&self, token: &str) -> Option<Arc<JwtVerifier>> {
-        let mut updates = self.verifier.subscribe();
-        let known = updates.borrow_and_update().clone();
+        let mut updates = self.current.subscribe();
+        let known = self.verifier();
         if known.is_none_or(|verifier| verifier.lacks_key_of(token)) {
-            self.unknown_key.notify_one();
+            self.fetch_needed.notify_one();
             timeout(CALLER_WAIT, updates.changed()).await.ok();
         }
-        self.verifier.borrow().clone()
+        self.verifier()
+    }
+
+    /// Asks another node for newer keys.
+    pub(crate) fn request(&self) -> IssuerKeysRequest {
+        IssuerKeysRequest {
+            issuer: self.issuer.issuer.clone(),
+            known_version: self.version().unwrap_or(0),
+        }
+    }
+
+    /// The keys, if they are newer than those of the node that asks.
+    pub(crate) fn answer(&self, request: &IssuerKeysRequest) -> Option<IssuerKeySet> {
+        let current = self.current.borrow();
+        let set = &current.as_ref()?.set;
+        (set.issuer == request.issuer && set.version > request.known_version).then(|| set.clone())
+    }
+
+    /// Waits for keys with a higher version.
+    pub(super) async fn wait_for_newer(&self, known_version: u64) -> IssuerKeySet {
+        let request = IssuerKeysRequest {
+            known_version,
+            ..self.request()
+        };
+        let mut updates = self.current.subscribe();
+        loop {
+            if let Some(set) = self.answer(&request) {
+                return set;
+            }
+            // The sender lives as long as `self`.
+            updates.changed().await.ok();
+        }
+    }
+
+    /// Uses keys from the disk or from another node, if they are newer. `source` is for the log.
+    ///
+    /// # Errors
+    /// If they are invalid, or of another issuer.
+    pub(crate) fn adopt(&self, set: IssuerKeySet, source: &str) -> Result<(), String> {
+        let offered = self.parse(set)?;
+        self.current.send_if_modified(|current| {
+            match current {
+                Some(known) if known.set.version >= offered.set.version => return false,
+                Some(known) if known.has_same_keys(&offered) => {}
+                Some(_) | None => {
+                    let url = &offered.set.keys_url;
+                    tracing::info!(
+                        source,
+                        url,
+                        "using keys that the token issuer published earlier"
+                    );
+                    // A wrong clock can make withdrawn keys look newer, so the issuer has the last word.
+                    if current.is_some() {
+                        self.fetch_needed.notify_one();
+                    }
+                }
+            }
+            *current = Some(offered);
+            true
+        });
+        Ok(())
+    }
+
+    fn replace_with_fetched(&self, mut fetched: ParsedKeys) {
+        self.current.send_modify(|current| {
+            let known = current.as_ref().map_or(0, |known| known.set.version);
+            fetched.set.version = fetched.set.version.max(known.saturating_add(1));
+            *current = Some(fetched);
+        });
+    }
+
+    fn parse(&self, set: IssuerKeySet) -> Result<ParsedKeys, String> {
+        if set.issuer != self.issuer.issuer {
+            return Err(format!("they are of the issuer {:?}", set.issuer));
+        }
+        let verifier = Arc::new(JwtVerifier::parse(&set.jwks, self.issuer.clone())?);
+        match verifier.has_public_key() {
+            true => Ok(ParsedKeys { set, verifier }),
+            false => Err("it contains no valid public key".to_owned()),
+        }
+    }
+
+    fn verifier(&self) -> Option<Arc<JwtVerifier>> {
+        Some(Arc::clone(&self.current.borrow().as_ref()?.verifier))
+    }
+
+    fn version(&self) -> Option<u64> {
+        Some(self.current.borrow().as_ref()?.set.version)
     }
 
     /// Keeps the keys current. Never returns.
@@ -104,8 +218,7 @@ impl IssuerKeys {
         let mut last_error = None;
         loop {
             let fetched = self.fetch().await;
-            let stored = fetched.map(|keys| self.verifier.send_replace(Some(Arc::new(keys))));
-            let error = stored.err();
+            let error = fetched.map(|keys| self.replace_with_fetched(keys)).err();
             if error.is_some() && error != last_error {
                 tracing::warn!(error, "cannot get the keys of the token issuer");
             }
@@ -113,12 +226,12 @@ impl IssuerKeys {
             sleep(FETCH_INTERVAL_MIN).await;
             if last_error.is_none() {
                 let rest = FETCH_INTERVAL_MAX - FETCH_INTERVAL_MIN;
-                timeout(rest, self.unknown_key.notified()).await.ok();
+                timeout(rest, self.fetch_needed.notified()).await.ok();
             }
         }
     }
 
-    async fn fetch(&self) -> Result<JwtVerifier, String> {
+    async fn fetch(&self) -> Result<ParsedKeys, String> {
         let url = &self.discovery_url;
         let ProviderMetadata { issuer, jwks_uri } = serde_json::from_slice(&self.get(url).await?)
             .map_err(|error| format!("{url}: {error}"))?;
@@ -129,7 +242,14 @@ impl IssuerKeys {
         }
         let keys_url = Url::parse(&jwks_uri).ok().filter(is_secure);
         let keys_url = keys_url.ok_or_else(|| format!("{url}: jwks_uri is not an https URL"))?;
-        JwtVerifier::parse(&self.get(&keys_url).await?, self.issuer.clone())
+        let set = IssuerKeySet {
+            issuer,
+            keys_url: jwks_uri,
+            // Taken before the request: the keys may be as old as that.
+            version: unix_ms(),
+            jwks: self.get(&keys_url).await?,
+        };
+        self.parse(set)
             .map_err(|error| format!("{keys_url}: {error}"))
     }
 
@@ -150,6 +270,10 @@ impl IssuerKeys {
     }
 }
 
+fn unix_ms() -> u64 {
+    unix_nanos() / 1_000_000
+}
+
 /// Whoever can change the keys on their way can forge every identity.
 fn is_secure(url: &Url) -> bool {
     url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url))
@@ -158,4 +282,56 @@ fn is_secure(url: &Url) -> bool {
 fn is_loopback(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    const ISSUER: &str = "http://127.0.0.1:1";
+
+    fn keys() -> IssuerKeys {
+        let issuer = JwtIssuer {
+            issuer: ISSUER.to_owned(),
+            audience: "sidelock".to_owned(),
+        };
+        IssuerKeys::new(issuer, None).expect("a valid issuer")
+    }
+
+    fn set(key_id: &str, version: u64) -> IssuerKeySet {
+        let key = format!(r#"{{"kty": "RSA", "kid": "{key_id}", "n": "AQAB", "e": "AQAB"}}"#);
+        IssuerKeySet {
+            issuer: ISSUER.to_owned(),
+            jwks: format!(r#"{{"keys": [{key}]}}"#).into(),
+            version,
+            ..IssuerKeySet::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn only_newer_keys_of_the_same_issuer_are_adopted() {
+        let (keys, any) = (keys(), keys().request());
+        keys.adopt(set("current", 5), "disk").unwrap();
+        keys.adopt(set("withdrawn", 4), "peer").unwrap();
+        let foreign = IssuerKeySet {
+            issuer: "https://elsewhere".to_owned(),
+            ..set("foreign", 6)
+        };
+        keys.adopt(foreign, "disk").unwrap_err();
+        assert_eq!(keys.answer(&any), Some(set("current", 5)));
+        assert_eq!(keys.answer(&keys.request()), None);
+    }
+
+    #[tokio::test]
+    async fn the_issuer_overrules_a_node_whose_clock_is_ahead() {
+        let (keys, any) = (keys(), keys().request());
+        keys.replace_with_fetched(keys.parse(set("current", 5)).unwrap());
+        keys.adopt(set("withdrawn", 1_000), "peer").unwrap();
+        assert!(keys.fetch_needed.notified().now_or_never().is_some());
+        keys.replace_with_fetched(keys.parse(set("current", 6)).unwrap());
+        keys.adopt(set("withdrawn", 1_000), "peer").unwrap();
+        assert_eq!(keys.answer(&any), Some(set("current", 1_001)));
+    }
 }

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use jsonwebtoken::jwk::JwkSet;
+use jsonwebtoken::jwk::{AlgorithmParameters, JwkSet};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde::Deserialize;
 
@@ -59,6 +59,19 @@ impl JwtVerifier {
     pub(crate) fn canonical_keys(&self) -> impl Iterator<Item = String> {
         let keys = self.keys.keys.iter();
         keys.filter_map(|key| serde_json::to_string(key).ok())
+    }
+
+    /// Whether any key could verify a token.
+    pub(super) fn has_public_key(&self) -> bool {
+        self.keys.keys.iter().any(|key| {
+            let is_public = matches!(
+                key.algorithm,
+                AlgorithmParameters::RSA(_)
+                    | AlgorithmParameters::EllipticCurve(_)
+                    | AlgorithmParameters::OctetKeyPair(_)
+            );
+            is_public && DecodingKey::from_jwk(key).is_ok()
+        })
     }
 
     /// Whether the token names a key that is not in this set.

@@ -5,3 +5,4 @@ pub mod issuer_keys;
 pub mod jwt;
 pub mod redact;
 pub mod rules;
+pub(crate) mod stored_keys;

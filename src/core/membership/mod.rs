@@ -6,6 +6,7 @@ pub mod change;
 pub mod finalize;
 mod incarnation;
 mod join_requests;
+pub mod key_exchange;
 pub mod local_node;
 pub mod peer_client;
 pub mod preferred_leader;

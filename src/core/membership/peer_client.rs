@@ -60,6 +60,17 @@ impl PeerClient {
         into_reply(address, timeout(CALL_TIMEOUT, call).await)
     }
 
+    /// Asks the node at an address for keys of the token issuer. `None` if it has no newer ones.
+    pub async fn issuer_keys(
+        &self,
+        address: &str,
+        request: v1::IssuerKeysRequest,
+    ) -> Result<Option<v1::IssuerKeySet>, PeerCallError> {
+        let mut client = self.client(address)?;
+        let call = client.get_issuer_keys(request);
+        into_reply(address, timeout(CALL_TIMEOUT, call).await).map(|reply| reply.keys)
+    }
+
     /// Makes the node at an address part of a new cluster; durable there on return.
     pub async fn form(
         &self,

@@ -58,6 +58,16 @@ impl Membership for MembershipService {
         Ok(Response::new(self.node.identify()))
     }
 
+    /// Returns this node's keys of the token issuer, if they are newer than the caller's.
+    async fn get_issuer_keys(
+        &self,
+        request: Request<v1::IssuerKeysRequest>,
+    ) -> Result<Response<v1::IssuerKeysReply>, Status> {
+        let keys = self.node.settings().issuer_keys();
+        let keys = keys.and_then(|keys| keys.answer(request.get_ref()));
+        Ok(Response::new(v1::IssuerKeysReply { keys }))
+    }
+
     /// Another member reports its address.
     async fn check_in(
         &self,

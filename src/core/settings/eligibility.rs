@@ -12,12 +12,24 @@ use sidelock_wire::v1::NodeSettings;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
     NoRules,
+    ExpiredCertificate,
     NoTokenKeys,
     /// A majority of the voters agrees on other values of these settings.
     Differs(Vec<Setting>),
 }
 
 impl Obstacle {
+    /// Why a node with these settings turns away sidecars that it is set up to admit. Such a node is not ready. It still leads
+    /// and serves unless a majority can do better, because open streams and sidecars with certificates work there.
+    pub(super) fn to_admission(node: &NodeSettings) -> Option<Self> {
+        let needs_keys = Setting::TokenIssuer.is_set_in(node) && !node.allows_no_tokens;
+        if node.certificate_expired {
+            Some(Self::ExpiredCertificate)
+        } else {
+            (needs_keys && !node.has_token_keys).then_some(Self::NoTokenKeys)
+        }
+    }
+
     /// Whether the node must not serve anybody. A node that only differs does, and a leader stays in office: files reach the
     /// nodes one after the other, and that must not cost an election.
     pub fn stops_serving(&self) -> bool {
@@ -30,6 +42,9 @@ impl fmt::Display for Obstacle {
         match self {
             Self::NoRules => f.write_str(
                 "the cluster has access rules, but this node has none: start it with the --rules of the others",
+            ),
+            Self::ExpiredCertificate => f.write_str(
+                "this node's certificate has expired, so no sidecar can connect: renew the file of --tls-cert, or correct the clock",
             ),
             Self::NoTokenKeys => f.write_str(
                 "the cluster accepts tokens, but this node has no keys to check them: start it with the --token-issuer and --token-jwks of the others, or let it reach the issuer. To turn tokens off, pass --allow-no-tokens",
@@ -62,6 +77,8 @@ impl Voters {
             None
         } else if self.lacks_rules(node) {
             Some(Obstacle::NoRules)
+        } else if self.lacks_certificate(node) {
+            Some(Obstacle::ExpiredCertificate)
         } else if self.lacks_token_keys(node) {
             Some(Obstacle::NoTokenKeys)
         } else {
@@ -74,17 +91,28 @@ impl Voters {
         !Setting::Rules.is_set_in(node) && self.require_rules()
     }
 
+    fn lacks_certificate(&self, node: &NodeSettings) -> bool {
+        let valid = self.known().filter(|it| !it.certificate_expired);
+        let valid = valid.filter(|it| !self.lacks_rules(it));
+        node.certificate_expired && self.is_majority(valid.count())
+    }
+
+    /// The voters that lack neither rules nor a valid certificate.
+    fn candidates(&self) -> impl Iterator<Item = &NodeSettings> {
+        let known = self.known();
+        known.filter(|it| !self.lacks_rules(it) && !self.lacks_certificate(it))
+    }
+
     fn lacks_token_keys(&self, node: &NodeSettings) -> bool {
         let has_opted_out = node.allows_no_tokens && !Setting::TokenIssuer.is_set_in(node);
-        let with_keys = self.known().filter(|it| it.has_token_keys);
-        let with_keys = with_keys.filter(|it| !self.lacks_rules(it));
+        let with_keys = self.candidates().filter(|it| it.has_token_keys);
         !node.has_token_keys && !has_opted_out && self.is_majority(with_keys.count())
     }
 
     /// The access settings of a majority of voters that lack nothing.
     fn majority_settings(&self) -> Option<&NodeSettings> {
-        let complete = self.known().filter(|it| !self.lacks_rules(it));
-        let complete: Vec<_> = complete.filter(|it| !self.lacks_token_keys(it)).collect();
+        let complete = self.candidates().filter(|it| !self.lacks_token_keys(it));
+        let complete: Vec<_> = complete.collect();
         complete.iter().copied().find(|voter| {
             let same = complete.iter();
             let same = same.filter(|other| access_differences(voter, other).is_empty());
@@ -111,11 +139,13 @@ mod tests {
     use super::*;
 
     /// A node with TLS. Each letter adds something: rules `a` or `b`, rules in force `F`, an issuer with keys `k` or `l`, an
-    /// issuer without keys `i`, `--allow-no-tokens` `N`, a history limit `h`. `?` is a node whose settings are unknown.
+    /// issuer without keys `i`, `--allow-no-tokens` `N`, a history limit `h`, an expired certificate `x`. `?` is a node whose
+    /// settings are unknown.
     fn node(letters: &str) -> Option<NodeSettings> {
         let mut settings = NodeSettings {
             has_token_keys: letters.contains(['k', 'l']),
             allows_no_tokens: letters.contains('N'),
+            certificate_expired: letters.contains('x'),
             rules_in_force: letters.contains('F'),
             ..NodeSettings::default()
         };
@@ -132,7 +162,8 @@ mod tests {
         (letters != "?").then_some(settings)
     }
 
-    /// For each voter: `.` may lead, `R` lacks rules, `T` lacks keys for tokens, `D` differs, `?` is unknown.
+    /// For each voter: `.` may lead, `R` lacks rules, `X` lacks a valid certificate, `T` lacks keys for tokens, `D` differs,
+    /// `?` is unknown.
     fn verdicts(voters: &[&str]) -> String {
         let voters = Voters(voters.iter().map(|letters| node(letters)).collect());
         let verdict = |voter: &Option<NodeSettings>| {
@@ -141,6 +172,7 @@ mod tests {
                 .map_or('?', |it| match voters.obstacle_for(it) {
                     None => '.',
                     Some(Obstacle::NoRules) => 'R',
+                    Some(Obstacle::ExpiredCertificate) => 'X',
                     Some(Obstacle::NoTokenKeys) => 'T',
                     Some(Obstacle::Differs(_)) => 'D',
                 })
@@ -177,9 +209,24 @@ mod tests {
     }
 
     #[test]
+    fn a_node_needs_a_valid_certificate_if_a_majority_has_one() {
+        assert_eq!(verdicts(&["x", "", ""]), "X..");
+        assert_eq!(verdicts(&["x", "x", ""]), "...");
+        assert_eq!(verdicts(&["kx", "i", "k"]), "X..");
+    }
+
+    #[test]
+    fn a_node_that_turns_sidecars_away_is_not_ready() {
+        let obstacle = |letters| Obstacle::to_admission(&node(letters).unwrap());
+        assert_eq!(obstacle("i"), Some(Obstacle::NoTokenKeys));
+        assert_eq!(obstacle("kx"), Some(Obstacle::ExpiredCertificate));
+        assert_eq!(["", "k", "iN"].map(obstacle), [None, None, None]);
+    }
+
+    #[test]
     fn every_quorum_with_the_rules_has_a_node_that_may_lead() {
         let kinds = ["", "a", "aF", "bF"]
-            .map(|rules| ["", "N", "i", "k", "l"].map(|it| rules.to_owned() + it));
+            .map(|rules| ["", "N", "i", "k", "l", "kx"].map(|it| rules.to_owned() + it));
         let kinds = kinds.as_flattened();
         for number in 0..kinds.len().pow(3) {
             let voters = [0, 1, 2].map(|at| &*kinds[number / kinds.len().pow(at) % kinds.len()]);

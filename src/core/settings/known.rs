@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::eligibility::{Obstacle, Voters};
 use super::setting::{OwnSettings, Setting};
+use crate::auth::issuer_keys::IssuerKeys;
 use crate::storage::data_dir::Storage;
 use crate::storage::error::StorageError;
 use sidelock_wire::disk::{VoterReport, VoterSettings};
@@ -69,6 +70,16 @@ impl KnownSettings {
     /// Why this node may not become the leader.
     pub fn obstacle(&self) -> Option<Obstacle> {
         self.0.obstacle.borrow().clone()
+    }
+
+    /// Why this node turns away sidecars that it is set up to admit, even if no majority could replace it.
+    pub fn admission_obstacle(&self) -> Option<Obstacle> {
+        Obstacle::to_admission(&self.0.own.describe())
+    }
+
+    /// The keys for tokens, if this node gets them by OIDC discovery.
+    pub fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
+        self.0.own.access_control.issuer_keys()
     }
 
     /// Resolves when this node must stop serving.

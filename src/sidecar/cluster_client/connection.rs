@@ -4,7 +4,6 @@
 //! between.
 
 use std::future::poll_fn;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};

@@ -1,5 +1,6 @@
 //! Starts a cluster and sidecars with certificates, as processes.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use reqwest::Method;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use sidelock::tls::certificate_authority::{CertificateAuthority, Subject};
 use sidelock::tls::credentials::{CredentialFiles, Credentials};
@@ -120,7 +122,7 @@ impl Certificates {
 }
 
 /// Replaces a file atomically, like Kubernetes does with secrets.
-fn replace(path: &Path, text: &str) {
+pub fn replace(path: &Path, text: &str) {
     let new = path.with_extension("new");
     fs::write(&new, text).expect("written");
     fs::rename(&new, path).expect("renamed");
@@ -168,17 +170,9 @@ impl Cluster {
     }
 
     pub async fn start_nodes(&mut self) {
+        (1..=3).for_each(|node| self.start_node_as_before(node));
         for node in 1..=3 {
-            self.start_node(node, &self.node_flags.clone());
-        }
-        let nobody = self.certificates.credentials(None);
-        for node in 1..=3 {
-            let url = self.operator(node, "/readyz");
-            until("a node", async || {
-                let answer = send_to_node(&nobody, Method::GET, &url, None).await?;
-                (answer.0 == 200).then_some(())
-            })
-            .await;
+            self.until_answer(node, "/readyz", 200, "").await;
         }
     }
 
@@ -200,6 +194,29 @@ impl Cluster {
     pub fn set_named_host(&mut self, node: usize, ip: &str) {
         self.grpc[node - 1] = self.grpc[0];
         self.named_hosts.insert(node, ip.to_owned());
+    }
+
+    /// Waits until a node answers a probe or a scraper with this status and these words.
+    pub async fn until_answer(&self, node: usize, path: &str, status: u16, words: &str) {
+        let nobody = self.certificates.credentials(None);
+        let url = self.operator(node, path);
+        until(&format!("{status} {words} at node {node}"), async || {
+            let answer = send_to_node(&nobody, Method::GET, &url, None).await?;
+            (answer.0 == status && answer.1.contains(words)).then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until the log of a process, such as `node-1` or `sidecar-0`, contains these words.
+    pub async fn until_logged(&self, process: &str, words: &str) {
+        let path = self.certificates.path(&format!("{process}.log"));
+        let logged = async || fs::read_to_string(&path).ok()?.find(words);
+        until(&format!("{words:?} from {process}"), logged).await;
+    }
+
+    /// Starts a node that does not run, with the flags of the cluster.
+    pub fn start_node_as_before(&mut self, node: usize) {
+        self.start_node(node, &self.node_flags.clone());
     }
 
     /// Starts a node that does not run. Node 4 asks to join.
@@ -233,6 +250,15 @@ impl Cluster {
     /// Kills a node.
     pub fn stop_node(&mut self, node: usize) {
         end(&mut self.nodes.remove(&node).expect("the node runs"));
+    }
+
+    /// Stops a node with SIGTERM. Returns its exit code.
+    pub async fn terminate_node(&mut self, node: usize) -> Option<i32> {
+        let child = self.nodes.get_mut(&node).expect("the node runs");
+        kill_process(Pid::from_child(child), Signal::TERM).expect("it lives");
+        let child = RefCell::new(child);
+        let ended = async || child.borrow_mut().try_wait().expect("it is our child");
+        until("the exit", ended).await.code()
     }
 
     /// Waits for a leader that serves.

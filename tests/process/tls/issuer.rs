@@ -1,21 +1,28 @@
-//! Nodes get the keys for tokens from a local issuer, by OIDC discovery.
+//! Nodes get the keys for tokens from a local issuer, by OIDC discovery, and keep them while it is down.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use axum::extract::State;
-use axum::http::Uri;
+use axum::http::{StatusCode, Uri};
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock::tls::connector::Connector;
 use sidelock::tls::listener::{ClientAuth, ListenerTls};
+use sidelock::wire::v1::cluster_client::ClusterClient;
 use sidelock_testkit::cluster::binary;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tonic::Code;
+use tonic::transport::Endpoint;
 
 use crate::cluster::{Certificates, Cluster, until};
 use crate::tokens::Signer;
+
+const NO_KEYS: &str = "this node has no keys to check them";
 
 #[derive(Clone)]
 struct Issuer {
@@ -28,6 +35,13 @@ struct Published {
     name: String,
     jwks: String,
     discoveries: u64,
+    outage: Option<Outage>,
+}
+
+#[derive(Clone, Copy)]
+enum Outage {
+    Errors,
+    Hangs,
 }
 
 struct HttpsListener(TcpListener, TlsAcceptor);
@@ -75,9 +89,15 @@ impl Issuer {
     }
 }
 
-async fn answer(State(issuer): State<Issuer>, uri: Uri) -> String {
+async fn answer(State(issuer): State<Issuer>, uri: Uri) -> Result<String, StatusCode> {
+    let outage = issuer.published().outage;
+    match outage {
+        Some(Outage::Errors) => return Err(StatusCode::SERVICE_UNAVAILABLE),
+        Some(Outage::Hangs) => std::future::pending().await,
+        None => {}
+    }
     let mut published = issuer.published();
-    match uri.path() {
+    Ok(match uri.path() {
         "/id/7/.well-known/openid-configuration" => {
             published.discoveries += 1;
             json!({ "issuer": published.name, "jwks_uri": format!("{}/keys", issuer.url) })
@@ -85,10 +105,10 @@ async fn answer(State(issuer): State<Issuer>, uri: Uri) -> String {
         }
         "/id/7/keys" => published.jwks.clone(),
         _ => String::new(),
-    }
+    })
 }
 
-async fn sidecar_with(cluster: &mut Cluster, file: &str, token: String) -> String {
+pub async fn sidecar_with(cluster: &mut Cluster, file: &str, token: String) -> String {
     let path = |file| cluster.certificates.path(file).display().to_string();
     std::fs::write(path(file), token).expect("written");
     let flags = [
@@ -109,12 +129,21 @@ async fn nodes_follow_the_keys_of_the_issuer_at_a_limited_rate() {
     issuer.published().name = "another issuer".to_owned();
     let ca = certificates.path("ca.pem").display().to_string();
     let flags = ["--token-issuer", &issuer.url, "--token-issuer-ca", &ca];
-    let mut cluster = Cluster::start(certificates, &flags).await;
+    let mut cluster = Cluster::prepare(certificates, &flags);
+    (1..=3).for_each(|node| cluster.start_node_as_before(node));
 
+    // No node has keys: none is ready, but sidecars with certificates work.
+    cluster.leader().await;
+    for node in 1..=3 {
+        cluster.until_answer(node, "/readyz", 503, NO_KEYS).await;
+    }
+    let certified = cluster.certified("core").await;
+    assert_eq!(cluster.claim(&certified, "certified", "d").await.0, 201);
     let first = sidecar_with(&mut cluster, "first", token(&old)).await;
     assert_eq!(cluster.claim(&first, "early", "a").await.0, 503);
     issuer.published().name.clone_from(&issuer.url);
     until("the first keys", async || cluster.session(&first).await).await;
+    cluster.until_answer(1, "/readyz", 200, "").await;
 
     issuer.published().jwks.clone_from(&new.jwks);
     let second = sidecar_with(&mut cluster, "second", token(&new)).await;
@@ -134,6 +163,138 @@ async fn nodes_follow_the_keys_of_the_issuer_at_a_limited_rate() {
         discoveries <= 3 * periods,
         "{discoveries} in {periods} periods"
     );
+}
+
+/// A cluster whose nodes have stored the key of `signer`.
+async fn cluster_with_keys(signer: &Signer) -> (Cluster, Issuer) {
+    let certificates = Certificates::new();
+    let issuer = Issuer::start(&certificates).await;
+    issuer.published().jwks.clone_from(&signer.jwks);
+    issuer.published().name.clone_from(&issuer.url);
+    let ca = certificates.path("ca.pem").display().to_string();
+    let flags = ["--token-issuer", &issuer.url, "--token-issuer-ca", &ca];
+    let cluster = Cluster::start(certificates, &flags).await;
+    for node in 1..=3 {
+        let stored = async || std::fs::metadata(keys_file(&cluster, node)).ok();
+        until("stored keys", stored).await;
+    }
+    (cluster, issuer)
+}
+
+fn keys_file(cluster: &Cluster, node: usize) -> PathBuf {
+    let file = format!("data{node}/issuer-keys");
+    cluster.certificates.path(&file)
+}
+
+/// Whether a node accepts a stream with this token. `None` if it cannot decide.
+async fn admits(cluster: &Cluster, node: usize, token: &str) -> Option<bool> {
+    let connector = Connector::new(Some(cluster.certificates.credentials(None)));
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.grpc(node))).ok()?;
+    let channel = endpoint.connect_with_connector(connector).await.ok()?;
+    let mut request = tonic::Request::new(futures::stream::pending());
+    let header = format!("Bearer {token}").parse().ok()?;
+    request.metadata_mut().insert("authorization", header);
+    match ClusterClient::new(channel).session(request).await {
+        Ok(_) => Some(true),
+        Err(status) => (status.code() == Code::Unauthenticated).then_some(false),
+    }
+}
+
+async fn until_all_admit(cluster: &Cluster, token: &str, expected: bool) {
+    for node in 1..=3 {
+        until(
+            &format!("admission {expected} at node {node}"),
+            async || (admits(cluster, node, token).await? == expected).then_some(()),
+        )
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_survive_a_restart_of_all_nodes_while_the_issuer_is_down() {
+    let (old, new) = (Signer::new("old"), Signer::new("new"));
+    let (mut cluster, issuer) = cluster_with_keys(&old).await;
+    let token = |signer: &Signer| signer.token(&issuer.url, "sidelock", 3_600);
+    for (outage, lock) in [(Outage::Hangs, "a"), (Outage::Errors, "b")] {
+        issuer.published().outage = Some(outage);
+        (1..=3).for_each(|node| cluster.stop_node(node));
+        (1..=3).for_each(|node| cluster.start_node_as_before(node));
+        until_all_admit(&cluster, &token(&old), true).await;
+        let sidecar = sidecar_with(&mut cluster, lock, token(&old)).await;
+        until("a session", async || cluster.session(&sidecar).await).await;
+        assert_eq!(cluster.claim(&sidecar, lock, lock).await.0, 201);
+    }
+    cluster.until_logged("node-1", "503 Service Unav").await;
+
+    issuer.published().jwks.clone_from(&new.jwks);
+    issuer.published().outage = None;
+    until_all_admit(&cluster, &token(&old), false).await;
+    until_all_admit(&cluster, &token(&new), true).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_an_empty_disk_gets_the_keys_from_its_peers() {
+    let signer = Signer::new("only");
+    let (mut cluster, issuer) = cluster_with_keys(&signer).await;
+    issuer.published().outage = Some(Outage::Errors);
+
+    cluster.stop_node(1);
+    let mut stored = std::fs::read(keys_file(&cluster, 1)).unwrap();
+    stored[100] ^= 1;
+    std::fs::write(keys_file(&cluster, 1), stored).unwrap();
+    cluster.start_node_as_before(1);
+    cluster.until_logged("node-1", "the file is damaged").await;
+    cluster.until_answer(1, "/readyz", 200, "").await;
+    let token = signer.token(&issuer.url, "sidelock", 3_600);
+    until_all_admit(&cluster, &token, true).await;
+
+    // A replaced disk and a new node need the keys before they can become members.
+    cluster.stop_node(2);
+    std::fs::remove_dir_all(cluster.certificates.path("data2")).unwrap();
+    for node in [2, 4] {
+        cluster.start_node_as_before(node);
+        let stored = async || std::fs::metadata(keys_file(&cluster, node)).ok();
+        until("keys from a peer", stored).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_has_missed_a_rotation_gets_the_newer_keys_from_its_peers() {
+    let (old, new) = (Signer::new("old"), Signer::new("new"));
+    let (mut cluster, issuer) = cluster_with_keys(&old).await;
+    let token = |signer: &Signer| signer.token(&issuer.url, "sidelock", 3_600);
+    cluster.stop_node(3);
+    issuer.published().jwks.clone_from(&new.jwks);
+    until("the new key", async || {
+        admits(&cluster, 1, &token(&new)).await?.then_some(())
+    })
+    .await;
+    issuer.published().outage = Some(Outage::Errors);
+    cluster.start_node_as_before(3);
+    until_all_admit(&cluster, &token(&old), false).await;
+    until_all_admit(&cluster, &token(&new), true).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn useless_answers_of_the_issuer_leave_the_keys_in_use() {
+    let signer = Signer::new("good");
+    let (mut cluster, issuer) = cluster_with_keys(&signer).await;
+    let token = signer.token(&issuer.url, "sidelock", 3_600);
+    for (jwks, error) in [
+        ("<html>", "expected value"),
+        (r#"{"keys": []}"#, "contains no key"),
+        (
+            r#"{"keys": [{"kty": "oct", "k": "AA"}]}"#,
+            "no valid public",
+        ),
+    ] {
+        issuer.published().jwks = jwks.to_owned();
+        // A node fetches at its start.
+        cluster.stop_node(1);
+        cluster.start_node_as_before(1);
+        cluster.until_logged("node-1", error).await;
+        until_all_admit(&cluster, &token, true).await;
+    }
 }
 
 #[test]

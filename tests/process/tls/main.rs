@@ -2,6 +2,7 @@
 
 mod cluster;
 mod consents;
+mod hanging_files;
 mod identity;
 mod issuer;
 mod network;

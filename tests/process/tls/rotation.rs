@@ -133,3 +133,22 @@ async fn load(url: String, stop: Arc<AtomicBool>, done: Arc<AtomicU32>) {
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_certificate_has_expired_is_not_ready() {
+    let cluster = Cluster::start(Certificates::new(), &[]).await;
+    // Keeps its connection, because a new one would fail.
+    let probe =
+        sidelock::tls::http_client::with_credentials(&cluster.certificates.credentials(None));
+    let probe = probe.unwrap().build().unwrap();
+    let readiness = async || {
+        let answer = probe.get(cluster.operator(1, "/readyz")).send().await;
+        answer.unwrap().text().await.unwrap()
+    };
+    assert!(!readiness().await.contains("expired"));
+    let expired = CertificateAuthority::new("expired", 0).unwrap();
+    cluster.certificates.core(&expired);
+    until("the reason", async || readiness().await.find("has expired")).await;
+    cluster.certificates.core(&cluster.certificates.authority);
+    cluster.until_answer(1, "/readyz", 200, "").await;
+}

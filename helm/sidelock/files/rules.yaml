@@ -221,6 +221,23 @@ groups:
           summary: The nodes of a cluster have different settings
           description: 'The nodes differ in --{{ $labels.setting }}. The cluster follows the value of its leader, and some nodes may be unable to lead.'
           runbook: https://sidelock.dev/docs/runbooks/settings-differ.md
+      # Nodes fetch the keys every 5 minutes.
+      - alert: SidelockTokenKeysStale
+        expr: sidelock_token_keys_age_seconds > 1800
+        labels:
+          severity: ticket
+        annotations:
+          summary: A node gets no keys from the token issuer
+          description: '{{ $labels.instance }} has got no keys of the token issuer for 30 minutes. It refuses tokens with a new key, and accepts those with a withdrawn one.'
+          runbook: https://sidelock.dev/docs/runbooks/token-keys-stale.md
+      - alert: SidelockLogLinesDropped
+        expr: increase(sidelock_log_lines_dropped_total[15m]) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: A Sidelock process loses log lines
+          description: '{{ $labels.instance }} dropped log lines in the last 15 minutes, because its stderr is full or closed.'
+          runbook: https://sidelock.dev/docs/runbooks/log-lines-dropped.md
       # Covers all processes: nodes, sidecars and the injector. Every panic is a bug in Sidelock, so one is enough.
       - alert: SidelockPanicked
         expr: increase(sidelock_panics_total[1h]) > 0

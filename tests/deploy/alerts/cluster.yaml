@@ -363,6 +363,45 @@ tests:
         alertname: SidelockSettingsDiffer
         exp_alerts: []
 
+  - name: token keys are stale after 30 minutes, not between two fetches
+    interval: 1m
+    input_series:
+      - series: sidelock_token_keys_age_seconds{job="sidelock-core", instance="1"}
+        values: 0+60x40
+      - series: sidelock_token_keys_age_seconds{job="sidelock-core", instance="2"}
+        values: 300x40
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: SidelockTokenKeysStale
+        exp_alerts: []
+      - eval_time: 32m
+        alertname: SidelockTokenKeysStale
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: sidelock-core, instance: "1"}
+            exp_annotations:
+              summary: A node gets no keys from the token issuer
+              description: 1 has got no keys of the token issuer for 30 minutes. It refuses tokens with a new key, and accepts those with a withdrawn one.
+              runbook: https://sidelock.dev/docs/runbooks/token-keys-stale.md
+
+  # The lines are dropped at 11 min.
+  - name: dropped log lines fire for 15 minutes
+    interval: 1m
+    input_series:
+      - series: sidelock_log_lines_dropped_total{job="sidelock-sidecar", instance="1"}
+        values: 0x10 40x30
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: SidelockLogLinesDropped
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: sidelock-sidecar, instance: "1"}
+            exp_annotations:
+              summary: A Sidelock process loses log lines
+              description: 1 dropped log lines in the last 15 minutes, because its stderr is full or closed.
+              runbook: https://sidelock.dev/docs/runbooks/log-lines-dropped.md
+      - eval_time: 30m
+        alertname: SidelockLogLinesDropped
+        exp_alerts: []
+
   # The panic is at 11 min.
   - name: panic fires for an hour
     interval: 1m

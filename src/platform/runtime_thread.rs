@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 /// Time for a thread to end. It needs more only while a disk hangs, which must not keep the process from exiting.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// Halves a thread's share of a busy processor. With a greater step, other processes of the machine could starve it.
-const NICE_STEP: i32 = 3;
+pub const NICE_STEP: i32 = 3;
 
 /// The thread has the priority of the one that starts it. Dropping this drops all tasks, and waits for the thread.
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use serde_json::json;
 
+use sidelock::platform::clock::{BootClock, Clock};
 use sidelock::tls::connector::Connector;
 use sidelock::tls::credentials::{CredentialFiles, Credentials};
 
@@ -47,11 +48,15 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         std::future::pending::<()>().await;
     };
     let report = async {
+        let mut delay_max = Duration::ZERO;
         for round in 1_u64.. {
-            tokio::time::sleep(LOOK_EVERY).await;
+            let due = BootClock.now() + LOOK_EVERY;
+            // A task of its own waits in the same queue as those of the sessions.
+            tokio::spawn(tokio::time::sleep(LOOK_EVERY)).await.ok();
+            delay_max = delay_max.max(BootClock.now().since(due));
             counts.look();
             if round % 4 == 0 {
-                println!("{}", line(&counts));
+                println!("{}", line(&counts, delay_max));
             }
         }
     };
@@ -71,12 +76,14 @@ pub fn credentials(paths: &[PathBuf]) -> anyhow::Result<Credentials> {
     })?)
 }
 
-fn line(counts: &Counts) -> serde_json::Value {
+/// `delay_max` is the longest time for which this process was late.
+fn line(counts: &Counts, delay_max: Duration) -> serde_json::Value {
     json!({
         "attached": counts.attached.load(Ordering::Relaxed),
         "acknowledged": counts.acknowledged.load(Ordering::Relaxed),
         "failed_connects": counts.failed_connects.load(Ordering::Relaxed),
         "lost": counts.lost.load(Ordering::Relaxed),
+        "delay_max_ms": delay_max.as_millis(),
         "jeopardies": counts.jeopardies.load(Ordering::Relaxed),
     })
 }

@@ -16,6 +16,9 @@ pub const LAST_INDEX: &str = "sidelock_raft_last_index";
 pub const PURGED_INDEX: &str = "sidelock_raft_purged_index";
 pub const LOG_SYNCS: &str = "sidelock_log_syncs_total";
 pub const TERM: &str = "sidelock_raft_term";
+/// Metrics of a node: sessions that it has ended, and times that it fell behind.
+pub const SESSIONS_EXPIRED: &str = "sidelock_sessions_expired_total";
+pub const STALLS: &str = "sidelock_stalls_total";
 
 pub type Counters = BTreeMap<String, f64>;
 
@@ -25,7 +28,7 @@ pub async fn scrape(url: &str) -> anyhow::Result<Counters> {
 }
 
 /// Adds up the values of all labels.
-fn parse(text: &str) -> Counters {
+pub fn parse(text: &str) -> Counters {
     let mut counters = Counters::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let Some((series, value)) = line.rsplit_once(' ') else {

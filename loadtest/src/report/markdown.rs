@@ -62,8 +62,15 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
         &[
             ("jeopardies", "deadlines passed"),
             ("jeopardies_before", "before the kill"),
+            ("sessions_expired", "sessions expired"),
+            ("elections_before", "elections before the kill"),
+            ("elections", "after it"),
             ("renewals_per_s", "renewals/s"),
             ("lost_streams", "streams lost"),
+            ("node_cores", "cores of the nodes"),
+            ("generator_cores", "of the generator"),
+            ("node_stalls", "stalls of the nodes"),
+            ("generator_delay_ms", "longest delay of the generator, ms"),
         ],
     ),
     (

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::Value;
+use sidelock::platform::runtime_thread::NICE_STEP;
 
 use crate::peers::process::{Process, wait_for};
 use crate::peers::scratch;
@@ -26,6 +27,8 @@ pub struct Seen {
     pub failed_connects: u64,
     pub lost: u64,
     pub jeopardies: u64,
+    /// The longest time for which a process was late with its own work.
+    pub delay_max_ms: u64,
 }
 
 impl Fleet {
@@ -36,8 +39,11 @@ impl Fleet {
         let count = sidecars.div_ceil(IN_PROCESS_MAX);
         for place in 0..count {
             let share = (sidecars / count).to_string();
-            let mut command = Command::new(std::env::current_exe()?);
+            // The priority of the nodes' threads for sidecars, which would otherwise get the smaller share of the processors.
+            let mut command = Command::new("nice");
             command
+                .args(["-n", &NICE_STEP.to_string()])
+                .arg(std::env::current_exe()?)
                 .args(["sessions", "--core", &cores.join(","), "--count", &share])
                 .args(more);
             let name = place.to_string();
@@ -45,13 +51,23 @@ impl Fleet {
         }
         let fleet = Self { processes, folder };
         let wanted = u64::try_from(sidecars / count * count)?;
-        wait_for("a session for each sidecar", async || {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-            fleet.seen().is_ok_and(|seen| seen.attached >= wanted)
-        })
-        .await
-        .with_context(|| format!("{:?}", fleet.seen()))?;
+        // Saturated processors make the start slow, so only a lack of progress is a failure.
+        let mut attached = 0;
+        while attached < wanted {
+            wait_for("a session for each sidecar", async || {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                let before = attached;
+                attached = fleet.seen().map_or(before, |seen| seen.attached);
+                attached > before
+            })
+            .await
+            .with_context(|| format!("{:?}", fleet.seen()))?;
+        }
         Ok(fleet)
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.processes.iter().map(Process::pid).collect()
     }
 
     pub fn seen(&self) -> anyhow::Result<Seen> {
@@ -76,6 +92,7 @@ impl Seen {
         self.failed_connects += of("failed_connects");
         self.lost += of("lost");
         self.jeopardies += of("jeopardies");
+        self.delay_max_ms = self.delay_max_ms.max(of("delay_max_ms"));
         Ok(())
     }
 }

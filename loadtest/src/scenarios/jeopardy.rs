@@ -1,26 +1,30 @@
 //! The leader is killed while thousands of simulated sidecars are connected with mutual TLS. No session may come near
-//! its deadline.
+//! its deadline. The simulated sidecars share the processors with the nodes, so the figures also show who has used them.
 
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use sidelock::platform::clock::{BootClock, Clock, Instant};
 use sidelock::tls::connector::Connector;
+use sidelock::tls::credentials::Credentials;
+use sidelock::tls::http_client;
 
 use super::bench::number;
-use super::fleet::Fleet;
+use super::fleet::{Fleet, Seen};
 use super::{Bench, Case};
 use crate::clients::session::{PING_EVERY, TTL, Way, serving};
 use crate::commands::sessions::credentials;
+use crate::measure::scrape::{self, Counters, SESSIONS_EXPIRED, STALLS, TERM};
+use crate::measure::usage;
 use crate::peers::process::wait_for;
 use crate::peers::scratch;
 use crate::peers::sidelock::Cluster;
 
-/// The simulated sidecars run on the processors of the nodes. Twice as many saturate them before the leader is killed.
-const SIDECARS_PER_PROCESSOR: usize = 2_500;
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let fitting = SIDECARS_PER_PROCESSOR * std::thread::available_parallelism()?.get();
-    let sidecars: usize = bench.by_form(50, 500, fitting.min(10_000));
+    let sidecars: usize = bench.by_form(50, 500, 10_000);
     let folder = scratch("certificates")?;
     let binary = &bench.systems.binaries().sidelock;
     let made = Command::new(binary)
@@ -45,37 +49,110 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let mut cluster = Cluster::launch(binary, &flags)?;
     let cores = cluster.cores();
     let of_sidecars = paths("sidecar");
+    let credentials = credentials(&of_sidecars)?;
     let way = Way {
         ping: PING_EVERY,
-        connector: Connector::new(Some(credentials(&of_sidecars)?)),
+        connector: Connector::new(Some(credentials.clone())),
     };
     wait_for("a leader", async || serving(&cores, &way).await.is_some()).await?;
     let tls: Vec<String> = std::iter::once("--tls".to_owned())
         .chain(of_sidecars.map(|path| path.display().to_string()))
         .collect();
+    let first_term = highest(&scrape_nodes(&cluster, &credentials).await?, TERM);
     let fleet = Fleet::start(&cores, sidecars, &tls).await?;
+    let started = Sample::take(&cluster, &fleet, &credentials).await?;
     tokio::time::sleep(TTL / 2).await;
-    let before = fleet.seen()?;
+    let before = Sample::take(&cluster, &fleet, &credentials).await?;
     let leader = serving(&cores, &way).await.context("a leader")?;
-    cluster.nodes[leader].process.kill();
+    cluster.nodes.remove(leader).process.kill();
     // Longer than a lease, so that every missing renewal shows.
     tokio::time::sleep(TTL + TTL / 2).await;
-    let after = fleet.seen()?;
+    let after = Sample::take(&cluster, &fleet, &credentials).await?;
+    let since_kill = |of: fn(&Seen) -> u64| f64_of(of(&after.seen) - of(&before.seen));
+    let cores_used = |of: fn(&Sample) -> f64| {
+        (of(&before) - of(&started)) / before.at.since(started.at).as_secs_f64()
+    };
+    // The killed node's counters are gone afterwards.
+    let total = |name| {
+        let survivors = after.nodes.iter().chain([&before.nodes[leader]]);
+        survivors.filter_map(|node| node.get(name)).sum()
+    };
+    let renewals = since_kill(|seen| seen.acknowledged);
+    let term_before = highest(&before.nodes, TERM);
     let case = Case::new("jeopardy", format!("{sidecars} sidecars"), number(sidecars));
     let run = case.by("sidelock", 0).figures([
-        ("jeopardies_before", f64_of(before.jeopardies)),
-        ("jeopardies", f64_of(after.jeopardies - before.jeopardies)),
+        ("jeopardies_before", f64_of(before.seen.jeopardies)),
+        ("jeopardies", since_kill(|seen| seen.jeopardies)),
+        ("sessions_expired", total(SESSIONS_EXPIRED)),
+        ("elections_before", term_before - first_term),
+        // The kill causes one.
+        ("elections", highest(&after.nodes, TERM) - term_before),
         (
             "renewals_per_s",
-            f64_of(after.acknowledged - before.acknowledged) / (TTL + TTL / 2).as_secs_f64(),
+            renewals / after.at.since(before.at).as_secs_f64(),
         ),
-        ("failed_connects", f64_of(after.failed_connects)),
-        ("lost_streams", f64_of(after.lost - before.lost)),
+        ("failed_connects", f64_of(after.seen.failed_connects)),
+        ("lost_streams", since_kill(|seen| seen.lost)),
+        ("node_cores", cores_used(|sample| sample.node_seconds)),
+        (
+            "generator_cores",
+            cores_used(|sample| sample.generator_seconds),
+        ),
+        ("node_stalls", total(STALLS)),
+        ("generator_delay_ms", f64_of(after.seen.delay_max_ms)),
     ]);
     bench.record(run)?;
-    let renewed = after.acknowledged > before.acknowledged;
-    ensure!(renewed, "nobody was renewed after the leader's death");
+    ensure!(
+        renewals > 0.0,
+        "nobody was renewed after the leader's death"
+    );
     Ok(())
+}
+
+/// The counts of the running nodes and of the simulated sidecars at one moment.
+struct Sample {
+    at: Instant,
+    seen: Seen,
+    /// Processor time.
+    node_seconds: f64,
+    generator_seconds: f64,
+    nodes: Vec<Counters>,
+}
+
+impl Sample {
+    async fn take(
+        cluster: &Cluster,
+        fleet: &Fleet,
+        credentials: &Credentials,
+    ) -> anyhow::Result<Self> {
+        let nodes = scrape_nodes(cluster, credentials).await?;
+        Ok(Self {
+            at: BootClock.now(),
+            seen: fleet.seen()?,
+            node_seconds: usage::cpu_seconds_of(&cluster.core_pids()),
+            generator_seconds: usage::cpu_seconds_of(&fleet.pids()),
+            nodes,
+        })
+    }
+}
+
+async fn scrape_nodes(
+    cluster: &Cluster,
+    credentials: &Credentials,
+) -> anyhow::Result<Vec<Counters>> {
+    let client = http_client::with_credentials(credentials)?;
+    let client = client.timeout(SCRAPE_TIMEOUT).build()?;
+    let mut all = Vec::new();
+    for node in &cluster.nodes {
+        let url = node.url().replace("http:", "https:") + "/metrics";
+        all.push(scrape::parse(&client.get(url).send().await?.text().await?));
+    }
+    Ok(all)
+}
+
+fn highest(nodes: &[Counters], name: &str) -> f64 {
+    let values = nodes.iter().filter_map(|node| node.get(name).copied());
+    values.fold(0.0, f64::max)
 }
 
 #[expect(

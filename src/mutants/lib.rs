@@ -44,6 +44,8 @@ mutants! {
     TimersSurviveElection by "service after_a_reload_every_session_has_its_full_ttl",
     /// A leader that was stalled expires sessions at once, although their renewals may be waiting.
     StalledLeaderExpires by "service a_stalled_leader_gives_sessions_another_renewal_interval",
+    /// A leader whose threads are too busy to read renewals expires sessions, because its timers are punctual.
+    OverloadedLeaderExpires by "service an_overloaded_leader_waits_longer_but_still_ends_expired_sessions",
     /// A new leader expires sessions before sidecars had time to renew them.
     NewLeaderExpires by "service followers_run_expiry_timers_but_propose_nothing",
     /// Any sidecar that knows the key of a session can attach to it.

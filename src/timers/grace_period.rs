@@ -38,6 +38,9 @@ impl GracePeriod {
 
     /// Reports how long a message or a new connection has waited for the threads that serve sidecars.
     pub fn record_edge_delay(&mut self, now: Instant, delay: Duration) {
+        if mutants::is_active(Mutant::OverloadedLeaderExpires) {
+            return;
+        }
         if delay > OVERLOAD_THRESHOLD {
             self.stalls += u64::from(now >= self.overloaded_until);
             self.overloaded_until = now + OVERLOAD_HOLD;

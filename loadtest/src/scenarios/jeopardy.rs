@@ -73,7 +73,7 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         (of(&before) - of(&started)) / before.at.since(started.at).as_secs_f64()
     };
     // The killed node's counters are gone afterwards.
-    let total = |name| {
+    let total = |name: &str| -> f64 {
         let survivors = after.nodes.iter().chain([&before.nodes[leader]]);
         survivors.filter_map(|node| node.get(name)).sum()
     };

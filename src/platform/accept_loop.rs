@@ -80,7 +80,15 @@ pub async fn accept_connections<L, D>(
 pub fn configure_socket(socket: &TcpStream) -> io::Result<()> {
     // Otherwise a small response may wait 40 ms for the client's delayed acknowledgement.
     socket.set_nodelay(true)?;
-    let timeout_ms = u32::try_from(UNACKNOWLEDGED_MAX.as_millis()).unwrap_or(u32::MAX);
+    set_ack_timeout(socket, UNACKNOWLEDGED_MAX)
+}
+
+/// Makes the kernel close the connection if sent bytes stay unacknowledged for this long.
+///
+/// # Errors
+/// If the system refuses the option.
+pub fn set_ack_timeout(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
+    let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     Ok(sockopt::set_tcp_user_timeout(socket, timeout_ms)?)
 }
 

@@ -25,9 +25,13 @@ use super::connection::{HTTP2_PREFACE, PlainOrTls};
 use super::credentials::Credentials;
 use super::node_mark::NODE_PROTOCOL;
 use super::resolver::Resolver;
+use sidelock_platform::accept_loop::set_ack_timeout;
 
 /// A node that takes longer to accept a connection counts as unreachable. The look-up of its name has a limit of its own.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A sidecar's connection ends if the node's machine acknowledges nothing for this long. The kernel of a saturated node still
+/// does, so this tells a broken way from a slow node. Nodes have no other way to each other, and wait longer.
+const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The next address of a name is tried beside the earlier ones after this time, as in RFC 8305.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(200);
 /// How long to wait for the name server if an address was learned.
@@ -140,6 +144,9 @@ impl Connector {
         let mut used = None;
         let connect = async {
             let socket = connect_to_any(candidates).await?;
+            if !self.is_node {
+                set_ack_timeout(&socket, ACK_TIMEOUT)?;
+            }
             let address = socket.peer_addr()?;
             used = Some(address);
             self.address_book.record_use(name, address);

@@ -36,7 +36,8 @@ const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// sidecars cost: 20,000 pings a second for 10,000 sidecars.
 pub const PING_INTERVAL: Duration = Duration::from_millis(1_500);
 /// A connection ends if the node does not answer a ping within this time. With a second, all sidecars would leave a
-/// saturated node and load it further with their handshakes. With more, a session of 10 s would not outlast a dead connection.
+/// saturated node and load it further with their handshakes. The kernel notices a broken way after a second, except behind
+/// a proxy. There, a session of 10 s would not outlast a longer time.
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest pause between two attempts. The real pause is random, so that many sidecars do not reconnect at once.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(1);

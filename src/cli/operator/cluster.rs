@@ -171,12 +171,12 @@ fn print_table(status: &ClusterStatusBody) -> CommandResult {
     Ok(exit::OK)
 }
 
-/// For example `sidecar shop-1 reaches node 1 only through node 2`.
+/// For example `sidecar "shop-1" reaches node 1 only through node 2`. Without the quotes, a sidecar could pass for a row.
 fn describe_tunnels(carrier: &MemberBody) -> Vec<String> {
     let node = carrier.node;
     let listed = carrier.tunnels.iter().flatten().take(TUNNELS_PRINTED_MAX);
     let lines = listed.map(|TunnelBody { sidecar, to }| {
-        format!("sidecar {sidecar} reaches node {to} only through node {node}")
+        format!("sidecar {sidecar:?} reaches node {to} only through node {node}")
     });
     let mut lines: Vec<String> = lines.collect();
     let more = (carrier.tunnel_count.unwrap_or(0) as usize).saturating_sub(lines.len());

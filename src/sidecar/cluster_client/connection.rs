@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
 
 use super::codec;
-use super::frame::{ConnectFailure, IncomingFrame, OutgoingFrame};
+use super::frame::{ConnectFailure, IncomingFrame, OutgoingFrame, StreamExpectation};
 use super::links::{Link, Links, Traffic};
 use super::nodes::NodeDirectory;
 use super::stream_error::{StreamError, error_with_causes, find_credential_error};
@@ -61,8 +61,8 @@ pub trait StreamHost: Send + Sync + 'static {
     fn links(&self) -> &Links;
     /// Raft id and address of the leader that the nodes name.
     fn known_leader(&self) -> Option<(u64, Arc<str>)>;
-    /// Whether the leader owes an answer on this stream.
-    fn awaits_reply_on(&self, stream: StreamRef) -> bool;
+    /// Whether silence on this stream matters.
+    fn expectation_of(&self, stream: StreamRef) -> StreamExpectation;
     /// Connects to members of the cluster that are not called yet.
     fn connect_to_members(self: &Arc<Self>, members: &v1::Members);
     /// The cluster's id; empty until a node has sent it.
@@ -248,20 +248,25 @@ pub(super) async fn run_stream<H: StreamHost>(
     let is_misdirected = check_node(&**host, address, &first)?;
     *raft_id = Some(first.from);
     peer_raft_id.store(first.from, Ordering::Relaxed);
-    let link = Arc::new(Link::new(channel, first.from, address.into(), carrier));
+    let link = Arc::new(Link::new(
+        channel,
+        first.from,
+        address.into(),
+        carrier,
+        traffic,
+    ));
     let _open = OpenStream::new(&**host, stream, &link);
     let links = host.links();
     let has_twin = || (links.direct_to(link.raft_id).len() > 1).then_some(());
     let supervise = async {
         tokio::select! {
-            () = links.detect_stalls(&link, &traffic, || host.awaits_reply_on(stream)) => Ok(()),
-            () = link.closing.cancelled() => Err(StreamError::AcceptTimeout),
+            () = links.detect_stalls(&link, || host.expectation_of(stream)) => Err(StreamError::AcceptTimeout),
             () = links.wait_for(has_twin), if is_misdirected => Err(StreamError::OtherNode),
         }
     };
     tokio::select! {
         biased;
-        ended = receive_frames(host, stream, first, incoming, &traffic) => ended,
+        ended = receive_frames(host, stream, first, incoming, &link.traffic) => ended,
         ended = supervise => ended,
     }
 }
@@ -309,9 +314,14 @@ async fn receive_frames<H: StreamHost>(
         frame.attached = frame
             .attached
             .and_then(|part| snapshot_parts.add_part(part));
-        let names_leader = frame.leader.is_some();
+        let named_leader = frame.leader.as_ref().map(|leader| leader.id);
         host.receive_frame(stream, codec::decode(frame)?);
-        if names_leader {
+        if let Some(leader) = named_leader {
+            // The connection to a new leader may have died while it was a follower.
+            host.links()
+                .direct_to(leader)
+                .iter()
+                .for_each(|link| link.suspect());
             host.links().notify_change();
         }
         let Some(next) = incoming.message().await? else {
@@ -419,7 +429,7 @@ impl<H: StreamHost> FrameSender<H> {
             // frames.
             tokio::task::yield_now().await;
             if let Some(frame) = self.host.take_frame(self.stream) {
-                self.traffic.frame_sent.notify_one();
+                self.traffic.check_due.notify_one();
                 let to = self.peer_raft_id.load(Ordering::Relaxed);
                 return codec::encode(&frame, &self.host.cluster_id(), to);
             }

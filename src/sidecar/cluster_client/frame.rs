@@ -258,6 +258,19 @@ pub struct ClusterMember {
     pub is_voter: bool,
 }
 
+/// What the lock manager expects of a stream, and of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StreamExpectation {
+    /// Requests for the leader go on this stream.
+    pub is_leader: bool,
+    /// They go on another stream.
+    pub has_other_leader: bool,
+    /// An answer is due that needs a leader.
+    pub awaits_answer: bool,
+    /// Somebody would wait for a grant, a change or a recall that the leader may send at any time.
+    pub awaits_event: bool,
+}
+
 /// Why there is no stream to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectFailure {

@@ -1,6 +1,6 @@
 //! The open connections to nodes, and whether they still carry anything.
 //!
-//! HTTP/2's own pings notice a dead connection only after 2.5 s, and more of them would be expensive for idle sidecars. So a
+//! HTTP/2's own pings notice a dead connection only after 5.5 s, because a saturated node must not lose its sidecars. So a
 //! sidecar that waits for the leader also asks whether the leader is still there. That tells a slow cluster from a broken way.
 
 use std::collections::BTreeMap;
@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
+use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
 
+use super::frame::StreamExpectation;
 use sidelock_wire::v1;
 use sidelock_wire::v1::tunnel_client::TunnelClient;
 
@@ -21,8 +21,9 @@ use sidelock_wire::v1::tunnel_client::TunnelClient;
 const SILENCE_BEFORE_PING: Duration = Duration::from_millis(300);
 /// A link is stalled if a ping takes longer. That is enough for TCP to repeat a lost packet twice.
 const STALL_TIMEOUT: Duration = Duration::from_millis(700);
-/// Pause after a ping that was answered: the cluster is slow, and all sidecars wait for it.
-const PAUSE_AFTER_PING: Duration = Duration::from_millis(700);
+/// Pause after a ping that was answered, unless a frame is sent. A sidecar that waits for long pings about as often as HTTP/2
+/// does for an idle one.
+const PAUSE_AFTER_PING: Duration = Duration::from_secs(1);
 
 /// A connection on which a node has answered.
 #[derive(Debug)]
@@ -35,15 +36,17 @@ pub struct Link {
     pub carrier: Option<Arc<str>>,
     /// The node is of a release without tunnels.
     pub lacks_tunnels: AtomicBool,
-    /// Ends the link's stream.
-    pub closing: CancellationToken,
+    pub traffic: Arc<Traffic>,
     is_stalled: AtomicBool,
+    /// See [`Self::suspect`].
+    is_suspect: AtomicBool,
 }
 
 /// What happens on the stream of a link.
 #[derive(Debug, Default)]
 pub struct Traffic {
-    pub frame_sent: Notify,
+    /// A frame was sent, or the link is suspect.
+    pub check_due: Notify,
     pub frames_received: AtomicU64,
 }
 
@@ -60,6 +63,7 @@ impl Link {
         raft_id: u64,
         address: Arc<str>,
         carrier: Option<Arc<str>>,
+        traffic: Arc<Traffic>,
     ) -> Self {
         Self {
             channel,
@@ -67,7 +71,8 @@ impl Link {
             address,
             carrier,
             lacks_tunnels: AtomicBool::new(false),
-            closing: CancellationToken::new(),
+            traffic,
+            is_suspect: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
         }
     }
@@ -75,6 +80,13 @@ impl Link {
     /// Whether a ping is overdue.
     pub fn is_stalled(&self) -> bool {
         self.is_stalled.load(Ordering::Relaxed)
+    }
+
+    /// The sidecar needs this link although the lock manager does not use it. If the cluster still owes an answer in a moment,
+    /// the link gets a ping.
+    pub fn suspect(&self) {
+        self.is_suspect.store(true, Ordering::Relaxed);
+        self.traffic.check_due.notify_one();
     }
 
     /// Whether the node answers. Nodes of earlier releases answer that they do not know the method.
@@ -143,22 +155,35 @@ impl Links {
         }
     }
 
-    /// Keeps [`Link::is_stalled`] up to date. Never ends.
-    pub async fn detect_stalls(
-        &self,
-        link: &Link,
-        traffic: &Traffic,
-        awaits_reply: impl Fn() -> bool,
-    ) {
+    /// Keeps [`Link::is_stalled`] up to date. Returns when the link to a leader is stalled and another one has taken its place.
+    /// The link must end then, so that the reads on it are sent again.
+    pub async fn detect_stalls(&self, link: &Link, expectation: impl Fn() -> StreamExpectation) {
+        let traffic = &link.traffic;
         let received = || traffic.frames_received.load(Ordering::Relaxed);
         loop {
-            let before = received();
+            let (before, was_leader) = (received(), expectation().is_leader);
             sleep(SILENCE_BEFORE_PING).await;
-            if !awaits_reply() {
-                traffic.frame_sent.notified().await;
+            let now = expectation();
+            let is_suspect = link.is_suspect.swap(false, Ordering::Relaxed);
+            let is_watched = match (was_leader, now.is_leader) {
+                (_, true) => now.awaits_answer || now.awaits_event,
+                (true, false) => true,
+                (false, false) => is_suspect && now.awaits_answer,
+            };
+            if !is_watched {
+                traffic.check_due.notified().await;
             } else if received() == before {
-                self.check_for_stall(link, || received() == before).await;
-                sleep(PAUSE_AFTER_PING).await;
+                let is_replaced = || {
+                    let has_led = was_leader || now.is_leader;
+                    (has_led && link.is_stalled() && expectation().has_other_leader).then_some(())
+                };
+                tokio::select! {
+                    () = self.check_for_stall(link, || received() == before) => {}
+                    () = self.wait_for(is_replaced) => return,
+                }
+                timeout(PAUSE_AFTER_PING, traffic.check_due.notified())
+                    .await
+                    .ok();
             }
         }
     }
@@ -166,7 +191,7 @@ impl Links {
     /// Returns when the ping has ended.
     async fn check_for_stall(&self, link: &Link, is_silent: impl Fn() -> bool) {
         let mut ping = std::pin::pin!(link.ping());
-        if tokio::time::timeout(STALL_TIMEOUT, &mut ping).await.is_ok() || !is_silent() {
+        if timeout(STALL_TIMEOUT, &mut ping).await.is_ok() || !is_silent() {
             return;
         }
         self.set_stalled(link, true);
@@ -183,22 +208,25 @@ impl Links {
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
-    use tokio::time::timeout;
     use tonic::transport::Endpoint;
 
     use super::*;
 
     #[tokio::test]
-    async fn a_link_stalls_if_a_reply_is_due_and_a_ping_gets_no_answer() {
+    async fn a_silent_link_to_the_leader_stalls_and_ends_when_it_is_replaced() {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = silent.local_addr().unwrap().to_string();
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-        let link = Link::new(endpoint.connect_lazy(), 1, address.into(), None);
-        let (links, traffic) = (Links::default(), Traffic::default());
-        let stalled = links.wait_for(|| link.is_stalled().then_some(()));
-        tokio::select! {
-            () = links.detect_stalls(&link, &traffic, || true) => unreachable!(),
-            stalled = timeout(20 * STALL_TIMEOUT, stalled) => stalled.unwrap(),
-        }
+        let channel = endpoint.connect_lazy();
+        let link = Link::new(channel, 1, address.into(), None, Arc::default());
+        let links = Links::default();
+        let expectation = || StreamExpectation {
+            is_leader: !link.is_stalled(),
+            has_other_leader: link.is_stalled(),
+            awaits_answer: false,
+            awaits_event: true,
+        };
+        let replaced = links.detect_stalls(&link, expectation);
+        timeout(20 * STALL_TIMEOUT, replaced).await.unwrap();
     }
 }

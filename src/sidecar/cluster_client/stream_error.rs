@@ -12,11 +12,11 @@ use sidelock_tls::connector::{ALERT_TEXT, CONNECT_TIMEOUT, Connector};
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
     /// There is no connection.
-    #[error("transport: {0}")]
+    #[error(transparent)]
     Transport(#[from] tonic::transport::Error),
     /// The node has ended the stream.
-    #[error("the node has ended the stream: {0}")]
-    Status(#[from] tonic::Status),
+    #[error("the node has ended the stream: {}", describe_status(.0))]
+    Status(tonic::Status),
     /// The node did not accept the stream in time.
     #[error("the node does not answer")]
     AcceptTimeout,
@@ -55,6 +55,12 @@ pub enum StreamError {
     Malformed(#[from] sidelock_wire::convert::ConvertError),
 }
 
+impl From<tonic::Status> for StreamError {
+    fn from(status: tonic::Status) -> Self {
+        Self::Status(status)
+    }
+}
+
 impl StreamError {
     /// The gRPC code with which a node has refused a call.
     pub fn status_code(&self) -> Option<Code> {
@@ -67,6 +73,14 @@ impl StreamError {
     fn is_refusal(&self) -> bool {
         let code = self.status_code();
         matches!(code, Some(Code::Unauthenticated | Code::PermissionDenied))
+    }
+}
+
+/// The `Display` of a status is for debugging.
+fn describe_status(status: &tonic::Status) -> String {
+    match std::error::Error::source(status) {
+        Some(source) => error_with_causes(source),
+        None => format!("{} ({:?})", status.message(), status.code()),
     }
 }
 

@@ -115,7 +115,16 @@ async fn search_route<H: StreamHost>(host: &H, node: usize, need: &Need) -> Rout
     };
     let mut pause = SEARCH_PAUSE_MIN;
     loop {
-        match (find_route(host, leader).await, leader) {
+        // A carrier's connection may be dead too. Then there are other ways to try.
+        let links = host.links();
+        links.direct().iter().for_each(|link| link.suspect());
+        let unreached = unreached_members(host).len();
+        let has_lost_more = || (unreached_members(host).len() > unreached).then_some(());
+        let found = tokio::select! {
+            found = find_route(host, leader) => found,
+            () = links.wait_for(has_lost_more) => continue,
+        };
+        match (found, leader) {
             (Ok(route), _) => return route,
             (Err(Some(error)), Some(leader)) => {
                 let failure = describe_failure(leader, &error);
@@ -196,12 +205,6 @@ async fn use_tunnel<H: StreamHost>(
     let links = host.links();
     let supervise = async {
         let tunnel = links.wait_for(|| links.tunnel()).await;
-        // Reads that were sent on a stalled link go again when it ends.
-        let direct = links.direct_to(leader.0);
-        for link in direct.iter().filter(|link| link.is_stalled()) {
-            link.closing.cancel();
-        }
-        drop(direct);
         tokio::select! {
             () = until_deposed(&**host, leader.0) => TunnelEnd::LeaderChanged,
             () = pass_probation(links, &tunnel, probation_pings) => TunnelEnd::DirectWayWorks,

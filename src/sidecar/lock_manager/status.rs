@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::state::LockManager;
+use crate::cluster_client::frame::StreamExpectation;
 use crate::ids::StreamRef;
 use crate::service::{
     ModeStatus, ModeView, NodeConnectionView, Outage, SessionView, SidecarMode, StatusView,
@@ -31,9 +32,17 @@ impl LockManager {
         self.session.known_leader()
     }
 
-    /// Whether the leader owes an answer on this stream.
-    pub fn awaits_reply_on(&self, now: Instant, stream: StreamRef) -> bool {
-        self.session.leader_stream() == Some(stream) && self.session.awaits_quorum(now)
+    /// Tells a stream whether its silence matters.
+    pub fn expectation_of(&self, now: Instant, stream: StreamRef) -> StreamExpectation {
+        let leader = self.session.leader_stream();
+        StreamExpectation {
+            is_leader: leader == Some(stream),
+            has_other_leader: leader.is_some_and(|leader| leader != stream),
+            awaits_answer: self.session.awaits_quorum(now),
+            awaits_event: self.claims.queued_count() > 0
+                || self.reads.next_deadline().is_some()
+                || self.delegations.iter().next().is_some(),
+        }
     }
 
     /// The mode, its reason, and the session.

@@ -20,7 +20,9 @@ use crate::claims::claim::Claim;
 use crate::claims::moving::DepartedClaim;
 use crate::cluster_client::cluster_identity::{ClusterIdentity, ClusterLineage, NodeOrigin};
 use crate::cluster_client::connection::{ConnectOptions, StreamHost};
-use crate::cluster_client::frame::{ConnectFailure, IncomingFrame, OutgoingFrame};
+use crate::cluster_client::frame::{
+    ConnectFailure, IncomingFrame, OutgoingFrame, StreamExpectation,
+};
 use crate::cluster_client::links::Links;
 use crate::cluster_client::nodes::{DISCOVERED_NODES_MAX, NodeDirectory};
 use crate::cluster_client::stream_error::StreamError;
@@ -472,9 +474,9 @@ impl StreamHost for Driver {
         Some((leader.raft_id, leader.address))
     }
 
-    fn awaits_reply_on(&self, stream: StreamRef) -> bool {
+    fn expectation_of(&self, stream: StreamRef) -> StreamExpectation {
         let state = self.lock_state();
-        state.lock_manager.awaits_reply_on(self.clock.now(), stream)
+        state.lock_manager.expectation_of(self.clock.now(), stream)
     }
 
     /// Only a node that answers can name further members. An unreachable address does not lead to another way around

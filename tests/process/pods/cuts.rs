@@ -219,7 +219,7 @@ async fn a_sidecar_without_a_connection_is_read_only_until_it_is_back() {
 
 #[tokio::test]
 #[ignore = "slow: needs root and ip netns"]
-async fn a_sidecar_without_the_leader_reads_from_followers_and_loses_its_claims() {
+async fn a_sidecar_that_reaches_only_a_cut_off_node_reads_from_it_and_loses_its_claims() {
     let setup = setup().await;
     setup.pod.take("held", "a").await;
     setup.pod.release("held").await;
@@ -227,9 +227,18 @@ async fn a_sidecar_without_the_leader_reads_from_followers_and_loses_its_claims(
     setup.other.take("elsewhere", "b").await;
     let mut events = setup.pod.events("/v1/claims/again/events").await;
     let leader = setup.leader().await;
-    setup.net.cut(POD, leader);
+    let (only, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    for (one, other) in [(POD, leader), (POD, other), (only, leader), (only, other)] {
+        setup.net.cut(one, other);
+    }
     setup.until_mode("read-only").await;
-    // Followers still answer, and the response has the consistency `cached`.
+    setup.until_connected(leader, false).await;
+    setup.until_connected(other, false).await;
+    assert_eq!(
+        setup.until_mode("read-only").await["reason"],
+        "node-cut-off"
+    );
+    // The node still answers, and the response has the consistency `cached`.
     let read = setup.pod.get("/v1/locks/b").await;
     assert_eq!(read.status, 200, "{read:?}");
     assert_eq!(read.body["consistency"], "cached", "{read:?}");

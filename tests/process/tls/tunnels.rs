@@ -68,9 +68,13 @@ impl Site {
     }
 
     async fn start_sidecar(&mut self, cores: &str) {
+        self.start_sidecar_with(cores, &[]).await;
+    }
+
+    async fn start_sidecar_with(&mut self, cores: &str, more: &[&str]) {
         let path = |name| self.cluster.certificates.path(name).display().to_string();
         let flags = ["--tls-ca", &path("ca.pem"), "--token-file", &path("token")];
-        let flags = flags.map(str::to_owned);
+        let flags: Vec<String> = flags.iter().chain(more).map(ToString::to_string).collect();
         self.url = self.cluster.sidecar_of(cores, &flags).await;
     }
 
@@ -237,7 +241,7 @@ async fn operators_see_the_tunnel_and_another_node_takes_it_over() {
         .args(site.cluster.certificates.flags("ops"))
         .output();
     let status = String::from_utf8(status.unwrap().stdout).unwrap();
-    let line = format!("({POD}) reaches node {leader} only through node {carrier}");
+    let line = format!("({POD})\" reaches node {leader} only through node {carrier}");
     assert!(status.contains(&line), "{status}");
 
     site.set(carrier, Some(Fault::BlackHole));
@@ -343,4 +347,31 @@ async fn a_tunnel_needs_rights_and_leads_only_to_other_members() {
         (code == Code::Ok).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiter_gets_its_grant_through_a_tunnel_although_its_sidecar_sends_nothing() {
+    let mut site = Site::start().await;
+    // With the longest session, the next renewal comes after the end of the test.
+    site.start_sidecar_with(&site.cluster.cores(), &["--session-ttl", "5m"])
+        .await;
+    let waiting = site.url.clone();
+    site.start_sidecar(&site.cluster.cores()).await;
+    site.take("wanted", false).await;
+    let holding = std::mem::replace(&mut site.url, waiting);
+    let body = json!({ "lock": "shop/wanted", "queue": true, "wait_ms": 60_000 });
+    let (status, claim) = site.send(Method::PUT, "/v1/claims/next", Some(body)).await;
+    assert_eq!(status, 202, "{claim}");
+    let leader = site.until_direct().await;
+
+    site.set(leader, Some(Fault::BlackHole));
+    site.cluster.release(&holding, "wanted").await;
+    until("the grant", async || {
+        let (_, claim) = site.send(Method::GET, "/v1/claims/next", None).await;
+        (claim["state"] == "granted").then_some(())
+    })
+    .await;
+    site.until_carrier(leader, |_| true).await;
+    let log = std::fs::read_to_string(site.cluster.certificates.path("sidecar-0.log")).unwrap();
+    assert!(!log.contains("keep-alive timed out"), "{log}");
 }

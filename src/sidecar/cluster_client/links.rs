@@ -1,6 +1,6 @@
 //! The open connections to nodes, and whether they still carry anything.
 //!
-//! HTTP/2's own pings notice a dead connection only after 5.5 s, because a saturated node must not lose its sidecars. So a
+//! TCP and HTTP/2 notice a dead connection only after 2.5 s, or 5.5 s behind a proxy, which is too late for a claim. So a
 //! sidecar that waits for the leader also asks whether the leader is still there. That tells a slow cluster from a broken way.
 
 use std::collections::BTreeMap;

@@ -103,7 +103,9 @@ impl NodeReports {
     fn outage_without_leader(&self) -> Outage {
         let newest = self.reports.values().max_by_key(|report| report.term);
         let members: &[ClusterMember] = newest.map_or(&[], |report| &report.members);
-        let answering: BTreeSet<u64> = self.reports.values().map(|it| it.raft_id).collect();
+        // A report that still names the old leader may be the last one of a connection that has died.
+        let leaderless = self.reports.values().filter(|it| it.leader.is_none());
+        let answering: BTreeSet<u64> = leaderless.map(|it| it.raft_id).collect();
         let answers = |member: &&ClusterMember| answering.contains(&member.raft_id);
         let voters = || members.iter().filter(|member| member.is_voter);
         let nodes = members.iter().filter(answers).map(|it| it.address.clone());
@@ -171,7 +173,11 @@ mod tests {
             (vec![(1, 5, None), (4, 5, None)], NodeCutOff, Some("n1:1")),
             (vec![(1, 5, Some(3))], LeaderUnreachable, Some("n3:1")),
             (vec![(3, 5, Some(3))], LeaderSilent, Some("n3:1")),
-            (vec![(1, 5, Some(3)), (3, 5, None)], NoQuorum, None),
+            (
+                vec![(1, 5, Some(3)), (3, 5, None)],
+                NodeCutOff,
+                Some("n3:1"),
+            ),
             (
                 vec![(1, 5, Some(1)), (2, 6, Some(3))],
                 LeaderUnreachable,

@@ -63,6 +63,24 @@ pub fn parse_history_retention(text: &str) -> Result<Duration, DurationError> {
     check_range(parse_history_age(text)?, min, HISTORY_AGE_MAX)
 }
 
+/// Parses the time between two heartbeats of a leader.
+pub fn parse_heartbeat_interval(text: &str) -> Result<Duration, DurationError> {
+    check_range(
+        parse(text)?,
+        Duration::from_millis(10),
+        Duration::from_secs(1),
+    )
+}
+
+/// Parses Raft's election timeout.
+pub fn parse_election_timeout(text: &str) -> Result<Duration, DurationError> {
+    check_range(
+        parse(text)?,
+        Duration::from_millis(50),
+        Duration::from_secs(10),
+    )
+}
+
 fn parse_up_to(text: &str, max: Duration) -> Result<Duration, DurationError> {
     let seconds = parse_seconds(text.trim()).ok_or(DurationError::Grammar)?;
     let range = DurationError::Range {

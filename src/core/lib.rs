@@ -3,6 +3,7 @@
 pub mod admin;
 pub mod auth;
 pub mod backup;
+pub mod health;
 mod lifecycle;
 mod listeners;
 pub mod membership;
@@ -10,6 +11,7 @@ pub mod node;
 mod node_config;
 pub mod raft;
 pub mod raft_codec;
+pub mod raft_runtime;
 pub mod raft_types;
 pub mod replay_server;
 mod runtimes;

@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::health::monitor::{self, LatestHealth};
 use super::membership::bootstrap;
 use super::membership::finalize;
 use super::membership::local_node::LocalNode;
@@ -150,6 +151,7 @@ impl NodeLifecycle {
             // `settings_check` gives the permit for each term.
             group.set_serving_permit(ServingPermit::Never);
         }
+        let health = LatestHealth::default();
         // Dropping the set aborts the tasks.
         let mut tasks: JoinSet<()> = tasks.into_iter().collect();
         {
@@ -157,7 +159,13 @@ impl NodeLifecycle {
             group.run();
             tasks.spawn(leadership);
             let node = self.local_node.clone();
-            tasks.spawn(support_raft(node, group.clone(), network.clone()));
+            tasks.spawn(support_raft(
+                node,
+                group.clone(),
+                network.clone(),
+                self.storage.clone(),
+                health.clone(),
+            ));
         }
         tokio::select! {
             reason = group.stopped() => {
@@ -169,7 +177,7 @@ impl NodeLifecycle {
             departure = self_check::monitor(&self.local_node, &group) => {
                 Ok(GroupEnd::Departed(departure))
             }
-            () = self.support_group(&group, &reader, &network) => {
+            () = self.support_group(&group, &reader, &network, &health) => {
                 Ok(GroupEnd::Stopped("the Raft group ended".into()))
             }
             _ = tasks.join_next() => Ok(GroupEnd::Stopped("the Raft group ended".into())),
@@ -178,12 +186,18 @@ impl NodeLifecycle {
 
     /// Gives a new group its members and its table version, and lets preferred nodes lead. Keeps the settings of the members
     /// and the age of the table up to date. Runs on the edge, and never ends.
-    async fn support_group(&self, group: &RaftGroup, reader: &TableReader, network: &Network) {
+    async fn support_group(
+        &self,
+        group: &RaftGroup,
+        reader: &TableReader,
+        network: &Network,
+        health: &LatestHealth,
+    ) {
         tokio::join!(
             bootstrap::initialize_group(&self.local_node, group),
             finalize::finalize_new_cluster(&self.local_node, group),
             settings_check::monitor(&self.local_node, group),
-            preferred_leader::give_way(&self.local_node, group),
+            preferred_leader::give_way(&self.local_node, group, health),
             table_age::track(group, reader, network, &self.clock),
         );
     }
@@ -216,9 +230,16 @@ impl NodeLifecycle {
 
 /// Replaces dead leaders, and keeps the addresses of the members up to date. Runs on Raft's thread, so nothing here may block
 /// or read the table. Never ends.
-async fn support_raft(node: LocalNode, group: RaftGroup, network: Network) {
+async fn support_raft(
+    node: LocalNode,
+    group: RaftGroup,
+    network: Network,
+    storage: Storage,
+    health: LatestHealth,
+) {
     tokio::join!(
         failover::replace_dead_leaders(&group, &network),
+        monitor::watch_voters(&group, &storage, &network, &health),
         update_peer_addresses(&group, node.peer_addresses()),
     );
 }

@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use openraft::alias;
-use openraft::impls::TokioRuntime;
 use prost::Message;
 
+use crate::raft_runtime::RaftRuntime;
 use sidelock_table::{Command, Reply};
 use sidelock_telemetry::traces::SpanHandle;
 use sidelock_wire::convert::disk::{self as stored, StoredDataError};
@@ -23,7 +23,7 @@ openraft::declare_raft_types!(
         Node = Member,
         Term = u64,
         LeaderId = openraft::vote::leader_id_std::LeaderId<u64, u64>,
-        AsyncRuntime = TokioRuntime,
+        AsyncRuntime = RaftRuntime,
 );
 
 /// Term and index of an entry. A term has one leader, so the leader's id is not part of it.

@@ -246,6 +246,19 @@ mutants! {
     StoredKeysIgnored by "tls keys_survive_a_restart_of_all_nodes_while_the_issuer_is_down",
     /// A node does not ask other nodes for the issuer's keys.
     PeerKeysIgnored by "tls a_node_with_an_empty_disk_gets_the_keys_from_its_peers",
+    // Slow disks and networks.
+    /// A follower answers a heartbeat only when its entries are durable.
+    HeartbeatWaitsForDisk by "quorum a_holder_that_renews",
+    /// Nodes start the next election while the votes of the last one wait for an fsync.
+    SlowVotesAbandoned by "quorum a_holder_that_renews",
+    /// A candidate wins before its own vote is durable.
+    OwnVoteUnsynced by "quorum a_holder_that_renews",
+    /// A leader detaches all sessions as soon as its lease has expired.
+    DoubtDetaches by "quorum a_holder_that_renews",
+    /// A leader stays although its disk or its network is clearly worse than that of a follower.
+    LimpingLeaderStays by "quorum a_holder_that_renews",
+    /// Sidecars do not learn that the cluster is slow, and take it for one without a quorum.
+    SlowClusterUnreported by "quorum a_holder_that_renews",
     // Claims.
     /// The sidecar keeps a grant that arrives after its claim has stopped waiting.
     LateGrantKept by "sim",

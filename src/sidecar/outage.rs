@@ -32,6 +32,12 @@ pub enum Outage {
     /// The sidecar has a stream to the leader, which has not answered in time.
     #[error("the leader {leader} has not answered in time")]
     LeaderSilent { leader: Arc<str> },
+    /// The leader has a quorum, but that needs the slow disk of this node.
+    #[error("the cluster is slow, because the disk of node {node} is slow")]
+    SlowDisk { node: Arc<str> },
+    /// The leader has a quorum, but takes seconds for each change.
+    #[error("the leader {leader} is slow: it is overloaded, or its network loses packets")]
+    SlowLeader { leader: Arc<str> },
     /// No node answers. `failure` has the address of one, and its error.
     #[error("no node of the cluster answers{}", in_brackets(failure.as_deref()))]
     CoreUnreachable { failure: Option<Arc<str>> },
@@ -47,6 +53,7 @@ pub enum OutageKind {
     NodeCutOff,
     LeaderUnreachable,
     LeaderSilent,
+    Slow,
     CoreUnreachable,
     CredentialsRefused,
 }
@@ -58,6 +65,7 @@ impl Outage {
             Self::NodeCutOff { .. } => OutageKind::NodeCutOff,
             Self::LeaderUnreachable { .. } => OutageKind::LeaderUnreachable,
             Self::LeaderSilent { .. } => OutageKind::LeaderSilent,
+            Self::SlowDisk { .. } | Self::SlowLeader { .. } => OutageKind::Slow,
             Self::CoreUnreachable { .. } => OutageKind::CoreUnreachable,
             Self::LeaderCredentialsRefused { .. } | Self::CredentialsRefused { .. } => {
                 OutageKind::CredentialsRefused
@@ -69,9 +77,11 @@ impl Outage {
     /// but the next leader may accept the sidecar.
     pub fn code(&self) -> ProblemCode {
         match self {
-            Self::NoQuorum | Self::NodeCutOff { .. } | Self::LeaderSilent { .. } => {
-                ProblemCode::NoQuorum
-            }
+            Self::NoQuorum
+            | Self::NodeCutOff { .. }
+            | Self::LeaderSilent { .. }
+            | Self::SlowDisk { .. }
+            | Self::SlowLeader { .. } => ProblemCode::NoQuorum,
             Self::LeaderUnreachable { .. }
             | Self::LeaderCredentialsRefused { .. }
             | Self::CoreUnreachable { .. } => ProblemCode::CoreUnreachable,
@@ -87,6 +97,8 @@ impl Outage {
             Self::LeaderUnreachable { leader: node, .. }
             | Self::LeaderCredentialsRefused { leader: node, .. }
             | Self::LeaderSilent { leader: node }
+            | Self::SlowDisk { node }
+            | Self::SlowLeader { leader: node }
             | Self::CredentialsRefused { node, .. } => Some(node),
         }
     }
@@ -100,6 +112,7 @@ impl OutageKind {
             Self::NodeCutOff => "node-cut-off",
             Self::LeaderUnreachable => "leader-unreachable",
             Self::LeaderSilent => "leader-silent",
+            Self::Slow => "slow",
             Self::CoreUnreachable => "core-unreachable",
             Self::CredentialsRefused => "credentials-refused",
         }
@@ -112,6 +125,7 @@ impl OutageKind {
             Self::NodeCutOff => "Node is cut off from the others",
             Self::LeaderUnreachable => "Leader unreachable",
             Self::LeaderSilent => "Leader does not answer",
+            Self::Slow => "Cluster is slow",
             Self::CoreUnreachable => ProblemCode::CoreUnreachable.title(),
             Self::CredentialsRefused => ProblemCode::CredentialsRefused.title(),
         }

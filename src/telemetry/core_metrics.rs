@@ -198,10 +198,19 @@ impl CoreMetrics {
 
     /// Sets the total number of stalls.
     pub fn set_stalls(&self, ticks: u64) {
-        if let Some(counter) = self.counters.get("sidelock_stalls") {
+        self.set_total("sidelock_stalls", ticks);
+    }
+
+    /// Sets how often this node has handed the leadership to a healthier one.
+    pub fn set_handovers(&self, count: u64) {
+        self.set_total("sidelock_leader_handovers", count);
+    }
+
+    fn set_total(&self, name: &str, total: u64) {
+        if let Some(counter) = self.counters.get(name) {
             counter
                 .inner()
-                .store(ticks, std::sync::atomic::Ordering::Relaxed);
+                .store(total, std::sync::atomic::Ordering::Relaxed);
         }
     }
 

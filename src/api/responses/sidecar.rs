@@ -38,7 +38,7 @@ pub(crate) struct ModeBody {
     /// How long the sidecar has been in this mode.
     since_ms: u64,
     /// Why the sidecar cannot do everything; absent if it can. Open enum: no-quorum, node-cut-off, leader-unreachable,
-    /// leader-silent, core-unreachable, credentials-refused, jeopardy, session-lost, draining, overloaded.
+    /// leader-silent, slow, core-unreachable, credentials-refused, jeopardy, session-lost, draining, overloaded.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "no-quorum")]
     reason: Option<&'static str>,

@@ -95,6 +95,15 @@ pub struct Args {
     /// Lead the cluster when this node is caught up. Set it on all nodes of the region where most sidecars are
     #[arg(long, env = "SIDELOCK_PREFER_LEADER", value_parser = BoolishValueParser::new())]
     prefer_leader: bool,
+    /// Time between two heartbeats of the leader, 10ms to 1s. Use the same value on all nodes
+    #[arg(long, value_name = "TIME", env = "SIDELOCK_HEARTBEAT_INTERVAL", default_value = "100ms",
+          value_parser = duration::parse_heartbeat_interval)]
+    heartbeat_interval: Duration,
+    /// A silent leader is replaced after about three times this time, 50ms to 10s. Set at least three heartbeat intervals, and
+    /// twice the round trip between the most distant nodes. Use the same value on all nodes
+    #[arg(long, value_name = "TIME", env = "SIDELOCK_ELECTION_TIMEOUT", default_value = "400ms",
+          value_parser = duration::parse_election_timeout)]
+    election_timeout: Duration,
     #[command(flatten)]
     tls: TlsArgs,
     /// Access rules, YAML, reloaded when the file changes. All nodes need the same. Without rules, every client with a
@@ -156,6 +165,7 @@ pub async fn run(args: Args) -> CommandResult {
     args.page.install();
     private_files::restrict_umask();
     let access = load_access(&args)?;
+    let timings = raft_timings(args.heartbeat_interval, args.election_timeout)?;
     let config = Config {
         node_id: args.node_id.resolve()?,
         data_dir: args.data_dir,
@@ -177,7 +187,7 @@ pub async fn run(args: Args) -> CommandResult {
             quarantine: args.quarantine,
             token_floor: args.token_floor,
         }),
-        timings: RaftTimings::default(),
+        timings,
         log_retention: LogRetention::default(),
         history: HistoryRetention {
             records: args.history_records,
@@ -201,6 +211,17 @@ pub async fn run(args: Args) -> CommandResult {
         _ = signals.next() => {}
     }
     Ok(signals.run_shutdown(node.shutdown()).await)
+}
+
+/// With fewer heartbeats in an election timeout, a single late one could start an election.
+fn raft_timings(heartbeat: Duration, election: Duration) -> Result<RaftTimings, Failure> {
+    if election < heartbeat * 3 {
+        let (heartbeat, election) = (duration::exact(heartbeat), duration::exact(election));
+        return Err(Failure::usage(format_args!(
+            "--election-timeout {election} must be at least three times --heartbeat-interval {heartbeat}"
+        )));
+    }
+    Ok(RaftTimings::new(heartbeat, election))
 }
 
 /// Reads the certificates, the access rules and the keys for tokens.
@@ -307,7 +328,8 @@ mod tests {
     #[test]
     fn each_flag_is_compared_between_nodes_or_belongs_to_one() {
         let of_one_node = "node-id data-dir grpc http join advertise region prefer-leader tls-cert tls-key \
-                           token-issuer-ca allow-no-tokens insecure-plaintext trace-url";
+                           token-issuer-ca allow-no-tokens insecure-plaintext trace-url \
+                           heartbeat-interval election-timeout";
         let of_a_new_cluster = "peers restore quarantine token-floor";
         let known = [of_one_node, of_a_new_cluster].map(str::split_whitespace);
         let mut known: Vec<&str> = known.into_iter().flatten().collect();
@@ -320,6 +342,16 @@ mod tests {
             .collect();
         flags.sort_unstable();
         assert_eq!(flags, known);
+    }
+
+    #[test]
+    fn the_timing_flags_have_the_default_timings_and_must_fit_each_other() {
+        let command = <Args as clap::Args>::augment_args(clap::Command::new("core"));
+        let matches = command.get_matches_from(["core", "--node-id", "1", "--data-dir", "d"]);
+        let args = <Args as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+        let timings = raft_timings(args.heartbeat_interval, args.election_timeout);
+        assert_eq!(timings.ok(), Some(RaftTimings::default()));
+        assert!(raft_timings(args.heartbeat_interval * 2, args.election_timeout).is_err());
     }
 
     #[test]

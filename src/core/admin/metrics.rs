@@ -93,6 +93,7 @@ impl MetricsCollector {
             collect_table(&table, &mut stats);
             collect_replica_lag(table.group(), progress.last_index, &mut stats);
             self.metrics.set_stalls(table.stall_count());
+            self.metrics.set_handovers(table.group().handover_count());
         } else {
             // A removed node must not keep its last values.
             let names = [

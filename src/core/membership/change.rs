@@ -32,7 +32,8 @@ const ALIVE_WINDOW: Duration = Duration::from_secs(3);
 const ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a change waits for the end of an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// With the slowest disks, an election takes two fsyncs, and one before them.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Why the membership did not change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::change::{CATCH_UP_LAG_MAX, MembershipManager};
 use super::local_node::LocalNode;
+use crate::health::monitor::LatestHealth;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
 
@@ -16,13 +17,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const CHECKS_READY: u32 = 3;
 
 /// Hands the leadership over when a preferred node can take it. Never ends.
-pub async fn give_way(node: &LocalNode, group: &RaftGroup) {
+pub async fn give_way(node: &LocalNode, group: &RaftGroup, health: &LatestHealth) {
     let mut checks_ready = 0;
     loop {
         sleep(CHECK_INTERVAL).await;
         let leads = group.leadership().borrow().serving;
         let next = match leads && !node.config().prefers_leading {
-            true => preferred_voter(node, group).await,
+            true => preferred_voter(node, group, health).await,
             false => None,
         };
         let Some(next) = next else {
@@ -42,11 +43,18 @@ pub async fn give_way(node: &LocalNode, group: &RaftGroup) {
     }
 }
 
-/// The node id of the preferred voter that has applied most entries, if it is caught up.
-async fn preferred_voter(node: &LocalNode, group: &RaftGroup) -> Option<u16> {
+/// The node id of the preferred voter that has applied most entries, if it is caught up and would not hand over again.
+async fn preferred_voter(
+    node: &LocalNode,
+    group: &RaftGroup,
+    health: &LatestHealth,
+) -> Option<u16> {
     let committed = LogProgress::of(group).committed;
     let voters = MemberStatus::list(group).into_iter();
-    let voters: Vec<MemberStatus> = voters.filter(|member| member.is_voter).collect();
+    let limps = |id| health.get().is_clearly_worse(id, group.raft_id());
+    let voters: Vec<MemberStatus> = voters
+        .filter(|it| it.is_voter && !limps(it.raft_id))
+        .collect();
     let reports = voters.iter().map(|member| node.identify_member(member));
     let reports = voters.iter().zip(join_all(reports).await);
     let ready = reports.filter_map(|(member, report)| {

@@ -14,8 +14,9 @@ pub enum ElectionHold {
 pub(super) type ElectionHolds = BTreeSet<ElectionHold>;
 
 /// When a leader may serve. Without the permit it only replicates its log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ServingPermit {
+    #[default]
     Always,
     InTerm(u64),
     Never,

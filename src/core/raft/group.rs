@@ -1,24 +1,30 @@
 //! The Raft group of this node: proposes log entries, confirms that this node leads, and stops.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
-use openraft::network::{NetSnapshot, RaftNetworkFactory};
+use openraft::errors::{ClientWriteError, Fatal, ForwardReason, LinearizableReadError, RaftError};
+use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::ClientWriteResponse;
 use openraft::{LinearizerOption, ReadPolicy, SnapshotPolicy};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::apply_runtime::OffloadedStateMachine;
+use super::ballot::Ballot;
 use super::candidacy::{ElectionHold, ElectionHolds, ServingPermit};
+use super::commit_times::CommitTimes;
 use super::leader_evidence::LeaderEvidence;
-use super::leadership::{Leadership, publish_leadership};
+use super::leadership::{Leadership, ServingState, Slowness, publish_leadership};
 use super::network::ReplicaId;
 use super::read_confirmation::{Deposed, HeartbeatNetwork, ReadConfirmer};
+use super::timed_network::TimedNetwork;
+use crate::raft_runtime::STORE_TIMEOUT;
 use crate::raft_types::{
     CommandBatch, LogId, Member, Membership, StoredMembership, TypeConfig, Vote,
 };
@@ -30,9 +36,12 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::command::Command;
 use sidelock_table::reply::Reply;
 use sidelock_telemetry::traces::SpanHandle;
+use sidelock_wire::v1;
 
 /// If an entry is not applied within this time, the outcome of the proposal counts as unknown.
-pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub const PROPOSE_TIMEOUT: Duration = STORE_TIMEOUT;
+/// How often a leader whose lease has expired tries a proposal again.
+const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Time for a quorum to confirm that this node still leads.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Entries in one append. The log reader limits their bytes, too.
@@ -56,14 +65,27 @@ pub struct RaftTimings {
     pub election_timeout_max: Duration,
 }
 
+impl RaftTimings {
+    pub const HEARTBEAT_INTERVAL_DEFAULT: Duration = Duration::from_millis(100);
+    pub const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(400);
+
+    /// An election starts 2.75 to 3.5 times `election_timeout` after the last heartbeat.
+    pub fn new(heartbeat_interval: Duration, election_timeout: Duration) -> Self {
+        Self {
+            heartbeat_interval,
+            election_timeout_min: election_timeout,
+            election_timeout_max: election_timeout * 7 / 4,
+        }
+    }
+}
+
 impl Default for RaftTimings {
     /// The lease is 0.7 s, and the random time 0.4 to 0.7 s. An election starts some 1.2 s after the last heartbeat.
     fn default() -> Self {
-        Self {
-            heartbeat_interval: Duration::from_millis(100),
-            election_timeout_min: Duration::from_millis(400),
-            election_timeout_max: Duration::from_millis(700),
-        }
+        Self::new(
+            Self::HEARTBEAT_INTERVAL_DEFAULT,
+            Self::ELECTION_TIMEOUT_DEFAULT,
+        )
     }
 }
 
@@ -135,6 +157,8 @@ pub enum GroupError {
 /// The Raft group of this node; `None` while the node belongs to no cluster. Then it neither votes nor stores entries.
 pub type CurrentGroup = watch::Receiver<Option<RaftGroup>>;
 
+type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
+
 /// A running Raft group. Clones share it.
 #[derive(Clone)]
 pub struct RaftGroup(Arc<RaftGroupInner>);
@@ -148,7 +172,11 @@ struct RaftGroupInner {
     leader_evidence: LeaderEvidence,
     read_confirmer: Mutex<ReadConfirmer>,
     election_holds: std::sync::Mutex<ElectionHolds>,
-    serving_permit: watch::Sender<ServingPermit>,
+    serving_state: watch::Sender<ServingState>,
+    ballot: Ballot,
+    commit_times: CommitTimes,
+    health_reply: std::sync::Mutex<v1::HealthReply>,
+    handovers: AtomicU64,
 }
 
 impl RaftGroup {
@@ -167,24 +195,30 @@ impl RaftGroup {
     ) -> Result<(Self, BoxFuture<'static, ()>), GroupError>
     where
         N: RaftNetworkFactory<TypeConfig> + HeartbeatNetwork + Clone,
-        N::Network: NetSnapshot<TypeConfig, SnapshotData = SnapshotFile>,
+        N::Network: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotFile>,
     {
         let (state_machine, applied_table) = storage.state_machine()?;
         let log_store = storage.log_store()?;
         let config = Arc::new(raft_config(timings, retention).validate()?);
+        let ballot = Ballot::new(log_store.vote_sync(replica_id.raft_id));
+        let timed_network = TimedNetwork {
+            inner: network.clone(),
+            ballot: ballot.clone(),
+            call_timeout: timings.election_timeout_min,
+        };
         let raft = openraft::Raft::build(
             replica_id.raft_id,
             config,
-            network.clone(),
+            timed_network,
             log_store,
             OffloadedStateMachine::new(state_machine, apply_runtime),
         )
         .await
         .map_err(|fatal| GroupError::Raft(Box::new(fatal)))?;
         let (sender, leadership) = watch::channel(Leadership::default());
-        let (serving_permit, permit) = watch::channel(ServingPermit::Always);
+        let (serving_state, state) = watch::channel(ServingState::default());
         let lease = timings.election_timeout_max;
-        let publisher = publish_leadership(raft.clone(), sender, permit, lease);
+        let publisher = publish_leadership(raft.clone(), sender, state, lease);
         let group = Self(Arc::new(RaftGroupInner {
             replica_id,
             raft,
@@ -194,7 +228,11 @@ impl RaftGroup {
             leader_evidence: LeaderEvidence::default(),
             read_confirmer: Mutex::new(ReadConfirmer::new(network)),
             election_holds: std::sync::Mutex::default(),
-            serving_permit,
+            serving_state,
+            ballot,
+            commit_times: CommitTimes::default(),
+            health_reply: std::sync::Mutex::default(),
+            handovers: AtomicU64::new(0),
         }));
         Ok((group, Box::pin(publisher)))
     }
@@ -221,15 +259,52 @@ impl RaftGroup {
     }
 
     pub fn set_serving_permit(&self, permit: ServingPermit) {
-        let known = &self.0.serving_permit;
-        known.send_if_modified(|known| std::mem::replace(known, permit) != permit);
+        let state = &self.0.serving_state;
+        state.send_if_modified(|it| std::mem::replace(&mut it.permit, permit) != permit);
+    }
+
+    pub fn set_slowness(&self, slowness: Option<Slowness>) {
+        let state = &self.0.serving_state;
+        state.send_if_modified(|it| std::mem::replace(&mut it.slowness, slowness) != slowness);
+    }
+
+    pub fn ballot(&self) -> &Ballot {
+        &self.0.ballot
+    }
+
+    /// How long the oldest proposal has been waiting for its commit; zero if none waits.
+    pub fn commit_wait(&self) -> Duration {
+        self.0.commit_times.longest_wait()
+    }
+
+    /// What this node reports to the other voters about its disk and its links.
+    pub fn health_reply(&self) -> v1::HealthReply {
+        let reply = self.0.health_reply.lock();
+        reply.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn set_health_reply(&self, reply: v1::HealthReply) {
+        let known = self.0.health_reply.lock();
+        *known.unwrap_or_else(PoisonError::into_inner) = reply;
+    }
+
+    /// Starts to transfer the leadership to a healthier voter. If that voter does not take it, a usual election follows.
+    pub async fn hand_over(&self, successor: u64) {
+        self.0.handovers.fetch_add(1, Ordering::Relaxed);
+        // An error means that the group has stopped.
+        self.0.raft.trigger().transfer_leader(successor).await.ok();
+    }
+
+    pub fn handover_count(&self) -> u64 {
+        self.0.handovers.load(Ordering::Relaxed)
     }
 
     /// Whether this node has won an election, but may not serve.
     pub fn leads_without_permit(&self) -> bool {
         let metrics = self.0.raft.metrics();
         let metrics = metrics.borrow_watched();
-        metrics.state.is_leader() && !self.0.serving_permit.borrow().covers(metrics.current_term)
+        let permit = self.0.serving_state.borrow().permit;
+        metrics.state.is_leader() && !permit.covers(metrics.current_term)
     }
 
     /// Proposes commands as one entry. Returns their replies, in order, once this node has applied the entry. If the future
@@ -260,8 +335,8 @@ impl RaftGroup {
         let count = commands.len();
         let _commit_span = span.child("raft.commit", None);
         let batch = CommandBatch::proposed_at(unix_ms, commands).with_span(span);
-        let write = self.0.raft.client_write(batch);
-        let response = match timeout(PROPOSE_TIMEOUT, write).await {
+        let _waiting = self.0.commit_times.start();
+        let response = match timeout(PROPOSE_TIMEOUT, self.write(batch)).await {
             Err(_elapsed) => return Err(ProposeError::UnknownOutcome),
             Ok(Ok(response)) => response,
             Ok(Err(RaftError::Fatal(fatal))) => {
@@ -278,6 +353,23 @@ impl RaftGroup {
             "the state machine replies to each command of an entry"
         );
         Ok(replies)
+    }
+
+    /// openraft takes no entry while the leader's lease has expired. A leader that still serves waits for the next reply to a
+    /// heartbeat.
+    async fn write(
+        &self,
+        batch: CommandBatch,
+    ) -> Result<ClientWriteResponse<TypeConfig>, WriteError> {
+        loop {
+            let result = self.0.raft.client_write(batch.clone()).await;
+            let forward = result.as_ref().err().and_then(RaftError::forward_to_leader);
+            let is_in_doubt = forward.is_some_and(|it| it.reason == ForwardReason::LeaseExpired);
+            if !is_in_doubt || !self.0.leadership.borrow().serving {
+                return result;
+            }
+            sleep(LEASE_RETRY_PAUSE).await;
+        }
     }
 
     /// After `Ok`, [`RaftGroup::applied_table`] contains everything that any node acknowledged before this call. Returns the

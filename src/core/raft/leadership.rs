@@ -5,11 +5,16 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{MissedTickBehavior, timeout};
 
 use super::apply_runtime::OffloadedStateMachine;
 use super::candidacy::ServingPermit;
 use crate::raft_types::{Member, TypeConfig};
+use sidelock_mutants::{self as mutants, Mutant};
+
+/// A leader serves for this many leases after the last reply of a quorum. Ending sooner would detach all sessions whenever
+/// a few heartbeats are late. Safety does not depend on it: without a quorum, nothing commits and no read is confirmed.
+const SERVING_LEASES: u32 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leadership {
@@ -17,12 +22,30 @@ pub struct Leadership {
     pub leader: Option<(u64, Member)>,
     /// The current term.
     pub term: u64,
-    /// This node leads with a permit, has applied an entry of its term, and a quorum has answered it within its lease.
+    /// This node leads with a permit, has applied an entry of its term, and a quorum has answered it lately.
     pub serving: bool,
+    /// Only set while this node serves.
+    pub slowness: Option<Slowness>,
     /// For at least this time, this node has seen no sign of a quorum.
     pub quorum_silence: Duration,
     /// All members, voters or not.
     pub members: MemberList,
+}
+
+/// Why a cluster that has a quorum takes seconds for a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Slowness {
+    /// The quorum needs the slow disk of the node with this Raft id.
+    Disk(u64),
+    /// Any other cause, such as load or lost packets.
+    Commits,
+}
+
+/// What other parts of the node contribute to [`Leadership`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ServingState {
+    pub permit: ServingPermit,
+    pub slowness: Option<Slowness>,
 }
 
 /// Raft id and gRPC address (`HOST:PORT`) of each member.
@@ -51,7 +74,7 @@ impl Drop for ResetOnDrop<'_> {
 pub(super) async fn publish_leadership(
     raft: openraft::Raft<TypeConfig, OffloadedStateMachine>,
     sender: watch::Sender<Leadership>,
-    mut permit: watch::Receiver<ServingPermit>,
+    mut state: watch::Receiver<ServingState>,
     lease: Duration,
 ) {
     let _reset = ResetOnDrop(&sender);
@@ -75,7 +98,9 @@ pub(super) async fn publish_leadership(
         let server_now = server.borrow_watched().clone();
         let mut now =
             leadership_from_metrics(&server_now, &metrics.borrow_watched(), lease, contact_age);
-        now.serving &= permit.borrow_and_update().covers(now.term);
+        let ServingState { permit, slowness } = *state.borrow_and_update();
+        now.serving &= permit.covers(now.term);
+        now.slowness = slowness.filter(|_| now.serving);
         let is_new_leader = server_now.state == ServerState::Leader && !now.serving;
         publish_change(&sender, now);
         tokio::select! {
@@ -89,12 +114,14 @@ pub(super) async fn publish_leadership(
                 Ok(()) => continue,
                 Err(_) => break,
             },
-            Ok(()) = permit.changed() => {}
+            Ok(()) = state.changed() => {}
             _ = probe.tick() => {}
         }
-        match last_vote_change().await {
-            Ok(at) => last_contact = at,
-            Err(_) => break,
+        match timeout(lease / 2, last_vote_change()).await {
+            Ok(Ok(at)) => last_contact = at,
+            Ok(Err(_)) => break,
+            // openraft waits for the fsync of a vote.
+            Err(_elapsed) => {}
         }
     }
 }
@@ -108,6 +135,7 @@ fn publish_change(sender: &watch::Sender<Leadership>, now: Leadership) {
                 leader,
                 term = now.term,
                 serving = now.serving,
+                slow = now.slowness.is_some(),
                 "leadership changed"
             );
             *known = now;
@@ -135,10 +163,10 @@ fn leadership_from_metrics(
     } else {
         metrics.last_quorum_acked.as_ref().map(|at| at.elapsed())
     };
-    let is_within_lease = |age: Duration| age < lease;
-    // A leader that no quorum has answered within its lease may have been replaced.
+    let doubt_max = doubt_max(lease);
+    let is_recent = |age: Duration| age < doubt_max;
     let has_leader = match quorum_age {
-        Some(age) if leads => is_within_lease(age),
+        Some(age) if leads => is_recent(age),
         Some(_) | None => contact_age.is_some_and(|age| age <= 2 * lease),
     };
     let leader = server.current_leader.filter(|_| has_leader).and_then(|id| {
@@ -157,7 +185,19 @@ fn leadership_from_metrics(
             nodes: nodes.collect(),
             learners: membership.learner_ids().collect(),
         },
-        serving: leads && has_applied_own_term && quorum_age.is_some_and(is_within_lease),
-        quorum_silence: if has_leader { Duration::ZERO } else { lease },
+        serving: leads && has_applied_own_term && quorum_age.is_some_and(is_recent),
+        slowness: None,
+        quorum_silence: match (has_leader, leads && quorum_age.is_some()) {
+            (true, _) => Duration::ZERO,
+            (false, true) => doubt_max,
+            (false, false) => lease,
+        },
     }
+}
+
+fn doubt_max(lease: Duration) -> Duration {
+    if mutants::is_active(Mutant::DoubtDetaches) {
+        return lease;
+    }
+    lease * SERVING_LEASES
 }

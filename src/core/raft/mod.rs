@@ -1,8 +1,10 @@
 //! The Raft group of this node, and its messages to and from the other nodes.
 
 pub mod apply_runtime;
+pub mod ballot;
 pub mod candidacy;
 pub mod commit_merger;
+mod commit_times;
 pub mod failover;
 pub mod failover_network;
 pub mod group;
@@ -14,3 +16,4 @@ pub mod peer_addresses;
 pub mod read_confirmation;
 pub mod service;
 pub mod status;
+mod timed_network;

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -27,6 +27,7 @@ use super::messages::{self, MalformedMessage};
 use super::peer_addresses::PeerAddresses;
 use super::read_confirmation::HeartbeatNetwork;
 use crate::raft_codec::vote_to_proto;
+use crate::raft_runtime::STORE_TIMEOUT;
 use crate::raft_types::{Member, TypeConfig, Vote, split_raft_id};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
 use sidelock_tls::connector::Connector;
@@ -39,7 +40,7 @@ use sidelock_wire::v1::raft_client::RaftClient;
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A stream on which a reply is due ends after this time without any reply. openraft then opens another one. The heartbeat
 /// for a read has the same time.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = STORE_TIMEOUT;
 /// A connection without any incoming data is probed after this time, and closed if the probe gets no answer within the
 /// same time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -142,7 +143,7 @@ impl Network {
     /// # Errors
     /// If the node does not answer, or does not lead.
     pub async fn read_index(&self, leader: u64, node: &Member) -> Result<u64, Status> {
-        let link = self.link(leader, node, LinkPurpose::Heartbeat);
+        let link = self.link(leader, node);
         let client = link.client();
         let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
         let route = Some(link.route);
@@ -150,13 +151,12 @@ impl Network {
         Ok(reply.into_inner().index)
     }
 
-    fn link(&self, to: u64, node: &Member, purpose: LinkPurpose) -> PeerLink {
+    fn link(&self, to: u64, node: &Member) -> PeerLink {
         PeerLink {
             route: self.replica_id.route_to(to),
             channels: self.channels.clone(),
             peer_addresses: self.peer_addresses.clone(),
             initial_address: node.grpc_address.clone(),
-            purpose,
             is_unreachable: false,
         }
     }
@@ -164,7 +164,7 @@ impl Network {
 
 impl FailoverNetwork for Network {
     async fn probe(&self, id: u64, member: &Member) -> ProbeOutcome {
-        let Ok(channel) = self.link(id, member, LinkPurpose::Heartbeat).channel() else {
+        let Ok(channel) = self.link(id, member).channel() else {
             return ProbeOutcome::Failed;
         };
         let mut client = MembershipClient::new(channel);
@@ -181,11 +181,21 @@ impl FailoverNetwork for Network {
         member: &Member,
         leader: v1::Vote,
     ) -> Option<v1::LeaderDownReply> {
-        let link = self.link(id, member, LinkPurpose::Heartbeat);
+        let link = self.link(id, member);
         let mut client = link.client().ok()?;
         let (route, leader) = (Some(link.route), Some(leader));
         let reply = client.confirm_leader_down(v1::LeaderDownRequest { route, leader });
         Some(reply.await.ok()?.into_inner())
+    }
+
+    async fn health(&self, id: u64, member: &Member) -> Option<v1::HealthReply> {
+        let link = self.link(id, member);
+        let mut client = link.client().ok()?;
+        let route = Some(link.route);
+        match client.health(v1::HealthRequest { route }).await {
+            Ok(reply) => Some(reply.into_inner()),
+            Err(status) => (status.code() == Code::Unimplemented).then(v1::HealthReply::default),
+        }
     }
 }
 
@@ -196,7 +206,7 @@ impl HeartbeatNetwork for Network {
         member: &Member,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> BoxFuture<'static, Option<AppendEntriesResponse<TypeConfig>>> {
-        let link = self.link(id, member, LinkPurpose::Heartbeat);
+        let link = self.link(id, member);
         Box::pin(async move {
             let mut client = link.client().ok()?;
             let call = client.heartbeat(messages::append_to_proto(link.route, &request));
@@ -216,19 +226,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerLink;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> PeerLink {
-        self.link(target, node, LinkPurpose::Replicate)
+        self.link(target, node)
     }
-
-    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> PeerLink {
-        self.link(target, node, LinkPurpose::Heartbeat)
-    }
-}
-
-/// Heartbeats are single calls, because a stream for each would cost three times as much.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LinkPurpose {
-    Replicate,
-    Heartbeat,
 }
 
 /// The link to one node that one task of openraft uses.
@@ -239,7 +238,6 @@ pub struct PeerLink {
     peer_addresses: PeerAddresses,
     /// The node's address when this link was created. openraft keeps the link even if the node gets another address.
     initial_address: String,
-    purpose: LinkPurpose,
     /// Whether the last heartbeat failed.
     is_unreachable: bool,
 }
@@ -291,15 +289,12 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendReplies<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        match self.purpose {
-            LinkPurpose::Heartbeat => stream_append_sequential(self, input, option),
-            LinkPurpose::Replicate => Box::pin(pipeline_appends(self, input)),
-        }
+        Box::pin(pipeline_appends(self, input))
     }
 
     async fn vote(

@@ -4,15 +4,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use openraft::errors::RaftError;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::group::{CurrentGroup, RaftGroup};
 use super::messages::{self, MalformedMessage};
 use super::network::MESSAGE_BYTES_MAX;
 use crate::raft_codec::vote_to_proto;
+use crate::raft_runtime::STORE_TIMEOUT;
 use crate::raft_types::TypeConfig;
 use crate::storage::data_dir::Storage;
 use crate::storage::snapshot_file::{IncomingSnapshot, Snapshot, SnapshotFile};
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_wire::v1;
 use sidelock_wire::v1::raft_server::{Raft, RaftServer};
 
@@ -87,11 +90,8 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let group = check_route(&self.group, request.route.as_ref())?;
         let rpc = messages::append_from_proto(&request).map_err(malformed_status)?;
-        let response = group
-            .raft()
-            .append_entries(rpc)
-            .await
-            .map_err(raft_status)?;
+        let has_working_disk = self.storage.disk_delay().pending < STORE_TIMEOUT;
+        let response = answer_heartbeat(&group, rpc, has_working_disk).await?;
         Ok(Response::new(messages::append_reply_to_proto(&response)))
     }
 
@@ -113,7 +113,8 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let group = check_route(&self.group, request.route.as_ref())?;
         let rpc = messages::vote_request_from_proto(&request).map_err(malformed_status)?;
-        let response = group.raft().pre_vote(rpc).await.map_err(raft_status)?;
+        let mut response = group.raft().pre_vote(rpc).await.map_err(raft_status)?;
+        response.vote_granted &= !group.ballot().is_open();
         Ok(Response::new(messages::vote_reply_to_proto(&response)))
     }
 
@@ -172,6 +173,41 @@ impl Raft for RaftService {
         let leader = messages::required_vote(request.leader.as_ref()).map_err(malformed_status)?;
         let suspicion = group.leader_evidence().suspicion_of(&leader);
         Ok(Response::new(messages::leader_down_reply(suspicion)))
+    }
+
+    async fn health(
+        &self,
+        request: Request<v1::HealthRequest>,
+    ) -> Result<Response<v1::HealthReply>, Status> {
+        let group = check_route(&self.group, request.get_ref().route.as_ref())?;
+        Ok(Response::new(group.health_reply()))
+    }
+}
+
+/// openraft accepts a heartbeat only when all earlier entries are durable. That takes longer than the leader's lease on a
+/// slow disk, and is not needed: the leader concludes only that this node has accepted no later vote. So this replies as
+/// soon as openraft has seen the heartbeat. A node whose disk hangs does not count as alive.
+async fn answer_heartbeat(
+    group: &RaftGroup,
+    rpc: AppendEntriesRequest<TypeConfig>,
+    has_working_disk: bool,
+) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
+    let (vote, previous) = (rpc.vote, rpc.prev_log_id);
+    let may_skip_disk = has_working_disk && rpc.entries.is_empty();
+    let is_accepted = async {
+        if mutants::is_active(Mutant::HeartbeatWaitsForDisk) {
+            return false;
+        }
+        let state = group.raft().with_raft_state(move |state| {
+            *state.vote_ref() == vote && previous.as_ref() <= state.log_ids.last()
+        });
+        state.await.unwrap_or(false)
+    };
+    tokio::select! {
+        // First, so that openraft gets the heartbeat before the question.
+        biased;
+        response = group.raft().append_entries(rpc) => response.map_err(raft_status),
+        true = is_accepted, if may_skip_disk => Ok(AppendEntriesResponse::Success),
     }
 }
 

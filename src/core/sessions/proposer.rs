@@ -1,9 +1,10 @@
 //! Step 6 of a claim: batches commands into log entries. While one entry is being written, the next commands are
-//! collected; they form the next entry. Nothing waits for a timer.
+//! collected; they form the next entry. Nothing waits for a timer, unless the disks are slow.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
@@ -16,6 +17,7 @@ use super::proposals::proposal_queue::{ProposalQueue, SidecarKey};
 use super::proposals::proposed_entry::{PendingOperation, ProposedEntry, ReplyTo};
 use super::stream_outbox::StreamOutbox;
 use crate::raft::group::{ProposeError, RaftGroup};
+use crate::raft::leadership::{Leadership, Slowness};
 use sidelock_table::command::{Command, LeaseRenewal, Renewal, SequencedOperation};
 use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::ClaimRef;
@@ -26,6 +28,10 @@ use sidelock_telemetry::traces::SpanHandle;
 /// Entries that are being written at the same time. With two, entries are smaller. Measured, this costs the nodes a tenth
 /// more processor time for each claim, and nothing gets faster.
 const IN_FLIGHT_MAX: usize = 1;
+
+/// With slow disks, an entry waits this long for the requests that follow the last replies or a change of the leader.
+/// Otherwise they would just miss it, and wait for a whole fsync more.
+const SLOW_DISK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Proposes commands and sends their replies. Clones share the queue.
 #[derive(Clone)]
@@ -213,6 +219,9 @@ impl Proposer {
         let mut leadership = group.leadership();
         let mut in_flight = FuturesOrdered::new();
         loop {
+            if in_flight.is_empty() && has_slow_disk(&leadership.borrow()) {
+                tokio::time::sleep(SLOW_DISK_PAUSE).await;
+            }
             let serving = leadership.borrow_and_update().serving;
             self.0.telemetry.set_serving(serving);
             if !serving {
@@ -304,6 +313,10 @@ impl Proposer {
     fn lock(&self) -> MutexGuard<'_, ProposerState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn has_slow_disk(leadership: &Leadership) -> bool {
+    matches!(leadership.slowness, Some(Slowness::Disk(_)))
 }
 
 /// Proposes an entry. If this is dropped early, the receivers of the replies learn that the outcome is unknown.

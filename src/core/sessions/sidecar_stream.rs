@@ -18,7 +18,7 @@ use super::stream_outbox::{StreamEnd, StreamOutbox};
 use crate::auth::access::Rights;
 use crate::auth::redact;
 use crate::auth::rules::Right;
-use crate::raft::leadership::{Leadership, MemberList};
+use crate::raft::leadership::{Leadership, MemberList, Slowness};
 use sidelock_config::limits::{ATTEMPTS_REPORTED_MAX, SESSION_TTL_MAX, SIDECAR_NAME_BYTES_MAX};
 use sidelock_table::Table;
 use sidelock_table::command::{Command, OpenSession, Operation, Renewal, SequencedOperation};
@@ -74,7 +74,7 @@ pub struct SidecarStream {
     identity: Arc<str>,
     /// The session that this stream is attached to.
     session: Option<SessionId>,
-    /// A request to open a session that is in the log. No further frames are read meanwhile.
+    /// A request to open a session that is not answered yet. No further frames are read meanwhile.
     pending_open: Option<BoxFuture<'static, Result<Reply, RequestFailure>>>,
     /// Operations that came in the same frame as the pending open.
     parked_operations: Vec<(SequencedOperation, SpanHandle)>,
@@ -289,8 +289,8 @@ impl SidecarStream {
         }
     }
 
-    /// Opens a session, or finds the existing one with the same key. The request goes through the log, after all commands
-    /// of older streams of that session. Older streams end at once.
+    /// Opens a session, or finds the existing one with the same key. Older streams of that session end at once, and
+    /// their queued commands are dropped.
     fn open_session(&mut self, serving: bool, mut open: OpenSession) -> Result<(), Status> {
         let ttl_max = u32::try_from(SESSION_TTL_MAX.as_millis()).unwrap_or(u32::MAX);
         open.ttl_ms = open.ttl_ms.min(ttl_max);
@@ -320,8 +320,7 @@ impl SidecarStream {
             .dispatcher()
             .streams()
             .take_over(open.key, &self.outbox);
-        let (proposer, origin) = (self.table.proposer().clone(), self.origin());
-        let opened = async move { proposer.propose(Command::OpenSession(open), &origin).await };
+        let opened = find_or_open(self.table.clone(), open, self.origin());
         self.pending_open = Some(Box::pin(opened));
         Ok(())
     }
@@ -450,6 +449,11 @@ impl SidecarStream {
             quorum_silence_ms: u32::try_from(leadership.quorum_silence.as_millis())
                 .unwrap_or(u32::MAX),
             open_failed: std::mem::take(&mut self.open_failed),
+            slow: leadership.slowness.is_some(),
+            slow_disk_node: match leadership.slowness {
+                Some(Slowness::Disk(raft_id)) => raft_id,
+                Some(Slowness::Commits) | None => 0,
+            },
         };
         let trust_bundle = match std::mem::take(&mut self.trust_bundle_due) {
             true => self
@@ -544,6 +548,20 @@ impl Drop for SidecarStream {
         self.detach();
         self.outbox.end(StreamEnd::Gone);
     }
+}
+
+/// A process that returns to its session changes nothing, so a linearizable read replaces the log entry. After a change of the
+/// leader, that saves all sidecars one or two fsyncs before their next renewal. Operations of an older stream may still commit
+/// afterwards, like any whose outcome is unknown: the sidecar sends them again, and gets their replies then.
+async fn find_or_open(table: ReplicatedTable, open: OpenSession, origin: Origin) -> Result<Reply, RequestFailure> {
+    let find = || table.reader().read(|table| table.unchanged_by_open(&open));
+    if find().is_some()
+        && table.reader().ensure_linearizable().await.is_ok()
+        && let Some(reply) = find()
+    {
+        return Ok(reply);
+    }
+    table.proposer().propose(Command::OpenSession(open), &origin).await
 }
 
 /// Waits for a change of the trusted certificate authorities.

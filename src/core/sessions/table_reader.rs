@@ -11,6 +11,7 @@ use crate::auth::access::Rights;
 use crate::auth::redact;
 use crate::auth::rules::Right;
 use crate::raft::group::{RaftGroup, ReadError};
+use crate::raft_runtime::STORE_TIMEOUT;
 use sidelock_config::limits::{NODE_LONG_POLL_MAX, TTL_MS_MAX};
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::Table;
@@ -212,12 +213,18 @@ impl TableReader {
     /// the table contains them.
     ///
     /// # Errors
-    /// If a sidecar does not answer within a second.
+    /// If a sidecar does not answer within a second, or within some seconds while the cluster is slow.
     pub async fn resolve_delegations(
         &self,
         names: &[LockName],
     ) -> Result<(), UnresolvedDelegation> {
-        let deadline = self.0.clock.now() + RESOLVE_TIMEOUT;
+        let is_slow = self.0.group.leadership().borrow().slowness.is_some();
+        let deadline = self.0.clock.now()
+            + if is_slow {
+                STORE_TIMEOUT
+            } else {
+                RESOLVE_TIMEOUT
+            };
         loop {
             let found = self.0.group.applied_table().read(|table, _| {
                 let delegated = names.iter().map(|name| (name, table.delegations_of(name)));

@@ -18,6 +18,7 @@ use super::error::StorageError;
 use super::keys;
 use super::open_disk::OpenDisk;
 use super::stored_messages::{decode_message, put_message, read_message};
+use super::vote_sync::VoteSync;
 use crate::raft_codec;
 use crate::raft_types::{LogEntry, LogId, TypeConfig, Vote};
 use sidelock_mutants::{self as mutants, Mutant};
@@ -38,6 +39,7 @@ struct LogStoreInner {
     budget: WriteBudget,
     /// The number of the last append that can be read from the disk.
     written_appends: Arc<AtomicU64>,
+    vote_sync: VoteSync,
 }
 
 /// The part of the log that is kept in memory.
@@ -82,6 +84,7 @@ impl LogStore {
             state: Mutex::new(state),
             budget: WriteBudget::new(),
             written_appends: Arc::default(),
+            vote_sync: VoteSync::default(),
         })))
     }
 
@@ -141,12 +144,10 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// A vote counts only after its fsync.
-    async fn wait_until_vote_durable(&self) -> io::Result<()> {
-        if mutants::is_active(Mutant::VoteUnsynced) {
-            return Ok(());
-        }
-        self.0.disk.writer.wait_until_durable().await
+    /// The votes of this node, which has this Raft id.
+    pub fn vote_sync(&self, raft_id: u64) -> VoteSync {
+        self.0.vote_sync.set_own_id(raft_id);
+        self.0.vote_sync.clone()
     }
 
     /// Hands an append to the disk thread, and returns its number. Waits while too much of the log is unwritten.
@@ -262,7 +263,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.0.disk.writer.write(&batch)?;
         // Before the fsync, so that streams that replicate for an older leader end at once.
         self.state().vote = Some(*vote);
-        self.wait_until_vote_durable().await
+        self.0.vote_sync.sync(*vote, &self.0.disk.writer).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

@@ -18,4 +18,5 @@ pub mod snapshot_file;
 pub mod state_machine;
 pub(crate) mod stored_messages;
 pub(crate) mod stored_table;
+pub mod vote_sync;
 mod wal_check;

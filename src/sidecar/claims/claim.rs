@@ -24,6 +24,8 @@ pub struct WaitingCaller {
     pub wait_deadline: Instant,
     /// The caller gets an error if the cluster has not replied by then.
     pub reply_deadline: Instant,
+    /// Replaces `reply_deadline` if the cluster is slow by then.
+    pub slow_reply_deadline: Instant,
     /// Whether "queued" is a response for this caller.
     pub wants_queued_response: bool,
     /// Whether the caller prefers waiting to a refusal.
@@ -475,6 +477,7 @@ mod tests {
             id: CallerId(1),
             wait_deadline: at(5_000),
             reply_deadline: at(3_000),
+            slow_reply_deadline: at(6_000),
             wants_queued_response: false,
             is_willing_to_wait: true,
         });

@@ -37,14 +37,23 @@ pub enum ClaimTimeout {
 
 impl Claims {
     /// The next thing that is due for a claim. To be called until it returns `None`.
-    pub fn take_due_timeout(&mut self, now: Instant, key: ClaimKey) -> Option<ClaimTimeout> {
+    pub fn take_due_timeout(
+        &mut self,
+        now: Instant,
+        key: ClaimKey,
+        is_cluster_slow: bool,
+    ) -> Option<ClaimTimeout> {
         loop {
             let claim = self.get(key)?;
             let (_, timeout) = claim.next_timeout().filter(|(at, _)| *at <= now)?;
             match timeout {
                 NextTimeout::CallerWait => {
                     let is_requested = matches!(claim.phase, ClaimPhase::Requested);
-                    let callers = self.touch(key, |claim| take_due_callers(claim, now))?;
+                    let callers =
+                        self.touch(key, |claim| take_due_callers(claim, now, is_cluster_slow))?;
+                    if callers.is_empty() {
+                        continue;
+                    }
                     return Some(match is_requested {
                         true => ClaimTimeout::NoReply(callers),
                         false => ClaimTimeout::WaitOver(callers),
@@ -93,7 +102,10 @@ impl Claims {
     }
 }
 
-fn take_due_callers(claim: &mut Claim, now: Instant) -> Vec<CallerId> {
+fn take_due_callers(claim: &mut Claim, now: Instant, is_cluster_slow: bool) -> Vec<CallerId> {
+    for caller in claim.callers.iter_mut().filter(|_| is_cluster_slow) {
+        caller.reply_deadline = caller.slow_reply_deadline;
+    }
     let callers = std::mem::take(&mut claim.callers).into_iter();
     let (due, waiting): (Vec<_>, Vec<_>) =
         callers.partition(|caller| claim.deadline_of(caller) <= now);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::frame::{
     ClosedLocks, ClusterEvent, ClusterMember, IncomingFrame, LeaderStatus, NodeReport,
     OperationResponse, OutgoingFrame, OutgoingQuery, QueryResponse, ReadRefusal, ReadReply,
-    ReadRequest, RenewalOutcome, RenewalResponse,
+    ReadRequest, RenewalOutcome, RenewalResponse, Slowness,
 };
 use crate::service::{BreakAnswer, DiagnosticResult, HistoryView, LockView, Page, TokenStatus};
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
@@ -92,6 +92,10 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
         is_leader: leader.serving,
         no_quorum_for: Duration::from_millis(leader.quorum_silence_ms.into()),
         has_open_failed: leader.open_failed,
+        slowness: leader.slow.then_some(match leader.slow_disk_node {
+            0 => Slowness::Commits,
+            raft_id => Slowness::Disk(raft_id),
+        }),
     });
     let attached = frame.attached.map(TryInto::try_into).transpose()?;
     let renewals = frame.renewals.into_iter().map(decode_renewal);

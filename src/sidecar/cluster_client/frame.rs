@@ -235,6 +235,17 @@ pub struct LeaderStatus {
     pub no_quorum_for: Duration,
     /// A request for the session had no effect, so the stream has none.
     pub has_open_failed: bool,
+    /// The leader has a quorum, but a commit can take seconds.
+    pub slowness: Option<Slowness>,
+}
+
+/// Why a cluster is slow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Slowness {
+    /// The quorum needs the slow disk of the node with this Raft id.
+    Disk(u64),
+    /// Any other cause, such as load or lost packets.
+    Commits,
 }
 
 /// What a node knows of its cluster.

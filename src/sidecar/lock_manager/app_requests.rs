@@ -356,6 +356,7 @@ impl LockManager {
             id: self.responses.new_caller(),
             wait_deadline: now + request.wait,
             reply_deadline: now + reply_timeout,
+            slow_reply_deadline: now + reply_timeout.max(no_quorum_after * 2),
             wants_queued_response: request.queue,
             is_willing_to_wait: request.queue || !request.wait.is_zero(),
         }

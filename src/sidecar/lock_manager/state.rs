@@ -117,7 +117,9 @@ impl LockManager {
 
     /// When to call [`Self::advance`] again at the latest.
     pub fn next_wake(&self, now: Instant) -> Option<Instant> {
-        let claims = earliest(self.claims.next_deadline(), self.reads.next_deadline());
+        let reads = self.reads.next_deadline();
+        let reads = reads.map(|at| at + self.session.timeout_extension());
+        let claims = earliest(self.claims.next_deadline(), reads);
         let claims = earliest(claims, self.moving_claims.next_deadline());
         let claims = earliest(claims, self.give_backs.next_deadline());
         let locks = earliest(claims, self.delegations.next_deadline());
@@ -199,6 +201,11 @@ impl LockManager {
     /// How long requests are held while no quorum is seen.
     pub fn no_quorum_after(&self) -> Duration {
         self.session.no_quorum_after()
+    }
+
+    /// How much longer requests are held at present, because the cluster is slow.
+    pub fn timeout_extension(&self) -> Duration {
+        self.session.timeout_extension()
     }
 
     /// The error for requests that need the cluster while it cannot decide.

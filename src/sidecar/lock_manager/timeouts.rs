@@ -7,6 +7,7 @@ use crate::claims::lifecycle::EndOptions;
 use crate::claims::reports::reported_end;
 use crate::claims::timeouts::ClaimTimeout;
 use crate::ids::{CallerId, ClaimKey};
+use crate::outage::Outage;
 use crate::service::{
     ClaimError, ClaimEventKind, ClaimReason, ClaimState, LockContention, ReleaseAnswer, Unavailable,
 };
@@ -29,7 +30,7 @@ impl LockManager {
             self.handle_claim_timeouts(now, key);
             self.process_local_locks(now);
         }
-        while let Some(read) = self.reads.pop_due(now) {
+        while let Some(read) = self.reads.pop_due(now, self.session.timeout_extension()) {
             self.respond_from_cache(now, &read);
         }
         self.request_moving_claims(now);
@@ -40,7 +41,8 @@ impl LockManager {
 
     /// Does everything that is due for a claim.
     pub(super) fn handle_claim_timeouts(&mut self, now: Instant, key: ClaimKey) {
-        while let Some(timeout) = self.claims.take_due_timeout(now, key) {
+        let is_slow = !self.session.timeout_extension().is_zero();
+        while let Some(timeout) = self.claims.take_due_timeout(now, key, is_slow) {
             match timeout {
                 ClaimTimeout::NoReply(callers) => {
                     let error = self.no_reply_error(now, key);
@@ -116,6 +118,8 @@ impl LockManager {
         {
             // The wait has ended while the claim moved from the queue here to that of the cluster.
             return self.wait_timeout_error(now, key);
+        } else if matches!(self.session.outage(), Outage::SlowDisk { .. }) {
+            self.unavailable_error()
         } else {
             self.overloaded_error()
         };

@@ -299,9 +299,12 @@ impl PendingReads {
             .collect()
     }
 
-    /// The next read whose deadline has passed.
-    pub fn pop_due(&mut self, now: Instant) -> Option<FinishedRead> {
-        let (_, id) = *self.by_deadline.first().filter(|(at, _)| *at <= now)?;
+    /// The next read whose deadline has passed by `extension`.
+    pub fn pop_due(&mut self, now: Instant, extension: Duration) -> Option<FinishedRead> {
+        let (_, id) = *self
+            .by_deadline
+            .first()
+            .filter(|(at, _)| *at + extension <= now)?;
         self.finish(id)
     }
 

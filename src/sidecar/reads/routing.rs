@@ -1,5 +1,7 @@
 //! All reads of this sidecar: those that wait for the cluster, and the cache of earlier responses.
 
+use std::time::Duration;
+
 use super::cache::ReadCache;
 use super::pending::{FinishedRead, PendingReads, ReadOutcome, StreamRole};
 use crate::cluster_client::frame::{OutgoingQuery, QueryResponse, ReadReply, ReadRequest};
@@ -86,8 +88,8 @@ impl Reads {
     }
 
     /// The next read whose deadline has passed.
-    pub fn pop_due(&mut self, now: Instant) -> Option<FinishedRead> {
-        self.pending.pop_due(now)
+    pub fn pop_due(&mut self, now: Instant, extension: Duration) -> Option<FinishedRead> {
+        self.pending.pop_due(now, extension)
     }
 
     /// When the next read ends.

@@ -656,10 +656,18 @@ impl PendingCall<'_> {
         answer
     }
 
-    /// As [`Self::response`], but also `None` after `bound`. A timeout of the lock manager that is due by then comes first.
+    /// As [`Self::response`], but also `None` after `bound`, or later if the cluster is slow then. A timeout of the lock
+    /// manager that is due by then comes first.
     pub(crate) async fn response_within(mut self, bound: Duration) -> Option<CallerResponse> {
         let receiver = self.response.as_mut()?;
-        let answer = match timeout(bound, &mut *receiver).await {
+        let mut answer = timeout(bound, &mut *receiver).await;
+        if answer.is_err() {
+            let extension = self
+                .driver
+                .step(|state, _| state.lock_manager.timeout_extension());
+            answer = timeout(extension, &mut *receiver).await;
+        }
+        let answer = match answer {
             Ok(answer) => answer.ok(),
             Err(_elapsed) => {
                 self.driver.step(|_, _| ());

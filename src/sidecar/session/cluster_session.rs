@@ -14,7 +14,7 @@ use super::operation_queue::{OperationPurpose, OperationQueue, RequestTarget, Tr
 use super::quorum::QuorumMonitor;
 use crate::cluster_client::frame::{
     ConnectFailure, LeaderStatus, NodeReport, OperationResponse, OutgoingFrame, RenewalOutcome,
-    RenewalResponse,
+    RenewalResponse, Slowness,
 };
 use crate::ids::{CallerId, ClaimKey, StreamRef};
 use crate::recovery::record::SavedSession;
@@ -25,6 +25,10 @@ use sidelock_table::command::{DelegationReturn, OpenSession, Operation};
 use sidelock_table::id::{Seq, SessionId, SessionKey};
 use sidelock_table::reply::{OperationReply, SequencedReply};
 use sidelock_table::views::session_snapshot::SessionSnapshot;
+
+/// With slow disks, every entry carries a renewal, because a change of the leader then takes most of the TTL. Entries are few then,
+/// and their size hardly matters.
+const SLOW_DISK_RENEWALS_PER_TTL: u32 = 20;
 
 /// The session and the connections that it uses.
 #[derive(Debug)]
@@ -46,6 +50,7 @@ struct NodeConnection {
     stream_number: Option<u64>,
     is_leader: bool,
     term: u64,
+    slowness: Option<Slowness>,
 }
 
 /// The consequence of a response to a renewal.
@@ -211,7 +216,10 @@ impl ClusterSession {
 
     /// Why requests are not answered, if they are not.
     pub fn outage(&self) -> Outage {
-        self.node_reports.outage()
+        match self.quorum.slowness() {
+            Some(slowness) => self.node_reports.slow_outage(slowness),
+            None => self.node_reports.outage(),
+        }
     }
 
     /// Whether the sidecar waits for a leader, or for an answer that needs a quorum.
@@ -230,6 +238,7 @@ impl ClusterSession {
         self.update_connection(now, stream.node, |connection| {
             connection.is_leader = status.is_leader;
             connection.term = status.term;
+            connection.slowness = status.slowness;
         });
         if self.leader_stream().is_none() {
             self.quorum.suspect_since(now, status.no_quorum_for);
@@ -265,6 +274,8 @@ impl ClusterSession {
         if leader.is_none() {
             self.quorum.suspect(now);
         }
+        let slowness = leader.and_then(|it| self.connections[it.node].slowness);
+        self.quorum.set_slowness(slowness);
     }
 
     // The lease.
@@ -505,6 +516,10 @@ impl ClusterSession {
         }
         if self.lease.should_renew(now) {
             frame.renewals.extend(self.lease.start_renewal(now));
+            if let Some(Slowness::Disk(_)) = self.quorum.slowness() {
+                let ttl = self.lease.config().ttl;
+                self.lease.renew_by(now + ttl / SLOW_DISK_RENEWALS_PER_TTL);
+            }
             self.quorum.suspect(now);
         }
         if let Some(session) = self.lease.id() {
@@ -542,6 +557,11 @@ impl ClusterSession {
     /// How long requests are held while no quorum is seen.
     pub fn no_quorum_after(&self) -> Duration {
         self.quorum.timeout()
+    }
+
+    /// See [`QuorumMonitor::extension`].
+    pub fn timeout_extension(&self) -> Duration {
+        self.quorum.extension()
     }
 
     /// When a quorum was last seen.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::cluster_client::frame::{ClusterMember, ConnectFailure, NodeReport};
+use crate::cluster_client::frame::{ClusterMember, ConnectFailure, NodeReport, Slowness};
 use crate::outage::Outage;
 
 /// The latest news of each node, by the index of its connection.
@@ -67,6 +67,20 @@ impl NodeReports {
         match self.leader() {
             Some(leader) => self.outage_with(leader),
             None => self.outage_without_leader(),
+        }
+    }
+
+    /// Like [`Self::outage`], while the leader reports that it is slow.
+    pub fn slow_outage(&self, slowness: Slowness) -> Outage {
+        match (self.outage(), slowness) {
+            (Outage::LeaderSilent { leader }, Slowness::Commits) => Outage::SlowLeader { leader },
+            (Outage::LeaderSilent { .. }, Slowness::Disk(raft_id)) => {
+                let mut members = self.reports.values().flat_map(|report| &report.members);
+                let member = members.find(|member| member.raft_id == raft_id);
+                let node = member.map_or_else(|| "(unknown)".into(), |it| it.address.clone());
+                Outage::SlowDisk { node }
+            }
+            (other, _) => other,
         }
     }
 

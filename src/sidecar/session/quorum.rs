@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::cluster_client::frame::Slowness;
 use crate::service::{ModeStatus, SidecarMode};
 use sidelock_platform::clock::Instant;
 
@@ -10,6 +11,8 @@ use sidelock_platform::clock::Instant;
 #[derive(Debug)]
 pub struct QuorumMonitor {
     timeout: Duration,
+    /// As the present leader has reported it.
+    slowness: Option<Slowness>,
     started_at: Instant,
     confirmed_at: Option<Instant>,
     suspected_since: Option<Instant>,
@@ -23,6 +26,7 @@ impl QuorumMonitor {
     pub fn new(now: Instant, timeout: Duration) -> Self {
         Self {
             timeout,
+            slowness: None,
             started_at: now,
             confirmed_at: None,
             suspected_since: Some(now),
@@ -38,6 +42,22 @@ impl QuorumMonitor {
     /// How long requests are held while a loss is suspected.
     pub fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// How much longer requests are held, because the leader has a quorum and is only slow. With the default timeout, that is
+    /// enough for two fsyncs of 2 s and a reserve.
+    pub fn extension(&self) -> Duration {
+        self.slowness.map_or(Duration::ZERO, |_| self.timeout)
+    }
+
+    /// Why the cluster is slow, if it is.
+    pub fn slowness(&self) -> Option<Slowness> {
+        self.slowness
+    }
+
+    /// The leader has reported whether it is slow. A quorum that counts as lost stays so until a majority answers.
+    pub fn set_slowness(&mut self, slowness: Option<Slowness>) {
+        self.slowness = slowness;
     }
 
     /// When a quorum was last seen.
@@ -76,8 +96,7 @@ impl QuorumMonitor {
 
     /// Whether the quorum counts as lost.
     pub fn is_lost(&self, now: Instant) -> bool {
-        self.suspected_since
-            .is_some_and(|since| now >= since + self.timeout)
+        self.loss_reported || self.loss_deadline().is_some_and(|at| now >= at)
     }
 
     /// True once after the quorum is lost.
@@ -92,7 +111,7 @@ impl QuorumMonitor {
         if self.loss_reported {
             return None;
         }
-        self.suspected_since.map(|since| since + self.timeout)
+        Some(self.suspected_since? + self.timeout + self.extension())
     }
 
     /// The mode of the sidecar.

@@ -73,6 +73,18 @@ impl Table {
         owner.is_none() || owner == principal
     }
 
+    /// The reply to a request for a session, if applying the request would change nothing.
+    pub fn unchanged_by_open(&self, open: &OpenSession) -> Option<Reply> {
+        let id = *self.sessions_by_key.get(&open.key)?;
+        let session = self.sessions.get(&id)?;
+        let is_same = session.generation == open.generation && session.principal == open.principal;
+        is_same.then_some(Reply::SessionOpened {
+            session: id,
+            generation: session.generation,
+            ttl_ms: session.ttl_ms,
+        })
+    }
+
     /// Attaches a process to an existing session.
     fn take_over_session(
         &mut self,

@@ -54,6 +54,8 @@ pub fn leader(dice: &mut Dice) -> v1::Leader {
         serving: !dice.once_in(8),
         quorum_silence_ms: dice.usual_or_any32(&[0]),
         open_failed: dice.once_in(8),
+        slow: dice.once_in(8),
+        slow_disk_node: dice.usual_or_any(&[0, 1]),
     }
 }
 

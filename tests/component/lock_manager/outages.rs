@@ -499,6 +499,7 @@ fn the_bound_counts_from_when_the_leader_lost_its_quorum() {
     let last_quorum = last_quorum.expect("it renews");
     bench.pass(1_000_u64.saturating_sub(u64::try_from(last_quorum.as_millis()).expect("small")));
     let leader = Some(LeaderStatus {
+        slowness: None,
         term: 1,
         is_leader: false,
         no_quorum_for: ms(700),

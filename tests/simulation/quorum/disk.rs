@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -34,6 +35,10 @@ struct State {
     /// `u64::MAX` until `tick` sets it.
     syncs: VecDeque<(u64, u64, SyncCallback)>,
     failed: bool,
+    /// If set, each fsync takes so many microseconds, and they run one after the other, as in a real node.
+    sync_us: Option<u64>,
+    /// Start and end of the last such fsync.
+    last_sync: (u64, u64),
 }
 
 fn apply(content: &mut Content, batch: &WriteBatch) {
@@ -57,6 +62,23 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// With `None`, the simulation chooses the time of each fsync again, also of those that are running.
+    pub fn set_sync_time(&self, time: Option<Duration>) {
+        let mut state = self.state();
+        if state.sync_us.is_some() {
+            state
+                .syncs
+                .iter_mut()
+                .for_each(|(_, due, _)| *due = u64::MAX);
+        }
+        state.sync_us = time.map(|time| time.as_micros() as u64);
+    }
+
+    /// The value that a crash would leave at least.
+    pub fn durable_value(&self, space: Keyspace, key: &[u8]) -> Option<Vec<u8>> {
+        self.state().durable.get(&(space, key.to_vec())).cloned()
+    }
+
     /// Ends the fsyncs that are due. New ones take `delay_us()` microseconds. With `fails`, the next fsync fails, and so
     /// do all later ones until a crash. Returns true if the disk has begun to fail.
     pub fn tick(&self, now_us: u64, mut delay_us: impl FnMut() -> u64, fails: bool) -> bool {
@@ -64,9 +86,10 @@ impl Disk {
         let mut began_to_fail = false;
         {
             let mut state = self.state();
-            for (_, due, _) in &mut state.syncs {
-                if *due == u64::MAX {
-                    *due = now_us + delay_us();
+            for position in 0..state.syncs.len() {
+                if state.syncs[position].1 == u64::MAX {
+                    let due = state.end_of_slow_sync(now_us);
+                    state.syncs[position].1 = due.unwrap_or_else(|| now_us + delay_us());
                 }
             }
             while let Some((_, due, _)) = state.syncs.front()
@@ -112,6 +135,15 @@ impl Disk {
 }
 
 impl State {
+    /// A request joins the fsync that has not begun yet, or starts the next one.
+    fn end_of_slow_sync(&mut self, now_us: u64) -> Option<u64> {
+        let (sync_us, (start, end)) = (self.sync_us?, self.last_sync);
+        if now_us > start {
+            self.last_sync = (now_us.max(end), now_us.max(end) + sync_us);
+        }
+        Some(self.last_sync.1)
+    }
+
     /// Makes the first `covers` writes durable.
     fn sync(&mut self, covers: u64) {
         while self.synced < covers {

@@ -2,6 +2,7 @@
 //! promises that the claim is safe.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -12,10 +13,10 @@ use sidelock::sidecar::ids::CallerId;
 use sidelock::sidecar::lock_manager::state::Completion;
 use sidelock::sidecar::service::{Consistency, ReadResult, Unavailable};
 use sidelock::sidecar::session::safe_deadline::ClockMargin;
-use sidelock::table::claim::{ClaimInfo, EndCause};
+use sidelock::table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
 use sidelock::table::command::{Acquire, DurableRelease, Take};
 use sidelock::table::durable::view::{DurableStage, DurableView};
-use sidelock::table::id::{ClaimId, RenewalNumber, SessionId};
+use sidelock::table::id::{ClaimId, LockName, RenewalNumber, SessionId};
 use sidelock::table::reply::DurableReply;
 use sidelock::wire::convert::durable::DurableRequest;
 
@@ -61,6 +62,10 @@ impl DurableClaims {
         if is_held && claim.number > RenewalNumber(0) {
             self.promises.record(&sent.id, claim, sent.at, margin);
         }
+    }
+
+    pub fn has_requests(&self) -> bool {
+        !self.sent.is_empty()
     }
 
     /// The process of the sidecar has ended. Apps go on to rely on its promises.
@@ -165,6 +170,42 @@ impl World {
                 let attempt = Some(take.attempt);
                 self.send_durable(pod, id, attempt, DurableRequest::Take(Box::new(take)));
             }
+        }
+    }
+
+    /// An app takes a lock that nobody else wants.
+    pub fn take_own_lock(&mut self, pod: usize, name: &str, ttl_ms: u32) -> ClaimId {
+        let id = self.durable_apps.next_id();
+        let mut take = take(&mut self.rng, &id);
+        take.acquire.locks = vec![LockRequest {
+            name: LockName::parse(name).expect("a name"),
+            mode: Mode::Exclusive,
+        }];
+        (take.ttl_ms, take.min_hold_ms) = (ttl_ms, 0);
+        let attempt = Some(take.attempt);
+        self.send_durable(
+            pod,
+            id.clone(),
+            attempt,
+            DurableRequest::Take(Box::new(take)),
+        );
+        id
+    }
+
+    /// Renews a claim unless the pod has promised more than `safe_min` for it.
+    pub fn renew_if_below(&mut self, pod: usize, id: &ClaimId, safe_min: Duration) {
+        let until = self.pods[pod].clock(self.now_us) + safe_min;
+        if self.pods[pod]
+            .durable_claims
+            .safe_claim(id, until)
+            .is_none()
+        {
+            let renew = DurableRequest::Renew {
+                id: id.clone(),
+                ttl_ms: 0,
+                value: None,
+            };
+            self.send_durable(pod, id.clone(), None, renew);
         }
     }
 

@@ -20,13 +20,15 @@ pub struct Faults {
     /// For each sender and receiver, until when the network drops all messages between them.
     blocked_until: Vec<Vec<u64>>,
     /// Until when the network is slow for each endpoint.
-    slow_until: Vec<u64>,
+    pub slow_until: Vec<u64>,
+    /// Until when the network drops calls to each node. Replies to its own calls arrive.
+    uncallable_until: Vec<u64>,
     /// Until when the address of each node refuses calls, although the node runs.
     refusing_until: Vec<u64>,
     /// For each sender and receiver, until when the network holds back replies.
     replies_held_until: Vec<Vec<u64>>,
     /// The later steps of faults: when, at which node, and what.
-    planned: Vec<(u64, usize, FaultStep)>,
+    pub planned: Vec<(u64, usize, FaultStep)>,
     /// Until when the network loses some messages.
     lossy_until: u64,
     /// Until when the network delivers some messages twice.
@@ -81,6 +83,7 @@ impl Faults {
         Self {
             blocked_until: vec![vec![0; endpoints]; endpoints],
             slow_until: vec![0; endpoints],
+            uncallable_until: vec![0; nodes],
             refusing_until: vec![0; nodes],
             replies_held_until: vec![vec![0; nodes]; nodes],
             planned: Vec::new(),
@@ -107,6 +110,24 @@ impl Faults {
 
     pub fn refuses_connections(&self, now_us: u64, node: usize) -> bool {
         self.refusing_until[node] > now_us
+    }
+
+    pub fn drops_calls(&self, now_us: u64, node: usize) -> bool {
+        self.uncallable_until[node] > now_us
+    }
+
+    /// Neither nodes nor pods can call this node.
+    pub fn drop_calls_to(&mut self, node: usize, until: u64) {
+        self.uncallable_until[node] = until;
+        for pod in self.down_until.len()..self.blocked_until.len() {
+            self.block_link(pod, node, until);
+        }
+    }
+
+    pub fn hold_replies_to(&mut self, node: usize, until: u64) {
+        for held_until in &mut self.replies_held_until {
+            held_until[node] = until;
+        }
     }
 
     pub fn is_slow(&self, now_us: u64, from: usize, to: usize) -> bool {
@@ -190,7 +211,7 @@ impl World {
         leader.unwrap_or_else(|| self.random_node())
     }
 
-    fn kill(&mut self, node: usize, down_us: u64) {
+    pub fn kill(&mut self, node: usize, down_us: u64) {
         self.crash(node);
         self.faults.down_until[node] = self.now_us + down_us;
     }

@@ -10,6 +10,7 @@ mod disk;
 mod durable_apps;
 mod faults;
 mod fleet;
+mod gray;
 use sidelock_testkit::sidecar::guarded;
 mod invariants;
 mod network;
@@ -93,6 +94,14 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
         world.step();
     }
     world.check_recovery();
+    world.coverage.add("runs", 1);
+    (world.coverage(), world.trace.sum())
+}
+
+/// As [`run_seed`], with default settings and one gray failure, in which no holder may lose its lock.
+pub fn run_gray_seed(seed: u64) -> (Coverage, (u64, u64)) {
+    randomness::seed(seed);
+    let mut world = gray::run(seed);
     world.coverage.add("runs", 1);
     (world.coverage(), world.trace.sum())
 }

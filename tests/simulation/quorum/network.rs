@@ -139,7 +139,9 @@ impl World {
         match message {
             Message::Call { call, duplicated } => {
                 let (from, to) = (self.node_index(call.from), self.node_index(call.to));
-                if self.faults.is_blocked(self.now_us, from, to) {
+                if self.faults.is_blocked(self.now_us, from, to)
+                    || self.faults.drops_calls(self.now_us, to)
+                {
                     self.faults.unanswered.push(call.caller);
                 } else if !self.faults.refuses_connections(self.now_us, to) {
                     let is_confirmation = call.method == Method::ConfirmLeaderDown;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::channel::mpsc;
 use rand::rngs::StdRng;
+use sidelock::core::health::monitor::{self, LatestHealth};
 use sidelock::core::raft::failover;
 use sidelock::core::raft::group::{LogRetention, RaftGroup, RaftTimings};
 use sidelock::core::raft::leader_evidence::AppendStreamGuard;
@@ -404,7 +405,7 @@ async fn run(parts: ProcessParts) -> String {
         receiver: Arc::new(Receiver {
             service: RaftService::new(current_group.clone(), parts.storage.clone()),
             group: current_group,
-            storage: parts.storage,
+            storage: parts.storage.clone(),
         }),
     });
     let form_cluster = async {
@@ -419,9 +420,11 @@ async fn run(parts: ProcessParts) -> String {
         std::future::pending::<()>().await;
     };
     let failover = failover::replace_dead_leaders(&group, &network);
+    let latest_health = LatestHealth::default();
+    let health = monitor::watch_voters(&group, &parts.storage, &network, &latest_health);
     tokio::select! {
         biased;
         reason = group.stopped() => reason.to_string(),
-        _ = async { tokio::join!(watcher, futures::future::select_all(tasks), form_cluster, failover) } => String::from("a task of the Raft group ended"),
+        _ = async { tokio::join!(watcher, futures::future::select_all(tasks), form_cluster, failover, health) } => String::from("a task of the Raft group ended"),
     }
 }

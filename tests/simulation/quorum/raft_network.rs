@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -22,6 +22,7 @@ use sidelock::core::raft::read_confirmation::HeartbeatNetwork;
 use sidelock::core::raft::service::{RaftService, check_route};
 use sidelock::core::raft::{commit_merger, messages};
 use sidelock::core::raft_codec::vote_to_proto;
+use sidelock::core::raft_runtime::STORE_TIMEOUT;
 use sidelock::core::raft_types::{Member, TypeConfig, Vote};
 use sidelock::core::storage::data_dir::Storage;
 use sidelock::core::storage::snapshot_file::{Snapshot, SnapshotFile};
@@ -41,12 +42,13 @@ pub enum Method {
     Transfer,
     Probe,
     ConfirmLeaderDown,
+    Health,
 }
 
-/// Calls fail after this time, as with gRPC's keep-alive.
-const KEEP_ALIVE: Duration = Duration::from_secs(4);
+/// Calls fail after this time.
+const KEEP_ALIVE: Duration = STORE_TIMEOUT;
 
-/// Time for the reply to an append, or to the heartbeat for a read. Longer than the leader's lease, as in the real network.
+/// Time for the reply to the heartbeat for a read. Longer than the leader's lease, as in the real network.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Appends that are sent without waiting for a reply.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
@@ -89,13 +91,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, _node: &Member) -> Link {
-        Link {
-            is_pipelined: true,
-            ..self.link(target)
-        }
-    }
-
-    async fn new_heartbeat_client(&mut self, target: u64, _node: &Member) -> Link {
         self.link(target)
     }
 }
@@ -117,7 +112,6 @@ impl Network {
         Link {
             network: self.clone(),
             to,
-            is_pipelined: false,
         }
     }
 }
@@ -142,14 +136,19 @@ impl FailoverNetwork for Network {
         let reply = link.send(Method::ConfirmLeaderDown, &request);
         Message::decode(&*reply.await.ok()?.ok()?).ok()
     }
+
+    async fn health(&self, id: u64, _member: &Member) -> Option<v1::HealthReply> {
+        let link = self.link(id);
+        let route = Some(link.route());
+        let reply = link.send(Method::Health, &v1::HealthRequest { route });
+        Message::decode(&*reply.await.ok()?.ok()?).ok()
+    }
 }
 
 /// The link from one node to another.
 pub struct Link {
     network: Network,
     to: u64,
-    /// Whether appends are sent without waiting for the reply to each.
-    is_pipelined: bool,
 }
 
 impl Link {
@@ -203,7 +202,7 @@ impl Link {
         input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
     ) -> AppendReplies<'s> {
         let calls = commit_merger::merge_commits(input).map(move |rpc| async move {
-            let option = RPCOption::new(REPLY_TIMEOUT);
+            let option = RPCOption::new(STORE_TIMEOUT);
             let response = self.append(Method::Append, &rpc, &option).await?;
             let last = rpc.entries.last().map(|entry| entry.log_id);
             Ok(response.into_stream_result(rpc.prev_log_id, last.or(rpc.prev_log_id)))
@@ -250,15 +249,12 @@ impl RaftNetworkV2<TypeConfig> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendReplies<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        match self.is_pipelined {
-            true => Box::pin(ready(Ok(self.pipeline_appends(input)))),
-            false => stream_append_sequential(self, input, option),
-        }
+        Box::pin(ready(Ok(self.pipeline_appends(input))))
     }
 
     async fn vote(
@@ -336,7 +332,9 @@ impl Receiver {
     async fn dispatch(&self, method: Method, body: &[u8]) -> Result<Vec<u8>, Status> {
         let service = &self.service;
         Ok(match method {
-            Method::Append | Method::Heartbeat => encoded(service.heartbeat(decoded(body)?).await?),
+            Method::Append => self.append(decoded(body)?.into_inner()).await?,
+            Method::Heartbeat => encoded(service.heartbeat(decoded(body)?).await?),
+            Method::Health => encoded(service.health(decoded(body)?).await?),
             Method::Vote => encoded(service.vote(decoded(body)?).await?),
             Method::PreVote => encoded(service.pre_vote(decoded(body)?).await?),
             Method::Transfer => encoded(service.transfer_leader(decoded(body)?).await?),
@@ -346,6 +344,16 @@ impl Receiver {
             }
             Method::Snapshot => self.install_snapshot(decoded(body)?.into_inner()).await?,
         })
+    }
+
+    /// The service expects a stream of appends. Unlike a heartbeat, each is answered only when the log is durable.
+    async fn append(&self, request: v1::AppendRequest) -> Result<Vec<u8>, Status> {
+        let group = check_route(&self.group, request.route.as_ref())?;
+        let rpc = messages::append_from_proto(&request);
+        let rpc = rpc.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let response = group.raft().append_entries(rpc).await;
+        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(messages::append_reply_to_proto(&response).encode_to_vec())
     }
 
     /// The service expects a stream of chunks. Here the whole snapshot is one chunk.

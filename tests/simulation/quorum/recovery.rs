@@ -40,6 +40,7 @@ impl World {
         for node in &mut self.nodes {
             node.paused_until = 0;
             node.disk_slow_until = 0;
+            node.disk.set_sync_time(None);
             node.next_fsync_fails = false;
         }
         for pod in &mut self.pods {

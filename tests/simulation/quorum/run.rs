@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use sidelock::platform::clock::{BootClock, Clock};
 
 use crate::coverage::Coverage;
-use crate::{fault_names, run_fleet_seed, run_seed};
+use crate::{fault_names, gray, run_fleet_seed, run_gray_seed, run_seed};
 
 const SEEDS: u64 = 24;
 /// Several clusters take as much longer.
@@ -34,6 +34,11 @@ fn one_fleet_seed() {
     run_one(run_fleet_seed);
 }
 
+#[test]
+fn one_gray_seed() {
+    run_one(run_gray_seed);
+}
+
 fn run_one(run: fn(u64) -> (Coverage, (u64, u64))) {
     let seed = number_from_env("SIDELOCK_SEED", 0);
     let result = std::thread::spawn(move || run(seed)).join();
@@ -42,7 +47,7 @@ fn run_one(run: fn(u64) -> (Coverage, (u64, u64))) {
     println!("\n{COVERAGE_PREFIX}{coverage} frames={frames} digest:{digest:x}");
 }
 
-/// Runs a seed with one of the two tests above in a new process. Returns the line with its coverage, or the whole output if it failed.
+/// Runs a seed with one of the tests above in a new process. Returns the line with its coverage, or the whole output if it failed.
 fn run_in_new_process(test: &str, seed: u64) -> Result<String, String> {
     let program = std::env::current_exe().expect("this program has a path");
     let output = Command::new(program)
@@ -64,6 +69,7 @@ fn run_in_new_process(test: &str, seed: u64) -> Result<String, String> {
 fn a_cluster_under_faults_keeps_every_guarantee() {
     let seeds = number_from_env("SIDELOCK_SEEDS", SEEDS);
     let coverage = run_seeds("one_seed", seeds);
+    check_activity(&coverage, seeds);
     if seeds >= RUNS_FOR_FULL_COVERAGE {
         let missing = coverage.missing(&fault_names());
         assert!(missing.is_empty(), "missing events: {missing:?}");
@@ -74,10 +80,18 @@ fn a_cluster_under_faults_keeps_every_guarantee() {
 fn a_fleet_under_faults_keeps_every_guarantee() {
     let seeds = number_from_env("SIDELOCK_FLEET_SEEDS", FLEET_SEEDS);
     let coverage = run_seeds("one_fleet_seed", seeds);
+    check_activity(&coverage, seeds);
     if seeds >= RUNS_FOR_FULL_COVERAGE {
         let missing = coverage.missing_in_fleet();
         assert!(missing.is_empty(), "missing events: {missing:?}");
     }
+}
+
+/// The seed chooses the fault, so each one runs at least twice.
+#[test]
+fn a_holder_that_renews_keeps_its_lock_in_gray_failures() {
+    let seeds = number_from_env("SIDELOCK_GRAY_SEEDS", 0).max(2 * gray::ROW_COUNT);
+    assert_eq!(run_seeds("one_gray_seed", seeds).count("runs"), seeds);
 }
 
 /// Runs this many seeds on all processors. Returns what has happened.
@@ -124,12 +138,15 @@ fn run_seeds(test: &str, seeds: u64) -> Coverage {
     }
     let coverage = total.into_inner().expect("no panic");
     println!("{seeds} seeds from {first}:{coverage}");
+    coverage
+}
+
+fn check_activity(coverage: &Coverage, seeds: u64) {
     let idle = coverage.count("idle");
     assert!(
         idle <= seeds / 10,
         "{idle} of {seeds} runs had too few events"
     );
-    coverage
 }
 
 #[test]

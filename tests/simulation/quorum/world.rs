@@ -17,7 +17,7 @@ use crate::apps::Apps;
 use crate::coverage::Coverage;
 use crate::durable_apps::DurableApps;
 use crate::faults::Faults;
-use crate::invariants::{agreement, belief::Beliefs, sessions};
+use crate::invariants::{agreement, belief::Beliefs, sessions, votes};
 use crate::network::Message;
 use crate::node::{ClockDrift, Node, NodeOutputs, StreamId};
 use crate::pod::Pod;
@@ -73,13 +73,17 @@ pub struct World {
 impl World {
     /// A new cluster of these nodes. The first three are members.
     pub fn new(cluster_id: &str, count: usize, seed: u64) -> Self {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let clocks_in_bounds = seed % 8 != 7;
-        let drift_max = if clocks_in_bounds {
-            DRIFT_PPM_MAX
-        } else {
-            EXCESSIVE_DRIFT_PPM_MAX
+        let drift_max = match seed % 8 {
+            7 => EXCESSIVE_DRIFT_PPM_MAX,
+            _ => DRIFT_PPM_MAX,
         };
+        Self::with_drift(cluster_id, count, seed, drift_max)
+    }
+
+    /// No clock drifts by more than `drift_max` parts per million.
+    pub fn with_drift(cluster_id: &str, count: usize, seed: u64, drift_max: i64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let clocks_in_bounds = drift_max <= DRIFT_PPM_MAX;
         let outputs = NodeOutputs::default();
         let clock_drift = |rng: &mut StdRng| ClockDrift {
             offset_us: rng.random_range(0..100_000_000),
@@ -214,6 +218,7 @@ impl World {
             self.crash(node);
             self.faults.down_until[node] = now + 500_000;
         }
+        votes::check(&self.nodes[node]).unwrap_or_else(|broken| panic!("at {now}: {broken}"));
         let running = self.nodes[node].paused_until <= now;
         if running && self.nodes[node].serves() && self.leader != Some(node) {
             self.leader = Some(node);

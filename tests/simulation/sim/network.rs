@@ -23,11 +23,9 @@ impl World {
         let leader = v1::CoreFrame {
             leader: Some(v1::Leader {
                 id: 1,
-                address: String::new(),
                 term: self.term,
                 serving: true,
-                quorum_silence_ms: 0,
-                open_failed: false,
+                ..v1::Leader::default()
             }),
             ..v1::CoreFrame::default()
         };

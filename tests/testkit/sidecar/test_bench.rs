@@ -206,6 +206,7 @@ impl Bench {
 
     pub fn leader(&mut self, serving: bool) {
         let leader = Some(LeaderStatus {
+            slowness: None,
             term: 1,
             is_leader: serving,
             no_quorum_for: Duration::ZERO,

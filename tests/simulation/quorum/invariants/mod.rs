@@ -4,3 +4,4 @@ pub mod agreement;
 pub use sidelock_testkit::sidecar::belief;
 pub mod read_only;
 pub mod sessions;
+pub mod votes;

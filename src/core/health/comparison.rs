@@ -1,0 +1,156 @@
+//! Compares the voters as leaders, by their disks and by the links between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use sidelock_mutants::{self as mutants, Mutant};
+
+/// A shorter delay is not worth an election. TCP repeats a lost packet after 200 ms.
+pub const LIMPING_MIN: Duration = Duration::from_millis(150);
+/// A successor must be faster by this factor, so that nodes that are about as slow do not take turns.
+const SUCCESSOR_FACTOR: u32 = 4;
+
+/// What one voter has measured.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HealthReport {
+    pub disk: Duration,
+    /// The delay of its calls to each other voter, by Raft id.
+    pub links: BTreeMap<u64, Duration>,
+    /// Whether it stands for election.
+    pub can_lead: bool,
+    /// Whether it has handed the leadership over a short while ago.
+    pub has_handed_over: bool,
+}
+
+/// The voters and their recent reports. Voters of earlier releases, and those that do not answer, have none.
+#[derive(Debug, Clone, Default)]
+pub struct VoterHealth {
+    pub voters: BTreeSet<u64>,
+    pub reports: BTreeMap<u64, HealthReport>,
+}
+
+impl VoterHealth {
+    /// The voter that would be a clearly better leader. One that has just handed over must wait, unless the leader's delay
+    /// is `hopeless`.
+    pub fn successor(&self, leader: u64, hopeless: Duration) -> Option<u64> {
+        if mutants::is_active(Mutant::LimpingLeaderStays) {
+            return None;
+        }
+        let is_hopeless = self.delay_as_leader(leader) >= hopeless;
+        let candidates = self.reports.iter().filter(|(id, report)| {
+            let is_willing = report.can_lead && (is_hopeless || !report.has_handed_over);
+            is_willing && self.voters.contains(id) && self.is_clearly_worse(leader, **id)
+        });
+        let candidates = candidates.map(|(id, _)| *id);
+        candidates.min_by_key(|id| self.delay_as_leader(*id))
+    }
+
+    /// Whether `one` would hand the leadership to `other`.
+    pub fn is_clearly_worse(&self, one: u64, other: u64) -> bool {
+        let delay = self.delay_as_leader(one);
+        delay >= LIMPING_MIN && delay >= self.delay_as_leader(other) * SUCCESSOR_FACTOR
+    }
+
+    /// The slowest disk that a quorum around this leader needs, with its Raft id.
+    pub fn slowest_needed_disk(&self, leader: u64) -> Option<(Duration, u64)> {
+        let by_delay = |id: &u64| (self.delay_from(leader, *id), *id);
+        let mut voters: Vec<(Duration, u64)> = self.voters.iter().map(by_delay).collect();
+        voters.sort_unstable();
+        let needed = voters.into_iter().take(self.voters.len() / 2 + 1);
+        needed.map(|(_, id)| (self.disk(id), id)).max()
+    }
+
+    /// The delay of this voter's disk, or that of the fastest quorum around it. A slow disk that every quorum needs makes
+    /// all voters equally bad: an election would only cost more of its fsyncs.
+    pub fn delay_as_leader(&self, leader: u64) -> Duration {
+        let voters = self.voters.iter();
+        let mut delays: Vec<Duration> = voters.map(|id| self.delay_from(leader, *id)).collect();
+        delays.sort_unstable();
+        let quorum = delays.get(self.voters.len() / 2).copied();
+        quorum.unwrap_or_default().max(self.disk(leader))
+    }
+
+    pub fn disk(&self, id: u64) -> Duration {
+        self.reports.get(&id).map_or(Duration::ZERO, |it| it.disk)
+    }
+
+    /// Both directions count: a node that nobody can call is of no use to sidecars, even if its own calls work.
+    fn delay_from(&self, leader: u64, voter: u64) -> Duration {
+        let link = |from: u64, to: u64| self.reports.get(&from)?.links.get(&to).copied();
+        let link = link(leader, voter).max(link(voter, leader));
+        link.unwrap_or_default().max(self.disk(voter))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::delays::FAILED;
+    use super::*;
+
+    /// Node 1 leads. Delays are in milliseconds; each link has a caller and a receiver.
+    fn health(disks: &[u64], links: &[(u64, u64, u64)]) -> VoterHealth {
+        let reports = (1..).zip(disks).map(|(id, disk)| {
+            let links = links.iter().filter(|(from, ..)| *from == id);
+            let report = HealthReport {
+                disk: Duration::from_millis(*disk),
+                links: links
+                    .map(|(_, to, ms)| (*to, Duration::from_millis(*ms)))
+                    .collect(),
+                can_lead: true,
+                has_handed_over: false,
+            };
+            (id, report)
+        });
+        let reports: BTreeMap<_, _> = reports.collect();
+        let voters = reports.keys().copied().collect();
+        VoterHealth { voters, reports }
+    }
+
+    fn successor(disks: &[u64], links: &[(u64, u64, u64)]) -> Option<u64> {
+        health(disks, links).successor(1, FAILED)
+    }
+
+    #[test]
+    fn a_leader_with_a_clearly_slower_disk_hands_over_to_the_fastest_voter() {
+        assert_eq!(successor(&[400, 9, 5], &[]), Some(2));
+        assert_eq!(successor(&[400, 60, 5, 5, 5], &[]), Some(3));
+        assert_eq!(successor(&[100, 1, 1], &[]), None);
+        assert_eq!(successor(&[2_000, 900, 800], &[]), None);
+        assert_eq!(successor(&[5, 2_000, 5], &[]), None);
+    }
+
+    #[test]
+    fn a_slow_disk_that_every_quorum_needs_is_no_reason_to_hand_over() {
+        assert_eq!(successor(&[1_200, 5, 1_200], &[]), None);
+        let mut third_is_down = health(&[1_200, 5, 0], &[(1, 3, 1_000), (2, 3, 1_000)]);
+        third_is_down.reports.remove(&3);
+        assert_eq!(third_is_down.successor(1, FAILED), None);
+    }
+
+    #[test]
+    fn a_leader_that_loses_packets_or_cannot_be_called_hands_over() {
+        assert_eq!(successor(&[5, 5, 5], &[(1, 2, 200), (1, 3, 400)]), Some(2));
+        assert_eq!(
+            successor(&[5, 5, 5], &[(2, 1, 1_000), (3, 1, 1_000)]),
+            Some(2)
+        );
+        assert_eq!(successor(&[5, 5, 5], &[(1, 2, 1_000), (2, 1, 1_000)]), None);
+    }
+
+    #[test]
+    fn a_voter_that_has_just_handed_over_succeeds_only_a_hopeless_leader() {
+        for (disk, expected) in [(400, None), (5_000, Some(3))] {
+            let mut health = health(&[disk, 5, 5], &[]);
+            health.reports.get_mut(&2).unwrap().can_lead = false;
+            health.reports.get_mut(&3).unwrap().has_handed_over = true;
+            assert_eq!(health.successor(1, FAILED), expected);
+        }
+    }
+
+    #[test]
+    fn only_disks_that_the_quorum_needs_make_the_cluster_slow() {
+        let slowest = |disks| health(disks, &[]).slowest_needed_disk(1).unwrap();
+        assert_eq!(slowest(&[5, 2_000, 9]), (Duration::from_millis(9), 3));
+        assert_eq!(slowest(&[5, 2_000, 800]), (Duration::from_millis(800), 3));
+    }
+}

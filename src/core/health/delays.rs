@@ -1,0 +1,105 @@
+//! Turns regular measurements into one delay that a single slow moment does not change.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Time between two samples.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(300);
+/// A delay changes after six samples, or 1.8 s. Holders can bear 6.4 s without a renewal of their session.
+const SAMPLES: usize = 11;
+/// Time until all samples are new.
+pub const WINDOW: Duration = SAMPLE_INTERVAL.saturating_mul(SAMPLES as u32);
+/// The delay of a link on which calls fail, and the most that any link has.
+pub const FAILED: Duration = Duration::from_secs(1);
+/// Growth of a link's usual round trip with each sample, so that a longer route counts as usual after some minutes.
+const BASELINE_GROWTH: Duration = Duration::from_micros(100);
+
+/// The median of the last samples. Missing samples count as zero.
+#[derive(Debug, Default)]
+pub struct SustainedDelay(VecDeque<Duration>);
+
+impl SustainedDelay {
+    pub fn record(&mut self, sample: Duration) {
+        self.0.truncate(SAMPLES - 1);
+        self.0.push_front(sample);
+    }
+
+    pub fn latest(&self) -> Duration {
+        self.0.front().copied().unwrap_or_default()
+    }
+
+    pub fn median(&self) -> Duration {
+        let mut samples = Vec::from(self.0.clone());
+        samples.sort_unstable_by(|a, b| b.cmp(a));
+        samples.get(SAMPLES / 2).copied().unwrap_or_default()
+    }
+}
+
+/// By how much calls to a node take longer than usual. Distance alone is no delay.
+#[derive(Debug, Default)]
+pub struct LinkDelay {
+    /// The shortest round trip; `None` before the first reply.
+    baseline: Option<Duration>,
+    last_call: Duration,
+    pub excess: SustainedDelay,
+}
+
+impl LinkDelay {
+    /// A call has ended after this time, or has failed.
+    pub fn record_call(&mut self, round_trip: Option<Duration>) {
+        self.last_call = round_trip.map_or(FAILED, |round_trip| {
+            let baseline = self.baseline.map_or(round_trip, |it| it.min(round_trip));
+            self.baseline = Some(baseline);
+            round_trip - baseline
+        });
+    }
+
+    /// Takes a sample. `unanswered_for` is the age of the call that is under way.
+    pub fn sample(&mut self, unanswered_for: Duration) {
+        let overdue = unanswered_for.saturating_sub(self.baseline.unwrap_or_default());
+        self.excess.record(self.last_call.max(overdue).min(FAILED));
+        self.baseline = self.baseline.map(|it| it + BASELINE_GROWTH);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    fn after_calls(link: &mut LinkDelay, count: usize, round_trip: Option<u64>) -> Duration {
+        for _ in 0..count {
+            link.record_call(round_trip.map(ms));
+            link.sample(Duration::ZERO);
+        }
+        link.excess.median()
+    }
+
+    #[test]
+    fn a_delay_counts_when_most_samples_have_it() {
+        let mut link = LinkDelay::default();
+        assert_eq!(after_calls(&mut link, 5, None), Duration::ZERO);
+        assert_eq!(after_calls(&mut link, 1, None), FAILED);
+        assert_eq!(after_calls(&mut link, 5, Some(1)), FAILED);
+        assert_eq!(after_calls(&mut link, 1, Some(1)), Duration::ZERO);
+    }
+
+    #[test]
+    fn distance_is_no_delay_and_a_longer_route_becomes_usual() {
+        let mut link = LinkDelay::default();
+        assert_eq!(after_calls(&mut link, 20, Some(200)), Duration::ZERO);
+        assert!(after_calls(&mut link, 20, Some(500)) > ms(290));
+        assert_eq!(after_calls(&mut link, 3_000, Some(500)), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_call_without_a_reply_counts_while_it_waits() {
+        let mut link = LinkDelay::default();
+        link.record_call(Some(ms(0)));
+        (1..=8).for_each(|tick| link.sample(SAMPLE_INTERVAL * tick));
+        assert!(link.excess.median() > ms(890));
+    }
+}

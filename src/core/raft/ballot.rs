@@ -1,0 +1,102 @@
+//! Keeps an election open while its votes wait for slow disks.
+//!
+//! A vote counts only after an fsync, which can take several election timeouts. Meanwhile candidate and voters would start
+//! one new election after the other, and none would end. Each election begins with a pre-vote, so this holds back pre-votes.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::time::Instant;
+
+use crate::raft_runtime::STORE_TIMEOUT;
+use crate::raft_types::Vote;
+use crate::storage::vote_sync::VoteSync;
+use sidelock_mutants::{self as mutants, Mutant};
+
+/// The election in which this node takes part. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Ballot {
+    vote_sync: VoteSync,
+    requests: Arc<Mutex<Option<VoteRequests>>>,
+}
+
+#[derive(Debug)]
+struct VoteRequests {
+    vote: Vote,
+    started: Instant,
+    unanswered: usize,
+    /// A voter prefers another candidate, which must not be held up.
+    is_refused: bool,
+}
+
+/// Counts as an unanswered request for a vote until it is dropped.
+#[derive(Debug)]
+pub(super) struct OpenRequest<'a> {
+    ballot: &'a Ballot,
+    vote: Vote,
+}
+
+impl Ballot {
+    pub(super) fn new(vote_sync: VoteSync) -> Self {
+        Self {
+            vote_sync,
+            requests: Arc::default(),
+        }
+    }
+
+    /// Whether this node is a candidate that can still win, or has just voted for one.
+    pub fn is_open(&self) -> bool {
+        if mutants::is_active(Mutant::SlowVotesAbandoned) {
+            return false;
+        }
+        let can_win = self.requests().as_ref().is_some_and(|it| {
+            let is_undecided = it.unanswered > 0 && !it.is_refused;
+            is_undecided && it.started.elapsed() < STORE_TIMEOUT && self.is_current(it.vote)
+        });
+        can_win || self.vote_sync.awaits_result()
+    }
+
+    pub(super) fn vote_sync(&self) -> &VoteSync {
+        &self.vote_sync
+    }
+
+    /// Whether this node has accepted no other vote since, and has not won yet.
+    pub(super) fn is_current(&self, vote: Vote) -> bool {
+        self.vote_sync.vote() == Some(vote)
+    }
+
+    pub(super) fn open_request(&self, vote: Vote) -> OpenRequest<'_> {
+        let mut requests = self.requests();
+        requests.take_if(|it| it.vote.leader_id.term < vote.leader_id.term);
+        let requests = requests.get_or_insert_with(|| VoteRequests {
+            vote,
+            started: Instant::now(),
+            unanswered: 0,
+            is_refused: false,
+        });
+        requests.unanswered += usize::from(requests.vote == vote);
+        OpenRequest { ballot: self, vote }
+    }
+
+    fn requests(&self) -> MutexGuard<'_, Option<VoteRequests>> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl OpenRequest<'_> {
+    pub(super) fn record_refusal(&self) {
+        self.update(|requests| requests.is_refused = true);
+    }
+
+    fn update(&self, change: impl FnOnce(&mut VoteRequests)) {
+        let mut requests = self.ballot.requests();
+        if let Some(requests) = requests.as_mut().filter(|it| it.vote == self.vote) {
+            change(requests);
+        }
+    }
+}
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        self.update(|requests| requests.unanswered -= 1);
+    }
+}

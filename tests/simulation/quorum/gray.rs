@@ -1,0 +1,285 @@
+//! Checks the guarantee for gray failures: with default settings, a holder that renews keeps its lock while a majority of
+//! the nodes reach each other and sync within 2 s. Each run has one fault from [`ROWS`].
+
+use std::time::Duration;
+
+use rand::Rng;
+use sidelock::sidecar::lock_manager::state::LockManager;
+use sidelock::sidecar::runtime::driver;
+use sidelock::sidecar::service::SidecarMode;
+use sidelock::table::id::ClaimId;
+
+use crate::invariants::sessions;
+use crate::world::{PODS, STEP_US, World};
+
+const SECOND_US: u64 = 1_000_000;
+const FAULT_US: u64 = 24 * SECOND_US;
+/// Within what the default clock margin tolerates.
+const DRIFT_PPM_MAX: i64 = 4_000;
+const DURABLE_TTL_MS: u32 = 10_000;
+/// Client packages renew after a third of the lease.
+const DURABLE_SAFE_MIN: Duration = Duration::from_millis(6_500);
+/// Average time between two claims or releases of other apps.
+const REQUEST_INTERVAL_US: u64 = 200_000;
+
+/// What must become of the first leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Leader {
+    /// It serves in the same term at every moment, and no sidecar turns read-only.
+    Stays,
+    /// It gives the leadership away, and no other node does.
+    HandsOver,
+    /// Another term begins.
+    Changes,
+}
+
+struct Row {
+    name: &'static str,
+    /// Gets the index of the leader.
+    inject: fn(&mut World, usize),
+    leader: Leader,
+}
+
+const fn row(name: &'static str, inject: fn(&mut World, usize), leader: Leader) -> Row {
+    Row {
+        name,
+        inject,
+        leader,
+    }
+}
+
+const ROWS: &[Row] = &[
+    row(
+        "slowest_disks",
+        |world, _| world.slow_all_disks(2_000),
+        Leader::Stays,
+    ),
+    row("slow_disks", slow_disks, Leader::Stays),
+    row("slow_follower", slow_follower, Leader::Stays),
+    row(
+        "late_heartbeat_replies",
+        late_heartbeat_replies,
+        Leader::Stays,
+    ),
+    row("slow_leader", slow_leader, Leader::HandsOver),
+    row(
+        "hung_leader",
+        |world, leader| world.slow_disk(leader, 60_000),
+        Leader::HandsOver,
+    ),
+    row("uncallable_leader", uncallable_leader, Leader::HandsOver),
+    row("distant_leader", distant_leader, Leader::Changes),
+    row(
+        "slow_follower_and_killed_leader",
+        slow_follower_and_killed_leader,
+        Leader::Changes,
+    ),
+    row(
+        "slow_disks_and_killed_leader",
+        slow_disks_and_killed_leader,
+        Leader::Changes,
+    ),
+    row(
+        "transfer_to_slow_node",
+        transfer_to_slow_node,
+        Leader::Changes,
+    ),
+];
+
+pub const ROW_COUNT: u64 = ROWS.len() as u64;
+
+fn follower_of(leader: usize) -> usize {
+    (leader + 1) % 3
+}
+
+fn slow_disks(world: &mut World, _: usize) {
+    for node in 0..3 {
+        let sync_ms = world.rng.random_range(700..2_000);
+        world.slow_disk(node, sync_ms);
+    }
+}
+
+fn slow_follower(world: &mut World, leader: usize) {
+    world.slow_disk(follower_of(leader), 2_000);
+}
+
+fn slow_leader(world: &mut World, leader: usize) {
+    let sync_ms = world.rng.random_range(300..2_000);
+    world.slow_disk(leader, sync_ms);
+}
+
+/// The leader's lease expires, but the followers go on hearing from it.
+fn late_heartbeat_replies(world: &mut World, leader: usize) {
+    world
+        .faults
+        .hold_replies_to(leader, world.now_us + 1_400_000);
+}
+
+/// Its own calls and their replies still pass.
+fn uncallable_leader(world: &mut World, leader: usize) {
+    world.faults.drop_calls_to(leader, world.now_us + FAULT_US);
+}
+
+fn distant_leader(world: &mut World, leader: usize) {
+    world.faults.slow_until[leader] = world.now_us + FAULT_US;
+}
+
+fn slow_follower_and_killed_leader(world: &mut World, leader: usize) {
+    let sync_ms = world.rng.random_range(1_200..=2_000);
+    world.slow_disk(follower_of(leader), sync_ms);
+    kill_soon(world, leader);
+}
+
+/// A change of the leader takes as long as five of these fsyncs.
+fn slow_disks_and_killed_leader(world: &mut World, leader: usize) {
+    world.slow_all_disks(1_500);
+    kill_soon(world, leader);
+}
+
+fn kill_soon(world: &mut World, node: usize) {
+    let at = world.now_us + world.rng.random_range(8 * SECOND_US..11 * SECOND_US);
+    world
+        .faults
+        .planned
+        .push((at, node, |world, node| world.kill(node, FAULT_US)));
+}
+
+/// The voters answer long before the candidate's own vote is durable.
+fn transfer_to_slow_node(world: &mut World, leader: usize) {
+    world.slow_disk(follower_of(leader), 300);
+    let to = world.nodes[follower_of(leader)].id();
+    world.nodes[leader].spawn_request(async move |group| {
+        // The check of the term shows whether it has worked.
+        group.raft().trigger().transfer_leader(to).await.ok();
+    });
+}
+
+/// An app that renews a durable claim as client packages do.
+struct DurableHolder {
+    id: ClaimId,
+    renew_at: u64,
+}
+
+/// Runs the row that the seed chooses. Panics if a holder loses its lock.
+pub fn run(seed: u64) -> World {
+    let row = &ROWS[(seed % ROW_COUNT) as usize];
+    let mut world = World::with_drift("simulated", 3, seed, DRIFT_PPM_MAX);
+    world.use_default_settings();
+    world.form_cluster();
+    let mut holders: Vec<_> = (0..PODS).map(|pod| world.start_holder(pod)).collect();
+    let start = world.now_us + world.rng.random_range(4 * SECOND_US..8 * SECOND_US);
+    while world.now_us < start {
+        world.step_with_apps(&mut holders);
+    }
+    let leader = world.leader.expect("a leader serves");
+    let term = world.term();
+    (row.inject)(&mut world, leader);
+    while world.now_us < start + FAULT_US {
+        world.step_with_apps(&mut holders);
+        let at = format!("{} after {} ms", row.name, (world.now_us - start) / 1_000);
+        world.check_holders(&holders, &at);
+        if row.leader == Leader::Stays {
+            assert!(
+                world.nodes[leader].serves(),
+                "{at}: the leader does not serve"
+            );
+            let mut modes = world
+                .pods
+                .iter()
+                .map(|it| it.manager.mode(it.clock(world.now_us)));
+            assert!(
+                modes.all(|mode| mode == SidecarMode::Normal),
+                "{at}: a sidecar is read-only"
+            );
+        }
+    }
+    let handovers = |node: usize| Some(world.nodes[node].running()?.group.handover_count());
+    let outcome = (
+        world.term() > term,
+        handovers(leader),
+        (0..3).filter_map(handovers).sum::<u64>(),
+    );
+    let is_right = match row.leader {
+        Leader::Stays => outcome == (false, Some(0), 0),
+        Leader::HandsOver => outcome == (true, Some(1), 1),
+        Leader::Changes => outcome.0 && outcome.2 <= 1,
+    };
+    assert!(
+        is_right,
+        "{}: new term, handovers of the leader and of all: {outcome:?}",
+        row.name
+    );
+    world.check_recovery();
+    world.coverage.add(row.name, 1);
+    world
+}
+
+impl World {
+    fn use_default_settings(&mut self) {
+        for pod in &mut self.pods {
+            let defaults = driver::Config::new(Vec::new(), String::new()).lock_manager;
+            pod.config.session_ttl = defaults.session_ttl;
+            pod.config.clock_margin = defaults.clock_margin;
+            pod.config.no_quorum_after = defaults.no_quorum_after;
+            pod.manager = LockManager::new(pod.config.clone(), pod.clock(self.now_us));
+        }
+    }
+
+    fn slow_disk(&mut self, node: usize, sync_ms: u64) {
+        self.nodes[node]
+            .disk
+            .set_sync_time(Some(Duration::from_millis(sync_ms)));
+    }
+
+    fn slow_all_disks(&mut self, sync_ms: u64) {
+        (0..3).for_each(|node| self.slow_disk(node, sync_ms));
+    }
+
+    fn term(&self) -> u64 {
+        let nodes = self.nodes.iter().filter_map(|node| node.running());
+        nodes
+            .map(|it| it.group.leadership().borrow().term)
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn start_holder(&mut self, pod: usize) -> DurableHolder {
+        DurableHolder {
+            id: self.take_own_lock(pod, &format!("held-{pod}"), DURABLE_TTL_MS),
+            renew_at: self.now_us + self.rng.random_range(SECOND_US..3 * SECOND_US),
+        }
+    }
+
+    fn step_with_apps(&mut self, holders: &mut [DurableHolder]) {
+        if self.rng.random_range(0..REQUEST_INTERVAL_US / STEP_US) == 0 {
+            self.claim_or_release();
+        }
+        for (pod, holder) in holders.iter_mut().enumerate() {
+            // A renewal that fails is repeated soon.
+            if holder.renew_at <= self.now_us && !self.pods[pod].durable_claims.has_requests() {
+                holder.renew_at = self.now_us + SECOND_US / 4;
+                self.renew_if_below(pod, &holder.id, DURABLE_SAFE_MIN);
+            }
+        }
+        self.restart_nodes();
+        self.step();
+    }
+
+    /// Every claim of a session is safe for as long as the session is.
+    fn check_holders(&self, holders: &[DurableHolder], at: &str) {
+        let safe = self.safe_durable_claims();
+        for (pod, holder) in self.pods.iter().zip(holders) {
+            let session = sessions::relied_on(&pod.manager, pod.clock(self.now_us));
+            assert!(
+                session.is_some(),
+                "{at}: the session of pod {} is not safe",
+                pod.number
+            );
+            assert!(
+                safe.contains_key(&holder.id),
+                "{at}: the durable claim of pod {} is not safe",
+                pod.number
+            );
+        }
+    }
+}

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::fsync::DurableWriter;
+use super::durable_writer::DurableWriter;
 use crate::raft_types::Vote;
 use sidelock_mutants::{self as mutants, Mutant};
 

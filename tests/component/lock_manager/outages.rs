@@ -1,7 +1,7 @@
 //! The modes of a sidecar: which requests it serves without a quorum.
 
 use sidelock_sidecar::cluster_client::frame::{
-    IncomingFrame, LeaderStatus, QueryResponse, ReadRefusal, ReadReply, ReadRequest,
+    IncomingFrame, LeaderStatus, QueryResponse, ReadRefusal, ReadReply, ReadRequest, Slowness,
 };
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock_sidecar::service::{
@@ -87,6 +87,36 @@ fn a_leader_that_acknowledges_nothing_is_named() {
     // The claim was sent. If the cluster grants it later, the sidecar returns it.
     let seq = bench.last_acquire().0;
     assert_eq!(bench.releases(), [(seq, EndCause::GrantTooLate)]);
+}
+
+#[test]
+fn a_slow_cluster_gets_twice_the_time_and_is_then_named() {
+    for (slowness, is_durable) in [(Slowness::Commits, false), (Slowness::Disk(1), true)] {
+        let mut bench = Bench::open();
+        let mut claim = request("a");
+        claim.is_durable = is_durable;
+        let caller = bench.claim_later("c", claim);
+        bench.send();
+        // The report also extends requests that are older than it.
+        bench.pass(1_000);
+        bench.slow_leader(true, Some(slowness));
+        bench.pass(2 * NO_QUORUM_AFTER - 1_001);
+        assert!(bench.response_to(caller).is_none(), "{slowness:?}");
+        assert_eq!(mode(&mut bench), SidecarMode::Normal);
+        bench.pass(1);
+        let error = bench.claim_result(caller).expect_err("no reply has come");
+        assert!(format!("{error:?}").contains("Slow"), "{error:?}");
+        assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
+    }
+}
+
+#[test]
+fn a_slow_leader_that_is_gone_extends_no_wait() {
+    let mut bench = Bench::open();
+    bench.slow_leader(true, Some(Slowness::Disk(1)));
+    bench.disconnect();
+    bench.pass(NO_QUORUM_AFTER);
+    assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use sidelock_platform::clock::Instant;
 use sidelock_sidecar::cluster_client::frame::{
     ClusterEvent, IncomingFrame, LeaderStatus, NodeReport, OperationResponse, OutgoingFrame,
-    RenewalOutcome, RenewalResponse,
+    RenewalOutcome, RenewalResponse, Slowness,
 };
 use sidelock_sidecar::ids::{CallerId, StreamRef};
 use sidelock_sidecar::lock_manager::state::{
@@ -205,8 +205,12 @@ impl Bench {
     }
 
     pub fn leader(&mut self, serving: bool) {
+        self.slow_leader(serving, None);
+    }
+
+    pub fn slow_leader(&mut self, serving: bool, slowness: Option<Slowness>) {
         let leader = Some(LeaderStatus {
-            slowness: None,
+            slowness,
             term: 1,
             is_leader: serving,
             no_quorum_for: Duration::ZERO,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::delays::Delay;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// A shorter delay is not worth an election. TCP repeats a lost packet after 200 ms.
@@ -13,9 +14,9 @@ const SUCCESSOR_FACTOR: u32 = 4;
 /// What one voter has measured.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HealthReport {
-    pub disk: Duration,
+    pub disk: Delay,
     /// The delay of its calls to each other voter, by Raft id.
-    pub links: BTreeMap<u64, Duration>,
+    pub links: BTreeMap<u64, Delay>,
     /// Whether it stands for election.
     pub can_lead: bool,
     /// Whether it has handed the leadership over a short while ago.
@@ -28,6 +29,11 @@ pub struct VoterHealth {
     pub voters: BTreeSet<u64>,
     pub reports: BTreeMap<u64, HealthReport>,
 }
+
+/// Chooses one estimate of a delay.
+type Estimate = fn(&Delay) -> Duration;
+const LOW: Estimate = |delay| delay.low;
+const HIGH: Estimate = |delay| delay.high;
 
 impl VoterHealth {
     /// The voter that would be a clearly better leader. One that has just handed over must wait, unless the leader's delay
@@ -48,37 +54,46 @@ impl VoterHealth {
     /// Whether `one` would hand the leadership to `other`.
     pub fn is_clearly_worse(&self, one: u64, other: u64) -> bool {
         let delay = self.delay_as_leader(one);
-        delay >= LIMPING_MIN && delay >= self.delay_as_leader(other) * SUCCESSOR_FACTOR
+        delay >= LIMPING_MIN && delay >= self.estimate_as_leader(other, HIGH) * SUCCESSOR_FACTOR
     }
 
     /// The slowest disk that a quorum around this leader needs, with its Raft id.
     pub fn slowest_needed_disk(&self, leader: u64) -> Option<(Duration, u64)> {
-        let by_delay = |id: &u64| (self.delay_from(leader, *id), *id);
-        let mut voters: Vec<(Duration, u64)> = self.voters.iter().map(by_delay).collect();
-        voters.sort_unstable();
-        let needed = voters.into_iter().take(self.voters.len() / 2 + 1);
-        needed.map(|(_, id)| (self.disk(id), id)).max()
+        let needed = self.fastest_quorum(leader, LOW).into_iter();
+        needed.map(|(_, id)| (self.disk(id).low, id)).max()
     }
 
     /// The delay of this voter's disk, or that of the fastest quorum around it. A slow disk that every quorum needs makes
     /// all voters equally bad: an election would only cost more of its fsyncs.
     pub fn delay_as_leader(&self, leader: u64) -> Duration {
-        let voters = self.voters.iter();
-        let mut delays: Vec<Duration> = voters.map(|id| self.delay_from(leader, *id)).collect();
-        delays.sort_unstable();
-        let quorum = delays.get(self.voters.len() / 2).copied();
-        quorum.unwrap_or_default().max(self.disk(leader))
+        self.estimate_as_leader(leader, LOW)
     }
 
-    pub fn disk(&self, id: u64) -> Duration {
-        self.reports.get(&id).map_or(Duration::ZERO, |it| it.disk)
+    pub fn disk(&self, id: u64) -> Delay {
+        self.reports.get(&id).map(|it| it.disk).unwrap_or_default()
     }
 
-    /// Both directions count: a node that nobody can call is of no use to sidecars, even if its own calls work.
-    fn delay_from(&self, leader: u64, voter: u64) -> Duration {
-        let link = |from: u64, to: u64| self.reports.get(&from)?.links.get(&to).copied();
-        let link = link(leader, voter).max(link(voter, leader));
-        link.unwrap_or_default().max(self.disk(voter))
+    fn estimate_as_leader(&self, leader: u64, estimate: Estimate) -> Duration {
+        let slowest = self.fastest_quorum(leader, estimate).pop();
+        let slowest = slowest.map_or(Duration::ZERO, |(delay, _)| delay);
+        slowest.max(estimate(&self.disk(leader)))
+    }
+
+    /// The delay and the Raft id of each voter, fastest first. Both directions of a link count: a node that nobody can call is
+    /// of no use to sidecars, even if its own calls work.
+    fn fastest_quorum(&self, leader: u64, estimate: Estimate) -> Vec<(Duration, u64)> {
+        let link = |from: u64, to: u64| self.reports.get(&from)?.links.get(&to).map(estimate);
+        let voters = self.voters.iter().map(|&voter| {
+            let link = link(leader, voter).max(link(voter, leader));
+            (
+                link.unwrap_or_default().max(estimate(&self.disk(voter))),
+                voter,
+            )
+        });
+        let mut voters: Vec<_> = voters.collect();
+        voters.sort_unstable();
+        voters.truncate(self.voters.len() / 2 + 1);
+        voters
     }
 }
 
@@ -87,15 +102,18 @@ mod tests {
     use super::super::delays::FAILED;
     use super::*;
 
+    fn steady(ms: u64) -> Delay {
+        let (low, high) = (Duration::from_millis(ms), Duration::from_millis(ms));
+        Delay { low, high }
+    }
+
     /// Node 1 leads. Delays are in milliseconds; each link has a caller and a receiver.
     fn health(disks: &[u64], links: &[(u64, u64, u64)]) -> VoterHealth {
         let reports = (1..).zip(disks).map(|(id, disk)| {
             let links = links.iter().filter(|(from, ..)| *from == id);
             let report = HealthReport {
-                disk: Duration::from_millis(*disk),
-                links: links
-                    .map(|(_, to, ms)| (*to, Duration::from_millis(*ms)))
-                    .collect(),
+                disk: steady(*disk),
+                links: links.map(|(_, to, ms)| (*to, steady(*ms))).collect(),
                 can_lead: true,
                 has_handed_over: false,
             };
@@ -117,6 +135,15 @@ mod tests {
         assert_eq!(successor(&[100, 1, 1], &[]), None);
         assert_eq!(successor(&[2_000, 900, 800], &[]), None);
         assert_eq!(successor(&[5, 2_000, 5], &[]), None);
+    }
+
+    #[test]
+    fn voters_that_have_just_become_as_slow_do_not_succeed() {
+        let mut health = health(&[2_000, 5, 5], &[]);
+        for id in [2, 3] {
+            health.reports.get_mut(&id).unwrap().disk.high = Duration::from_millis(900);
+        }
+        assert_eq!(health.successor(1, FAILED), None);
     }
 
     #[test]

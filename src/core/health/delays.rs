@@ -1,11 +1,11 @@
-//! Turns regular measurements into one delay that a single slow moment does not change.
+//! Turns regular measurements into a delay that a single slow moment does not change.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Time between two samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(300);
-/// A delay changes after six samples, or 1.8 s. Holders can bear 6.4 s without a renewal of their session.
+/// A delay counts after six samples, or 1.8 s. Holders can bear 6.4 s without a renewal of their session.
 const SAMPLES: usize = 11;
 /// Time until all samples are new.
 pub const WINDOW: Duration = SAMPLE_INTERVAL.saturating_mul(SAMPLES as u32);
@@ -14,7 +14,17 @@ pub const FAILED: Duration = Duration::from_secs(1);
 /// Growth of a link's usual round trip with each sample, so that a longer route counts as usual after some minutes.
 const BASELINE_GROWTH: Duration = Duration::from_micros(100);
 
-/// The median of the last samples. Missing samples count as zero.
+/// Two estimates of one delay. A leader is judged by the low one and its successor by the high one, so that neither noise nor
+/// the age of a report makes equally slow nodes look different.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Delay {
+    /// The median of the last samples, or the latest one if that is lower.
+    pub low: Duration,
+    /// The second highest sample.
+    pub high: Duration,
+}
+
+/// The last samples of a delay. Missing ones count as zero.
 #[derive(Debug, Default)]
 pub struct SustainedDelay(VecDeque<Duration>);
 
@@ -28,10 +38,14 @@ impl SustainedDelay {
         self.0.front().copied().unwrap_or_default()
     }
 
-    pub fn median(&self) -> Duration {
+    pub fn estimate(&self) -> Delay {
         let mut samples = Vec::from(self.0.clone());
         samples.sort_unstable_by(|a, b| b.cmp(a));
-        samples.get(SAMPLES / 2).copied().unwrap_or_default()
+        let highest = |rank: usize| samples.get(rank).copied().unwrap_or_default();
+        Delay {
+            low: highest(SAMPLES / 2).min(self.latest()),
+            high: highest(1),
+        }
     }
 }
 
@@ -75,7 +89,7 @@ mod tests {
             link.record_call(round_trip.map(ms));
             link.sample(Duration::ZERO);
         }
-        link.excess.median()
+        link.excess.estimate().low
     }
 
     #[test]
@@ -83,8 +97,10 @@ mod tests {
         let mut link = LinkDelay::default();
         assert_eq!(after_calls(&mut link, 5, None), Duration::ZERO);
         assert_eq!(after_calls(&mut link, 1, None), FAILED);
-        assert_eq!(after_calls(&mut link, 5, Some(1)), FAILED);
-        assert_eq!(after_calls(&mut link, 1, Some(1)), Duration::ZERO);
+        assert_eq!(after_calls(&mut link, 9, Some(1)), Duration::ZERO);
+        assert_eq!(link.excess.estimate().high, FAILED);
+        after_calls(&mut link, 1, Some(1));
+        assert_eq!(link.excess.estimate().high, Duration::ZERO);
     }
 
     #[test]
@@ -100,6 +116,6 @@ mod tests {
         let mut link = LinkDelay::default();
         link.record_call(Some(ms(0)));
         (1..=8).for_each(|tick| link.sample(SAMPLE_INTERVAL * tick));
-        assert!(link.excess.median() > ms(890));
+        assert!(link.excess.estimate().low > ms(890));
     }
 }

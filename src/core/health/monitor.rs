@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::comparison::{HealthReport, LIMPING_MIN, VoterHealth};
-use super::delays::{FAILED, LinkDelay, SAMPLE_INTERVAL, SustainedDelay, WINDOW};
+use super::delays::{Delay, FAILED, LinkDelay, SAMPLE_INTERVAL, SustainedDelay, WINDOW};
 use crate::raft::failover_network::FailoverNetwork;
 use crate::raft::group::RaftGroup;
 use crate::raft::leadership::Slowness;
@@ -141,9 +141,9 @@ impl HealthMonitor<'_> {
         }
         let links = self.peers.iter();
         let own = HealthReport {
-            disk: self.disk.median(),
+            disk: self.disk.estimate(),
             links: links
-                .map(|(id, it)| (*id, it.link.excess.median()))
+                .map(|(id, it)| (*id, it.link.excess.estimate()))
                 .collect(),
             can_lead: self.group.stands_for_election(),
             has_handed_over: self
@@ -201,7 +201,7 @@ impl HealthMonitor<'_> {
         tracing::warn!(
             node = split_raft_id(successor).map_or(0, |(node_id, _)| node_id),
             delay_ms = whole_ms(health.delay_as_leader(own_id)),
-            disk_ms = whole_ms(health.disk(own_id)),
+            disk_ms = whole_ms(health.disk(own_id).low),
             "handing the leadership to a node with a faster disk or network"
         );
         (self.serving_since, self.handed_over_at) = (None, Some(Instant::now()));
@@ -212,10 +212,10 @@ impl HealthMonitor<'_> {
 fn report_to_proto(report: &HealthReport) -> v1::HealthReply {
     let links = report.links.iter().map(|(to, delay)| v1::LinkHealth {
         to: *to,
-        delay_ms: whole_ms(*delay),
+        delay: Some(delay_to_proto(*delay)),
     });
     v1::HealthReply {
-        disk_ms: whole_ms(report.disk),
+        disk: Some(delay_to_proto(report.disk)),
         links: links.collect(),
         can_lead: report.can_lead,
         has_handed_over: report.has_handed_over,
@@ -223,16 +223,30 @@ fn report_to_proto(report: &HealthReport) -> v1::HealthReply {
 }
 
 fn report_from_proto(reply: &v1::HealthReply) -> HealthReport {
-    let millis = |count: u32| Duration::from_millis(count.into());
     HealthReport {
-        disk: millis(reply.disk_ms),
+        disk: delay_from_proto(reply.disk),
         links: reply
             .links
             .iter()
-            .map(|it| (it.to, millis(it.delay_ms)))
+            .map(|it| (it.to, delay_from_proto(it.delay)))
             .collect(),
         can_lead: reply.can_lead,
         has_handed_over: reply.has_handed_over,
+    }
+}
+
+fn delay_to_proto(delay: Delay) -> v1::MeasuredDelay {
+    v1::MeasuredDelay {
+        low_ms: whole_ms(delay.low),
+        high_ms: whole_ms(delay.high),
+    }
+}
+
+fn delay_from_proto(delay: Option<v1::MeasuredDelay>) -> Delay {
+    let delay = delay.unwrap_or_default();
+    Delay {
+        low: Duration::from_millis(delay.low_ms.into()),
+        high: Duration::from_millis(delay.high_ms.into()),
     }
 }
 

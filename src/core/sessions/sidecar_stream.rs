@@ -553,7 +553,11 @@ impl Drop for SidecarStream {
 /// A process that returns to its session changes nothing, so a linearizable read replaces the log entry. After a change of the
 /// leader, that saves all sidecars one or two fsyncs before their next renewal. Operations of an older stream may still commit
 /// afterwards, like any whose outcome is unknown: the sidecar sends them again, and gets their replies then.
-async fn find_or_open(table: ReplicatedTable, open: OpenSession, origin: RequestOrigin) -> Result<Reply, RequestFailure> {
+async fn find_or_open(
+    table: ReplicatedTable,
+    open: OpenSession,
+    origin: RequestOrigin,
+) -> Result<Reply, RequestFailure> {
     let find = || table.reader().read(|table| table.unchanged_by_open(&open));
     if find().is_some()
         && table.reader().ensure_linearizable().await.is_ok()
@@ -561,7 +565,10 @@ async fn find_or_open(table: ReplicatedTable, open: OpenSession, origin: Request
     {
         return Ok(reply);
     }
-    table.proposer().propose(Command::OpenSession(open), &origin).await
+    table
+        .proposer()
+        .propose(Command::OpenSession(open), &origin)
+        .await
 }
 
 /// Waits for a change of the trusted certificate authorities.

@@ -197,8 +197,7 @@ impl RaftGroup {
         N: RaftNetworkFactory<TypeConfig> + HeartbeatNetwork + Clone,
         N::Network: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotFile>,
     {
-        let (state_machine, applied_table) = storage.state_machine()?;
-        let log_store = storage.log_store()?;
+        let (log_store, (state_machine, applied_table)) = storage.load().await?;
         let config = Arc::new(raft_config(timings, retention).validate()?);
         let ballot = Ballot::new(log_store.vote_sync(replica_id.raft_id));
         let timed_network = TimedNetwork {

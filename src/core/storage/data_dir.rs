@@ -145,6 +145,21 @@ impl Storage {
         StateMachine::open(Arc::clone(&self.disk))
     }
 
+    /// Calls [`Storage::log_store`] and [`Storage::state_machine`] on a thread of its own, so that probes are answered
+    /// meanwhile.
+    ///
+    /// # Errors
+    /// If anything that is read is damaged.
+    pub async fn load(&self) -> Result<(LogStore, (StateMachine, AppliedTable)), StorageError> {
+        let this = self.clone();
+        let load = move || {
+            let machine = this.state_machine();
+            Ok(machine.and_then(|machine| Ok((this.log_store()?, machine))))
+        };
+        let loaded = self.run_blocking(load).await;
+        loaded.map_err(|source| StorageError::io(self.dir(), source))?
+    }
+
     /// Creates a file for a snapshot that a leader is about to send. Blocks on the disk.
     pub fn receive_snapshot(&self) -> io::Result<IncomingSnapshot> {
         SnapshotDir::new(&self.disk.dir).create_incoming()

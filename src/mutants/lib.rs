@@ -205,6 +205,12 @@ mutants! {
     /// The same, because the lock has moved to another cluster in between.
     MovedValuesForgotten by "rules a_move_accounts_for_all_that_the_table_remembers",
     // The log and the disk.
+    /// A sidecar reports a grant before its state file has it.
+    GrantUnsaved by "chaos nothing_leaves_a_sidecar_before_it_is_saved",
+    /// A sidecar sends a request before its state file has it.
+    FrameUnsaved by "chaos nothing_leaves_a_sidecar_before_it_is_saved",
+    /// A restarted sidecar ends a claim that its predecessor renewed while the state directory hung.
+    UnsavedRenewalsIgnored by "chaos renewals_go_on_while_the_state_directory_hangs",
     /// A node votes before its vote is durable.
     VoteUnsynced by "storage a_vote_and_an_entry_wait_until_they_are_durable",
     /// A node acknowledges a log entry before the entry is durable.

@@ -214,6 +214,11 @@ impl From<Unavailable> for Problem {
                 "this sidecar is stopping; try again with its successor".into(),
                 Some(RETRY_AFTER),
             ),
+            Unavailable::StateDirStalled => (
+                ProblemCode::Overloaded,
+                "a write to the sidecar's state directory hangs; try again later".into(),
+                Some(RETRY_AFTER),
+            ),
             Unavailable::Forbidden => (
                 ProblemCode::Forbidden,
                 "no access rule lets this sidecar do this; ask an operator for one".into(),

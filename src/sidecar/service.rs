@@ -711,6 +711,9 @@ pub enum Unavailable {
         /// When trying again may make sense.
         retry_after: Duration,
     },
+    /// The change cannot be saved for a later process.
+    #[error("a write to the sidecar's state directory hangs")]
+    StateDirStalled,
     /// A change was sent, and the cluster has not answered. It may have been applied, or be applied later.
     #[error("{cause}, and the outcome is unknown")]
     OutcomeUnknown {

@@ -1,5 +1,7 @@
 //! The drivers for the clusters in use, and what a later process of this sidecar must know of them.
 
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,6 +9,7 @@ use std::time::Duration;
 
 use prost::Message;
 use rand::Rng;
+use tokio::sync::watch;
 
 use super::placement_map::PlacementMap;
 use crate::recovery::state_dir::{StateDir, StateError};
@@ -85,9 +88,44 @@ pub struct MemberStarter {
     pub template: Config,
     pub clock: SharedClock,
     pub state_dir: Option<PathBuf>,
+    /// Whether the state directory is in memory, where it cannot hang.
+    is_in_memory: bool,
+    /// The clusters at which an earlier process has left claims, until their drivers start.
+    saved_clusters: Mutex<BTreeSet<OsString>>,
+    /// The placement that is to be written next.
+    unsaved_placement: watch::Sender<PlacementMap>,
 }
 
 impl MemberStarter {
+    /// Reads the state directory. Blocks on the disk.
+    pub fn new(template: Config, clock: SharedClock, state_dir: Option<PathBuf>) -> Self {
+        let (unsaved_placement, placements) = watch::channel(PlacementMap::default());
+        let mut saved_clusters = BTreeSet::new();
+        if let Some(dir) = &state_dir {
+            let entries = std::fs::read_dir(dir.join(FLEET_DIR))
+                .into_iter()
+                .flatten()
+                .flatten();
+            let saved = entries.filter(|entry| StateDir::has_file(&entry.path()));
+            saved_clusters.extend(saved.map(|entry| entry.file_name()));
+            tokio::spawn(write_placements(dir.join(FLEET_DIR), placements));
+        }
+        Self {
+            template,
+            clock,
+            is_in_memory: state_dir.as_deref().is_some_and(StateDir::is_in_memory),
+            state_dir,
+            saved_clusters: Mutex::new(saved_clusters),
+            unsaved_placement,
+        }
+    }
+
+    fn saved_clusters(&self) -> MutexGuard<'_, BTreeSet<OsString>> {
+        self.saved_clusters
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Starts a driver for a cluster of the fleet. If the state directory has claims there, the driver continues with them.
     pub fn start(
         &self,
@@ -104,8 +142,16 @@ impl MemberStarter {
         };
         config.lock_manager.node_count = config.core_addresses.len();
         config.lock_manager.rng_seed = rand::rng().random();
-        let dir = self.cluster_dir(name);
-        let started = start_driver(config.clone(), &self.clock, dir.as_deref());
+        // Drivers with saved claims start with the process. Any other starts during a call, which must not block.
+        let may_block = self.saved_clusters().remove(OsStr::new(name)) || self.is_in_memory;
+        let started = match self.cluster_dir(name) {
+            Some(dir) if !may_block => {
+                Driver::start_saving(config.clone(), self.clock.clone(), dir)
+            }
+            dir => {
+                start_driver(config.clone(), &self.clock, dir.as_deref()).map_err(io::Error::other)
+            }
+        };
         started.unwrap_or_else(|error| {
             tracing::error!(%error, cluster = name, "no state directory for this cluster: a restart will lose its claims");
             Driver::start(config, self.clock.clone())
@@ -114,8 +160,7 @@ impl MemberStarter {
 
     /// Whether an earlier process of this sidecar has left claims at a cluster.
     pub fn has_saved_claims(&self, name: &str) -> bool {
-        let dir = self.cluster_dir(name);
-        dir.is_some_and(|dir| StateDir::has_file(&dir))
+        self.saved_clusters().contains(OsStr::new(name))
     }
 
     fn cluster_dir(&self, name: &str) -> Option<PathBuf> {
@@ -138,10 +183,16 @@ impl MemberStarter {
 
     /// Saves the placement for a later process, which may not reach the first cluster.
     pub fn save_placement(&self, map: &PlacementMap) {
-        let Some(dir) = &self.state_dir else {
-            return;
-        };
-        if let Err(error) = write_placement(&dir.join(FLEET_DIR), map) {
+        self.unsaved_placement.send_replace(map.clone());
+    }
+}
+
+/// Writes the newest placement, one at a time, until the sender is dropped.
+async fn write_placements(dir: PathBuf, mut placements: watch::Receiver<PlacementMap>) {
+    while placements.changed().await.is_ok() {
+        let (dir, map) = (dir.clone(), placements.borrow_and_update().clone());
+        let written = tokio::task::spawn_blocking(move || write_placement(&dir, &map));
+        if let Ok(Err(error)) = written.await {
             tracing::warn!(%error, "cannot save the places of the locks");
         }
     }

@@ -81,11 +81,7 @@ impl FleetSidecar {
         clock: SharedClock,
         state_dir: Option<PathBuf>,
     ) -> Result<Arc<Self>, StateError> {
-        let starter = MemberStarter {
-            template: config,
-            clock: clock.clone(),
-            state_dir,
-        };
+        let starter = MemberStarter::new(config, clock.clone(), state_dir);
         let placement = starter.load_placement();
         let sidecar = Arc::new_cyclic(|this: &Weak<Self>| Self {
             this: this.clone(),

@@ -52,6 +52,15 @@ impl LockManager {
         Some(frame)
     }
 
+    /// Whether frames that were taken have long been waiting for the state directory. Their silence then says nothing about
+    /// the quorum, and must not hold up the renewals of durable claims.
+    pub fn set_frames_delayed(&mut self, now: Instant, are_delayed: bool) {
+        self.reads.let_renewals_pass_barrier(are_delayed);
+        if are_delayed {
+            self.session.probe_quorum(now);
+        }
+    }
+
     fn stream_role(&self, stream: StreamRef) -> StreamRole {
         StreamRole {
             is_leader: self.session.leader_stream() == Some(stream),

@@ -89,6 +89,8 @@ pub enum ReadOutcome {
 #[derive(Debug, Default)]
 pub struct PendingReads {
     last_id: u64,
+    /// Whether the upkeep of durable claims ignores [`StreamRole::query_barrier`].
+    renewals_pass_barrier: bool,
     pending: BTreeMap<u64, PendingRead>,
     ids_by_caller: BTreeMap<CallerId, u64>,
     /// How many of `pending` belong to each class.
@@ -169,8 +171,12 @@ impl PendingReads {
             let range = (class, false, 0)..=(class, role.is_leader, u64::MAX);
             let unsent = self.unsent.range(range);
             let unsent = unsent.filter_map(|(_, _, id)| Some((*id, self.pending.get(id)?)));
+            let is_upkeep = matches!(class, QueryClass::Upkeep | QueryClass::Lookup);
+            let barrier = role
+                .query_barrier
+                .filter(|_| !(is_upkeep && self.renewals_pass_barrier));
             unsent.take_while(move |(_, read)| {
-                !read.linearizable || role.query_barrier.is_none_or(|it| read.caller < it)
+                !read.linearizable || barrier.is_none_or(|it| read.caller < it)
             })
         };
         QueryClass::ALL
@@ -186,6 +192,10 @@ impl PendingReads {
     fn may_use(&self, read: &PendingRead, stream: StreamRef) -> bool {
         let is_preferred = self.preferred.is_empty() || self.preferred.contains(&stream);
         is_preferred || read.linearizable || read.refused_by.is_some()
+    }
+
+    pub fn let_renewals_pass_barrier(&mut self, is_allowed: bool) {
+        self.renewals_pass_barrier = is_allowed;
     }
 
     /// Reads that any node can answer go to this one, or to another preferred one.

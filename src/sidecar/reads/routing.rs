@@ -38,6 +38,11 @@ impl Reads {
         self.pending.has_queries_for(stream, role)
     }
 
+    /// Whether the upkeep of durable claims may overtake an earlier release.
+    pub fn let_renewals_pass_barrier(&mut self, is_allowed: bool) {
+        self.pending.let_renewals_pass_barrier(is_allowed);
+    }
+
     /// Takes the queries that are to be sent on this stream.
     pub fn take_queries(&mut self, stream: StreamRef, role: StreamRole) -> Vec<OutgoingQuery> {
         self.pending.take_queries(stream, role)

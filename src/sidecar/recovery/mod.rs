@@ -5,3 +5,5 @@ pub mod record;
 pub mod record_codec;
 pub mod resume;
 pub mod state_dir;
+pub mod state_writer;
+mod write_barriers;

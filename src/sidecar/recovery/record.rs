@@ -8,6 +8,8 @@ use std::time::Duration;
 use crate::claims::claim::ClaimOutcome;
 use crate::cluster_client::cluster_identity::ClusterLineage;
 use crate::service::ClaimRequest;
+use sidelock_config::limits::SESSION_TTL_MAX;
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::Mode;
 use sidelock_table::id::{ClaimId, Generation, Seq, SessionId, SessionKey, Token};
@@ -124,6 +126,19 @@ impl LatestTokens {
 }
 
 impl SavedState {
+    /// The earlier process may have renewed any holder until its end without saving that. No renewal was safe for longer
+    /// than the claim's TTL, or than a session lasts.
+    pub fn assume_renewed(&mut self, now: Instant) {
+        if mutants::is_active(Mutant::UnsavedRenewalsIgnored) {
+            return;
+        }
+        for claim in self.claims.values_mut() {
+            if let SavedPhase::Held { until, .. } = &mut claim.phase {
+                *until = (*until).max(now + claim.ttl.min(SESSION_TTL_MAX));
+            }
+        }
+    }
+
     /// Applies a record.
     pub fn apply(&mut self, record: SavedRecord) {
         match record {

@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use prost::Message;
-use rustix::fs::{AtFlags, StatxFlags, statx};
+use rustix::fs::{AtFlags, FsWord, StatxFlags, statx};
 
 use super::record::{SavedRecord, SavedState};
 use super::record_codec::{decode_bytes, encode};
@@ -23,6 +23,8 @@ const FORMAT_VERSION: u32 = 2;
 const REWRITE_BYTES_MIN: u64 = 1 << 17;
 /// The file is rewritten when it has grown by this factor.
 const REWRITE_GROWTH: u64 = 2;
+/// From `linux/magic.h`.
+const TMPFS_MAGIC: FsWord = 0x0102_1994;
 const FILE_NAME: &str = "claims";
 /// Each record starts with its length, a checksum of the length, and a checksum of the record. Without the first
 /// checksum, a damaged length would look like a record that was not completely written.
@@ -98,8 +100,21 @@ impl StateDir {
         dir.join(FILE_NAME).exists()
     }
 
+    /// Whether the directory is on a tmpfs, where no write waits for a device.
+    pub fn is_in_memory(dir: &Path) -> bool {
+        rustix::fs::statfs(dir).is_ok_and(|it| it.f_type == TMPFS_MAGIC)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Creates a file with these records, which replaces an earlier one.
     pub fn create_file(self, records: &[SavedRecord]) -> io::Result<StateFile> {
+        self.create_encoded(&encode_records(records))
+    }
+
+    pub(super) fn create_encoded(self, records: &[u8]) -> io::Result<StateFile> {
         let (file, size) = replace_file(&self.path, records)?;
         Ok(StateFile {
             state_dir: self,
@@ -113,7 +128,12 @@ impl StateDir {
 impl StateFile {
     /// Appends records.
     pub fn append(&mut self, records: &[SavedRecord]) -> io::Result<()> {
-        self.size += append_records(&mut self.file, records)?;
+        self.append_encoded(&encode_records(records))
+    }
+
+    pub(super) fn append_encoded(&mut self, records: &[u8]) -> io::Result<()> {
+        self.file.write_all(records)?;
+        self.size += records.len() as u64;
         Ok(())
     }
 
@@ -123,7 +143,7 @@ impl StateFile {
     }
 
     /// As [`StateDir::create_file`].
-    pub fn rewrite(&mut self, records: &[SavedRecord]) -> io::Result<()> {
+    pub(super) fn rewrite(&mut self, records: &[u8]) -> io::Result<()> {
         (self.file, self.size) = replace_file(&self.state_dir.path, records)?;
         self.size_after_rewrite = self.size;
         Ok(())
@@ -136,7 +156,7 @@ impl StateFile {
 }
 
 /// Writes a new file with its origin, and then replaces the old file.
-fn replace_file(dir: &Path, records: &[SavedRecord]) -> io::Result<(File, u64)> {
+fn replace_file(dir: &Path, records: &[u8]) -> io::Result<(File, u64)> {
     let path = dir.join("claims.new");
     // An existing file is never reused. So each file has another inode or another time of creation.
     match std::fs::remove_file(&path) {
@@ -156,18 +176,18 @@ fn replace_file(dir: &Path, records: &[SavedRecord]) -> io::Result<(File, u64)> 
     let mut bytes = Vec::new();
     encode_record(&mut bytes, &first);
     file.write_all(&bytes)?;
-    let size = bytes.len() as u64 + append_records(&mut file, records)?;
+    file.write_all(records)?;
+    let size = (bytes.len() + records.len()) as u64;
     std::fs::rename(path, dir.join(FILE_NAME))?;
     Ok((file, size))
 }
 
-fn append_records(file: &mut File, records: &[SavedRecord]) -> io::Result<u64> {
+pub(super) fn encode_records(records: &[SavedRecord]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for record in records {
         encode_record(&mut bytes, &encode(record));
     }
-    file.write_all(&bytes)?;
-    Ok(bytes.len() as u64)
+    bytes
 }
 
 /// Identifies this file and this boot.

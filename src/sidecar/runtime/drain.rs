@@ -86,10 +86,14 @@ impl Driver {
                 tracing::info!("the cluster did not confirm the end of the session in time");
             }
             // No claim holds, so a later process has nothing else to continue.
-            if give_backs == 0 {
-                self.step(|state, _| state.delete_state_file());
+            if give_backs == 0
+                && let Some(writer) = &self.state_writer
+            {
+                self.step(|_, now| writer.remove(now));
             }
         }
+        // A failure is logged. The next process then finds the state of an earlier moment, as after a kill.
+        self.wait_until_saved().await.ok();
         self.stop_tasks().await;
     }
 }

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::drain_state::Drain;
+use super::held_frames::HeldFrames;
 use super::telemetry::SidecarTelemetry;
 use crate::claims::claim::Claim;
 use crate::claims::moving::DepartedClaim;
@@ -32,7 +33,8 @@ use crate::lock_manager::state::{CallerResponse, Completion, LockManager, LockMa
 use crate::name_prefix::NamePrefix;
 use crate::policies::Policies;
 use crate::recovery::record::SavedState;
-use crate::recovery::state_dir::{StateDir, StateFile};
+use crate::recovery::state_dir::StateDir;
+use crate::recovery::state_writer::StateWriter;
 use crate::service::{ModeReason, ModeStatus, SidecarMode};
 use crate::session::safe_deadline::ClockMargin;
 use sidelock_config::limits::SESSION_TTL_DEFAULT;
@@ -126,6 +128,8 @@ pub struct Driver {
     pub(crate) tunnel_node: usize,
     pub(crate) connect_options: ConnectOptions,
     state: Mutex<DriverState>,
+    /// Saves the records for a later process, if there is a state directory.
+    pub(super) state_writer: Option<StateWriter>,
     /// Wakes the stream of a node when there is a frame for it.
     stream_wakers: Vec<AtomicWaker>,
     /// Wakes the timer task when something is due before it wakes by itself.
@@ -148,8 +152,7 @@ pub struct Driver {
 pub(crate) struct DriverState {
     pub(crate) lock_manager: LockManager,
     response_senders: HashMap<CallerId, oneshot::Sender<CallerResponse>>,
-    /// The records for a later process, if there is a state directory.
-    state_file: Option<StateFile>,
+    held_frames: HeldFrames,
     /// When the timer task wakes.
     timer_deadline: Option<Instant>,
 }
@@ -161,7 +164,7 @@ impl Driver {
         Self::start_with(config, clock, manager, None)
     }
 
-    /// As [`Self::start`], with a state directory. Continues from what an earlier process has left there.
+    /// As [`Self::start`], with a state directory. Continues from what an earlier process has left there. Blocks on the disk.
     pub fn resume(
         config: Config,
         clock: SharedClock,
@@ -173,15 +176,32 @@ impl Driver {
         };
         let now = clock.now();
         let manager = match saved {
-            Some(saved) => LockManager::resume(settings, saved, now),
+            Some(mut saved) => {
+                if !StateDir::is_in_memory(state_dir.path()) {
+                    saved.assume_renewed(now);
+                }
+                LockManager::resume(settings, saved, now)
+            }
             None => LockManager::new(settings, now),
         };
         if manager.live_claims() > 0 {
             let claims = manager.live_claims();
             tracing::info!(claims, "continuing with the claims of an earlier process");
         }
-        let state_file = state_dir.create_file(&manager.snapshot_records(now))?;
-        Ok(Self::start_with(config, clock, manager, Some(state_file)))
+        let writer = StateWriter::create(state_dir, &manager.snapshot_records(now))?;
+        Ok(Self::start_with(config, clock, manager, Some(writer)))
+    }
+
+    /// As [`Self::start`], with a state directory that has no claims. Does not wait for the disk.
+    pub fn start_saving(config: Config, clock: SharedClock, dir: PathBuf) -> io::Result<Arc<Self>> {
+        let settings = LockManagerConfig {
+            persist_claims: true,
+            ..config.lock_manager.clone()
+        };
+        let now = clock.now();
+        let manager = LockManager::new(settings, now);
+        let writer = StateWriter::create_in_background(dir, &manager.snapshot_records(now), now)?;
+        Ok(Self::start_with(config, clock, manager, Some(writer)))
     }
 
     /// The fleet has a restored cluster in the place of this driver's, perhaps at other addresses. Or the cluster has other
@@ -218,7 +238,7 @@ impl Driver {
         config: Config,
         clock: SharedClock,
         mut manager: LockManager,
-        state_file: Option<StateFile>,
+        state_writer: Option<StateWriter>,
     ) -> Arc<Self> {
         manager.enable_telemetry();
         if manager.lineage().id.is_empty() {
@@ -248,9 +268,10 @@ impl Driver {
             state: Mutex::new(DriverState {
                 lock_manager: manager,
                 response_senders: HashMap::new(),
-                state_file,
+                held_frames: HeldFrames::default(),
                 timer_deadline: None,
             }),
+            state_writer,
             deadline_changed: Notify::new(),
             last_stream_number: AtomicU64::new(0),
             cluster_identity: ClusterIdentity::new(lineage),
@@ -287,6 +308,7 @@ impl Driver {
         }
         driver.spawn(tunnel::maintain_tunnel(Arc::clone(&driver), nodes_max));
         driver.spawn(Arc::clone(&driver).run_timers());
+        driver.spawn(Arc::clone(&driver).follow_state_writer());
         driver
     }
 
@@ -352,7 +374,7 @@ impl Driver {
         let now = self.clock.now();
         state.lock_manager.advance(now);
         let result = act(&mut state, now);
-        state.save_changes(now);
+        self.save_changes(&mut state, now);
         self.telemetry
             .record_events(now, state.lock_manager.take_telemetry_events());
         state.send_responses();
@@ -417,6 +439,47 @@ impl Driver {
                 () = self.deadline_changed.notified() => {}
             }
         }
+    }
+
+    /// Saves what a later process must know. Responses and frames that report the changes wait for the write.
+    fn save_changes(&self, state: &mut DriverState, now: Instant) {
+        if let Some(writer) = &self.state_writer {
+            let records = state.lock_manager.take_records();
+            writer.save(now, &records, || state.lock_manager.snapshot_records(now));
+            let are_delayed = state.held_frames.are_delayed(writer, now);
+            state.lock_manager.set_frames_delayed(now, are_delayed);
+        }
+    }
+
+    /// Provides the writer with snapshots, and wakes the streams whose frames it has saved.
+    async fn follow_state_writer(self: Arc<Self>) {
+        let Some(writer) = self.deferred_writer() else {
+            return;
+        };
+        loop {
+            writer.wants_step().await;
+            let streams: Vec<StreamRef> =
+                self.step(|state, _| state.held_frames.saved_streams(writer).collect());
+            for stream in streams {
+                self.stream_wakers[stream.node].wake();
+            }
+        }
+    }
+
+    /// The next frame, or the part of it that waits for no write.
+    fn take_saved_frame(&self, stream: StreamRef) -> Option<OutgoingFrame> {
+        self.step(|state, now| {
+            let Some(writer) = self.deferred_writer() else {
+                return state.lock_manager.take_frame(now, stream);
+            };
+            if let Some(frame) = state.held_frames.take_saved(writer, stream) {
+                return Some(frame);
+            }
+            let frame = state.lock_manager.take_frame(now, stream)?;
+            // Claims get their numbers with the frame.
+            self.save_changes(state, now);
+            state.held_frames.filter(writer, stream, frame)
+        })
     }
 
     /// Logs the mode and wakes everybody who waits for it, if it has changed.
@@ -529,7 +592,10 @@ impl StreamHost for Driver {
     }
 
     fn remove_stream(&self, stream: StreamRef) {
-        self.step(|state, now| state.lock_manager.remove_stream(now, stream));
+        self.step(|state, now| {
+            state.held_frames.remove_stream(stream);
+            state.lock_manager.remove_stream(now, stream);
+        });
     }
 
     fn record_connect_failure(&self, node: usize, failure: Option<ConnectFailure>) {
@@ -560,12 +626,16 @@ impl StreamHost for Driver {
         if self.cluster_id().is_empty() {
             return None;
         }
+        let is_saved = |writer: &StateWriter| writer.has_passed(writer.session_barrier());
+        if !self.deferred_writer().is_none_or(is_saved) {
+            return None;
+        }
         self.step(|state, now| state.lock_manager.first_frame(now, stream))
     }
 
     fn take_frame(&self, stream: StreamRef) -> Option<OutgoingFrame> {
         // The step reads the clock right before, and safe deadlines count from that time.
-        let mut frame = self.step(|state, now| state.lock_manager.take_frame(now, stream))?;
+        let mut frame = self.take_saved_frame(stream)?;
         let now = self.clock.now();
         frame.set_send_time(now);
         if frame.is_for_leader() && frame.open_session.is_none() {
@@ -576,7 +646,14 @@ impl StreamHost for Driver {
 
     fn has_frame(&self, stream: StreamRef) -> bool {
         let state = self.lock_state();
+        let is_saved = |writer| {
+            state
+                .held_frames
+                .saved_streams(writer)
+                .any(|of| of == stream)
+        };
         state.lock_manager.has_frame(self.clock.now(), stream)
+            || self.deferred_writer().is_some_and(is_saved)
     }
 
     fn register_waker(&self, node: usize, waker: &Waker) {
@@ -593,35 +670,6 @@ impl DriverState {
         let (sender, receiver) = oneshot::channel();
         self.response_senders.insert(caller, sender);
         receiver
-    }
-
-    /// Saves what a later process must know, before anybody learns of the changes.
-    fn save_changes(&mut self, now: Instant) {
-        let Some(state_file) = &mut self.state_file else {
-            return;
-        };
-        let records = self.lock_manager.take_records();
-        if records.is_empty() {
-            return;
-        }
-        let written = match state_file.needs_rewrite() {
-            true => state_file.rewrite(&self.lock_manager.snapshot_records(now)),
-            false => state_file.append(&records),
-        };
-        // The directory may be full because of outdated records.
-        let written =
-            written.or_else(|_full| state_file.rewrite(&self.lock_manager.snapshot_records(now)));
-        if let Err(error) = written {
-            tracing::error!(%error, "cannot write to the state directory; the next process will not know the claims");
-            self.delete_state_file();
-        }
-    }
-
-    /// Deletes the state file, which is outdated or not needed any more.
-    pub(crate) fn delete_state_file(&mut self) {
-        if let Some(Err(error)) = self.state_file.take().map(StateFile::remove) {
-            tracing::error!(%error, "cannot delete the state file; delete it by hand");
-        }
     }
 
     /// Sends the responses that are ready.

@@ -3,5 +3,7 @@
 pub mod drain;
 pub mod drain_state;
 pub mod driver;
+mod held_frames;
 pub mod requests;
+mod saved_responses;
 pub mod telemetry;

@@ -48,7 +48,9 @@ impl Sidecar for Driver {
             self.policies().await.ok();
         }
         self.policies.apply(&mut request, &name_prefix)?;
-        let answer = self.submit_claim(id, request, trace).await;
+        self.check_state_dir()?;
+        let answer = self.submit_claim(id.clone(), request, trace).await;
+        let answer = self.save_answer(&id, answer).await;
         answer.map_err(|error| self.policies.add_note(error, &name_prefix))
     }
 
@@ -103,22 +105,9 @@ impl Sidecar for Driver {
         after: Option<u64>,
         wait: Duration,
     ) -> Result<ClaimView, ClaimError> {
-        let end = self.clock.now() + wait;
-        loop {
-            let left = end.since(self.clock.now());
-            let response = match self.step_or_wait(Some(id), |state, now| {
-                state.lock_manager.poll_claim(now, id, after, left)
-            }) {
-                Ok(done) => return done,
-                Err(waiting) if left.is_zero() => waiting.response().await,
-                Err(waiting) => waiting.response_within(left).await,
-            };
-            match response {
-                Some(CallerResponse::View(view)) => return view,
-                None if left.is_zero() => return Err(missing_response_error(None).into()),
-                _changed_or_over => {}
-            }
-        }
+        let view = self.poll_claim(id, after, wait).await?;
+        self.wait_until_claim_saved(id).await?;
+        Ok(view)
     }
 
     async fn renew(
@@ -141,12 +130,17 @@ impl Sidecar for Driver {
         let published = self.step_or_wait(None, |state, now| {
             state.lock_manager.renew_by_id(now, id, ttl, value)
         });
-        let waiting = match published {
-            Ok(done) => return done,
-            Err(waiting) => waiting,
+        let response = match published {
+            Ok(done) => Some(CallerResponse::Renew(done)),
+            Err(waiting) => self.wait_for_response(waiting).await,
         };
-        match self.wait_for_response(waiting).await {
-            Some(CallerResponse::Renew(view)) => view,
+        match response {
+            Some(CallerResponse::Renew(view)) => {
+                let view = view?;
+                let saved = self.wait_until_claim_saved(id).await;
+                saved.map_err(|error| error.with_unknown_outcome(Some(id.clone())))?;
+                Ok(view)
+            }
             // The lease is renewed, but the value may not be published.
             _silent => Err(self
                 .step(|state, _| state.lock_manager.unavailable_error())
@@ -165,7 +159,10 @@ impl Sidecar for Driver {
         transaction: Transaction,
         trace: TraceContext,
     ) -> Result<KeysReply, ClaimError> {
-        match self.step_or_wait(None, |state, now| {
+        if transaction.takes().next().is_some() {
+            self.check_state_dir()?;
+        }
+        let reply = match self.step_or_wait(None, |state, now| {
             state.lock_manager.transact(now, transaction, trace)
         }) {
             Ok(done) => done,
@@ -173,7 +170,15 @@ impl Sidecar for Driver {
                 Some(CallerResponse::Keys { result, .. }) => result,
                 other => Err(missing_response_error(other).into()),
             },
+        }?;
+        // A later process would give back a claim whose attempt the file still has.
+        for holder in reply.keys.iter().filter_map(|key| key.holder.as_ref()) {
+            if let Some(id) = &holder.id {
+                let saved = self.wait_until_claim_saved(id).await;
+                saved.map_err(|error| error.with_unknown_outcome(None))?;
+            }
         }
+        Ok(reply)
     }
 
     async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
@@ -182,7 +187,7 @@ impl Sidecar for Driver {
 
     async fn release_async(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
         match self.step(|state, now| state.lock_manager.release_async(now, id)) {
-            Some(result) => result,
+            Some(result) => self.save_release(id, result).await,
             None => self.release(id).await,
         }
     }
@@ -195,7 +200,10 @@ impl Sidecar for Driver {
     }
 
     fn claims(&self, limit: usize, cursor: Option<&str>) -> Page<ClaimView> {
-        self.step(|state, now| state.lock_manager.list_claims(now, limit, cursor))
+        let mut page = self.step(|state, now| state.lock_manager.list_claims(now, limit, cursor));
+        page.items
+            .retain(|claim| self.is_claim_saved(&claim.claim_id));
+        page
     }
 
     async fn claim_events(
@@ -204,22 +212,13 @@ impl Sidecar for Driver {
         after: Option<u64>,
     ) -> Result<Vec<ClaimEvent>, ClaimError> {
         loop {
-            let waiting = match self.step_or_wait(Some(id), |state, now| {
-                state.lock_manager.poll_events(now, id, after)
-            }) {
-                Ok(done) => return done,
-                Err(waiting) => waiting,
-            };
-            match waiting.response().await {
-                // A stream that has begun goes on when the cluster is back.
-                Some(CallerResponse::Events(Err(ClaimError::Unavailable(error))))
-                    if after.is_some() && !matches!(error, Unavailable::Moved { .. }) =>
-                {
-                    tokio::time::sleep(EVENTS_RETRY_INTERVAL).await;
-                }
-                Some(CallerResponse::Events(events)) => return events,
-                Some(_changed) => {}
-                None => return Ok(Vec::new()),
+            let events = self.poll_events(id, after).await?;
+            let was_saved = self.is_claim_saved(id);
+            match self.wait_until_claim_saved(id).await {
+                Ok(()) if was_saved => return Ok(events),
+                // The times in the events are outdated.
+                Ok(()) => {}
+                Err(_stalled) => tokio::time::sleep(EVENTS_RETRY_INTERVAL).await,
             }
         }
     }
@@ -509,8 +508,77 @@ impl Driver {
         }
     }
 
+    async fn poll_claim(
+        &self,
+        id: &ClaimId,
+        after: Option<u64>,
+        wait: Duration,
+    ) -> Result<ClaimView, ClaimError> {
+        let end = self.clock.now() + wait;
+        loop {
+            let left = end.since(self.clock.now());
+            let response = match self.step_or_wait(Some(id), |state, now| {
+                state.lock_manager.poll_claim(now, id, after, left)
+            }) {
+                Ok(done) => return done,
+                Err(waiting) if left.is_zero() => waiting.response().await,
+                Err(waiting) => waiting.response_within(left).await,
+            };
+            match response {
+                Some(CallerResponse::View(view)) => return view,
+                None if left.is_zero() => return Err(missing_response_error(None).into()),
+                _changed_or_over => {}
+            }
+        }
+    }
+
+    async fn poll_events(
+        &self,
+        id: &ClaimId,
+        after: Option<u64>,
+    ) -> Result<Vec<ClaimEvent>, ClaimError> {
+        loop {
+            let waiting = match self.step_or_wait(Some(id), |state, now| {
+                state.lock_manager.poll_events(now, id, after)
+            }) {
+                Ok(done) => return done,
+                Err(waiting) => waiting,
+            };
+            match waiting.response().await {
+                // A stream that has begun goes on when the cluster is back.
+                Some(CallerResponse::Events(Err(ClaimError::Unavailable(error))))
+                    if after.is_some() && !matches!(error, Unavailable::Moved { .. }) =>
+                {
+                    tokio::time::sleep(EVENTS_RETRY_INTERVAL).await;
+                }
+                Some(CallerResponse::Events(events)) => return events,
+                Some(_changed) => {}
+                None => return Ok(Vec::new()),
+            }
+        }
+    }
+
     /// Releases a claim. With `is_unused`, the cluster skips the minimum hold of a durable one.
     pub(crate) async fn release_claim(
+        &self,
+        id: &ClaimId,
+        is_unused: bool,
+    ) -> Result<ReleaseAnswer, ClaimError> {
+        let answer = self.submit_release(id, is_unused).await;
+        self.save_release(id, answer).await
+    }
+
+    async fn save_release(
+        &self,
+        id: &ClaimId,
+        answer: Result<ReleaseAnswer, ClaimError>,
+    ) -> Result<ReleaseAnswer, ClaimError> {
+        let saved = self.wait_until_saved().await;
+        saved.map_err(|error| error.with_unknown_outcome(Some(id.clone())))?;
+        answer
+    }
+
+    async fn submit_release(
         &self,
         id: &ClaimId,
         is_unused: bool,
@@ -569,16 +637,28 @@ impl Driver {
         request: ReadRequest,
         consistency: Consistency,
     ) -> Result<ReadResult<ReadReply>, Unavailable> {
+        // The sidecar answers these itself for a delegated lock.
+        let shows_local_grants = matches!(
+            request,
+            ReadRequest::Lock { .. }
+                | ReadRequest::Locks { .. }
+                | ReadRequest::History { .. }
+                | ReadRequest::Verify { .. }
+        );
         let outcome = |state: &mut DriverState, now: Instant| {
             state.lock_manager.read(now, request, consistency)
         };
-        match self.step_or_wait(None, outcome) {
+        let read = match self.step_or_wait(None, outcome) {
             Ok(done) => done,
             Err(waiting) => match waiting.response().await {
                 Some(CallerResponse::Read(read)) => read,
                 other => Err(missing_response_error(other)),
             },
+        }?;
+        if shows_local_grants {
+            self.wait_until_saved().await?;
         }
+        Ok(read)
     }
 
     fn add_name_prefix(&self, name: &LockName) -> Result<LockName, Unavailable> {

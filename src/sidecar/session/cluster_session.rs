@@ -549,6 +549,11 @@ impl ClusterSession {
         self.quorum.suspect(now);
     }
 
+    /// Renews the session before unanswered requests make the quorum count as lost.
+    pub fn probe_quorum(&mut self, now: Instant) {
+        self.lease.renew_by(now + self.quorum.timeout() / 6);
+    }
+
     /// Whether no quorum was seen for too long.
     pub fn is_quorum_lost(&self, now: Instant) -> bool {
         self.quorum.is_lost(now)

@@ -16,6 +16,7 @@ use sidelock_testkit::sidecar::guarded;
 mod held;
 mod linearizability;
 mod preload;
+mod stalled_state_dir;
 mod stalled_sync;
 mod stopped_leader;
 

@@ -1,0 +1,347 @@
+//! Writes the records of the lock manager to the state file without blocking it. A thread writes all records that have
+//! gathered during its previous write, and whatever reports a change waits for its [`Barrier`].
+//!
+//! On a tmpfs, the caller writes at once instead: nothing can hang there, and waking a thread costs more than the write.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+
+use super::record::SavedRecord;
+use super::state_dir::{StateDir, StateFile, encode_records};
+pub use super::write_barriers::Barrier;
+use super::write_barriers::WriteBarriers;
+use sidelock_platform::clock::Instant;
+use sidelock_table::id::ClaimId;
+
+/// More records are dropped, and the next write replaces the file by a snapshot.
+const QUEUED_BYTES_MAX: usize = 1 << 20;
+
+/// Ends its thread when dropped, after the last write.
+pub struct StateWriter {
+    shared: Arc<Shared>,
+    /// The file, if it is in memory. Otherwise the thread has it.
+    inline: Option<Mutex<Target>>,
+}
+
+struct Shared {
+    /// Never locked during a write.
+    queue: Mutex<WriteQueue>,
+    has_work: Condvar,
+    /// [`Barrier::MAX`] once the file is given up: nothing has to wait any more.
+    written: watch::Sender<Barrier>,
+    wants_step: Notify,
+}
+
+#[derive(Default)]
+struct WriteQueue {
+    next: Option<Write>,
+    /// The next write must be a snapshot, and the lock manager has not provided it yet.
+    needs_snapshot: bool,
+    is_writing: bool,
+    /// No further record is accepted.
+    is_closed: bool,
+    queued: Barrier,
+    /// When the oldest unwritten record was made, and the oldest one that the present write lacks.
+    oldest: Option<Instant>,
+    oldest_waiting: Option<Instant>,
+    /// Each write asks for a step until this barrier is passed.
+    step_until: Barrier,
+    barriers: WriteBarriers,
+}
+
+enum Write {
+    Append(Vec<u8>),
+    Replace(Vec<u8>),
+    Remove,
+}
+
+enum Target {
+    Unopened(PathBuf),
+    Open(StateFile),
+    /// The file was removed, or could not be created.
+    Gone,
+}
+
+impl StateWriter {
+    /// Creates the file with these records. Blocks on the disk.
+    pub fn create(dir: StateDir, records: &[SavedRecord]) -> io::Result<Self> {
+        let is_in_memory = StateDir::is_in_memory(dir.path());
+        let target = Target::Open(dir.create_file(records)?);
+        let mut queue = WriteQueue::default();
+        if is_in_memory {
+            return Ok(Self {
+                shared: Shared::new(queue),
+                inline: Some(Mutex::new(target)),
+            });
+        }
+        queue.track(records);
+        Self::start_thread(queue, target)
+    }
+
+    /// Lets the thread open the directory. Claims that an earlier process has left there are dropped.
+    pub fn create_in_background(
+        dir: PathBuf,
+        records: &[SavedRecord],
+        now: Instant,
+    ) -> io::Result<Self> {
+        let mut queue = WriteQueue::default();
+        queue.count_step(now);
+        queue.track(records);
+        queue.next = Some(Write::Replace(encode_records(records)));
+        Self::start_thread(queue, Target::Unopened(dir))
+    }
+
+    fn start_thread(queue: WriteQueue, mut target: Target) -> io::Result<Self> {
+        let shared = Shared::new(queue);
+        let writer = Arc::clone(&shared);
+        let thread = std::thread::Builder::new().name("sidelock-state".into());
+        thread.spawn(move || {
+            while writer.wait_for_work() {
+                writer.write_next(&mut target);
+            }
+        })?;
+        Ok(Self {
+            shared,
+            inline: None,
+        })
+    }
+
+    /// Takes the records of a step. `snapshot` returns everything that a new file must have after that step.
+    pub fn save(
+        &self,
+        now: Instant,
+        records: &[SavedRecord],
+        snapshot: impl Fn() -> Vec<SavedRecord>,
+    ) {
+        if self.inline.is_some() && records.is_empty() {
+            return;
+        }
+        let mut queue = self.shared.queue();
+        if queue.is_closed {
+            return;
+        }
+        if !records.is_empty() {
+            queue.count_step(now);
+            queue.append(records);
+            if self.inline.is_none() {
+                queue.track(records);
+            }
+        }
+        if let Some(target) = &self.inline {
+            drop(queue);
+            let mut target = target.lock().unwrap_or_else(PoisonError::into_inner);
+            self.shared.write_next(&mut target);
+            if self.shared.queue().provide_snapshot(snapshot) {
+                self.shared.write_next(&mut target);
+            }
+        } else if queue.provide_snapshot(snapshot) || !records.is_empty() {
+            drop(queue);
+            self.shared.has_work.notify_one();
+        }
+    }
+
+    /// Deletes the file, which is not needed any more.
+    pub fn remove(&self, now: Instant) {
+        let mut queue = self.shared.queue();
+        if std::mem::replace(&mut queue.is_closed, true) {
+            return;
+        }
+        queue.count_step(now);
+        queue.next = Some(Write::Remove);
+        drop(queue);
+        match &self.inline {
+            Some(target) => {
+                let mut target = target.lock().unwrap_or_else(PoisonError::into_inner);
+                self.shared.write_next(&mut target);
+            }
+            None => self.shared.has_work.notify_one(),
+        }
+    }
+
+    /// Whether [`Self::save`] returns before the records are written.
+    pub fn is_deferred(&self) -> bool {
+        self.inline.is_none()
+    }
+
+    /// The barrier after all records so far.
+    pub fn barrier(&self) -> Barrier {
+        self.shared.queue().queued
+    }
+
+    /// The barrier before which no frame may open the session.
+    pub fn session_barrier(&self) -> Barrier {
+        self.shared.queue().barriers.of_session()
+    }
+
+    /// The barrier before which no app may learn that the claim is live.
+    pub fn claim_barrier(&self, id: &ClaimId) -> Barrier {
+        self.shared.queue().barriers.of_claim(id)
+    }
+
+    pub fn has_passed(&self, barrier: Barrier) -> bool {
+        *self.shared.written.borrow() >= barrier
+    }
+
+    pub async fn wait_for(&self, barrier: Barrier) {
+        let mut written = self.shared.written.subscribe();
+        // `self` keeps the sender alive.
+        written.wait_for(|written| *written >= barrier).await.ok();
+    }
+
+    /// The age of the oldest unwritten record.
+    pub fn delay(&self, now: Instant) -> Duration {
+        let oldest = self.shared.queue().oldest;
+        oldest.map_or(Duration::ZERO, |oldest| now.since(oldest))
+    }
+
+    /// Resolves when the writer needs a call of [`Self::save`] for its snapshot, and as [`Self::step_until`] asks.
+    pub async fn wants_step(&self) {
+        self.shared.wants_step.notified().await;
+    }
+
+    /// Asks for a step after each write, up to the one that passes the barrier.
+    pub fn step_until(&self, barrier: Barrier) {
+        let mut queue = self.shared.queue();
+        queue.step_until = queue.step_until.max(barrier);
+    }
+}
+
+impl Drop for StateWriter {
+    fn drop(&mut self) {
+        self.shared.queue().is_closed = true;
+        self.shared.has_work.notify_one();
+    }
+}
+
+impl Shared {
+    fn new(queue: WriteQueue) -> Arc<Self> {
+        Arc::new(Self {
+            queue: Mutex::new(queue),
+            has_work: Condvar::new(),
+            written: watch::Sender::new(0),
+            wants_step: Notify::new(),
+        })
+    }
+
+    fn queue(&self) -> MutexGuard<'_, WriteQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns false if no write will follow.
+    fn wait_for_work(&self) -> bool {
+        let is_idle = |queue: &mut WriteQueue| queue.next.is_none() && !queue.is_closed;
+        let queue = self.has_work.wait_while(self.queue(), is_idle);
+        queue.unwrap_or_else(PoisonError::into_inner).next.is_some()
+    }
+
+    fn write_next(&self, target: &mut Target) {
+        let (write, barrier) = {
+            let mut queue = self.queue();
+            let Some(write) = queue.next.take() else {
+                return;
+            };
+            (queue.is_writing, queue.oldest_waiting) = (true, None);
+            (write, queue.queued)
+        };
+        let is_written = target.write(write);
+        let mut queue = self.queue();
+        queue.is_writing = false;
+        let has_held_frames = *self.written.borrow() < queue.step_until;
+        let Target::Open(file) = target else {
+            *queue = WriteQueue {
+                is_closed: true,
+                ..WriteQueue::default()
+            };
+            self.written.send_replace(Barrier::MAX);
+            return self.wants_step.notify_one();
+        };
+        if is_written {
+            queue.oldest = queue.oldest_waiting;
+            queue.barriers.on_written(barrier);
+            self.written.send_replace(barrier);
+        }
+        // A failed append may have found the directory full of outdated records.
+        if (!is_written || file.needs_rewrite()) && !queue.is_closed {
+            (queue.next, queue.needs_snapshot) = (None, true);
+        }
+        if has_held_frames || queue.needs_snapshot {
+            self.wants_step.notify_one();
+        }
+    }
+}
+
+impl WriteQueue {
+    fn count_step(&mut self, now: Instant) {
+        self.queued += 1;
+        self.oldest.get_or_insert(now);
+        self.oldest_waiting.get_or_insert(now);
+    }
+
+    fn track(&mut self, records: &[SavedRecord]) {
+        for record in records {
+            self.barriers.on_queued(record, self.queued);
+        }
+    }
+
+    fn append(&mut self, records: &[SavedRecord]) {
+        if self.needs_snapshot {
+            return;
+        }
+        let encoded = encode_records(records);
+        match &mut self.next {
+            Some(Write::Append(bytes)) if bytes.len() < QUEUED_BYTES_MAX => bytes.extend(encoded),
+            // A snapshot is queued only while the thread is free, so it does not wait long.
+            Some(Write::Replace(bytes)) => bytes.extend(encoded),
+            Some(_) => (self.next, self.needs_snapshot) = (None, true),
+            None => self.next = Some(Write::Append(encoded)),
+        }
+    }
+
+    /// Returns whether a snapshot was queued. None is made during a write, which may hang.
+    fn provide_snapshot(&mut self, snapshot: impl Fn() -> Vec<SavedRecord>) -> bool {
+        let is_due = self.needs_snapshot && !self.is_writing;
+        if is_due {
+            self.next = Some(Write::Replace(encode_records(&snapshot())));
+            self.needs_snapshot = false;
+        }
+        is_due
+    }
+}
+
+impl Target {
+    /// Returns whether the records are in the file. A file that cannot be replaced is outdated, and so it is removed.
+    fn write(&mut self, write: Write) -> bool {
+        let replaced = match (&mut *self, write) {
+            (Self::Open(file), Write::Append(records)) => {
+                return file.append_encoded(&records).is_ok();
+            }
+            (Self::Open(file), Write::Replace(records)) => file.rewrite(&records),
+            (Self::Unopened(path), Write::Replace(records)) => {
+                let dir = StateDir::open(path).map_err(io::Error::other);
+                let file = dir.and_then(|(dir, _)| dir.create_encoded(&records));
+                file.map(|file| *self = Self::Open(file))
+            }
+            (_, Write::Remove) | (Self::Unopened(_) | Self::Gone, _) => {
+                self.remove();
+                return false;
+            }
+        };
+        if let Err(error) = &replaced {
+            tracing::error!(%error, "cannot write to the state directory; the next process will not know the claims");
+            self.remove();
+        }
+        replaced.is_ok()
+    }
+
+    fn remove(&mut self) {
+        if let Self::Open(file) = std::mem::replace(self, Self::Gone)
+            && let Err(error) = file.remove()
+        {
+            tracing::error!(%error, "cannot delete the state file; delete it by hand");
+        }
+    }
+}

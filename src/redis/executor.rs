@@ -21,6 +21,7 @@ use super::spans::TakeSpan;
 use super::waiting::watchers::Watchers;
 use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
 use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_sidecar::outage::OutageKind;
 use sidelock_sidecar::service::{
     ClaimError, ClaimRequest, LockContention, Sidecar, TraceContext, Unavailable,
 };
@@ -38,6 +39,9 @@ const ATTEMPTS_MAX: usize = 100;
 const REFUSED_LEASES_MAX: usize = 2;
 /// Most client libraries wait 3 s for a reply.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// A cluster that reports itself as slow gets this much more time, which makes two fsyncs of 2 s and a reserve. An early error would
+/// fail also the clients that wait longer.
+const SLOW_CLUSTER_EXTENSION: Duration = Duration::from_secs(3);
 /// When to try again if the cluster has not answered.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// When to look again whether a key was given back.
@@ -366,7 +370,17 @@ impl Executor {
                 }
             }
         };
-        let reply = timeout(ANSWER_TIMEOUT, send).await;
+        let mut send = std::pin::pin!(send);
+        let mut reply = timeout(ANSWER_TIMEOUT, &mut send).await;
+        let is_slow = || {
+            self.sidecar
+                .mode_view()
+                .outage
+                .is_some_and(|it| it.kind() == OutageKind::Slow)
+        };
+        if reply.is_err() && is_slow() {
+            reply = timeout(SLOW_CLUSTER_EXTENSION, send).await;
+        }
         reply.unwrap_or_else(|_elapsed| {
             let retry_after = RETRY_INTERVAL;
             let error = match self.sidecar.mode_view().outage {

@@ -28,6 +28,9 @@ const SLOW_DISK: Duration = Duration::from_millis(500);
 /// The cluster counts as slow for this time after the last sign, because every change is sent to all sidecars.
 const SLOW_FOR: Duration = Duration::from_secs(10);
 
+/// Longer than the pause between the renewals of a session.
+const DISK_IDLE: Duration = Duration::from_secs(5);
+
 /// The last comparison of the voters on this node. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct LatestHealth(Arc<Mutex<VoterHealth>>);
@@ -50,11 +53,14 @@ struct HealthMonitor<'a> {
     group: &'a RaftGroup,
     storage: &'a Storage,
     disk: SustainedDelay,
+    disk_busy_at: Instant,
     peers: BTreeMap<u64, Peer>,
     /// The term in which this node serves, and since when it does.
     serving_since: Option<(u64, Instant)>,
     handed_over_at: Option<Instant>,
     slowness: Option<(Instant, Slowness)>,
+    /// When a voter with a slow disk was last seen, and its Raft id.
+    slow_voter: Option<(Instant, u64)>,
 }
 
 /// Never returns.
@@ -68,10 +74,12 @@ pub async fn watch_voters(
         group,
         storage,
         disk: SustainedDelay::default(),
+        disk_busy_at: Instant::now(),
         peers: BTreeMap::new(),
         serving_since: None,
         handed_over_at: None,
         slowness: None,
+        slow_voter: None,
     };
     let mut calls = FuturesUnordered::new();
     let mut ticks = interval(SAMPLE_INTERVAL);
@@ -135,8 +143,11 @@ impl HealthMonitor<'_> {
         }
         let disk = self.storage.disk_delay();
         self.disk.record(disk.recent.max(disk.pending));
-        if disk.recent >= LIMPING_MIN {
-            // An idle node would not notice that its disk has recovered.
+        if !disk.pending.is_zero() {
+            self.disk_busy_at = Instant::now();
+        }
+        // An idle node would not notice that its disk has recovered. On a busy one, a probe would delay the next entry.
+        if disk.recent >= LIMPING_MIN && self.disk_busy_at.elapsed() >= DISK_IDLE {
             self.storage.probe_disk();
         }
         let links = self.peers.iter();
@@ -177,7 +188,18 @@ impl HealthMonitor<'_> {
             let cause = known.filter(|it| *it != Slowness::Commits).unwrap_or(seen);
             self.slowness = Some((Instant::now(), cause));
         }
-        self.group.set_slowness(self.slowness.map(|(_, it)| it));
+        self.slow_voter.take_if(|(at, _)| at.elapsed() >= SLOW_FOR);
+        if let Some(id) = health
+            .voters
+            .iter()
+            .find(|id| health.disk(**id).low >= SLOW_DISK)
+        {
+            let id = self.slow_voter.map_or(*id, |(_, known)| known);
+            self.slow_voter = Some((Instant::now(), id));
+        }
+        let spare = self.slow_voter.map(|(_, id)| Slowness::SpareDisk(id));
+        self.group
+            .set_slowness(self.slowness.map(|(_, it)| it).or(spare));
     }
 
     async fn hand_over_if_limping(&mut self, health: &VoterHealth, members: &StoredMembership) {

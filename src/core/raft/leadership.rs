@@ -32,13 +32,21 @@ pub struct Leadership {
     pub members: MemberList,
 }
 
-/// Why a cluster that has a quorum takes seconds for a commit.
+/// What is slow in a cluster that has a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Slowness {
     /// The quorum needs the slow disk of the node with this Raft id.
     Disk(u64),
     /// Any other cause, such as load or lost packets.
     Commits,
+    /// Commits are quick, but the next quorum may need the slow disk of the node with this Raft id.
+    SpareDisk(u64),
+}
+
+impl Slowness {
+    pub fn delays_commits(self) -> bool {
+        !matches!(self, Self::SpareDisk(_))
+    }
 }
 
 /// What other parts of the node contribute to [`Leadership`].
@@ -135,7 +143,7 @@ fn publish_change(sender: &watch::Sender<Leadership>, now: Leadership) {
                 leader,
                 term = now.term,
                 serving = now.serving,
-                slow = now.slowness.is_some(),
+                slow = now.slowness.is_some_and(Slowness::delays_commits),
                 "leadership changed"
             );
             *known = now;

@@ -449,9 +449,9 @@ impl SidecarStream {
             quorum_silence_ms: u32::try_from(leadership.quorum_silence.as_millis())
                 .unwrap_or(u32::MAX),
             open_failed: std::mem::take(&mut self.open_failed),
-            slow: leadership.slowness.is_some(),
+            slow: leadership.slowness.is_some_and(Slowness::delays_commits),
             slow_disk_node: match leadership.slowness {
-                Some(Slowness::Disk(raft_id)) => raft_id,
+                Some(Slowness::Disk(raft_id) | Slowness::SpareDisk(raft_id)) => raft_id,
                 Some(Slowness::Commits) | None => 0,
             },
         };

@@ -11,6 +11,7 @@ use crate::auth::access::Rights;
 use crate::auth::redact;
 use crate::auth::rules::Right;
 use crate::raft::group::{RaftGroup, ReadError};
+use crate::raft::leadership::Slowness;
 use crate::raft_runtime::STORE_TIMEOUT;
 use sidelock_config::limits::{NODE_LONG_POLL_MAX, TTL_MS_MAX};
 use sidelock_platform::clock::{Instant, SharedClock};
@@ -218,7 +219,13 @@ impl TableReader {
         &self,
         names: &[LockName],
     ) -> Result<(), UnresolvedDelegation> {
-        let is_slow = self.0.group.leadership().borrow().slowness.is_some();
+        let is_slow = self
+            .0
+            .group
+            .leadership()
+            .borrow()
+            .slowness
+            .is_some_and(Slowness::delays_commits);
         let deadline = self.0.clock.now()
             + if is_slow {
                 STORE_TIMEOUT

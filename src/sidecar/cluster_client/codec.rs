@@ -92,10 +92,12 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
         is_leader: leader.serving,
         no_quorum_for: Duration::from_millis(leader.quorum_silence_ms.into()),
         has_open_failed: leader.open_failed,
-        slowness: leader.slow.then_some(match leader.slow_disk_node {
-            0 => Slowness::Commits,
-            raft_id => Slowness::Disk(raft_id),
-        }),
+        slowness: match (leader.slow, leader.slow_disk_node) {
+            (false, 0) => None,
+            (false, raft_id) => Some(Slowness::SpareDisk(raft_id)),
+            (true, 0) => Some(Slowness::Commits),
+            (true, raft_id) => Some(Slowness::Disk(raft_id)),
+        },
     });
     let attached = frame.attached.map(TryInto::try_into).transpose()?;
     let renewals = frame.renewals.into_iter().map(decode_renewal);

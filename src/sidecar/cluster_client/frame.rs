@@ -235,17 +235,25 @@ pub struct LeaderStatus {
     pub no_quorum_for: Duration,
     /// A request for the session had no effect, so the stream has none.
     pub has_open_failed: bool,
-    /// The leader has a quorum, but a commit can take seconds.
+    /// Only the leader reports this.
     pub slowness: Option<Slowness>,
 }
 
-/// Why a cluster is slow.
+/// What is slow in a cluster that has a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Slowness {
     /// The quorum needs the slow disk of the node with this Raft id.
     Disk(u64),
     /// Any other cause, such as load or lost packets.
     Commits,
+    /// Commits are quick, but the next quorum may need the slow disk of the node with this Raft id.
+    SpareDisk(u64),
+}
+
+impl Slowness {
+    pub fn delays_commits(self) -> bool {
+        !matches!(self, Self::SpareDisk(_))
+    }
 }
 
 /// What a node knows of its cluster.

@@ -26,9 +26,8 @@ use sidelock_table::id::{Seq, SessionId, SessionKey};
 use sidelock_table::reply::{OperationReply, SequencedReply};
 use sidelock_table::views::session_snapshot::SessionSnapshot;
 
-/// With slow disks, every entry carries a renewal, because a change of the leader then takes most of the TTL. Entries are few then,
-/// and their size hardly matters.
-const SLOW_DISK_RENEWALS_PER_TTL: u32 = 20;
+/// A change of the leader that needs a slow disk takes most of the TTL, so the last renewal before it must be recent.
+const SLOW_DISK_RENEWALS_PER_TTL: u32 = 10;
 
 /// The session and the connections that it uses.
 #[derive(Debug)]
@@ -516,7 +515,7 @@ impl ClusterSession {
         }
         if self.lease.should_renew(now) {
             frame.renewals.extend(self.lease.start_renewal(now));
-            if let Some(Slowness::Disk(_)) = self.quorum.slowness() {
+            if let Some(Slowness::Disk(_) | Slowness::SpareDisk(_)) = self.quorum.slowness() {
                 let ttl = self.lease.config().ttl;
                 self.lease.renew_by(now + ttl / SLOW_DISK_RENEWALS_PER_TTL);
             }

@@ -47,7 +47,10 @@ impl QuorumMonitor {
     /// How much longer requests are held, because the leader has a quorum and is only slow. With the default timeout, that is
     /// enough for two fsyncs of 2 s and a reserve.
     pub fn extension(&self) -> Duration {
-        self.slowness.map_or(Duration::ZERO, |_| self.timeout)
+        match self.slowness.is_some_and(Slowness::delays_commits) {
+            true => self.timeout,
+            false => Duration::ZERO,
+        }
     }
 
     /// Why the cluster is slow, if it is.

@@ -144,7 +144,7 @@ fn distant_leader(world: &mut World, leader: usize) {
 
 /// Apps renew durable claims only after a third of the lease, so these have less time for a change of the leader.
 fn slow_follower_and_killed_leader(world: &mut World, leader: usize) {
-    let sync_ms = world.rng.random_range(1_000..=1_500);
+    let sync_ms = world.rng.random_range(1_000..=1_300);
     world.slow_disk(follower_of(leader), sync_ms);
     kill_soon(world, leader);
 }

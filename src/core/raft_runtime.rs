@@ -14,6 +14,15 @@ pub const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time for another node to store something: the fsync that is under way, the next one, and a reserve.
 pub const STORE_TIMEOUT: Duration = Duration::from_secs(2 * SYNC_TIME_MAX.as_secs() + 1);
 
+/// The time on the clock of Raft's timers. It may stop while the machine is suspended, so no lease may depend on it.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "openraft's timers use this clock"
+)]
+pub fn timer_now() -> tokio::time::Instant {
+    tokio::time::Instant::now()
+}
+
 #[derive(Debug)]
 pub struct RaftRuntime(TokioRuntime);
 

@@ -14,6 +14,7 @@ use super::delays::{Delay, FAILED, LinkDelay, SAMPLE_INTERVAL, SustainedDelay, W
 use crate::raft::failover_network::FailoverNetwork;
 use crate::raft::group::RaftGroup;
 use crate::raft::leadership::Slowness;
+use crate::raft_runtime::timer_now;
 use crate::raft_types::{StoredMembership, split_raft_id};
 use crate::storage::data_dir::Storage;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -74,7 +75,7 @@ pub async fn watch_voters(
         group,
         storage,
         disk: SustainedDelay::default(),
-        disk_busy_at: Instant::now(),
+        disk_busy_at: timer_now(),
         peers: BTreeMap::new(),
         serving_since: None,
         handed_over_at: None,
@@ -114,7 +115,7 @@ impl HealthMonitor<'_> {
         let took = peer.called_at.take().map(|at| at.elapsed());
         peer.link.record_call(took.filter(|_| reply.is_some()));
         if let Some(reply) = reply {
-            peer.report = Some((Instant::now(), report_from_proto(&reply)));
+            peer.report = Some((timer_now(), report_from_proto(&reply)));
         }
     }
 
@@ -125,7 +126,7 @@ impl HealthMonitor<'_> {
             .iter_mut()
             .filter(|(_, it)| it.called_at.is_none());
         let called = idle.map(|(id, peer)| {
-            peer.called_at = Some(Instant::now());
+            peer.called_at = Some(timer_now());
             *id
         });
         called.collect()
@@ -144,7 +145,7 @@ impl HealthMonitor<'_> {
         let disk = self.storage.disk_delay();
         self.disk.record(disk.recent.max(disk.pending));
         if !disk.pending.is_zero() {
-            self.disk_busy_at = Instant::now();
+            self.disk_busy_at = timer_now();
         }
         // An idle node would not notice that its disk has recovered. On a busy one, a probe would delay the next entry.
         if disk.recent >= LIMPING_MIN && self.disk_busy_at.elapsed() >= DISK_IDLE {
@@ -186,7 +187,7 @@ impl HealthMonitor<'_> {
         if let Some(seen) = disk.or(is_slow.then_some(Slowness::Commits)) {
             let known = self.slowness.map(|(_, known)| known);
             let cause = known.filter(|it| *it != Slowness::Commits).unwrap_or(seen);
-            self.slowness = Some((Instant::now(), cause));
+            self.slowness = Some((timer_now(), cause));
         }
         self.slow_voter.take_if(|(at, _)| at.elapsed() >= SLOW_FOR);
         if let Some(id) = health
@@ -195,7 +196,7 @@ impl HealthMonitor<'_> {
             .find(|id| health.disk(**id).low >= SLOW_DISK)
         {
             let id = self.slow_voter.map_or(*id, |(_, known)| known);
-            self.slow_voter = Some((Instant::now(), id));
+            self.slow_voter = Some((timer_now(), id));
         }
         let spare = self.slow_voter.map(|(_, id)| Slowness::SpareDisk(id));
         self.group
@@ -212,7 +213,7 @@ impl HealthMonitor<'_> {
         let Some(term) = term else {
             return;
         };
-        let (_, since) = self.serving_since.get_or_insert((term, Instant::now()));
+        let (_, since) = self.serving_since.get_or_insert((term, timer_now()));
         // Older samples can be of the time in which this node was down.
         if since.elapsed() < WINDOW || members.membership().get_joint_config().len() > 1 {
             return;
@@ -226,7 +227,7 @@ impl HealthMonitor<'_> {
             disk_ms = whole_ms(health.disk(own_id).low),
             "handing the leadership to a node with a faster disk or network"
         );
-        (self.serving_since, self.handed_over_at) = (None, Some(Instant::now()));
+        (self.serving_since, self.handed_over_at) = (None, Some(timer_now()));
         self.group.hand_over(successor).await;
     }
 }

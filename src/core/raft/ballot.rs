@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-use crate::raft_runtime::STORE_TIMEOUT;
+use crate::raft_runtime::{STORE_TIMEOUT, timer_now};
 use crate::raft_types::Vote;
 use crate::storage::vote_sync::VoteSync;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -69,7 +69,7 @@ impl Ballot {
         requests.take_if(|it| it.vote.leader_id.term < vote.leader_id.term);
         let requests = requests.get_or_insert_with(|| VoteRequests {
             vote,
-            started: Instant::now(),
+            started: timer_now(),
             unanswered: 0,
             is_refused: false,
         });

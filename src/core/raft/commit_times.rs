@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::raft_runtime::timer_now;
+
 #[derive(Debug, Default)]
 pub(super) struct CommitTimes(Mutex<Proposals>);
 
@@ -24,7 +26,7 @@ impl CommitTimes {
         let mut proposals = self.proposals();
         proposals.count += 1;
         let number = proposals.count;
-        proposals.waiting.insert(number, Instant::now());
+        proposals.waiting.insert(number, timer_now());
         WaitingProposal(self, number)
     }
 

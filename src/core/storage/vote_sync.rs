@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::durable_writer::DurableWriter;
+use crate::raft_runtime::timer_now;
 use crate::raft_types::Vote;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -42,7 +43,7 @@ impl VoteSync {
     /// Whether this node has just voted for another one, after an fsync that may have used up its election timeout.
     pub fn awaits_result(&self) -> bool {
         let written = self.0.borrow();
-        written.result_due.is_some_and(|due| Instant::now() < due)
+        written.result_due.is_some_and(|due| timer_now() < due)
     }
 
     /// Waits until term and candidate of the last vote are durable.
@@ -71,9 +72,9 @@ impl VoteSync {
         if mutants::is_active(Mutant::VoteUnsynced) {
             return Ok(());
         }
-        let began = Instant::now();
+        let began = timer_now();
         self.wait_until_durable().await?;
-        let due = Instant::now() + began.elapsed().min(RESULT_WAIT_MAX);
+        let due = timer_now() + began.elapsed().min(RESULT_WAIT_MAX);
         self.0.send_modify(|written| written.result_due = Some(due));
         Ok(())
     }

@@ -13,6 +13,8 @@ use sidelock_tls::connector::Connector;
 use sidelock_wire::v1;
 use sidelock_wire::v1::tunnel_client::TunnelClient;
 
+use crate::raft_runtime::timer_now;
+
 /// Shorter than the time after which a sidecar gives up the direct way, so that a slow leader fails both.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the result of a probe counts.
@@ -45,7 +47,7 @@ impl Reachability {
             return result.clone();
         }
         let result = self.probe(address).await;
-        *last = Some((Instant::now(), result.clone()));
+        *last = Some((timer_now(), result.clone()));
         result
     }
 

@@ -250,12 +250,6 @@ pub enum Slowness {
     SpareDisk(u64),
 }
 
-impl Slowness {
-    pub fn delays_commits(self) -> bool {
-        !matches!(self, Self::SpareDisk(_))
-    }
-}
-
 /// What a node knows of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeReport {

@@ -273,8 +273,10 @@ impl ClusterSession {
         if leader.is_none() {
             self.quorum.suspect(now);
         }
-        let slowness = leader.and_then(|it| self.connections[it.node].slowness);
-        self.quorum.set_slowness(slowness);
+        if let Some(leader) = leader {
+            self.quorum
+                .set_slowness(self.connections[leader.node].slowness);
+        }
     }
 
     // The lease.

@@ -11,7 +11,7 @@ use sidelock_platform::clock::Instant;
 #[derive(Debug)]
 pub struct QuorumMonitor {
     timeout: Duration,
-    /// As the present leader has reported it.
+    /// As the last leader has reported it. An election needs the same disks, so this outlasts the leader.
     slowness: Option<Slowness>,
     started_at: Instant,
     confirmed_at: Option<Instant>,
@@ -44,13 +44,10 @@ impl QuorumMonitor {
         self.timeout
     }
 
-    /// How much longer requests are held, because the leader has a quorum and is only slow. With the default timeout, that is
+    /// How much longer requests are held, because a commit or an election may only be slow. With the default timeout, that is
     /// enough for two fsyncs of 2 s and a reserve.
     pub fn extension(&self) -> Duration {
-        match self.slowness.is_some_and(Slowness::delays_commits) {
-            true => self.timeout,
-            false => Duration::ZERO,
-        }
+        self.slowness.map_or(Duration::ZERO, |_| self.timeout)
     }
 
     /// Why the cluster is slow, if it is.

@@ -111,11 +111,13 @@ fn a_slow_cluster_gets_twice_the_time_and_is_then_named() {
 }
 
 #[test]
-fn a_slow_leader_that_is_gone_extends_no_wait() {
+fn an_election_with_a_slow_disk_gets_twice_the_time() {
     let mut bench = Bench::open();
-    bench.slow_leader(true, Some(Slowness::Disk(1)));
+    bench.slow_leader(true, Some(Slowness::SpareDisk(1)));
     bench.disconnect();
-    bench.pass(NO_QUORUM_AFTER);
+    bench.pass(2 * NO_QUORUM_AFTER - 1);
+    assert_eq!(mode(&mut bench), SidecarMode::Normal);
+    bench.pass(1);
     assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::delays::Delay;
+use super::delays::{Delay, FAILED};
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// A shorter delay is not worth an election. TCP repeats a lost packet after 200 ms.
@@ -74,32 +74,31 @@ impl VoterHealth {
     }
 
     fn estimate_as_leader(&self, leader: u64, estimate: Estimate) -> Duration {
-        let slowest = self.fastest_quorum(leader, estimate).pop();
+        let slowest = self.fastest_quorum(leader, estimate).into_iter().max();
         let slowest = slowest.map_or(Duration::ZERO, |(delay, _)| delay);
         slowest.max(estimate(&self.disk(leader)))
     }
 
-    /// The delay and the Raft id of each voter, fastest first. Both directions of a link count: a node that nobody can call is
+    /// The delay and the Raft id of each voter of that quorum. Both directions of a link count: a node that nobody can call is
     /// of no use to sidecars, even if its own calls work.
     fn fastest_quorum(&self, leader: u64, estimate: Estimate) -> Vec<(Duration, u64)> {
         let link = |from: u64, to: u64| self.reports.get(&from)?.links.get(&to).map(estimate);
         let voters = self.voters.iter().map(|&voter| {
-            let link = link(leader, voter).max(link(voter, leader));
-            (
-                link.unwrap_or_default().max(estimate(&self.disk(voter))),
-                voter,
-            )
+            let link = link(leader, voter)
+                .max(link(voter, leader))
+                .unwrap_or_default();
+            // The slowest disk is of more use than a node that does not answer.
+            (link >= FAILED, link.max(estimate(&self.disk(voter))), voter)
         });
         let mut voters: Vec<_> = voters.collect();
         voters.sort_unstable();
-        voters.truncate(self.voters.len() / 2 + 1);
-        voters
+        let quorum = voters.into_iter().take(self.voters.len() / 2 + 1);
+        quorum.map(|(_, delay, voter)| (delay, voter)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::delays::FAILED;
     use super::*;
 
     fn steady(ms: u64) -> Delay {
@@ -179,5 +178,10 @@ mod tests {
         let slowest = |disks| health(disks, &[]).slowest_needed_disk(1).unwrap();
         assert_eq!(slowest(&[5, 2_000, 9]), (Duration::from_millis(9), 3));
         assert_eq!(slowest(&[5, 2_000, 800]), (Duration::from_millis(800), 3));
+        let third_is_down = health(&[5, 2_000, 0], &[(1, 3, 1_000)]);
+        assert_eq!(
+            third_is_down.slowest_needed_disk(1),
+            Some((Duration::from_secs(2), 2))
+        );
     }
 }

@@ -239,6 +239,7 @@ impl ClusterSession {
             connection.term = status.term;
             connection.slowness = status.slowness;
         });
+        self.renew_sooner_for_slow_disk(now);
         if self.leader_stream().is_none() {
             self.quorum.suspect_since(now, status.no_quorum_for);
         }
@@ -254,6 +255,13 @@ impl ClusterSession {
         let was_detached = status.has_open_failed && self.lease.is_attached_to(stream);
         if status.is_leader && (was_detached || self.lease.is_opening_on(stream)) {
             self.lease.detach(Some(now + RETRY_PAUSE));
+        }
+    }
+
+    fn renew_sooner_for_slow_disk(&mut self, now: Instant) {
+        if let Some(Slowness::Disk(_) | Slowness::SpareDisk(_)) = self.quorum.slowness() {
+            let ttl = self.lease.config().ttl;
+            self.lease.renew_by(now + ttl / SLOW_DISK_RENEWALS_PER_TTL);
         }
     }
 
@@ -517,10 +525,7 @@ impl ClusterSession {
         }
         if self.lease.should_renew(now) {
             frame.renewals.extend(self.lease.start_renewal(now));
-            if let Some(Slowness::Disk(_) | Slowness::SpareDisk(_)) = self.quorum.slowness() {
-                let ttl = self.lease.config().ttl;
-                self.lease.renew_by(now + ttl / SLOW_DISK_RENEWALS_PER_TTL);
-            }
+            self.renew_sooner_for_slow_disk(now);
             self.quorum.suspect(now);
         }
         if let Some(session) = self.lease.id() {

@@ -31,7 +31,7 @@ const IN_FLIGHT_MAX: usize = 1;
 
 /// With slow disks, an entry waits this long for the requests that follow the last replies or a change of the leader.
 /// Otherwise they would just miss it, and wait for a whole fsync more.
-const SLOW_DISK_PAUSE: Duration = Duration::from_millis(100);
+const SLOW_DISK_PAUSE: Duration = Duration::from_millis(150);
 
 /// Proposes commands and sends their replies. Clones share the queue.
 #[derive(Clone)]

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use rand::Rng;
+use sidelock::core::raft::group::LogRetention;
 use sidelock::sidecar::lock_manager::state::LockManager;
 use sidelock::sidecar::runtime::driver;
 use sidelock::sidecar::service::SidecarMode;
@@ -191,7 +192,7 @@ struct DurableHolder {
 /// Runs the row that the seed chooses. Panics if a holder loses its lock.
 pub fn run(seed: u64) -> World {
     let row = &ROWS[(seed % ROW_COUNT) as usize];
-    let mut world = World::with_drift("simulated", 3, seed, DRIFT_PPM_MAX);
+    let mut world = World::stopped("simulated", 3, seed, DRIFT_PPM_MAX);
     world.use_default_settings();
     world.form_cluster();
     let mut holders: Vec<_> = (0..PODS).map(|pod| world.start_holder(pod)).collect();
@@ -244,6 +245,9 @@ pub fn run(seed: u64) -> World {
 
 impl World {
     fn use_default_settings(&mut self) {
+        for node in &mut self.nodes {
+            node.retention = LogRetention::default();
+        }
         for pod in &mut self.pods {
             let defaults = driver::Config::new(Vec::new(), String::new()).lock_manager;
             pod.config.session_ttl = defaults.session_ttl;

@@ -77,11 +77,15 @@ impl World {
             7 => EXCESSIVE_DRIFT_PPM_MAX,
             _ => DRIFT_PPM_MAX,
         };
-        Self::with_drift(cluster_id, count, seed, drift_max)
+        let mut world = Self::stopped(cluster_id, count, seed, drift_max);
+        for node in 0..count {
+            world.start(node);
+        }
+        world
     }
 
-    /// No clock drifts by more than `drift_max` parts per million.
-    pub fn with_drift(cluster_id: &str, count: usize, seed: u64, drift_max: i64) -> Self {
+    /// No node runs yet. No clock drifts by more than `drift_max` parts per million.
+    pub fn stopped(cluster_id: &str, count: usize, seed: u64, drift_max: i64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let clocks_in_bounds = drift_max <= DRIFT_PPM_MAX;
         let outputs = NodeOutputs::default();
@@ -109,7 +113,7 @@ impl World {
             Pod::new(number, count, clock_drift, rng.random(), now_us)
         });
         let pods = pods.collect();
-        let mut world = Self {
+        Self {
             now_us,
             steps: 0,
             clocks_in_bounds,
@@ -133,11 +137,7 @@ impl World {
             coverage: Coverage::default(),
             trace: Trace::default(),
             rng,
-        };
-        for node in 0..count {
-            world.start(node);
         }
-        world
     }
 
     /// Starts the process of a node. The first node forms the cluster.

@@ -164,7 +164,11 @@ impl Default for CoreMetrics {
         }
         let event_names = EVENT_COUNTERS.iter().map(|(_, name)| *name);
         let counters = event_names
-            .chain(["sidelock_log_syncs", "sidelock_stalls"])
+            .chain([
+                "sidelock_log_syncs",
+                "sidelock_stalls",
+                "sidelock_leader_handovers",
+            ])
             .map(|name| (name, registry.register(name, Counter::default())))
             .collect();
         Self {

@@ -89,7 +89,7 @@ pub enum ReadOutcome {
 #[derive(Debug, Default)]
 pub struct PendingReads {
     last_id: u64,
-    /// Whether the upkeep of durable claims ignores [`StreamRole::query_barrier`].
+    /// Whether lookups, on which a renewal may depend, ignore [`StreamRole::query_barrier`]. Renewals themselves always do.
     renewals_pass_barrier: bool,
     pending: BTreeMap<u64, PendingRead>,
     ids_by_caller: BTreeMap<CallerId, u64>,
@@ -171,10 +171,12 @@ impl PendingReads {
             let range = (class, false, 0)..=(class, role.is_leader, u64::MAX);
             let unsent = self.unsent.range(range);
             let unsent = unsent.filter_map(|(_, _, id)| Some((*id, self.pending.get(id)?)));
-            let is_upkeep = matches!(class, QueryClass::Upkeep | QueryClass::Lookup);
-            let barrier = role
-                .query_barrier
-                .filter(|_| !(is_upkeep && self.renewals_pass_barrier));
+            let passes = match class {
+                QueryClass::Upkeep => true,
+                QueryClass::Lookup => self.renewals_pass_barrier,
+                QueryClass::Claim | QueryClass::GrantWait | QueryClass::Read => false,
+            };
+            let barrier = role.query_barrier.filter(|_| !passes);
             unsent.take_while(move |(_, read)| {
                 !read.linearizable || barrier.is_none_or(|it| read.caller < it)
             })

@@ -236,12 +236,15 @@ async fn a_follower_shows_what_it_has_applied_or_names_the_leader() {
         ] {
             let url = format!("{path}{query}");
             let what = format!("{consistency} {url}");
-            let body = cluster.until(&what, async || {
+            let answered = cluster.until(&what, async || {
                 // A leader that cannot confirm its leadership in time returns a cached answer.
                 let (status, body) = cluster.get(at, &url).await?;
-                (status == 200 && body["consistency"] == consistency).then_some(body)
+                // A follower that has not heard of the leader yet is read-only.
+                let is_right =
+                    body["consistency"] == consistency && body["sidelock_mode"] == "normal";
+                (status == 200 && is_right).then_some(())
             });
-            assert_eq!(body.await["sidelock_mode"], "normal");
+            answered.await;
         }
     }
     let (status, page) = cluster

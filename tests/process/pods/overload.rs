@@ -39,7 +39,12 @@ async fn fill_with_polls(pod: &Pod) -> Vec<UnixStream> {
     let poll = "GET /v1/locks/watched?wait_revision=1000000&wait_ms=60000 HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let mut polls = Vec::new();
     // The reads that look for the refusal can take the place of a poll.
-    while polls.len() < READS_MAX || pod.get("/v1/locks/watched").await.status != 429 {
+    let is_full = async || {
+        // A sidecar that is still reading the polls may not answer in time.
+        let answer = pod.try_send(Method::GET, "/v1/locks/watched", None).await;
+        answer.is_some_and(|it| it.status == 429)
+    };
+    while polls.len() < READS_MAX || !is_full().await {
         let connect = async || UnixStream::connect(pod.socket()).await.ok();
         let mut socket = pod.until("room in the backlog", connect).await;
         socket.write_all(poll.as_bytes()).await.expect("it reads");

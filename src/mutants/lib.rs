@@ -254,17 +254,17 @@ mutants! {
     PeerKeysIgnored by "tls a_node_with_an_empty_disk_gets_the_keys_from_its_peers",
     // Slow disks and networks.
     /// A follower answers a heartbeat only when its entries are durable.
-    HeartbeatWaitsForDisk by "quorum a_holder_that_renews",
+    HeartbeatWaitsForDisk by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// Nodes start the next election while the votes of the last one wait for an fsync.
-    SlowVotesAbandoned by "quorum a_holder_that_renews",
+    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// A candidate wins before its own vote is durable.
-    OwnVoteUnsynced by "quorum a_holder_that_renews",
+    OwnVoteUnsynced by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// A leader detaches all sessions as soon as its lease has expired.
-    DoubtDetaches by "quorum a_holder_that_renews",
+    DoubtDetaches by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// A leader stays although its disk or its network is clearly worse than that of a follower.
-    LimpingLeaderStays by "quorum a_holder_that_renews",
+    LimpingLeaderStays by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// Sidecars do not learn that the cluster is slow, and take it for one without a quorum.
-    SlowClusterUnreported by "quorum a_holder_that_renews",
+    SlowClusterUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     // Claims.
     /// The sidecar keeps a grant that arrives after its claim has stopped waiting.
     LateGrantKept by "sim",

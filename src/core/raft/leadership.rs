@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::{Instant as _, ServerState};
-use tokio::sync::watch;
+use openraft::{Instant as _, RaftState, ServerState};
+use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use super::apply_runtime::OffloadedStateMachine;
@@ -90,12 +90,9 @@ pub(super) async fn publish_leadership(
     let mut server = raft.server_metrics();
     let mut probe = tokio::time::interval(lease / 2);
     probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let last_vote_change = async || {
-        raft.with_raft_state(|state| state.vote_last_modified())
-            .await
-    };
+    let last_vote_change = || read_state(&raft, |state| state.vote_last_modified());
     // At first, this is the moment when the vote was read from the disk. There was no contact to a leader yet.
-    let Ok(loaded) = last_vote_change().await else {
+    let Some(loaded) = last_vote_change().await else {
         return;
     };
     let mut last_contact = loaded;
@@ -126,12 +123,23 @@ pub(super) async fn publish_leadership(
             _ = probe.tick() => {}
         }
         match timeout(lease / 2, last_vote_change()).await {
-            Ok(Ok(at)) => last_contact = at,
-            Ok(Err(_)) => break,
+            Ok(Some(at)) => last_contact = at,
+            Ok(None) => break,
             // openraft waits for the fsync of a vote.
             Err(_elapsed) => {}
         }
     }
+}
+
+/// Like openraft's `with_raft_state`, which logs an error if its caller stops waiting. `None` if the group has stopped.
+pub(super) async fn read_state<T: Send + 'static>(
+    raft: &openraft::Raft<TypeConfig, OffloadedStateMachine>,
+    read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
+) -> Option<T> {
+    let (sender, receiver) = oneshot::channel();
+    let request = raft.external_request(|state| drop(sender.send(read(state))));
+    request.await.ok()?;
+    receiver.await.ok()
 }
 
 fn publish_change(sender: &watch::Sender<Leadership>, now: Leadership) {

@@ -2,12 +2,14 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use tokio::task::unconstrained;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::group::{CurrentGroup, RaftGroup};
+use super::leadership::read_state;
 use super::messages::{self, MalformedMessage};
 use super::network::MESSAGE_BYTES_MAX;
 use crate::raft_codec::vote_to_proto;
@@ -18,6 +20,12 @@ use crate::storage::snapshot_file::{IncomingSnapshot, Snapshot, SnapshotFile};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_wire::v1;
 use sidelock_wire::v1::raft_server::{Raft, RaftServer};
+
+/// Appends of one stream that wait for their fsync: what a busy leader sends in 2 s. Each takes under 1 KiB here, because the log
+/// store has its entries.
+const UNSYNCED_APPENDS_MAX: usize = 16_384;
+
+type AppendResult = Result<StreamAppendResult<TypeConfig>, Status>;
 
 /// Returns the group of this node if the message is meant for it.
 ///
@@ -198,7 +206,7 @@ async fn answer_heartbeat(
         if mutants::is_active(Mutant::HeartbeatWaitsForDisk) {
             return false;
         }
-        let state = group.raft().with_raft_state(move |state| {
+        let state = read_state(group.raft(), move |state| {
             *state.vote_ref() == vote && previous.as_ref() <= state.log_ids.last()
         });
         state.await.unwrap_or(false)
@@ -237,11 +245,8 @@ async fn append_replies(
             });
             std::future::ready(accepted.ok())
         });
-    let replies = group.raft().stream_append(input);
-    let replies = replies.map(|reply| match reply {
-        Ok(result) => Ok(messages::stream_reply_to_proto(&result)),
-        Err(fatal) => Err(stopped_status(&fatal)),
-    });
+    let replies = until_refusal(pipeline_appends(group, input));
+    let replies = replies.map(|reply| Ok(messages::stream_reply_to_proto(&reply?)));
     let end = stream::once(async move {
         drop(open_stream);
         let mut error = first_error.lock().unwrap_or_else(PoisonError::into_inner);
@@ -249,6 +254,40 @@ async fn append_replies(
     });
     let end = end.filter_map(|status| std::future::ready(status.map(Err)));
     Ok(replies.chain(end).boxed())
+}
+
+/// Hands appends to openraft in their order, without waiting for the fsync of each. openraft's own stream takes only 64 for each
+/// fsync. A follower with a slow disk would fall further and further behind, and be of no use when the leader fails.
+fn pipeline_appends(
+    group: RaftGroup,
+    input: impl Stream<Item = AppendEntriesRequest<TypeConfig>>,
+) -> impl Stream<Item = AppendResult> {
+    let appends = input.map(move |rpc| {
+        let group = group.clone();
+        // Tokio's budget could make one append yield, and a later one pass it.
+        unconstrained(async move {
+            let (previous, last) = (rpc.prev_log_id, rpc.entries.last().map(|it| it.log_id));
+            let response = group
+                .raft()
+                .append_entries(rpc)
+                .await
+                .map_err(raft_status)?;
+            Ok(response.into_stream_result(previous, last.or(previous)))
+        })
+    });
+    appends.buffered(UNSYNCED_APPENDS_MAX)
+}
+
+/// Ends after the first reply that is no success, also if no further append arrives.
+fn until_refusal(
+    replies: impl Stream<Item = AppendResult> + Send + 'static,
+) -> impl Stream<Item = AppendResult> {
+    stream::unfold(Some(replies.boxed()), |replies| async {
+        let mut replies = replies?;
+        let reply = replies.next().await?;
+        let is_success = matches!(reply, Ok(Ok(_)));
+        Some((reply, is_success.then_some(replies)))
+    })
 }
 
 /// Writes chunks to the disk until the announced number of bytes has arrived.

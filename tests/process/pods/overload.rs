@@ -67,7 +67,8 @@ async fn long_polls_keep_no_holder_from_renewing_and_releasing() {
     let _polls = fill_with_polls(&pod).await;
     for (id, durable) in [("session", false), (DURABLE_ID, true)] {
         let body = json!({ "lock": id, "ttl_ms": 120_000, "durable": durable });
-        assert_eq!(pod.put(id, body).await.status, 201, "{id}");
+        let granted = pod.put(id, body).await;
+        assert_eq!(granted.status, 201, "{granted:?}");
         let path = format!("/v1/claims/{id}/renew");
         let renewed = pod.send(Method::POST, &path, Some(json!({}))).await;
         assert_eq!(renewed.status, 200, "{renewed:?}");

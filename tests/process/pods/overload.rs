@@ -64,11 +64,15 @@ async fn long_polls_keep_no_holder_from_renewing_and_releasing() {
     // The first sidecar must read this key before it can extend it.
     assert_eq!(redis(&elsewhere, "SET far v NX PX 120000").await, "+OK");
 
-    let _polls = fill_with_polls(&pod).await;
     for (id, durable) in [("session", false), (DURABLE_ID, true)] {
         let body = json!({ "lock": id, "ttl_ms": 120_000, "durable": durable });
         let granted = pod.put(id, body).await;
         assert_eq!(granted.status, 201, "{granted:?}");
+    }
+
+    // Depending on the limit of open files, the sidecar runs out of reads or of connections first.
+    let _polls = fill_with_polls(&pod).await;
+    for id in ["session", DURABLE_ID] {
         let path = format!("/v1/claims/{id}/renew");
         let renewed = pod.send(Method::POST, &path, Some(json!({}))).await;
         assert_eq!(renewed.status, 200, "{renewed:?}");

@@ -69,6 +69,9 @@ impl VoteSync {
         if is_own && !vote.committed {
             return Ok(());
         }
+        if mutants::is_active(Mutant::OwnVoteUnsynced) && is_own {
+            return Ok(());
+        }
         if mutants::is_active(Mutant::VoteUnsynced) {
             return Ok(());
         }

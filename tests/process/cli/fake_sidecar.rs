@@ -127,7 +127,8 @@ impl Requests {
 /// The binary, without `SIDELOCK_` variables of the environment.
 pub fn sidelock() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
-    for (key, _) in std::env::vars().filter(|(key, _)| key.starts_with("SIDELOCK_")) {
+    let is_option = |key: &str| key.starts_with("SIDELOCK_") && key != "SIDELOCK_MUTANT";
+    for (key, _) in std::env::vars().filter(|(key, _)| is_option(key)) {
         command.env_remove(key);
     }
     command

@@ -1,6 +1,8 @@
 //! Checks the guarantee for gray failures: with default settings, a holder that renews keeps its lock while a majority of
 //! the nodes reach each other and sync within 2 s. Each run has one fault from [`ROWS`].
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rand::Rng;
@@ -20,6 +22,8 @@ const DRIFT_PPM_MAX: i64 = 4_000;
 const DURABLE_TTL_MS: u32 = 10_000;
 /// Client packages renew after a third of the lease.
 const DURABLE_SAFE_MIN: Duration = Duration::from_millis(6_500);
+/// Several round trips, but less than any slow fsync.
+const READ_TIME_MAX: Duration = Duration::from_millis(300);
 /// Average time between two claims or releases of other apps.
 const REQUEST_INTERVAL_US: u64 = 200_000;
 
@@ -27,6 +31,8 @@ const REQUEST_INTERVAL_US: u64 = 200_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Leader {
     /// It serves in the same term at every moment, and no sidecar turns read-only.
+    Doubts,
+    /// The same, and a quorum confirms its reads without waiting for a disk.
     Stays,
     /// It gives the leadership away, and no other node does.
     HandsOver,
@@ -70,7 +76,7 @@ const ROWS: &[Row] = &[
     row(
         "late_heartbeat_replies",
         late_heartbeat_replies,
-        Leader::Stays,
+        Leader::Doubts,
     ),
     row("slow_leader", slow_leader, Leader::HandsOver),
     row(
@@ -202,12 +208,20 @@ pub fn run(seed: u64) -> World {
     }
     let leader = world.leader.expect("a leader serves");
     let term = world.term();
+    let has_slow_read = Arc::new(AtomicBool::new(false));
     (row.inject)(&mut world, leader);
     while world.now_us < start + FAULT_US {
         world.step_with_apps(&mut holders);
         let at = format!("{} after {} ms", row.name, (world.now_us - start) / 1_000);
         world.check_holders(row, &holders, &at);
-        if row.leader == Leader::Stays {
+        if row.leader == Leader::Stays && world.steps.is_multiple_of(SECOND_US / STEP_US) {
+            world.time_read(leader, &has_slow_read);
+        }
+        assert!(
+            !has_slow_read.load(Ordering::Relaxed),
+            "{at}: a read was slow"
+        );
+        if matches!(row.leader, Leader::Stays | Leader::Doubts) {
             assert!(
                 world.nodes[leader].serves(),
                 "{at}: the leader does not serve"
@@ -229,7 +243,7 @@ pub fn run(seed: u64) -> World {
         (0..3).filter_map(handovers).sum::<u64>(),
     );
     let is_right = match row.leader {
-        Leader::Stays => outcome == (false, Some(0), 0),
+        Leader::Stays | Leader::Doubts => outcome == (false, Some(0), 0),
         Leader::HandsOver => outcome == (true, Some(1), 1),
         Leader::Changes => outcome.0 && outcome.2 <= 1,
     };
@@ -265,6 +279,14 @@ impl World {
 
     fn slow_all_disks(&mut self, sync_ms: u64) {
         (0..3).for_each(|node| self.slow_disk(node, sync_ms));
+    }
+
+    fn time_read(&self, leader: usize, is_slow: &Arc<AtomicBool>) {
+        let is_slow = Arc::clone(is_slow);
+        self.nodes[leader].spawn_request(async move |group| {
+            let read = tokio::time::timeout(READ_TIME_MAX, group.read_index()).await;
+            is_slow.fetch_or(!matches!(read, Ok(Ok(_))), Ordering::Relaxed);
+        });
     }
 
     fn term(&self) -> u64 {

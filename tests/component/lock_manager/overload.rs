@@ -34,9 +34,11 @@ fn flood_with_claims(bench: &mut Bench) -> usize {
         is_durable: true,
         ..request("a")
     };
-    let results = (0..).map(|number| bench.claim(&format!("c{number}"), durable.clone()));
+    let results = (0..READS_MAX).map(|number| bench.claim(&format!("c{number}"), durable.clone()));
     let accepted = results.take_while(|it| matches!(it, Completion::Pending(_)));
-    accepted.count()
+    let count = accepted.count();
+    assert!(count < READS_MAX, "no claim was refused");
+    count
 }
 
 fn transact(bench: &mut Bench, changes: Vec<Change>) {

@@ -96,6 +96,18 @@ def release(sidecar, held):
     expect(204, call(sidecar, "DELETE", f"/v1/claims/{held['claim_id']}"))
 
 
+def uses_only_proxy(process, sidecar):
+    """A sidecar also calls the nodes' own addresses if the proxy is slow at first. It would then outlast the proxy, so it restarts."""
+    status = demo.get(sidecar, "/v1/status")
+    if not status:
+        return False
+    configured, discovered = status["cores"][:3], status["cores"][3:]
+    if any(node["connected"] for node in discovered):
+        process.kill()
+        process.start()
+    return not discovered and all(node["connected"] for node in configured)
+
+
 def checks(program, binary, directory, http2):
     """Yields the name of each check that passes. Raises an error if one fails."""
     cluster = demo.Cluster(binary, directory, demo.Screen())
@@ -134,6 +146,7 @@ def checks(program, binary, directory, http2):
             raise demo.Failed("the sidecar has a new session")
         yield f"an idle stream stays open for {SILENT_S:.0f} s"
         release(other, second)
+        demo.wait_for("only connections through the proxy", lambda: uses_only_proxy(cluster.sidecars[0], one))
         kept = expect(201, claim(one, "mesh/kept"))
         proxy.kill()
         demo.wait_for("read-only", lambda: mode(one) == "read-only")

@@ -503,7 +503,8 @@ async fn a_node_checks_origins_as_the_sidecar_does() {
         403
     );
     // The page itself and clients that are not browsers.
-    while send("GET", "/readyz", "", "").await.status != 200 {
+    let serving = "/v1/locks/a?consistency=linearizable";
+    while send("GET", serving, "", "").await.status != 200 {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     let own = "sec-fetch-site: same-origin\r\n";

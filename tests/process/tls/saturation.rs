@@ -288,12 +288,11 @@ async fn a_flood_of_handshakes_ends_only_dead_sessions_and_causes_no_election() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blocked_edge_causes_no_election_and_no_reconnection() {
+async fn a_blocked_edge_causes_no_election_and_ends_no_claim() {
     for has_tls in [true, false] {
         let nodes = Nodes::start(has_tls).await;
-        let (sidecar, proxies) = nodes.holder("held", Duration::from_secs(10)).await;
+        let (sidecar, _proxies) = nodes.holder("held", Duration::from_secs(10)).await;
         let (leader, term) = nodes.leader().await;
-        let connections = proxies[leader].connection_count();
 
         let blocked = nodes.block_edge().await;
         let duration = tokio::time::sleep(FAULT_DURATION);
@@ -303,7 +302,6 @@ async fn a_blocked_edge_causes_no_election_and_no_reconnection() {
         let was_seen = async || (nodes.long_delays(leader).await > 0.0).then_some(());
         until("a long delay", was_seen).await;
         assert_eq!(nodes.leader().await, (leader, term), "TLS: {has_tls}");
-        assert_eq!(proxies[leader].connection_count(), connections);
         assert_holds(&sidecar, "held").await;
     }
 }

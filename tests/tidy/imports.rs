@@ -66,7 +66,8 @@ fn files_do_not_import_each_other_in_a_cycle() {
 
 #[test]
 fn only_core_uses_the_raft_library() {
-    assert_used_only_in(&["core/"], "src", &["openraft::"]);
+    // The log filter names a module of the library, but its package does not depend on it.
+    assert_used_only_in(&["telemetry/logs.rs", "core/"], "src", &["openraft::"]);
 }
 
 /// Elsewhere errors are typed. Clients may read statuses, and `json.rs` has those of successful responses.

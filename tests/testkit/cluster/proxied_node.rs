@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use sidelock_core::node::{Config as NodeConfig, CoreNode};
@@ -85,7 +84,6 @@ pub struct Proxy {
     state: watch::Sender<State>,
     /// Whether a client has connected since the start or the last cut.
     was_called: watch::Sender<bool>,
-    connection_count: Arc<AtomicUsize>,
     tasks: JoinSet<()>,
 }
 
@@ -110,14 +108,11 @@ impl Proxy {
         });
         let was_called = watch::Sender::new(false);
         let calls = was_called.clone();
-        let connection_count = Arc::<AtomicUsize>::default();
-        let counter = Arc::clone(&connection_count);
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((near, _)) = listener.accept().await {
                 calls.send_replace(true);
-                counter.fetch_add(1, Ordering::Relaxed);
                 connections.spawn(forward(near, target, state.clone()));
             }
         });
@@ -125,7 +120,6 @@ impl Proxy {
             address,
             state: sender,
             was_called,
-            connection_count,
             tasks,
         }
     }
@@ -141,11 +135,6 @@ impl Proxy {
         in_time(was_called.wait_for(|it| *it))
             .await
             .expect("the proxy has a sender");
-    }
-
-    /// How many connections clients have opened since the start.
-    pub fn connection_count(&self) -> usize {
-        self.connection_count.load(Ordering::Relaxed)
     }
 
     pub fn cut(&self) {

@@ -1,13 +1,15 @@
 """The process that drives one client package. It reads one step a line, and answers each with one line of JSON.
 
 A step names its lock object in `as`, and the sidecar in `url` and `token_file`. The answer is {"ok": true} unless the list
-says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}.
+says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}, with its printed `message`, and with `trace_id`,
+`holder_owner`, `holder_identity` and `holder_program`, which are null if the error has none.
 
     lock       claims `lock` or `locks` with `wait_ms` or `forever`, `ttl_ms`, `fields`, `holder_info`, `traceparent`
                and `async_release`, if they are there: {"ok": true, "token": 7, "names": ["orders/42"]}
     try        the same, or {"ok": true, "none": true}
     begin      starts a `lock`; `join` waits for it and answers as `lock` does; `cancel` interrupts it
     check      {"ok": true, "safe_for_ms": 9650, "token": 7}: the time left until the deadline
+    busy       blocks the thread or the event loop that has taken the lock for `ms`
     release    releases; `leave` ends the block or the object that has the lock
     renew      renews a durable lock for `ttl_ms`; `take-over` does so by the claim id of `of`, and answers as `lock` does
     release-by-id  releases the claim of a durable lock
@@ -21,8 +23,9 @@ says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}
     campaign   as `begin`, with `value`; `resign` ends the term; `leader` answers {"ok": true, "value": "a"}
     observe    follows the leader; `observed` waits for the next one, and answers as `leader` does
     spawn      starts a child process that lives on: {"pid": 4711}
-    work       starts work under `lock` in a new thread or task, in a `form` (FORMS in `run`), and answers when it runs. The
-               work waits for the package's signal, and then takes `wind_down_ms` to end.
+    work       starts work under `lock` in a new thread or task, in a `form` (FORMS in `run`), and answers when it runs. It
+               takes `ttl_ms` and `fields` as `lock` does. The work waits for the package's signal, and then takes
+               `wind_down_ms` to end.
     stop       starts a `release` or `resign` (`by`) outside the work; `stopped` waits for that call, and answers for it
     progress   {"told": true, "safe": false, "ended": false}: whether the work has its signal, passes `check`, and has ended
     worked     waits for the form: {"reason": "broken", "code": "claim-lost"}: the signal's reason, and the form's error if any

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::Arc;
+use std::sync::{mpsc, Arc, Barrier};
 use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
@@ -93,7 +93,7 @@ impl Work {
         let form = tokio::spawn(async move {
             let lock = Arc::new(match step["form"].as_str() {
                 Some("block") => return client.with_lock(request(&step), body).await,
-                Some("campaign") => candidate.campaign("value").await?,
+                Some("campaign") => candidate.campaign_with("value", |request| with_options(request, &step)).await?,
                 _ => client.lock(request(&step)).await?,
             });
             body(lock.clone()).await;
@@ -127,10 +127,14 @@ impl Work {
 }
 
 fn request(step: &Value) -> Request {
-    let mut request = match step["locks"].as_array() {
+    let request = match step["locks"].as_array() {
         Some(names) => Request::all(names.iter().filter_map(Value::as_str)),
         None => Request::new(step["lock"].as_str().unwrap_or_default()),
     };
+    with_options(request, step)
+}
+
+fn with_options(mut request: Request, step: &Value) -> Request {
     if let Some(wait) = step["wait_ms"].as_u64() {
         request = request.wait(Duration::from_millis(wait));
     }
@@ -147,7 +151,40 @@ fn request(step: &Value) -> Request {
         request = request.async_release();
     }
     let fields = step["fields"].as_object().into_iter().flatten();
-    fields.fold(request, |request, (name, value)| request.field(name, value.clone()))
+    fields.fold(request, |request, (name, value)| match (name.as_str(), value.as_u64()) {
+        ("max_hold_ms", Some(ms)) => request.max_hold(Duration::from_millis(ms)),
+        _ => request.field(name, value.clone()),
+    })
+}
+
+/// Blocks this thread and every worker, so that no task, socket or timer of the runtime makes progress.
+fn block_runtime(time: Duration) {
+    let workers = tokio::runtime::Handle::current().metrics().num_workers();
+    let end = Arc::new(Barrier::new(workers + 1));
+    for _ in 0..workers {
+        let (end, (begin, begun)) = (end.clone(), mpsc::channel());
+        tokio::spawn(async move {
+            begin.send(()).expect("the driver waits");
+            end.wait();
+        });
+        begun.recv().expect("a worker");
+    }
+    std::thread::sleep(time);
+    end.wait();
+}
+
+fn refusal(error: LockError) -> Value {
+    let holder = error.holder.as_deref();
+    json!({
+        "code": error.code,
+        "retryable": error.retryable,
+        "detail": error.detail,
+        "message": error.to_string(),
+        "trace_id": error.trace_id,
+        "holder_owner": holder.map(|holder| &holder.owner),
+        "holder_identity": holder.map(|holder| &holder.identity),
+        "holder_program": holder.map(|holder| &holder.program),
+    })
 }
 
 impl Driver {
@@ -251,6 +288,7 @@ impl Driver {
                 let token = self.held[name].tokens().values().max();
                 return Ok(json!({"ok": true, "safe_for_ms": left.as_millis() as u64, "token": token}));
             }
+            Some("busy") => block_runtime(Duration::from_millis(step["ms"].as_u64().unwrap_or_default())),
             Some("renew") => self.held[name].renew(ttl).await?,
             Some("take-over") => {
                 let id = &self.ids[step["of"].as_str().unwrap_or_default()];
@@ -283,8 +321,6 @@ async fn main() {
     while let Some(line) = lines.next_line().await.expect("lines of text") {
         let step = serde_json::from_str(&line).expect("JSON");
         let answer = driver.play(&step).await;
-        let refusal =
-            |error: LockError| json!({"code": error.code, "retryable": error.retryable, "detail": error.detail});
         println!("{}", answer.unwrap_or_else(refusal));
     }
 }

@@ -18,8 +18,10 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// A request that breaks after this time had reached a working sidecar, so the patience starts anew.
 const SETTLED: Duration = Duration::from_secs(1);
+/// How often a request is repeated because its grant is old. Near the end of a longest hold, every grant is.
+const REFRESHES_MAX: usize = 3;
 
-/// One claim id, which may need several requests.
+/// One call for a lock, which may need several requests.
 pub(crate) struct Acquisition {
     session: Arc<Session>,
     hold: Arc<Hold>,
@@ -40,6 +42,13 @@ struct Grant {
     client_id: Option<String>,
 }
 
+impl Grant {
+    /// The safe time counts from the grant. After a wait, or if the app's runtime was blocked, nobody knows when that was.
+    fn is_old(&self) -> bool {
+        self.asked.elapsed() > duration(&self.claim["safe_for_ms"]) / 10
+    }
+}
+
 impl Acquisition {
     pub(crate) fn new(session: Arc<Session>, request: Request, headers: String) -> Self {
         let Request { mut body, is_async_release, .. } = request;
@@ -52,7 +61,7 @@ impl Acquisition {
         if !wait.is_zero() {
             body.remove("wait_ms");
         }
-        let hold = Arc::new(Hold::new(random_id()));
+        let hold = Arc::new(Hold::new(&random_id()));
         session.register(&hold);
         Self {
             session,
@@ -67,28 +76,47 @@ impl Acquisition {
         }
     }
 
-    /// Only a durable claim can get another hold later.
     pub(crate) fn claim(&self) -> (Arc<Session>, Arc<Hold>) {
         (self.session.clone(), self.hold.clone())
     }
 
     pub(crate) async fn run(mut self) -> Result<Lock, LockError> {
         let mut grant = self.request_until_decided().await?;
-        // The safe time counts from the grant. After a wait, nobody knows when that was.
-        if grant.asked.elapsed() > duration(&grant.claim["safe_for_ms"]) / 10 {
-            grant = self.request_until_decided().await?;
+        for _ in 0..REFRESHES_MAX {
+            if !grant.is_old() {
+                break;
+            }
+            grant = self.refresh_grant().await?;
         }
         if grant.claim["state"] != "granted" {
             return Err(LockError::unreachable("the answer has no grant: is this a sidecar?"));
         }
         self.hold.extend(grant.asked, &grant.claim["safe_for_ms"]);
         match grant.claim["durable"] == true {
-            true => self.session.unregister(&self.hold.claim_id),
+            true => self.session.unregister(&self.hold.claim_id()),
             false => self.session.keep(&self.hold, grant.client_id.as_deref(), duration(&grant.claim["expires_in_ms"])),
         }
         self.is_granted = true;
         let lock = Lock::new(self.session.clone(), self.hold.clone(), &grant.claim, grant.claim["durable"] == true);
         Ok(lock.with_async_release(self.is_async_release))
+    }
+
+    /// Renewals begin when the app has read the grant. If its runtime was blocked for a lease before that, it claims anew.
+    async fn refresh_grant(&mut self) -> Result<Grant, LockError> {
+        match self.request_until_decided().await {
+            Err(error) if error.is_expired() => {
+                self.replace_claim();
+                self.request_until_decided().await
+            }
+            grant => grant,
+        }
+    }
+
+    fn replace_claim(&mut self) {
+        self.session.discard(&self.hold.claim_id(), true);
+        self.hold.replace_claim(&random_id());
+        self.is_in_doubt = false;
+        self.session.register(&self.hold);
     }
 
     /// Repeats the request while the sidecar restarts.
@@ -113,7 +141,7 @@ impl Acquisition {
         let client_id = self.session.client_id().await?;
         let connection = self.session.pool.connection().await?;
         let query = client_id.as_ref().map(|id| format!("?client={id}")).unwrap_or_default();
-        let target = format!("PUT /v1/claims/{}{query}", self.hold.claim_id);
+        let target = format!("PUT /v1/claims/{}{query}", self.hold.claim_id());
         let left = self.wait.saturating_sub(self.began.elapsed());
         let (body, is_long) = (self.body(left, client_id.is_some()), left > WAIT_MAX);
         let (was_in_doubt, asked) = (std::mem::replace(&mut self.is_in_doubt, true), Instant::now());
@@ -133,9 +161,7 @@ impl Acquisition {
             ("wait-timeout", None) if is_long => return Ok(None),
             // A sidecar without a state directory has restarted, and the durable claim is that of its last session.
             ("claim-conflict", _) if was_in_doubt => {
-                self.session.discard(&self.hold.claim_id, true);
-                (self.hold, self.is_in_doubt) = (Arc::new(Hold::new(random_id())), false);
-                self.session.register(&self.hold);
+                self.replace_claim();
                 return Ok(None);
             }
             (_, Some(client_id)) if error.is_not_found() => self.session.forget_stream(&client_id),
@@ -168,8 +194,8 @@ impl Drop for Acquisition {
         self.hold.leave();
         self.hold.set_released();
         match self.is_in_doubt {
-            true => self.session.discard(&self.hold.claim_id, true),
-            false => self.session.unregister(&self.hold.claim_id),
+            true => self.session.discard(&self.hold.claim_id(), true),
+            false => self.session.unregister(&self.hold.claim_id()),
         }
     }
 }

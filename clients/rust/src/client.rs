@@ -111,10 +111,10 @@ impl Client {
 
     pub(crate) async fn acquire(&self, request: Request, call_site: &Location<'_>) -> Result<Lock, LockError> {
         // Boxed, because nested blocks would otherwise get very large.
-        Box::pin(self.acquisition(request, call_site).run()).await
+        Box::pin(self.acquisition(request, call_site)?.run()).await
     }
 
-    pub(crate) fn acquisition(&self, mut request: Request, call_site: &Location<'_>) -> Acquisition {
+    pub(crate) fn acquisition(&self, mut request: Request, call_site: &Location<'_>) -> Result<Acquisition, LockError> {
         if self.holder_info {
             request.body.entry("app").or_insert_with(|| describe_app(call_site));
         }
@@ -122,14 +122,14 @@ impl Client {
         (self.trace_context)(&mut context);
         let line = |name: &str| header_line(name, context.get(name).map_or("", String::as_str));
         let headers = line("traceparent") + &line("tracestate");
-        Acquisition::new(self.session(), request, headers)
+        Ok(Acquisition::new(self.session()?, request, headers))
     }
 
     /// Takes over a durable lock, which any process may have taken. Renews it for `ttl` from now, or for as long as before.
     pub async fn renew(&self, claim_id: &str, ttl: Option<Duration>) -> Result<Lock, LockError> {
-        let (session, asked) = (self.session(), Instant::now());
+        let (session, asked) = (self.session()?, Instant::now());
         let claim = renew_claim(&session, claim_id, ttl).await?;
-        let hold = Arc::new(Hold::new(claim_id.into()));
+        let hold = Arc::new(Hold::new(claim_id));
         hold.extend(asked, &claim["safe_for_ms"]);
         Ok(Lock::new(session, hold, &claim, true))
     }
@@ -138,7 +138,7 @@ impl Client {
     ///
     /// If this runtime has a [`Lock`] of the claim, its work is stopped first, as by [`Lock::try_release`] from another task.
     pub async fn release(&self, claim_id: &str) -> Result<(), LockError> {
-        let session = self.session();
+        let session = self.session()?;
         let mut holds = session.holds(claim_id);
         holds.retain(|hold| !block::is_inside(hold));
         holds.iter().for_each(|hold| hold.stop("released"));
@@ -153,13 +153,13 @@ impl Client {
     /// Who holds a lock now. Fails rather than answer from a cache.
     pub async fn read(&self, lock: &str) -> Result<LockState, LockError> {
         let target = format!("GET /v1/locks/{}?consistency=linearizable", segment(lock));
-        Ok(LockState::of(&self.session().pool.request(&target, None).await?))
+        Ok(LockState::of(&self.session()?.pool.request(&target, None).await?))
     }
 
     /// Whether the claim with this fencing token holds the lock now.
     pub async fn verify(&self, lock: &str, token: u64) -> Result<bool, LockError> {
         let target = format!("POST /v1/locks/{}/verify", segment(lock));
-        let answer = self.session().pool.request(&target, Some(&json!({ "token": token }))).await?;
+        let answer = self.session()?.pool.request(&target, Some(&json!({ "token": token }))).await?;
         Ok(answer["current"] == true && answer["held"] == true)
     }
 
@@ -168,7 +168,7 @@ impl Client {
         Election::new(self.clone(), lock.into())
     }
 
-    fn session(&self) -> Arc<Session> {
+    fn session(&self) -> Result<Arc<Session>, LockError> {
         Session::of(&self.sidecar)
     }
 }

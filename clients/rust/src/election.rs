@@ -35,7 +35,7 @@ impl Term {
     /// Does not rely on the campaign's future, which the caller may not be polling meanwhile.
     async fn end(&self) -> Result<(), LockError> {
         if !self.hold.is_granted() {
-            self.session.withdraw(&self.hold.claim_id).await;
+            self.session.withdraw(&self.hold.claim_id()).await;
             return Ok(());
         }
         match self.session.release(&self.hold, self.is_async_release).await {
@@ -78,7 +78,7 @@ impl Election {
             return Err(LockError::new("invalid-request", detail, false));
         }
         let is_async_release = request.is_async_release;
-        let acquisition = self.client.acquisition(request, call_site);
+        let acquisition = self.client.acquisition(request, call_site)?;
         let (session, hold) = acquisition.claim();
         {
             let mut terms = locked(&self.terms);
@@ -137,7 +137,7 @@ impl Observer {
     pub async fn next(&mut self) -> Result<Option<Holder>, LockError> {
         loop {
             let Some(events) = &mut self.events else {
-                match in_time(self.sidecar.events(&self.path)).await {
+                match in_time(self.sidecar.events(&self.path, "")).await {
                     Err(error) if error.retryable => sleep(RECONNECT_PAUSE).await,
                     events => self.events = Some(events?),
                 }

@@ -21,11 +21,65 @@ pub struct LockError {
     /// Why you have lost the lock: a reason of the sidecar, `deadline-passed`, `not-found` (the sidecar restarted and does
     /// not know the claim), `released` or `resigned`. `None` for all other errors.
     pub reason: Option<String>,
+    // Both are boxed, because from 128 bytes on, Clippy warns of each function of an app that returns this error.
+    /// The W3C trace id of the request that the sidecar has refused. `None` for an error of this crate.
+    pub trace_id: Option<Box<str>>,
+    /// With `lock-held` and `wait-timeout`: a claim that holds the lock, unless access rules hide it.
+    pub holder: Option<Box<ClaimSummary>>,
+}
+
+/// A claim and the code that has made it; see [`LockError::holder`]. The sidecar may leave out any field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClaimSummary {
+    /// Unique within its sidecar.
+    pub claim_id: Option<String>,
+    /// See [`crate::Request::owner`].
+    pub owner: Option<String>,
+    /// The host or pod name of its sidecar.
+    pub identity: Option<String>,
+    /// The W3C trace id of its request.
+    pub trace_id: Option<String>,
+    /// The app's `OTEL_SERVICE_NAME`.
+    pub service: Option<String>,
+    /// The file name of the program.
+    pub program: Option<String>,
+    /// The process id, on the holder's host.
+    pub pid: Option<u32>,
+    /// The thread or task.
+    pub thread: Option<String>,
+    /// The place in the source code, such as `jobs.rs:17`.
+    pub call_site: Option<String>,
+}
+
+impl ClaimSummary {
+    fn of(claim: &Value) -> Self {
+        let (text, app) = (|value: &Value| value.as_str().map(str::to_owned), &claim["app"]);
+        Self {
+            claim_id: text(&claim["claim_id"]),
+            owner: text(&claim["owner"]),
+            identity: text(&claim["identity"]),
+            trace_id: text(&claim["trace_id"]),
+            service: text(&app["service"]),
+            program: text(&app["program"]),
+            pid: app["pid"].as_u64().and_then(|pid| pid.try_into().ok()),
+            thread: text(&app["thread"]),
+            call_site: text(&app["call_site"]),
+        }
+    }
 }
 
 impl LockError {
     pub(crate) fn new(code: &str, detail: impl fmt::Display, retryable: bool) -> Self {
-        Self { code: code.into(), detail: detail.to_string(), retryable, retry_after: None, reason: None }
+        Self {
+            code: code.into(),
+            detail: detail.to_string(),
+            retryable,
+            retry_after: None,
+            reason: None,
+            trace_id: None,
+            holder: None,
+        }
     }
 
     pub(crate) fn unreachable(why: impl fmt::Display) -> Self {
@@ -38,6 +92,10 @@ impl LockError {
 
     pub(crate) fn is_not_found(&self) -> bool {
         self.reason.as_deref() == Some("not-found")
+    }
+
+    pub(crate) fn is_expired(&self) -> bool {
+        self.reason.as_deref() == Some("ttl-expired")
     }
 
     pub(crate) fn is_unreachable(&self) -> bool {
@@ -58,21 +116,28 @@ impl LockError {
     pub(crate) fn of(status: &str, body: &[u8]) -> Self {
         let problem: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |name: &str| problem[name].as_str().unwrap_or_default();
-        match text("code") {
-            "" => Self::unreachable(format!("{status} without a problem: is this a sidecar?")),
+        let error = match text("code") {
+            "" => return Self::unreachable(format!("{status} without a problem: is this a sidecar?")),
             "not-found" => Self::lost("not-found"),
             "claim-lost" => Self::lost(reason(&problem)),
             code => Self {
                 retry_after: problem["retry_after_ms"].as_u64().map(Duration::from_millis),
                 ..Self::new(code, text("detail"), problem["retryable"] == true)
             },
+        };
+        let holder = problem.get("holder").filter(|holder| holder.is_object());
+        Self {
+            trace_id: problem["trace_id"].as_str().map(Box::from),
+            holder: holder.map(|holder| Box::new(ClaimSummary::of(holder))),
+            ..error
         }
     }
 }
 
 impl fmt::Display for LockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.detail)
+        write!(f, "{}: {}", self.code, self.detail)?;
+        self.trace_id.as_ref().map_or(Ok(()), |trace_id| write!(f, " (trace {trace_id})"))
     }
 }
 

@@ -2,13 +2,15 @@
 
 use std::future::{pending, poll_fn, Future};
 use std::pin::pin;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout;
 
+use crate::sidecar::locked;
 use crate::LockError;
 
 /// How long a release waits for a block. Without a limit, a task that releases in place of polling the block would hang.
@@ -16,7 +18,8 @@ const BLOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Hold {
-    pub(crate) claim_id: String,
+    /// Changes only before the grant.
+    claim_id: Mutex<Arc<str>>,
     state: watch::Sender<State>,
 }
 
@@ -36,8 +39,18 @@ struct State {
 }
 
 impl Hold {
-    pub(crate) fn new(claim_id: String) -> Self {
-        Self { claim_id, state: watch::Sender::default() }
+    pub(crate) fn new(claim_id: &str) -> Self {
+        Self { claim_id: Mutex::new(claim_id.into()), state: watch::Sender::default() }
+    }
+
+    pub(crate) fn claim_id(&self) -> Arc<str> {
+        locked(&self.claim_id).clone()
+    }
+
+    /// Stands for a new claim, after one that the app never got. A resignation stays in force.
+    pub(crate) fn replace_claim(&self, claim_id: &str) {
+        *locked(&self.claim_id) = claim_id.into();
+        self.state.send_modify(|state| state.lost = None);
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -51,12 +64,16 @@ impl Hold {
         }
     }
 
-    /// The first loss counts, unless the app has left the lock before.
     pub(crate) fn lose(&self, reason: &str) {
+        self.lose_with(LockError::lost(reason));
+    }
+
+    /// The first loss counts, unless the app has left the lock before.
+    pub(crate) fn lose_with(&self, loss: LockError) {
         self.state.send_if_modified(|state| {
             let is_first = state.lost.is_none() && !state.is_left;
             if is_first {
-                state.lost = Some(LockError::lost(reason));
+                state.lost = Some(loss);
             }
             is_first
         });
@@ -168,7 +185,8 @@ impl Hold {
     async fn until(&self, condition: fn(&Self) -> bool) {
         let mut changes = self.state.subscribe();
         while !condition(self) {
-            timeout_at(self.deadline().into(), changes.changed()).await.ok();
+            // Not `timeout_at`: a paused tokio clock can be far ahead of the deadline, and the loop would spin.
+            timeout(self.deadline().saturating_duration_since(Instant::now()), changes.changed()).await.ok();
         }
     }
 }

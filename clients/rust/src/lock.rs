@@ -20,6 +20,7 @@ use crate::{block, LockError};
 pub struct Lock {
     pub(crate) session: Arc<Session>,
     pub(crate) hold: Arc<Hold>,
+    claim_id: Arc<str>,
     tokens: Tokens,
     is_durable: bool,
     is_async_release: bool,
@@ -52,6 +53,7 @@ impl Lock {
         }
         Self {
             session,
+            claim_id: hold.claim_id(),
             hold,
             tokens: Tokens::of(claim),
             is_durable,
@@ -67,7 +69,7 @@ impl Lock {
 
     /// Identifies the holder.
     pub fn claim_id(&self) -> &str {
-        &self.hold.claim_id
+        &self.claim_id
     }
 
     /// The fencing token. Send it with every access: the resource refuses smaller ones.
@@ -114,7 +116,9 @@ impl Lock {
         self.check()?;
         let asked = Instant::now();
         let claim = renew_claim(&self.session, self.claim_id(), ttl).await.inspect_err(|error| {
-            error.reason.iter().for_each(|reason| self.hold.lose(reason));
+            if error.reason.is_some() {
+                self.hold.lose_with(error.clone());
+            }
         })?;
         let (known, answered) = (self.tokens.newest(), Tokens::of(&claim));
         if answered.by_name > known.by_name {
@@ -159,7 +163,7 @@ impl Drop for Lock {
         }
         // A block that is dropped owes the release that has stopped it.
         if (!self.is_durable || self.hold.is_stopped()) && !self.hold.is_released() {
-            self.session.discard(&self.hold.claim_id, false);
+            self.session.discard(&self.claim_id, false);
         }
     }
 }

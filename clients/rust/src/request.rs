@@ -83,6 +83,12 @@ impl Request {
         self.field("min_hold_ms", millis(time))
     }
 
+    /// The longest time that you hold the lock, from 500 ms to 30 days. Then the lock is lost, however long your work runs.
+    /// If a policy sets a shorter time, that one counts. A sidecar of an earlier release answers `invalid-request`.
+    pub fn max_hold(self, time: Duration) -> Self {
+        self.field("max_hold_ms", millis(time))
+    }
+
     /// The lock outlives this process and its sidecar. It ends with [`crate::Lock::release`], or if nobody renews it in time.
     pub fn durable(self) -> Self {
         self.field("durable", true)

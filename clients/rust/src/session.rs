@@ -1,4 +1,7 @@
-//! Keeps all claims of a runtime at one sidecar: one stream binds them, and one task extends their deadlines.
+//! Keeps all claims of a runtime at one sidecar: one stream binds them, and one task, the keeper, renews them.
+//!
+//! The keeper and the streams run on a thread of their own. Claims and releases run in the app's tasks, so a short lock
+//! involves no other thread.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,12 +11,12 @@ use std::time::{Duration, Instant};
 use serde_json::{json, Value};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::error::end_reason;
 use crate::events::Events;
 use crate::hold::{race, Hold};
+use crate::keeper_thread::KeeperThread;
 use crate::sidecar::{locked, segment, Pool, Sidecar, ANSWER_MAX, RETRY};
 use crate::LockError;
 
@@ -32,22 +35,28 @@ const CLEANUP_MAX: Duration = Duration::from_secs(60);
 const LOST_RELEASE_MAX: Duration = Duration::from_millis(500);
 /// The sidecar's limit.
 const RENEWAL_IDS_MAX: usize = 1_000;
+/// With this header, the claims of a frozen process expire although its stream stays open.
+const REQUIRE_RENEWALS: &str = "Prefer: require-renewals\r\n";
 
 pub(crate) struct Session {
     pub(crate) pool: Pool,
+    /// The app's runtime.
     pub(crate) runtime: Handle,
+    keeper_thread: KeeperThread,
+    /// The sockets of `pool` make no progress while the app's runtime is blocked.
+    keeper_pool: Pool,
     state: Mutex<State>,
-    /// The tasks that read streams. Locked while a stream is opened.
-    readers: AsyncMutex<JoinSet<()>>,
+    /// Locked while a stream is opened, and only on the keeper's thread.
+    opening: AsyncMutex<()>,
     wake: Notify,
 }
 
 #[derive(Debug)]
 struct State {
     stream: Stream,
-    claims: HashMap<String, KeptClaim>,
+    claims: HashMap<Arc<str>, KeptClaim>,
     /// The durable locks that the app has. Each `Client::renew` of an id adds one.
-    durable: HashMap<String, Vec<Arc<Hold>>>,
+    durable: HashMap<Arc<str>, Vec<Arc<Hold>>>,
     /// Claims that the stream must stop keeping alive.
     abandoned: Vec<String>,
     wakes_at: Instant,
@@ -83,12 +92,12 @@ impl fmt::Debug for Session {
 }
 
 impl Session {
-    pub(crate) fn of(sidecar: &Sidecar) -> Arc<Self> {
+    pub(crate) fn of(sidecar: &Sidecar) -> Result<Arc<Self>, LockError> {
         let (mut sessions, now) = (locked(&SESSIONS), Instant::now());
         let mut live = sessions.iter().filter_map(Weak::upgrade);
         if let Some(session) = live.find(|it| it.pool.sidecar == *sidecar && it.pool.is_of_this_runtime()) {
             locked(&session.state).used_at = now;
-            return session;
+            return Ok(session);
         }
         let state = State {
             stream: Stream::Closed,
@@ -98,34 +107,44 @@ impl Session {
             wakes_at: now,
             used_at: now,
         };
+        let runtime = Handle::current();
+        let keeper_thread = KeeperThread::start(&runtime)
+            .map_err(|error| LockError::unreachable(format!("cannot start the thread that renews locks: {error}")))?;
         let session = Arc::new(Self {
-            pool: Pool::new(sidecar.clone()),
-            runtime: Handle::current(),
+            pool: Pool::new(sidecar.clone(), &runtime),
+            runtime,
+            keeper_pool: Pool::new(sidecar.clone(), &keeper_thread.runtime),
+            keeper_thread,
             state: Mutex::new(state),
-            readers: AsyncMutex::default(),
+            opening: AsyncMutex::default(),
             wake: Notify::new(),
         });
         sessions.retain(|it| it.strong_count() > 0);
         sessions.push(Arc::downgrade(&session));
-        tokio::spawn(session.clone().run_keeper());
-        session
+        session.keeper_thread.runtime.spawn(session.clone().run_keeper());
+        Ok(session)
     }
 
     /// The id of the stream, which is opened if needed. `None` if the sidecar has no client streams.
     pub(crate) async fn client_id(self: &Arc<Self>) -> Result<Option<String>, LockError> {
+        if let Some(client_id) = locked(&self.state).known_client_id() {
+            return Ok(client_id);
+        }
+        let opened = self.keeper_thread.runtime.spawn(self.clone().open_stream()).await;
+        opened.map_err(|_| LockError::unreachable("the runtime in which this call began has shut down"))?
+    }
+
+    async fn open_stream(self: Arc<Self>) -> Result<Option<String>, LockError> {
         let open = async {
-            let mut readers = self.readers.lock().await;
-            match &locked(&self.state).stream {
-                Stream::Open { client_id } => return Ok(Some(client_id.clone())),
-                Stream::Missing { probed_at } if probed_at.elapsed() < PROBE_INTERVAL => return Ok(None),
-                Stream::Missing { .. } | Stream::Closed => {}
+            let _opening = self.opening.lock().await;
+            if let Some(client_id) = locked(&self.state).known_client_id() {
+                return Ok(client_id);
             }
             let id = random_id();
-            match self.pool.sidecar.events(&format!("/v1/clients/{id}/events")).await {
+            match self.pool.sidecar.events(&format!("/v1/clients/{id}/events"), REQUIRE_RENEWALS).await {
                 Ok(events) => {
                     locked(&self.state).stream = Stream::Open { client_id: id.clone() };
-                    while readers.try_join_next().is_some() {}
-                    readers.spawn(read_stream(Arc::downgrade(self), id.clone(), events));
+                    tokio::spawn(read_stream(Arc::downgrade(&self), id.clone(), events));
                     Ok(Some(id))
                 }
                 Err(error) if error.is_not_found() => {
@@ -158,7 +177,7 @@ impl Session {
     /// Listens for the end of a claim, which can overtake the answer with its grant.
     pub(crate) fn register(&self, hold: &Arc<Hold>) {
         let claim = KeptClaim { hold: hold.clone(), lease: Duration::ZERO, renewal: None, has_own_stream: false };
-        locked(&self.state).claims.insert(hold.claim_id.clone(), claim);
+        locked(&self.state).claims.insert(hold.claim_id(), claim);
     }
 
     pub(crate) fn unregister(&self, claim_id: &str) {
@@ -166,15 +185,15 @@ impl Session {
     }
 
     pub(crate) fn register_durable(&self, hold: &Arc<Hold>) {
-        locked(&self.state).durable.entry(hold.claim_id.clone()).or_default().push(hold.clone());
+        locked(&self.state).durable.entry(hold.claim_id()).or_default().push(hold.clone());
     }
 
     pub(crate) fn unregister_durable(&self, hold: &Arc<Hold>) {
         let durable = &mut locked(&self.state).durable;
-        let Some(holds) = durable.get_mut(&hold.claim_id) else { return };
+        let Some(holds) = durable.get_mut(&hold.claim_id()) else { return };
         holds.retain(|other| !Arc::ptr_eq(other, hold));
         if holds.is_empty() {
-            durable.remove(&hold.claim_id);
+            durable.remove(&hold.claim_id());
         }
     }
 
@@ -189,11 +208,13 @@ impl Session {
     pub(crate) fn keep(&self, hold: &Hold, client_id: Option<&str>, lease: Duration) {
         let mut state = locked(&self.state);
         let is_bound = client_id == state.client_id();
-        let Some(claim) = state.claims.get_mut(&hold.claim_id) else { return };
-        let renewal = if is_bound { next_renewal(hold) } else { (Instant::now(), Instant::now()) };
+        let Some(claim) = state.claims.get_mut(&hold.claim_id()) else { return };
+        // A grant that the app has read late may not outlast the shortest pause.
+        let can_wait = is_bound && hold.deadline() > Instant::now() + 3 * RETRY;
+        let renewal = if can_wait { next_renewal(hold) } else { (Instant::now(), Instant::now()) };
         (claim.lease, claim.renewal) = (lease, Some(renewal));
         if client_id.is_none() {
-            claim.open_own_stream(&self.pool.sidecar);
+            claim.open_own_stream(self);
         }
         if renewal.1 < state.wakes_at {
             state.wakes_at = renewal.1;
@@ -207,10 +228,10 @@ impl Session {
         if hold.is_released() {
             return loss.map_or(Ok(()), Err);
         }
-        self.unregister(&hold.claim_id);
+        self.unregister(&hold.claim_id());
         let patience = if loss.is_some() { LOST_RELEASE_MAX } else { ANSWER_MAX };
         let headers = if is_async { "Prefer: respond-async\r\n" } else { "" };
-        let answer = self.delete(&hold.claim_id, false, headers, patience).await;
+        let answer = self.delete(&hold.claim_id(), false, headers, patience).await;
         if is_gone(&answer) {
             hold.set_released();
         }
@@ -327,20 +348,20 @@ impl Session {
     }
 
     async fn renew_together(&self, client_id: &str, holds: &[Arc<Hold>]) -> Result<(), LockError> {
-        let ids: Vec<&str> = holds.iter().map(|hold| &*hold.claim_id).collect();
+        let ids: Vec<String> = holds.iter().map(|hold| hold.claim_id().to_string()).collect();
         let asked = Instant::now();
         let answer = self.send_renewal(client_id, &json!({ "claims": ids })).await?;
-        for hold in holds {
-            match answer["ended"][&hold.claim_id].as_str() {
+        for (hold, id) in holds.iter().zip(&ids) {
+            match answer["ended"][id].as_str() {
                 Some(reason) => hold.lose(reason),
-                None => hold.extend(asked, &answer["safe_for_ms"][&hold.claim_id]),
+                None => hold.extend(asked, &answer["safe_for_ms"][id]),
             }
         }
         Ok(())
     }
 
     async fn send_renewal(&self, client_id: &str, body: &Value) -> Result<Value, LockError> {
-        let answer = self.pool.request(&format!("POST /v1/clients/{client_id}/renew"), Some(body)).await;
+        let answer = self.keeper_pool.request(&format!("POST /v1/clients/{client_id}/renew"), Some(body)).await;
         if answer.as_ref().is_err_and(LockError::is_not_found) {
             self.forget_stream(client_id);
         }
@@ -350,12 +371,12 @@ impl Session {
     /// For a sidecar without client streams. The stream of each claim reports its end.
     async fn renew_each(&self, holds: &[Arc<Hold>]) -> Result<(), LockError> {
         for hold in holds {
-            if let Some(claim) = locked(&self.state).claims.get_mut(&hold.claim_id) {
-                claim.open_own_stream(&self.pool.sidecar);
+            if let Some(claim) = locked(&self.state).claims.get_mut(&hold.claim_id()) {
+                claim.open_own_stream(self);
             }
             let asked = Instant::now();
-            match self.pool.request(&format!("GET /v1/claims/{}", hold.claim_id), None).await {
-                Err(LockError { reason: Some(reason), .. }) => hold.lose(&reason),
+            match self.keeper_pool.request(&format!("GET /v1/claims/{}", hold.claim_id()), None).await {
+                Err(error) if error.reason.is_some() => hold.lose_with(error),
                 claim => hold.extend(asked, &claim?["safe_for_ms"]),
             }
         }
@@ -371,13 +392,22 @@ impl State {
         }
     }
 
+    /// The result of [`Session::client_id`], unless that has to open a stream.
+    fn known_client_id(&self) -> Option<Option<String>> {
+        match &self.stream {
+            Stream::Open { client_id } => Some(Some(client_id.clone())),
+            Stream::Missing { probed_at } if probed_at.elapsed() < PROBE_INTERVAL => Some(None),
+            Stream::Missing { .. } | Stream::Closed => None,
+        }
+    }
+
     /// Abandons the claims that are lost, and returns those to renew, the most urgent first.
     fn take_due(&mut self) -> Vec<Arc<Hold>> {
         let (now, mut due) = (Instant::now(), Vec::new());
         self.claims.retain(|id, claim| {
             let is_lost = claim.hold.loss().is_some();
             if is_lost {
-                self.abandoned.push(id.clone());
+                self.abandoned.push(id.to_string());
             } else if claim.renewal.is_some_and(|(from, _)| from <= now) {
                 due.push(claim.hold.clone());
             }
@@ -389,7 +419,7 @@ impl State {
 
     fn reschedule(&mut self, holds: &[Arc<Hold>]) {
         for hold in holds {
-            if let Some(claim) = self.claims.get_mut(&hold.claim_id) {
+            if let Some(claim) = self.claims.get_mut(&hold.claim_id()) {
                 claim.renewal = Some(next_renewal(hold));
             }
         }
@@ -404,10 +434,11 @@ impl State {
 
 impl KeptClaim {
     /// Closing the stream frees the lock at once, so after a loss it stays open for a lease.
-    fn open_own_stream(&mut self, sidecar: &Sidecar) {
+    fn open_own_stream(&mut self, session: &Session) {
         if !std::mem::replace(&mut self.has_own_stream, true) {
             let (hold, lease) = (self.hold.clone(), self.lease);
-            tokio::spawn(race(read_own_stream(sidecar.clone(), hold.clone()), async move {
+            let read = read_own_stream(session.pool.sidecar.clone(), hold.clone());
+            session.keeper_thread.runtime.spawn(race(read, async move {
                 hold.over().await;
                 sleep(lease).await;
             }));
@@ -420,8 +451,9 @@ async fn read_stream(session: Weak<Session>, client_id: String, mut events: Even
         if let (Some(session), Some(id), Some(reason)) =
             (session.upgrade(), event["claim_id"].as_str(), end_reason(&event))
         {
-            let claim = locked(&session.state).claims.remove(id);
-            claim.inspect(|claim| claim.hold.lose(reason));
+            // Stays locked, or the hold could stand for another claim by the time it is lost.
+            let mut state = locked(&session.state);
+            state.claims.remove(id).inspect(|claim| claim.hold.lose(reason));
         }
     }
     if let Some(session) = session.upgrade() {
@@ -431,7 +463,7 @@ async fn read_stream(session: Weak<Session>, client_id: String, mut events: Even
 
 async fn read_own_stream(sidecar: Sidecar, hold: Arc<Hold>) {
     while !hold.is_over() {
-        match sidecar.events(&format!("/v1/claims/{}/events?bind=true", hold.claim_id)).await {
+        match sidecar.events(&format!("/v1/claims/{}/events?bind=true", hold.claim_id()), "").await {
             Ok(mut events) => {
                 while let Some(event) = events.next().await {
                     if let Some(reason) = end_reason(&event) {
@@ -439,7 +471,7 @@ async fn read_own_stream(sidecar: Sidecar, hold: Arc<Hold>) {
                     }
                 }
             }
-            Err(LockError { reason: Some(reason), .. }) => return hold.lose(&reason),
+            Err(error) if error.reason.is_some() => return hold.lose_with(error),
             Err(_) => {}
         }
         sleep(RETRY).await;

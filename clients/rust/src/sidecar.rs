@@ -38,8 +38,9 @@ pub(crate) struct Sidecar {
 }
 
 impl Sidecar {
-    pub(crate) async fn events(&self, path: &str) -> Result<Events, LockError> {
-        let request = format!("GET {path} HTTP/1.1\r\n{}Accept: text/event-stream\r\n\r\n", self.headers()?);
+    /// Each of the headers ends with CRLF.
+    pub(crate) async fn events(&self, path: &str, headers: &str) -> Result<Events, LockError> {
+        let request = format!("GET {path} HTTP/1.1\r\n{}{headers}Accept: text/event-stream\r\n\r\n", self.headers()?);
         let mut connection = self.connect().await?;
         let head = Head::exchange(&mut connection, &request).await?;
         match head.is_success() {
@@ -87,8 +88,8 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    pub(crate) fn new(sidecar: Sidecar) -> Self {
-        Self { sidecar, runtime: Handle::current().id(), idle: Mutex::default() }
+    pub(crate) fn new(sidecar: Sidecar, runtime: &Handle) -> Self {
+        Self { sidecar, runtime: runtime.id(), idle: Mutex::default() }
     }
 
     pub(crate) fn is_of_this_runtime(&self) -> bool {

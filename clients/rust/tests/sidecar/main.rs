@@ -2,7 +2,9 @@
 //! The server is `SIDELOCK_BIN`, or else `sidelock` in `PATH`.
 
 mod election;
+mod errors;
 mod proxy;
 mod reentrant;
 mod release;
+mod renewal;
 mod server;

@@ -1,0 +1,34 @@
+//! A thread that runs none of the app's code, so that the app cannot delay a renewal.
+
+use std::sync::mpsc;
+use std::{io, thread};
+
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::oneshot;
+
+use crate::hold::race;
+
+/// Drops its tasks and ends when this value is dropped, or when the app's runtime shuts down.
+pub(crate) struct KeeperThread {
+    pub(crate) runtime: Handle,
+    _owner: oneshot::Sender<()>,
+}
+
+impl KeeperThread {
+    pub(crate) fn start(app: &Handle) -> io::Result<Self> {
+        let ((owner, owner_dropped), (mut app_alive, app_ended)) = (oneshot::channel(), oneshot::channel::<()>());
+        // The runtime follows the thread: a failed spawn would drop it here, which panics in async code.
+        let (send_runtime, runtime) = mpsc::channel::<Runtime>();
+        thread::Builder::new().name("sidelock-keeper".into()).spawn(move || {
+            if let Ok(runtime) = runtime.recv() {
+                runtime.block_on(race(owner_dropped, app_ended)).ok();
+            }
+        })?;
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+        send_runtime.send(runtime).expect("the thread waits for its runtime");
+        // A shutdown drops this task, but a blocked runtime keeps it. It has no timer that would advance a paused clock.
+        app.spawn(async move { app_alive.closed().await });
+        Ok(Self { runtime: handle, _owner: owner })
+    }
+}

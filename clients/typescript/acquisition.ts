@@ -57,25 +57,26 @@ export class Acquisition {
   }
 
   async #attempt(): Promise<Claim> {
-    const { sidecar, streams } = this.#keeper;
+    const { sidecar, renewer } = this.#keeper;
     const [claim, signal, path] = [this.#claim, this.#signal, claimPath(this.#claim.id)];
     signal?.throwIfAborted();
     this.#sentAt = Infinity;
-    const clientId = (this.#clientId = streams.clientId ?? (await unlessAborted(streams.openForClient(), signal)));
-    this.#keeper.expect(claim);
+    const clientId = (this.#clientId = renewer.clientId ?? (await unlessAborted(renewer.openForClient(), signal)));
+    this.#keeper.expect(claim, Number(this.#fields.ttl_ms));
     this.#mayExist = true;
     const asked = (this.#sentAt = performance.now());
     const timeoutMs = this.#isLong ? this.#waitMs : Math.max(this.#waitMs, 0) + SLACK_MS;
     const call = { body: this.#body(), headers: this.#headers, timeoutMs, signal };
     claim.accept(asked, await sidecar.request("PUT", clientId ? `${path}?client=${clientId}` : path, call));
-    if (!clientId && !claim.durable) await streams.openForClaim(claim.id);
+    if (!clientId && !claim.durable) await renewer.openForClaim(claim.id);
     // The safe time counts from the grant, and after a wait nobody knows when that was.
     const now = performance.now();
     if (now - asked > (claim.deadline - asked) / 3) claim.accept(now, await sidecar.request("GET", path, { signal }));
     signal?.throwIfAborted();
     claim.asyncRelease = this.#asyncRelease;
     this.#keeper.keep(claim);
-    if (!claim.durable && !streams.isOpen(clientId ?? claim.id)) this.#keeper.rebind();
+    renewer.catchUp();
+    if (!claim.durable && renewer.clientId !== clientId) renewer.send({ kind: "rebind" });
     return claim;
   }
 
@@ -100,9 +101,10 @@ export class Acquisition {
       this.#claim = new Claim(newId(), this.#claim.durable);
       return true;
     }
-    const [now, wasGranted, status] = [performance.now(), this.#claim.tokens.size > 0, Number(error.problem.status ?? 500)];
+    const [now, wasGranted] = [performance.now(), this.#claim.tokens.size > 0];
+    const status = error instanceof LockLost ? 500 : Number(error.problem.status ?? 500);
     const streamIsGone = error instanceof LockLost && error.reason === "not-found" && !wasGranted;
-    if (streamIsGone && this.#clientId) this.#keeper.streams.broke(this.#clientId);
+    if (streamIsGone && this.#clientId) this.#keeper.renewer.broke(this.#clientId);
     if (streamIsGone || error instanceof NoAnswer) {
       if (this.#brokeAt === undefined || now - this.#sentAt > 1000) this.#brokeAt = now; // else this is still the same outage
     } else if (this.#brokeAt === undefined || status !== 503) {
@@ -126,7 +128,7 @@ export class Acquisition {
     if (!(error instanceof LockLost)) return error;
     // A caller that never had the lock has not lost it, and can try again.
     const code = error.reason === "not-found" ? "sidecar-unreachable" : error.reason;
-    return new LockError(code, `the claim ended during the wait: ${error.reason}`, true);
+    return new LockError(code, `the claim ended during the wait: ${error.reason}`, true, undefined, { trace_id: error.traceId });
   }
 }
 

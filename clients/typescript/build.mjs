@@ -1,7 +1,9 @@
 // `npm run build`: compiles the package as ES modules into dist, and as CommonJS into dist/cjs.
 import { execSync } from "node:child_process";
 import { copyFileSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { packWorker } from "./pack-worker.mjs";
 
+writeFileSync("worker-code.ts", packWorker());
 rmSync("dist", { recursive: true, force: true });
 execSync("tsc", { stdio: "inherit" });
 

@@ -1,7 +1,6 @@
 /** What the process knows about one claim. */
 import { randomUUID } from "node:crypto";
 import { LockError, LockLost } from "./errors.js";
-import { RETRY_MS } from "./sidecar.js";
 
 /** A claim as the API shows it. */
 export interface ClaimAnswer {
@@ -27,14 +26,13 @@ export class Claim {
   readonly tokens = new Map<string, number>();
   deadline = 0;
   leaseMs = 0;
-  /** The deadline must be extended at `due`. From `ripe` on, the claim joins the request for another one. */
-  due = Infinity;
-  ripe = Infinity;
   timer: NodeJS.Timeout | undefined;
   /** Reports a loss to each lock object, outermost first. Reentrant locks share a claim. */
   readonly listeners: ((lost: LockLost) => void)[] = [];
   released = false;
   asyncRelease = false;
+  /** An end that the sidecar has reported. It becomes `lost` when the listeners get it. */
+  ended: LockLost | undefined;
   lost: LockLost | undefined;
   /** The request to stop one of the lock objects, which also applies to those that join later. */
   stop: LockLost | undefined;
@@ -47,25 +45,20 @@ export class Claim {
   /** Takes over the answer to a request that was sent at `asked`. Throws LockError unless the claim is granted. */
   accept(asked: number, answer: ClaimAnswer): void {
     const reason = endReason(answer);
-    if (this.lost) throw this.lost;
+    if (this.lost ?? this.ended) throw this.lost ?? this.ended;
     if (reason) throw new LockLost(reason);
     if (answer.state !== "granted") {
       throw new LockError("jeopardy", "the sidecar cannot reach the cluster", true, undefined, { status: 503 });
     }
     for (const lock of answer.locks) this.tokens.set(lock.name, lock.token ?? 0);
     this.leaseMs = answer.expires_in_ms ?? 0;
-    this.deadline = asked + (answer.safe_for_ms ?? 0); // counted from before the request: early is safe
+    const deadline = asked + (answer.safe_for_ms ?? 0); // counted from before the request: early is safe
+    // A renewal may have overtaken this answer. Only the lease of a durable claim can get shorter.
+    this.deadline = this.durable ? deadline : Math.max(this.deadline, deadline);
   }
 
   extend(asked: number, safeForMs = 0): void {
     if (safeForMs && !this.lost) this.deadline = Math.max(this.deadline, asked + safeForMs);
-  }
-
-  schedule(): void {
-    const now = performance.now();
-    const pause = Math.max((this.deadline - now) / 3, RETRY_MS);
-    this.ripe = now + pause / 2;
-    this.due = now + pause;
   }
 
   report(lost: LockLost): void {

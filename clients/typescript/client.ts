@@ -75,9 +75,14 @@ export class Client {
     return lock;
   }
 
-  /** Gives a durable lock back, which any process may have taken. A repeat does nothing. */
+  /**
+   * Gives a durable lock back, which any process may have taken. A repeat does nothing.
+   *
+   * If a block of this thread holds the claim, this aborts its `signal`, and frees the lock when the work has ended, or after
+   * 5 seconds. A call from outside the work waits for that.
+   */
   async release(claimId: string): Promise<void> {
-    await this.#keeper.sidecar.insist("DELETE", claimPath(claimId));
+    await (Lock.ofBlock(claimId)?.giveUp("released") ?? this.#keeper.sidecar.insist("DELETE", claimPath(claimId)));
   }
 
   /** Who holds the lock now, and how many wait. The read is linearizable. */

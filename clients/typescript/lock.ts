@@ -12,6 +12,9 @@ import { isAbortBy } from "./signals.js";
 /** How long a release waits for a block, whose work may itself wait for the caller. */
 const WORK_WAIT_MAX_MS = 5_000;
 
+/** The locks whose block is running, outer ones first. */
+const inBlocks = new Set<Lock>();
+
 /** A lock that you hold. `await using` it, or call `release`. */
 export class Lock {
   /** Identifies the holder. */
@@ -46,6 +49,15 @@ export class Lock {
     claim.listeners.push(this.#report);
   }
 
+  /**
+   * The lock of the outermost running block that holds this claim.
+   * @internal
+   */
+  static ofBlock(claimId: string): Lock | undefined {
+    for (const lock of inBlocks) if (lock.claimId === claimId && lock.#isHeld) return lock;
+    return undefined;
+  }
+
   /** Aborted when the lock is lost, or given up from elsewhere, with the LockLost as its reason. Your own `release` does not abort it. */
   get signal(): AbortSignal {
     this.#loss ??= new AbortController(); // on demand, because signals are slow to make
@@ -62,6 +74,7 @@ export class Lock {
 
   /** The lock is certain until then, in time of `performance.now()`. */
   get deadline(): number {
+    this.#keeper.renewer.catchUp();
     return this.#claim.deadline;
   }
 
@@ -95,7 +108,7 @@ export class Lock {
     try {
       claim.accept(asked, await this.#keeper.sidecar.request("POST", `${claimPath(claim.id)}/renew`, { body }));
     } catch (error) {
-      if (error instanceof LockLost) this.#keeper.lose(claim, error.reason);
+      if (error instanceof LockLost) this.#keeper.lose(claim, error);
       throw error;
     }
     this.#keeper.keep(claim);
@@ -160,6 +173,7 @@ export class Lock {
   async guard<T>(block: Block, work: () => Promise<T>): Promise<T> {
     let result: T | undefined;
     this.#block = block;
+    inBlocks.add(this);
     try {
       this.check();
       result = await work();
@@ -177,6 +191,7 @@ export class Lock {
 
   async #endBlock(): Promise<void> {
     this.#block = undefined;
+    inBlocks.delete(this);
     this.#endWorkWait?.();
     if (!this.#claim.durable || this.#stop) await this.#releaseOnce();
     else if (!this.#claim.released) this.check();
@@ -208,15 +223,15 @@ export class Lock {
   }
 
   async #delete(): Promise<void> {
-    const { sidecar, streams } = this.#keeper;
+    const { sidecar, renewer } = this.#keeper;
     const [claim, path] = [this.#claim, claimPath(this.claimId)];
     const headers = claim.asyncRelease ? { prefer: "respond-async" } : undefined;
     claim.released = true;
     this.#keeper.forget(claim);
     try {
       if (claim.lost) await cleanUp(sidecar, path);
-      else await sidecar.insist("DELETE", streams.clientId ? `${path}?client=${streams.clientId}` : path, { headers });
-      streams.close(claim.id);
+      else await sidecar.insist("DELETE", renewer.clientId ? `${path}?client=${renewer.clientId}` : path, { headers });
+      if (!renewer.clientId) renewer.send({ kind: "close", claimId: claim.id }); // the claim may have a stream of its own
     } catch (error) {
       if (error instanceof LockLost) throw error;
       this.#released = undefined;

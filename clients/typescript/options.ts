@@ -36,6 +36,11 @@ export interface LockOptions extends Omit<LockSpec, "name"> {
   /** For how long the lock stays closed, even if you release it earlier. */
   minHoldMs?: number;
   /**
+   * The lock is lost so long after its grant, even if this process hangs and still renews it: 500 to 2,592,000,000. A shorter
+   * maximum of a policy counts instead. A sidecar of an earlier release refuses this option with `invalid-request`.
+   */
+  maxHoldMs?: number;
+  /**
    * The lock outlives this process and its sidecar. It ends with `release`, or if nobody calls `renew` in time; the end of
    * its scope does not release it.
    */
@@ -73,13 +78,14 @@ export type Locks = string | (string | LockSpec)[];
 export function fieldsOf(locks: Locks, options: LockOptions): Record<string, unknown> {
   checkOptions(options);
   if (typeof locks !== "string" && !Array.isArray(locks)) throw new TypeError(`locks must be a name or an array, not ${inspect(locks)}`);
-  const { waitMs, ttlMs, minHoldMs, ...rest } = options;
+  const { waitMs, ttlMs, minHoldMs, maxHoldMs, ...rest } = options;
   const fields: Record<string, unknown> = { ...rest, signal: undefined, reentrant: undefined, asyncRelease: undefined };
   if (typeof locks === "string") fields.lock = locks;
   else fields.locks = locks.map((lock) => (typeof lock === "string" ? { name: lock } : lock));
   fields.wait_ms = waitMs === Infinity ? waitMs : (milliseconds("waitMs", waitMs) ?? rest.wait_ms);
   fields.ttl_ms = milliseconds("ttlMs", ttlMs) ?? rest.ttl_ms;
   fields.min_hold_ms ??= milliseconds("minHoldMs", minHoldMs);
+  fields.max_hold_ms ??= milliseconds("maxHoldMs", maxHoldMs);
   return fields;
 }
 

@@ -85,17 +85,18 @@ export class Connection {
 
 /** The idle connections to one address. */
 export class Pool {
-  readonly #address: NetConnectOpts;
+  /** Of new connections. */
+  address: NetConnectOpts;
   readonly #idle: Connection[] = [];
 
   constructor(address: NetConnectOpts) {
-    this.#address = address;
+    this.address = address;
   }
 
   /** The connection that was used last, or a new one. */
   take(): Connection {
     for (let kept; (kept = this.#idle.pop()); ) if (kept.isOpen) return kept;
-    return new Connection(this.#address);
+    return new Connection(this.address);
   }
 
   giveBack(connection: Connection): void {

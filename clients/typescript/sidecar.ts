@@ -16,6 +16,9 @@ export const TIMER_MAX_MS = 2 ** 31 - 1;
 const NO_STREAM = "it accepts connections, but its event stream does not begin";
 const NO_PROXY = "the sidecar hangs, or a proxy buffers the stream. Connect to the sidecar without a proxy";
 
+/** For a timer that fires at `time` of `performance.now()`. */
+export const delayUntil = (time: number): number => Math.min(Math.max(Math.ceil(time - performance.now()), 1), TIMER_MAX_MS);
+
 export const claimPath = (id: string) => `/v1/claims/${encodeURIComponent(id)}`;
 
 type Headers = Record<string, string>;
@@ -30,15 +33,15 @@ interface Call {
 
 /** Requests to one sidecar. Its methods reject with LockError. */
 export class Sidecar {
-  readonly #url: string;
-  readonly #tokenFile: string | undefined;
+  readonly url: string;
+  readonly tokenFile: string | undefined;
   readonly #host: string;
   readonly #place: { host: string; port: number } | { socketPath: string };
   readonly #pool: Pool;
 
   constructor(url: string, tokenFile: string | undefined) {
-    this.#url = url;
-    this.#tokenFile = tokenFile;
+    this.url = url;
+    this.tokenFile = tokenFile;
     if (/^http:\/\/./.test(url) && URL.canParse(url)) {
       const { host, hostname, port } = new URL(url);
       this.#host = host;
@@ -60,7 +63,7 @@ export class Sidecar {
     try {
       return text ? JSON.parse(text) : ({} as T);
     } catch {
-      throw new NoAnswer(this.#url, "the answer is not JSON");
+      throw new NoAnswer(this.url, "the answer is not JSON");
     }
   }
 
@@ -90,9 +93,9 @@ export class Sidecar {
       };
       const stopWatching = this.#watch(call, (reason) => {
         const isStalled = reason instanceof NoAnswer && request.socket?.connecting === false;
-        fail(isStalled ? new NoAnswer(this.#url, NO_STREAM, true, NO_PROXY) : reason);
+        fail(isStalled ? new NoAnswer(this.url, NO_STREAM, true, NO_PROXY) : reason);
       });
-      const broke = (error: Error) => fail(new NoAnswer(this.#url, error.message));
+      const broke = (error: Error) => fail(new NoAnswer(this.url, error.message));
       request.on("error", broke).on("response", (answer) => {
         answer.setEncoding("utf8").on("error", broke);
         if (answer.statusCode === 200) {
@@ -106,6 +109,12 @@ export class Sidecar {
     });
   }
 
+  /** Sends further requests to the address of this stream. A name lookup would wait in the thread pool, which the app can fill. */
+  stayWith(stream: http.IncomingMessage): void {
+    const host = stream.socket?.remoteAddress;
+    if (host && "port" in this.#place) this.#pool.address = { ...this.#place, host };
+  }
+
   async #exchange(request: string, call: Call): Promise<Answer> {
     for (;;) {
       call.signal?.throwIfAborted();
@@ -115,7 +124,7 @@ export class Sidecar {
         return await connection.send(request);
       } catch (error) {
         if (!(error instanceof Broken)) throw error;
-        if (!error.wasStale) throw new NoAnswer(this.#url, error.message);
+        if (!error.wasStale) throw new NoAnswer(this.url, error.message);
       } finally {
         stopWatching();
         this.#pool.giveBack(connection);
@@ -127,7 +136,7 @@ export class Sidecar {
   #watch({ signal, timeoutMs = ANSWER_MAX_MS }: Call, fail: (reason: unknown) => void): () => void {
     let lastChance: NodeJS.Immediate | undefined;
     // After a blocked event loop, timers run before the answer that has long arrived is read.
-    const giveUp = () => (lastChance = setImmediate(fail, new NoAnswer(this.#url, "timed out", true)));
+    const giveUp = () => (lastChance = setImmediate(fail, new NoAnswer(this.url, "timed out", true)));
     const timer = timeoutMs > TIMER_MAX_MS ? undefined : setTimeout(giveUp, timeoutMs);
     const abort = () => fail(signal?.reason);
     signal?.addEventListener("abort", abort);
@@ -147,9 +156,9 @@ export class Sidecar {
   }
 
   #authorization(): Headers | undefined {
-    if (!this.#tokenFile) return undefined;
+    if (!this.tokenFile) return undefined;
     try {
-      const authorization = `Bearer ${readFileSync(this.#tokenFile, "utf8").trim()}`;
+      const authorization = `Bearer ${readFileSync(this.tokenFile, "utf8").trim()}`;
       http.validateHeaderValue("authorization", authorization);
       return { authorization };
     } catch (error) {

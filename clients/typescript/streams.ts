@@ -8,6 +8,7 @@ import { claimPath, eventsOf, type Sidecar } from "./sidecar.js";
 const ASK_AGAIN_MS = 10_000;
 
 interface Listener {
+  changed(clientId: string | undefined): void;
   ended(claimId: string, reason: string): void;
   rebind(): void;
 }
@@ -15,6 +16,7 @@ interface Listener {
 /** One stream for the whole process; or, at a sidecar of an earlier release, one for each claim. */
 export class Streams {
   readonly #sidecar: Sidecar;
+  readonly #headers: Record<string, string> | undefined;
   readonly #listener: Listener;
   /** By the id of the client or the claim. */
   readonly #open = new Map<string, IncomingMessage>();
@@ -22,8 +24,9 @@ export class Streams {
   #opening: Promise<string | undefined> | undefined;
   #unsupportedUntil = 0;
 
-  constructor(sidecar: Sidecar, listener: Listener) {
+  constructor(sidecar: Sidecar, requireRenewals: boolean, listener: Listener) {
     this.#sidecar = sidecar;
+    this.#headers = requireRenewals ? { prefer: "require-renewals" } : undefined;
     this.#listener = listener;
   }
 
@@ -56,13 +59,15 @@ export class Streams {
     if (!this.isOpen(id)) return;
     this.close(id);
     this.#unsupportedUntil = 0;
+    this.#listener.changed(this.clientId);
     this.#listener.rebind();
   }
 
   async #openAs(id: string): Promise<string | undefined> {
     try {
-      void this.#follow(id, await this.#sidecar.openStream(`/v1/clients/${id}/events`));
-      return (this.#clientId = id);
+      void this.#follow(id, await this.#sidecar.openStream(`/v1/clients/${id}/events`, { headers: this.#headers }));
+      this.#listener.changed((this.#clientId = id));
+      return id;
     } catch (error) {
       if (!(error instanceof LockLost)) throw error;
       this.#unsupportedUntil = performance.now() + ASK_AGAIN_MS; // 404
@@ -72,6 +77,7 @@ export class Streams {
 
   async #follow(id: string, stream: IncomingMessage): Promise<void> {
     this.#open.set(id, stream);
+    this.#sidecar.stayWith(stream);
     stream.socket?.unref(); // the timers of held locks keep the process alive
     for await (const event of eventsOf<ClaimAnswer>(stream)) {
       const reason = endReason(event);

@@ -33,7 +33,7 @@ export function runLocked<T>(request: BlockRequest, work: (lock: Lock) => T | Pr
       const held = (lock = new Lock(keeper, claim));
       return await held.guard(block, () => block.run({ keeper, claim, lockSet }, async () => refuseGenerator(await work(held))));
     } catch (error) {
-      wasRefused = error instanceof LockError && error.problem.status === 409;
+      wasRefused = error instanceof LockError && error.code !== "claim-lost" && error.problem.status === 409;
       throw error;
     } finally {
       block.end(lock ? lock.mayLinger : !wasRefused);

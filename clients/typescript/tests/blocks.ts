@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { Client, type Lock } from "sidelock";
+import { stranger } from "./stranger.js";
 
 const client = new Client();
 const owner = async (name: string) => (await client.read(`blocks/${name}`)).holders[0]?.owner;
@@ -24,7 +25,7 @@ await client.withLock("blocks/outer", {}, async (held) => {
 });
 
 async function lose(held: Lock): Promise<void> {
-  await Promise.all([once(held.signal, "abort"), client.release(held.claimId)]);
+  await Promise.all([once(held.signal, "abort"), stranger.release(held.claimId)]);
 }
 const fail = () => Promise.reject(new RangeError());
 

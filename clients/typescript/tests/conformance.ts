@@ -5,7 +5,7 @@ import { EventEmitter, once } from "node:events";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Context, context, ROOT_CONTEXT, trace } from "@opentelemetry/api";
-import { Client, Election, type Holder, Lock, LockError, LockLost } from "sidelock";
+import { Client, Election, type Holder, Lock, LockError, LockLost, type LockOptions } from "sidelock";
 
 interface Step {
   do: string;
@@ -26,6 +26,7 @@ interface Step {
   async_release?: boolean;
   parallel?: boolean;
   count: number;
+  ms: number;
   fencing_token: number;
   value: string;
   form: "block" | "lead" | "lock" | "campaign";
@@ -56,8 +57,13 @@ context.setGlobalContextManager({
 
 const client = (step: Step) => new Client(step.url, { tokenFile: step.token_file ?? undefined, holderInfo: step.holder_info });
 
+function optionsOf(step: Step): LockOptions {
+  const { max_hold_ms: maxHoldMs, ...fields } = step.fields ?? {};
+  return { ttlMs: step.ttl_ms, maxHoldMs: maxHoldMs as number | undefined, ...fields };
+}
+
 async function take(step: Step, signal?: AbortSignal): Promise<unknown> {
-  const options = { waitMs: step.forever ? Infinity : step.wait_ms, ttlMs: step.ttl_ms, signal, asyncRelease: step.async_release, ...step.fields };
+  const options = { waitMs: step.forever ? Infinity : step.wait_ms, signal, asyncRelease: step.async_release, ...optionsOf(step) };
   const [, traceId, spanId] = step.traceparent?.split("-") ?? [];
   const active = traceId ? trace.setSpanContext(ROOT_CONTEXT, { traceId, spanId, traceFlags: 1 }) : ROOT_CONTEXT;
   const lock = await context.with(active, () => client(step)[step.do === "try" ? "tryLock" : "lock"](step.locks ?? step.lock, options));
@@ -91,9 +97,10 @@ async function work(step: Step, running: (answer: unknown) => void): Promise<voi
     await sleep(step.wind_down_ms);
     endedWork.add(step.as);
   };
-  if (step.form === "block") return client(step).withLock(step.lock, {}, body);
-  if (step.form === "lead") return election.lead("value", {}, body);
-  const lock = await (step.form === "lock" ? client(step).lock(step.lock) : election.campaign("value"));
+  const options = optionsOf(step);
+  if (step.form === "block") return client(step).withLock(step.lock, options, body);
+  if (step.form === "lead") return election.lead("value", options, body);
+  const lock = await (step.form === "lock" ? client(step).lock(step.lock, options) : election.campaign("value", options));
   await body(lock);
   await lock.release();
 }
@@ -197,6 +204,10 @@ async function play(step: Step): Promise<unknown> {
       lock.check();
       return { ok: true, safe_for_ms: lock.deadline - performance.now(), token: Math.max(...lock.tokens.values()) };
     }
+    case "busy":
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, step.ms);
+      locks.get(step.as)!.check(); // before the event loop has turned
+      break;
     case "release":
       await locks.get(step.as)?.release();
       break;
@@ -225,7 +236,8 @@ for await (const line of createInterface({ input: process.stdin })) {
     answer = await play(JSON.parse(line) as Step);
   } catch (error) {
     if (!(error instanceof LockError)) throw error;
-    answer = { code: error.code, retryable: error.retryable, detail: error.detail };
+    const { code, retryable, detail, message, traceId = null, holder: { owner = null, identity = null, program = null } = {} } = error;
+    answer = { code, retryable, detail, message, trace_id: traceId, holder_owner: owner, holder_identity: identity, holder_program: program };
   }
   console.log(JSON.stringify(answer));
 }

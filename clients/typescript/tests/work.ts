@@ -4,7 +4,8 @@ import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { Client, type Lock } from "sidelock";
+import { Client, type Lock, type LockError } from "sidelock";
+import { stranger } from "./stranger.js";
 
 const client = new Client();
 const HOUR_MS = 3_600_000;
@@ -168,8 +169,44 @@ check("the holder's own release aborts nothing", async (name) => {
   await client.withLock(name, {}, work);
 });
 
+for (const options of [{}, { durable: true }, REENTRANT]) {
+  check(`a release by id stops the block and waits for it, with ${Object.keys(options)[0] ?? "no options"}`, async (name) => {
+    const [begun, steps] = [gate<string>(), [] as unknown[]];
+    const block = client.withLock(name, options, async (held) => {
+      begun.open(held.claimId);
+      await aborted(held);
+      steps.push(held.signal.reason.reason, await client.verify(name, held.token));
+      held.check();
+    });
+    await new Client().release(await begun.opened);
+    assert.deepEqual(steps, ["released", true]);
+    assert.equal(await state(name), "free");
+    assert.equal(await block, undefined);
+  });
+}
+
+check("a release by id inside the work does not wait for it", async (name) => {
+  await client.withLock(name, {}, async (held) => {
+    await client.release(held.claimId);
+    assert.ok(held.signal.aborted);
+    assert.ok(await client.verify(name, held.token));
+  });
+  assert.equal(await state(name), "free");
+});
+
+check("errors of the sidecar have its trace id, and a refusal has the holder", async (name) => {
+  await using held = await client.lock(name, { owner: "billing", durable: true });
+  const refusal: LockError = await client.lock(name).catch((error) => error);
+  const { claimId, owner, pid, thread, callSite } = refusal.holder ?? {};
+  assert.deepEqual([typeof claimId, owner, pid, thread], ["string", "billing", process.pid, "main"]);
+  assert.match(callSite ?? "", /^work\.js:\d+$/);
+  assert.equal(refusal.message, `lock-held: ${refusal.detail} (trace ${refusal.traceId})`);
+  await client.release(held.claimId);
+  await assert.rejects(held.renew(), { code: "claim-lost", traceId: /^[0-9a-f]{32}$/, message: /\(trace [0-9a-f]{32}\)$/ });
+});
+
 check("a loss replaces the AbortError that it causes", async (name) => {
-  const work = (held: Lock) => Promise.all([sleep(HOUR_MS, 0, { signal: held.signal }), client.release(held.claimId)]);
+  const work = (held: Lock) => Promise.all([sleep(HOUR_MS, 0, { signal: held.signal }), stranger.release(held.claimId)]);
   await assert.rejects(client.withLock(name, {}, work), { name: "LockLost", reason: "released" });
 });
 

@@ -1,0 +1,123 @@
+/** The app's side of a renewer, which runs in the worker thread, or else in the app's event loop. */
+import { performance } from "node:perf_hooks"; // fake timers replace the global one
+import { MessageChannel, type MessagePort, receiveMessageOnPort, type Worker } from "node:worker_threads";
+import { TableWriter } from "./claim-table.js";
+import { fromPlain, LockLost } from "./errors.js";
+import { type Command, Renewer, type Report } from "./renewer.js";
+import { Sidecar } from "./sidecar.js";
+import { renewalThread } from "./thread.js";
+import type { Attachment, Envelope } from "./worker.js";
+
+interface Listener {
+  extended(claimId: string, asked: number, safeForMs: number): void;
+  ended(claimId: string, lost: LockLost): void;
+}
+
+interface Opening {
+  command: Command;
+  resolve(clientId: string | undefined): void;
+  reject(error: Error): void;
+}
+
+export class RenewerLink {
+  /** The claims that the renewer keeps. */
+  readonly table = new TableWriter((words) => this.send({ kind: "scan", words }));
+  readonly #sidecar: Sidecar;
+  readonly #listener: Listener;
+  readonly #openings = new Map<number, Opening>();
+  #calls = 0;
+  #clientId: string | undefined;
+  /** One of these two, after the start. */
+  #port: MessagePort | undefined;
+  #inLoop: Renewer | undefined;
+
+  constructor(sidecar: Sidecar, listener: Listener) {
+    this.#sidecar = sidecar;
+    this.#listener = listener;
+  }
+
+  /** The id of the process's stream, if that is open. */
+  get clientId(): string | undefined {
+    return this.#clientId;
+  }
+
+  /**
+   * Resolves with the id of the stream, or with undefined if the sidecar has no such streams. The renewer runs by then, so the
+   * app may block its event loop from the first grant on.
+   */
+  openForClient(): Promise<string | undefined> {
+    return this.#open(undefined);
+  }
+
+  async openForClaim(claimId: string): Promise<void> {
+    await this.#open(claimId);
+  }
+
+  /** The sidecar does not know this stream any more. */
+  broke(clientId: string): void {
+    if (this.#clientId === clientId) this.#clientId = undefined;
+    this.send({ kind: "broke", clientId });
+  }
+
+  send(command: Command): void {
+    this.#inLoop?.handle(command);
+    this.#port?.postMessage({ command, sentAt: performance.now() } satisfies Envelope);
+  }
+
+  /** Takes the reports that have arrived, without a turn of the event loop. */
+  catchUp(): void {
+    for (let next; this.#port && (next = receiveMessageOnPort(this.#port)); ) this.#receive(next.message);
+  }
+
+  #open(claimId: string | undefined): Promise<string | undefined> {
+    if (!this.#calls) void renewalThread().then((worker) => (worker ? this.#renewIn(worker) : this.#renewInLoop()));
+    return new Promise((resolve, reject) => {
+      const command: Command = { kind: "open", call: (this.#calls += 1), claimId };
+      this.#openings.set(command.call, { command, resolve, reject });
+      this.#port?.ref();
+      this.send(command);
+    });
+  }
+
+  #renewIn(worker: Worker): void {
+    const { port1, port2 } = new MessageChannel();
+    const { url, tokenFile } = this.#sidecar;
+    worker.postMessage({ url, tokenFile, port: port2 } satisfies Attachment, [port2]);
+    worker.setMaxListeners(0).once("exit", () => this.#renewInLoop());
+    this.#port = port1.on("message", (report) => this.#receive(report));
+    for (const { command } of this.#openings.values()) this.send(command);
+  }
+
+  /** The app can block these renewals, so the sidecar must not require them. Also takes over from a thread that has ended. */
+  #renewInLoop(): void {
+    this.catchUp();
+    this.#port?.close();
+    this.#port = this.#clientId = undefined;
+    const ownSidecar = new Sidecar(this.#sidecar.url, this.#sidecar.tokenFile); // `stayWith` must not affect the app's requests
+    this.#inLoop = new Renewer(ownSidecar, false, (report) => this.#receive(report));
+    this.send({ kind: "scan", words: this.table.words });
+    this.send({ kind: "rebind" });
+    for (const { command } of this.#openings.values()) this.send(command);
+  }
+
+  #receive(report: Report): void {
+    switch (report.kind) {
+      case "stream":
+        this.#clientId = report.clientId;
+        break;
+      case "extended":
+        for (const [claimId, safeForMs] of Object.entries(report.safeForMs)) this.#listener.extended(claimId, report.asked, safeForMs);
+        break;
+      case "ended":
+        this.#listener.ended(report.claimId, new LockLost(report.reason, report.problem));
+        break;
+      case "opened": {
+        const opening = this.#openings.get(report.call);
+        this.#openings.delete(report.call);
+        if (!this.#openings.size) this.#port?.unref(); // the timers of held locks keep the process alive
+        if (report.error) opening?.reject(fromPlain(report.error));
+        else opening?.resolve(report.clientId);
+      }
+    }
+  }
+}

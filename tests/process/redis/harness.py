@@ -8,10 +8,12 @@ import sys
 import time
 import traceback
 
+from resp import Client
+
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / "ui"), str(HERE.parent / "contract")]
 
-from demo_cluster import demo  # noqa: E402
+from demo_cluster import call, demo, expect, lock_path  # noqa: E402
 
 PATIENCE = 90  # seconds; longer than the leases that a client may leave behind after an error
 
@@ -42,6 +44,23 @@ def start_cluster(stack, binary, directory):
     stack.callback(cluster.stop)
     cluster.start()
     return cluster
+
+
+def command(address, *words):
+    def attempt():
+        with contextlib.closing(Client(address)) as client:
+            reply = client.call(*words)
+        return "NOQUORUM" not in str(reply) and reply
+
+    return eventually(attempt)[1]
+
+
+def request(address, *arguments):
+    return eventually(lambda: (response := call(address, *arguments))[0] != 503 and response)
+
+
+def token_of(cluster, key):
+    return expect(200, request(cluster.sidecars_http[0], "GET", lock_path(key) + "?consistency=linearizable"))["token"]
 
 
 class Report:

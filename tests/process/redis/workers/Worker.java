@@ -1,9 +1,18 @@
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import java.net.URI;
+import java.time.Duration;
+import java.time.Instant;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Scanner;
 import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.LockSupport;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.provider.redis.jedis4.JedisLockProvider;
+import net.javacrumbs.shedlock.provider.redis.spring.RedisLockProvider;
 import org.redisson.Redisson;
 import org.redisson.api.RFencedLock;
 import org.redisson.api.RLock;
@@ -11,11 +20,14 @@ import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.integration.redis.util.RedisLockRegistry;
+import redis.clients.jedis.JedisPool;
 
-/** Redisson and Spring with their default settings. `../failover` describes the protocol. */
+/** Redisson, Spring and ShedLock with their default settings. `../worker_process.py` describes the protocol. */
 public class Worker {
     static final Map<String, RedissonClient> CLIENTS = new HashMap<>();
     static final Map<String, RedisLockRegistry> REGISTRIES = new HashMap<>();
+    static final Map<String, LockProvider> PROVIDERS = new HashMap<>();
+    static final Map<String, SimpleLock> JOBS = new HashMap<>();
 
     public static void main(String[] arguments) {
         Scanner input = new Scanner(System.in);
@@ -32,6 +44,9 @@ public class Worker {
     static Object run(String kind, String address, String action, String name) {
         if (kind.equals("RSemaphore")) {
             return redisson(address).getSemaphore(name).trySetPermits(3);
+        }
+        if (kind.startsWith("shedlock")) {
+            return action.equals("unlock") ? done(JOBS.remove(name)::unlock) : startJob(kind, address, action, name);
         }
         Lock lock = switch (kind) {
             case "RLock" -> redisson(address).getLock(name);
@@ -51,6 +66,23 @@ public class Worker {
         };
     }
 
+    /** ShedLock never waits, so the action `lock` tries again, as a scheduler does. */
+    static boolean startJob(String kind, String address, String action, String name) {
+        boolean isJedis = kind.equals("shedlock-jedis");
+        LockProvider provider = PROVIDERS.computeIfAbsent(kind + address, key -> isJedis
+                ? new JedisLockProvider(new JedisPool(URI.create("redis://" + address), 60_000))
+                : new RedisLockProvider(lettuce(address)));
+        Duration atLeast = Duration.ofMillis(isJedis ? 0 : 100);
+        while (true) {
+            var job = provider.lock(new LockConfiguration(Instant.now(), name, Duration.ofMinutes(10), atLeast));
+            job.ifPresent(it -> JOBS.put(name, it));
+            if (job.isPresent() || action.equals("try")) {
+                return job.isPresent();
+            }
+            LockSupport.parkNanos(50_000_000);
+        }
+    }
+
     static Object done(Runnable action) {
         action.run();
         return true;
@@ -64,11 +96,15 @@ public class Worker {
         });
     }
 
-    static RedisLockRegistry spring(String mode, String address) {
+    static LettuceConnectionFactory lettuce(String address) {
         String[] parts = address.split(":");
         LettuceConnectionFactory connections = new LettuceConnectionFactory(parts[0], Integer.parseInt(parts[1]));
         connections.afterPropertiesSet();
-        RedisLockRegistry registry = new RedisLockRegistry(connections, "spring");
+        return connections;
+    }
+
+    static RedisLockRegistry spring(String mode, String address) {
+        RedisLockRegistry registry = new RedisLockRegistry(lettuce(address), "spring");
         registry.setRedisLockType(RedisLockRegistry.RedisLockType.valueOf(mode));
         return registry;
     }

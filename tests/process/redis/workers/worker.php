@@ -1,5 +1,5 @@
 <?php
-// Symfony's lock. `../failover` describes the protocol.
+// Symfony's lock. `../worker_process.py` describes the protocol.
 
 use Symfony\Component\Lock\LockFactory;
 use Symfony\Component\Lock\Store\RedisStore;

@@ -1,23 +1,153 @@
-"""python-redis-lock. `../failover` describes the protocol."""
+"""The Python libraries. `../worker_process.py` describes the protocol.
 
+A kind is a function of a URL and a name. It returns `take(wait)`, which returns whether it has got the lock, and `release()`.
+The functions import their libraries themselves, because the two environments do not have the same ones.
+"""
+
+import asyncio
+import contextlib
+import functools
+import importlib.metadata
 import logging
 import sys
+import time
+import uuid
 
 import redis
-import redis_lock
 
-OPTIONS = {"lock": {}, "try": {"blocking": False}, "wait-2s": {"timeout": 2}}
+TTL = 600  # seconds
+PAUSE = 0.05  # seconds between two attempts
+client = functools.cache(redis.Redis.from_url)
+running = contextlib.ExitStack()
+
+
+def polling(attempt):
+    """The `take` of a library that cannot wait."""
+    def take(wait):
+        while not (is_taken := attempt()) and wait:
+            time.sleep(PAUSE)
+        return is_taken
+
+    return take
+
+
+def redis_py(url, name):
+    lock = client(url).lock(name, timeout=TTL)
+    return lambda wait: lock.acquire(blocking=wait), lock.release
+
+
+def python_redis_lock(url, name, **options):
+    import redis_lock
+    lock = redis_lock.Lock(client(url), name)
+    return lambda wait: lock.acquire(blocking=wait, **options), lock.release
+
+
+@functools.cache
+def django_caches(url):
+    from django.conf import settings
+    from django.core.cache import caches
+    settings.configure(CACHES={
+        "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": url},
+        "django-redis": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": url},
+    })
+    return caches
+
+
+def django_cache(url, name):
+    cache = django_caches(url)["default"]
+    return polling(lambda: cache.add(name, uuid.uuid4().hex, TTL)), lambda: cache.delete(name)
+
+
+def django_redis(url, name):
+    lock = django_caches(url)["django-redis"].lock(name, timeout=TTL)
+    return lambda wait: lock.acquire(blocking=wait), lock.release
+
+
+@functools.cache
+def celery_task(url):
+    """Starts a Celery worker in a thread. Returns a task that calls the lock of redis-py."""
+    from celery import Celery
+    from celery.contrib.testing.worker import start_worker
+    app = Celery(broker="memory://", backend="cache+memory://")
+    app.conf.update(broker_transport_options={"polling_interval": PAUSE}, worker_redirect_stdouts=False)
+    lock_of = functools.cache(lambda name: client(url).lock(name, timeout=TTL))
+
+    @app.task
+    def call(name, method, **options):
+        return getattr(lock_of(name), method)(**options)
+
+    running.enter_context(start_worker(app, perform_ping_check=False))
+    return call
+
+
+def celery(url, name):
+    def call(method, **options):
+        return celery_task(url).delay(name, method, **options).get(interval=PAUSE, disable_sync_subtasks=False)
+
+    return lambda wait: call("acquire", blocking=wait), lambda: call("release")
+
+
+def pottery(url, name):
+    from pottery import Redlock
+    per_second = 1000 if importlib.metadata.version("pottery").startswith(("1.", "2.")) else 1
+    lock = Redlock(key=name, masters={client(url)}, auto_release_time=TTL * per_second)
+    return lambda wait: lock.acquire(blocking=wait), lock.release
+
+
+@functools.cache
+def aioredlock_manager(url):
+    from aioredlock import Aioredlock
+    return Aioredlock([url], retry_count=1), running.enter_context(asyncio.Runner()).run
+
+
+def aioredlock(url, name):
+    from aioredlock import LockError
+    (manager, run), held = aioredlock_manager(url), []
+
+    def attempt():
+        with contextlib.suppress(LockError):
+            held.append(run(manager.lock(name, lock_timeout=TTL)))
+        return bool(held)
+
+    return polling(attempt), lambda: run(manager.unlock(held.pop()))
+
+
+def sherlock(url, name):
+    from sherlock import RedisLock
+    lock = RedisLock(name, client=client(url), expire=TTL, timeout=TTL)
+    return lambda wait: lock.acquire(blocking=wait), lock.release
+
+
+def redlock_py(url, name):
+    from redlock import Redlock
+    manager, held = Redlock([client(url)], retry_count=1, retry_delay=PAUSE), []
+
+    def attempt():
+        if lock := manager.lock(name, TTL * 1000):
+            held.append(lock)
+        return bool(held)
+
+    return polling(attempt), lambda: manager.unlock(held.pop())
+
+
+KINDS = {it.__name__.replace("_", "-"): it for it in (
+    redis_py, python_redis_lock, django_cache, django_redis, celery, pottery, aioredlock, sherlock, redlock_py)}
+releases = {}
+
+
+def run(kind, address, action, name):
+    if action == "unlock":
+        releases[name]()
+        return True
+    options = {"timeout": 2} if action == "wait-2s" else {}
+    take, releases[name] = KINDS[kind](f"redis://{address}", name, **options)
+    return take(action != "try")
+
+
 logging.disable(logging.WARNING)
-locks = {}
-for line in sys.stdin:
-    _, address, action, name = line.split()
-    try:
-        if action == "unlock":
-            locks[name].release()
-            result = True
-        else:
-            locks[name] = redis_lock.Lock(redis.Redis.from_url(f"redis://{address}"), name)
-            result = locks[name].acquire(**OPTIONS[action])
-        print(str(result).lower(), flush=True)
-    except (redis.RedisError, RuntimeError) as error:
-        print("error", repr(error), flush=True)
+with running:
+    for line in sys.stdin:
+        try:
+            print(str(run(*line.split())).lower(), flush=True)
+        except Exception as error:
+            print("error", repr(error), flush=True)

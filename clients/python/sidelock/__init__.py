@@ -15,6 +15,8 @@ deadline, or earlier if the sidecar reports it. `async with` then cancels the bl
 **A release or resignation from elsewhere** is reported like a loss. A running block keeps the lock until it ends, and does
 not fail for that.
 
+**A frozen process** loses its locks after their `ttl`. So does one whose C code keeps the interpreter lock for that long.
+
 **Restart of the sidecar.** The lock stays yours if the sidecar has a state directory and is back before the deadline.
 
 **Forks** (`os.fork`, multiprocessing, the workers of gunicorn) do not share the locks of their parent. In the child,
@@ -29,14 +31,14 @@ from ._client import AsyncClient, Client
 from ._decorators import current_lock
 from ._durations import FOREVER
 from ._election import AsyncElection, Election
-from ._errors import LockError, LockLost
+from ._errors import ClaimSummary, LockError, LockLost
 from ._lock import AsyncLock, Lock
 from ._options import LockSpec
 from ._reads import Holder, LockState
 
 __all__ = [
-    "FOREVER", "AsyncClient", "AsyncElection", "AsyncLock", "Client", "Election", "Holder", "Lock", "LockError", "LockLost",
-    "LockSpec", "LockState", "current_lock",
+    "FOREVER", "AsyncClient", "AsyncElection", "AsyncLock", "ClaimSummary", "Client", "Election", "Holder", "Lock", "LockError",
+    "LockLost", "LockSpec", "LockState", "current_lock",
 ]
 
 if TYPE_CHECKING:  # with `__getattr__`, type checkers would accept every name

@@ -30,6 +30,7 @@ class Acquisition:
         self._may_exist = False
         self._sent_at = math.inf
         self._broke_at: float | None = None
+        self._has_expired = False
 
     async def run(self) -> None:
         while True:
@@ -101,7 +102,7 @@ class Acquisition:
             raise LockError("wait-timeout", "the wait ended", True) if is_long and now >= self._wait_until else error
         # A sidecar of an earlier release needs a new claim each hour. One without a state directory cannot resume a durable one.
         hour_is_over = error.code == "wait-timeout" and is_long and not self._client_id
-        if hour_is_over or (error.code == "claim-conflict" and self._broke_at):
+        if hour_is_over or (error.code == "claim-conflict" and self._broke_at) or self._repeats_after_expiry(error, now):
             self._link.keeper.forget(self.claim)
             self._link.cleanup.delete_later(self._unused_path())
             self.claim = Claim(secrets.token_hex(16), self.claim.durable)
@@ -119,10 +120,17 @@ class Acquisition:
         if now - self._broke_at >= min(self._body.get("ttl_ms", math.inf) / 1000, RESTART_MAX):
             raise _before_grant(error)
 
+    def _repeats_after_expiry(self, error: LockError, now: float) -> bool:
+        """Nobody renews a grant that lies unread, as behind a busy event loop. Even a call without a wait gets a second claim."""
+        if not isinstance(error, LockLost) or error.reason != "ttl-expired" or self.claim.durable:
+            return False
+        is_first, self._has_expired = not self._has_expired, True
+        return is_first or now < self._wait_until
+
 
 def _before_grant(error: LockError) -> LockError:
     """A caller that never had the lock has not lost it, and can try again."""
     if not isinstance(error, LockLost):
         return with_option_names(error)
     code = "sidecar-unreachable" if is_not_found(error) else error.reason
-    return LockError(code, f"the claim ended during the wait: {error.reason}", True)
+    return LockError(code, f"the claim ended during the wait: {error.reason}", True, error.problem)

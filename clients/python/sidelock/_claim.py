@@ -21,6 +21,7 @@ class Claim:
         self.ripe = self.due = math.inf
         self.lost: LockLost | None = None
         self.released = False
+        self.released_by_id: LockLost | None = None  # a loss for the work, but the renewals go on while the work winds down
         self.async_release = False
         self.listeners: list[Callable[[LockLost], None]] = []
 
@@ -38,7 +39,17 @@ class Claim:
         if safe_for_ms and not self.lost:
             self.deadline = max(self.deadline, asked + safe_for_ms / 1000)
 
+    def release_by_id(self) -> None:
+        """Asks the work of a claim that is not durable to stop."""
+        stop = self.released_by_id = self.released_by_id or LockLost("released")
+        for listener in self.listeners.copy():
+            listener(stop)
+
+    def pause(self, now: float) -> float:
+        """The time until the next renewal."""
+        return max((self.deadline - now) / 3, RETRY)
+
     def schedule(self) -> None:
         now = time.monotonic()
-        pause = max((self.deadline - now) / 3, RETRY)
+        pause = self.pause(now)
         self.ripe, self.due = now + pause / 2, now + pause

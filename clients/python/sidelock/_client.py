@@ -13,6 +13,7 @@ from ._lifecycle import BaseLock, Request
 from ._lock import AsyncLock, Lock
 from ._options import ApiFields, LockOptions, LockSpec, Mode, Namer, name_fields
 from ._reads import LockState
+from ._release_by_id import release_by_id
 from ._sidecar import sidecar
 
 L = TypeVar("L", bound=BaseLock)
@@ -51,6 +52,7 @@ class _Client(Generic[L]):
         value: str | None = None,
         priority: int | None = None,
         min_hold: Duration | None = None,
+        max_hold: Duration | None = None,
         durable: bool | None = None,
         reentrant: bool = False,
         async_release: bool = False,
@@ -63,8 +65,8 @@ class _Client(Generic[L]):
         For a decorator, `locks` may be one function. It gets the arguments of each call, and returns a name or a list of them.
 
         - `wait`: how long to wait for the lock; 0 or absent tries once, and `FOREVER` has no limit.
-        - `ttl`: seconds for which the lock outlives a broken connection, such as a restart of the sidecar. A durable lock
-          ends so long after its last renewal. The default is that of the lock's policy, or else 10.
+        - `ttl`: seconds for which the lock outlives a frozen process, or a broken connection such as a restart of the sidecar.
+          A durable lock ends so long after its last renewal. The default is that of the lock's policy, or else 10.
         - `mode`: `exclusive`, `shared`, or `semaphore` with `limit` permits, of which this claim takes `permits`.
         - `owner`: the sequential party that this claim belongs to. Deadlocks are found between owners. By default,
           nested `with` blocks of one thread or task have the same owner.
@@ -72,6 +74,7 @@ class _Client(Generic[L]):
         - `value`: what others can read while you hold the lock, such as the address of a leader.
         - `priority`: 0 to 9; higher goes first.
         - `min_hold`: seconds for which the lock stays closed, even if you release it earlier.
+        - `max_hold`: seconds after the grant at which the lock is lost, even if the work goes on; 0.5 to 30 days.
         - `durable`: the lock outlives this process and its sidecar. It ends with `release`, or if nobody calls `renew` in
           time; the end of a block does not release it.
         - `reentrant`: if this thread or task holds the same locks with `reentrant`, share that claim until the last release.
@@ -86,7 +89,7 @@ class _Client(Generic[L]):
             raise ValueError("a durable lock belongs to no thread or task, so it cannot be reentrant")
         if wait == FOREVER:
             stated["wait_forever"], wait = True, None
-        stated |= in_milliseconds(wait=wait, ttl=ttl, min_hold=min_hold)
+        stated |= in_milliseconds(wait=wait, ttl=ttl, min_hold=min_hold, max_hold=max_hold)
         stated |= {"mode": mode, "permits": permits, "limit": limit, "owner": owner}
         stated |= {"metadata": metadata, "value": value, "priority": priority, "durable": durable}
         body = {name: value for name, value in stated.items() if value is not None}
@@ -127,8 +130,10 @@ class AsyncClient(_Client[AsyncLock]):
         return await self._durable(claim_id, on_loss).renew(ttl)
 
     async def release(self, claim_id: str) -> None:
-        """Gives a durable lock back, which any process may have taken. A repeat does nothing."""
-        await self._durable(claim_id).release()
+        """Gives a durable lock back, which any process may have taken. A repeat does nothing.
+
+        A block of this process that holds the claim is stopped first, as by `AsyncLock.release`."""
+        await release_by_id(self._durable(claim_id))
 
 
 class Client(_Client[Lock]):
@@ -162,5 +167,7 @@ class Client(_Client[Lock]):
         return self._durable(claim_id, on_loss).renew(ttl)
 
     def release(self, claim_id: str) -> None:
-        """Gives a durable lock back, which any process may have taken. A repeat does nothing."""
-        self._durable(claim_id).release()
+        """Gives a durable lock back, which any process may have taken. A repeat does nothing.
+
+        A block of this process that holds the claim is stopped first, as by `Lock.release`."""
+        run(release_by_id(self._durable(claim_id)))

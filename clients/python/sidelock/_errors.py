@@ -1,8 +1,33 @@
 """Errors, and how the sidecar's answers become them."""
 
+import dataclasses
 import json
 import traceback
 from typing import Any
+
+
+@dataclasses.dataclass(frozen=True)
+class ClaimSummary:
+    """A claim and the code that has made it. A field is None if it is unknown, or if access rules hide it."""
+
+    claim_id: str | None = None
+    owner: str | None = None
+    identity: str | None = None
+    """The host or pod of its sidecar."""
+    trace_id: str | None = None
+    """The trace of the request that has made the claim."""
+    service: str | None = None
+    program: str | None = None
+    pid: int | None = None
+    thread: str | None = None
+    call_site: str | None = None
+
+
+def _summary(claim: object) -> ClaimSummary | None:
+    if not isinstance(claim, dict):
+        return None
+    flat = (claim.get("app") or {}) | claim
+    return ClaimSummary(**{field.name: flat.get(field.name) for field in dataclasses.fields(ClaimSummary)})
 
 
 class LockError(Exception):
@@ -16,15 +41,21 @@ class LockError(Exception):
     """Whether the same request may succeed later."""
     retry_after_ms: int | None
     """When, if that is known."""
+    trace_id: str | None
+    """The trace of the refused request: log it. None if the error is not an answer of the sidecar."""
+    holder: ClaimSummary | None
+    """With `lock-held` and `wait-timeout`: a claim that holds the lock, if the sidecar names one."""
     problem: dict[str, Any]
-    """The whole answer, with more about some codes, such as the holder of the lock."""
+    """The whole answer, with more about some codes, such as the cycle of a deadlock."""
 
     def __init__(
         self, code: str, detail: str = "", retryable: bool = False, problem: dict[str, Any] | None = None
     ) -> None:
-        super().__init__(f"{code}: {detail}" if detail else code)
         self.code, self.detail, self.retryable, self.problem = code, detail, retryable, problem or {}
         self.retry_after_ms = self.problem.get("retry_after_ms")
+        self.trace_id, self.holder = self.problem.get("trace_id"), _summary(self.problem.get("holder"))
+        message = f"{code}: {detail}" if detail else code
+        super().__init__(f"{message} (trace {self.trace_id})" if self.trace_id else message)
 
 
 class LockLost(LockError):
@@ -34,8 +65,8 @@ class LockLost(LockError):
     """Why: a reason of the sidecar, `deadline-passed`, `not-found` (the sidecar restarted and does not know the claim),
     `forked` (only the parent process holds the lock), `released` or `resigned`."""
 
-    def __init__(self, reason: str) -> None:
-        super().__init__("claim-lost", reason)
+    def __init__(self, reason: str, trace_id: str | None = None) -> None:
+        super().__init__("claim-lost", reason, problem={"trace_id": trace_id} if trace_id else None)
         self.reason = reason
 
 
@@ -74,7 +105,7 @@ def error_of(status: int, body: bytes) -> LockError:
     except (ValueError, KeyError, TypeError):
         return LockError("sidecar-unreachable", f"status {status} without a problem: is this a sidecar?", status >= 500)
     if code in ("claim-lost", "not-found"):
-        return LockLost(problem.get("reason", problem.get("state", code)))
+        return LockLost(problem.get("reason", problem.get("state", code)), problem.get("trace_id"))
     return LockError(code, problem.get("detail", ""), problem.get("retryable", False), problem)
 
 

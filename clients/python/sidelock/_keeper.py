@@ -1,12 +1,15 @@
 """Keeps the claims of a process: extends their deadlines, binds them again after a restart, and reports losses."""
 
+import contextlib
 import math
 import threading
 import time
 
 from ._claim import Claim
+from ._connection import Json
 from ._durations import RETRY
 from ._errors import LockError, LockLost, end_reason
+from ._gevent import NativeAlarm
 from ._io import BLOCKING, run
 from ._pool import Pool
 from ._streams import Streams
@@ -26,11 +29,16 @@ class Keeper:
         # Two threads, so that a sidecar that hangs cannot delay the report of a loss.
         self._renewals = Alarm("renewals", self._renew_due)
         self._deadlines = Alarm("deadlines", self._expire_due)
+        # Under gevent, both are greenlets, which the app can starve. A socket of gevent belongs to one thread.
+        self._late_renewals, self._late_pool = NativeAlarm(self._renew_late), pool.separate()
 
     def expect(self, claim: Claim) -> None:
         """Call this before the request: the event of a loss can overtake the grant."""
         if not claim.durable:
             self._bound[claim.id] = claim
+
+    def bound(self, claim_id: str) -> Claim | None:
+        return self._bound.get(claim_id)
 
     def keep(self, claim: Claim) -> None:
         """Watches the deadline, and extends it unless the claim is durable."""
@@ -42,6 +50,7 @@ class Keeper:
         if not claim.durable:
             claim.schedule()
             self._renewals.set(claim.due)
+            self._late_renewals.wake()
 
     def forget(self, claim: Claim) -> None:
         with self._mutex:
@@ -62,11 +71,11 @@ class Keeper:
             self._abandoned.append(claim.id)
             self._renewals.set(0)
 
-    def lose(self, claim: Claim, reason: str) -> None:
+    def lose(self, claim: Claim, reason: str, trace_id: str | None = None) -> None:
         with self._mutex:
             if claim.lost or claim.released:
                 return
-            lost = claim.lost = LockLost(reason)
+            lost = claim.lost = LockLost(reason, trace_id)
             self.forget(claim)
         for listener in claim.listeners.copy():
             listener(lost)
@@ -110,6 +119,18 @@ class Keeper:
             return time.monotonic() + RETRY
         return min((claim.due for claim in self._bound.copy().values()), default=math.inf)
 
+    def _renew_late(self) -> float:
+        """Extends the claims for which `_renew_due` is late, and leaves losses and broken streams to it."""
+        now = time.monotonic()
+        late = [claim.id for claim in self._bound.copy().values() if claim.due + RETRY <= now < claim.deadline]
+        if client_id := self.streams.open_client_id():
+            with contextlib.suppress(LockError):  # the deadlines stand
+                for start in range(0, len(late), BATCH_MAX):
+                    self._extend(self._late_pool, client_id, {"claims": late[start : start + BATCH_MAX]})
+        now = time.monotonic()
+        held = [claim for claim in self._bound.copy().values() if now < claim.deadline]
+        return min((now + claim.pause(now) for claim in held), default=math.inf)
+
     def _renew(self, claims: list[Claim]) -> None:
         if not self.streams.client_query():
             self._abandoned.clear()  # nothing keeps them alive
@@ -127,17 +148,21 @@ class Keeper:
             del self._abandoned[: len(batch)]
 
     def _send(self, client_id: str, field: str, claim_ids: list[str]) -> None:
-        asked = time.monotonic()
         try:
-            answer = run(self._pool.request(BLOCKING, "POST", f"/v1/clients/{client_id}/renew", {field: claim_ids}))
+            answer = self._extend(self._pool, client_id, {field: claim_ids})
         except LockLost:  # 404
             self.streams.broke(client_id)
             raise
+        for claim_id, reason in answer.get("ended", {}).items():
+            self._ended(claim_id, reason)
+
+    def _extend(self, pool: Pool, client_id: str, body: Json) -> Json:
+        asked = time.monotonic()
+        answer = run(pool.request(BLOCKING, "POST", f"/v1/clients/{client_id}/renew", body))
         for claim_id, safe_for_ms in answer.get("safe_for_ms", {}).items():
             if claim := self._bound.get(claim_id):
                 claim.extend(asked, safe_for_ms)
-        for claim_id, reason in answer.get("ended", {}).items():
-            self._ended(claim_id, reason)
+        return answer
 
     def _renew_alone(self, claim: Claim) -> None:
         """At a sidecar of an earlier release."""
@@ -154,4 +179,4 @@ class Keeper:
             claim.extend(asked, answer.get("safe_for_ms", 0))
         except LockLost as lost:
             if not self._pool.inherited:
-                self.lose(claim, lost.reason)
+                self.lose(claim, lost.reason, lost.trace_id)

@@ -26,6 +26,8 @@ TAKEN = ("lock-held", "lock-delay", "wait-timeout")
 CALLBACK_MAX = 5.0  # seconds that a release waits for `on_loss`, which may need a mutex of the caller
 WORK_WAIT_MAX = 5.0  # seconds that a release waits for a block, which may itself wait for the caller
 
+in_block: set["BaseLock"] = set()  # the lock objects whose `with` statement runs
+
 
 class Request(NamedTuple):
     sidecar: Sidecar
@@ -227,6 +229,7 @@ class BaseLock:
             self._begin()  # raises
         # Before the check: a release from elsewhere then either finds the work, or makes the check fail.
         self._work = Work(caller)
+        in_block.add(self)
         try:
             if not self._awaits_block:
                 return await self._acquire(caller)
@@ -245,7 +248,7 @@ class BaseLock:
             claim.accept(asked, await self._link.pool.request(self._io, "POST", path, body))
         except LockLost as lost:
             if claim.tokens:
-                self._link.keeper.lose(claim, lost.reason)
+                self._link.keeper.lose(claim, lost.reason, lost.trace_id)
             raise
         if claim.lost:
             raise claim.lost
@@ -307,7 +310,7 @@ class BaseLock:
     async def _release(self) -> None:
         if self._state not in ("held", "releasing") or self._is_parents():
             return  # a repeat, or not ours to give back
-        lost = self.lost and self._claim.lost
+        lost = self.lost and (self._claim.lost or self._claim.released_by_id)
         if self._state == "releasing" or self._leave_claim():
             await self._delete()
         else:
@@ -357,6 +360,7 @@ class BaseLock:
     async def _exit(self, block_failed: bool) -> None:
         # Before the test of `_stop`: a release from elsewhere then either is seen here, or does not find the work.
         work, self._work = self._work, None
+        in_block.discard(self)
         try:
             if not self._claim.durable or self._stop:
                 await self._release()

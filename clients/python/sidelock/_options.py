@@ -32,6 +32,7 @@ class ApiFields(TypedDict, total=False):
     ttl_ms: int | None
     default_ttl_ms: int | None
     min_hold_ms: int | None
+    max_hold_ms: int | None
     implicit_owner: str | None
     app: Mapping[str, object] | None
 
@@ -48,6 +49,7 @@ class CampaignOptions(ApiFields, total=False):
     metadata: Mapping[str, str] | None
     priority: int | None
     min_hold: Duration | None
+    max_hold: Duration | None
     durable: bool | None
     reentrant: bool
     async_release: bool
@@ -74,8 +76,9 @@ def with_option_names(error: LockError) -> LockError:
     """Words a refusal with this package's options. Only the sidecar decides which fields exist: it may be newer."""
     if error.code != "invalid-request":
         return error
-    options = sorted(LockOptions.__optional_keys__ - ApiFields.__optional_keys__)
-    unknown = [name for name in error.problem.get("unknown_fields", ()) if name.isidentifier() and name not in options]
+    known = LockOptions.__optional_keys__
+    options = sorted(known - ApiFields.__optional_keys__)
+    unknown = [name for name in error.problem.get("unknown_fields", ()) if name.isidentifier() and name not in known]
     if unknown:
         similar = difflib.get_close_matches(unknown[0], options, 1)
         advice = f"did you mean `{similar[0]}`?" if similar else f"the options are {', '.join(options)}"
@@ -83,5 +86,5 @@ def with_option_names(error: LockError) -> LockError:
     elif "unknown_fields" in error.problem:  # in a LockSpec, or at a sidecar that is too old for an option
         return error
     else:
-        detail = re.sub(r"`?\b(wait|ttl|min_hold)_ms\b`?", r"`\1` (here in milliseconds)", error.detail)
+        detail = re.sub(r"`?\b(wait|ttl|min_hold|max_hold)_ms\b`?", r"`\1` (here in milliseconds)", error.detail)
     return LockError(error.code, detail, error.retryable, error.problem)

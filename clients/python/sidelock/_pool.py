@@ -28,6 +28,10 @@ class Pool:
         """Whether the pool belongs to the process from which this one was forked."""
         return self._process != os.getpid()
 
+    def separate(self) -> "Pool":
+        """A pool for the same sidecar that shares no connection with this one."""
+        return Pool(self._sidecar)
+
     async def request(
         self, io: IO, method: str, path: str, body: Json | None = None, timeout: float | None = ANSWER_MAX, headers: str = ""
     ) -> Json:
@@ -56,8 +60,8 @@ class Pool:
                     raise
             await io.sleep(RETRY)
 
-    async def open_stream(self, io: IO, path: str, timeout: float | None = ANSWER_MAX) -> Connection:
-        request = self._encode("GET", path, "Accept: text/event-stream\r\n", None)
+    async def open_stream(self, io: IO, path: str, timeout: float | None = ANSWER_MAX, headers: str = "") -> Connection:
+        request = self._encode("GET", path, f"Accept: text/event-stream\r\n{headers}", None)
         connection = None
         try:
             connection = await io.call(self._connect)

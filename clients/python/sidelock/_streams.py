@@ -14,6 +14,7 @@ from ._pool import Pool
 from ._threads import spawn
 
 ASK_AGAIN = 10.0  # seconds for which a sidecar without client streams is not asked for one
+REQUIRE_RENEWALS = "Prefer: require-renewals\r\n"  # else a frozen process would keep its locks, which it counts as lost
 
 
 class Streams:
@@ -29,13 +30,17 @@ class Streams:
 
     async def client_id(self, io: IO) -> str | None:
         """The id of the process's stream, which is opened if necessary. None if the sidecar has no such streams."""
-        if (current := self._client_id) in self._open:
+        if current := self.open_client_id():
             return current
         return None if time.monotonic() < self._unsupported_until else await io.call(self._open_for_client)
 
+    def open_client_id(self) -> str | None:
+        """The id of the process's stream, if that is open."""
+        return current if (current := self._client_id) in self._open else None
+
     def client_query(self) -> str:
         """Names the process's stream in a request. Empty if that is not open."""
-        return f"?client={current}" if (current := self._client_id) in self._open else ""
+        return f"?client={current}" if (current := self.open_client_id()) else ""
 
     def is_open(self, stream_id: str) -> bool:
         return stream_id in self._open
@@ -61,7 +66,7 @@ class Streams:
                 self._client_id = secrets.token_hex(16)
                 path, timeout = f"/v1/clients/{self._client_id}/events", max(until - time.monotonic(), 0.01)
                 try:
-                    self._follow(self._client_id, run(self._pool.open_stream(BLOCKING, path, timeout)))
+                    self._follow(self._client_id, run(self._pool.open_stream(BLOCKING, path, timeout, REQUIRE_RENEWALS)))
                 except LockLost:  # 404
                     self._unsupported_until = time.monotonic() + ASK_AGAIN
                     return None

@@ -70,6 +70,12 @@ def stated(step, *keys):
     return {key: step[key] for key in keys if key in step}
 
 
+def options_of(step):
+    """The step's `ttl_ms` and `fields`, as options of the package."""
+    fields = stated(step, "ttl_ms") | step.get("fields", {})
+    return {key.removesuffix("_ms"): value / 1000 if key.endswith("_ms") else value for key, value in fields.items()}
+
+
 def span_of(step):
     if "traceparent" not in step:
         return contextlib.nullcontext()
@@ -165,7 +171,8 @@ class Work:
     def __init__(self, step):
         self.form, self.wind_down = step["form"], step["wind_down_ms"] / 1000
         self.election = client(step).election(step["lock"])
-        self.request = client(step).lock(step["lock"], on_loss=self.on_loss)
+        self.options = {"on_loss": self.on_loss, **options_of(step)}
+        self.request = client(step).lock(step["lock"], **self.options)
         self.running, self.signal, self.has_ended = concurrent.futures.Future(), concurrent.futures.Future(), False
         self.task = asyncio.create_task(self.in_task()) if ASYNC else in_own_thread(self.in_thread)
 
@@ -174,7 +181,7 @@ class Work:
 
     def take(self):
         if self.form in ("lead", "campaign"):
-            return self.election.campaign("value", on_loss=self.on_loss)
+            return self.election.campaign("value", **self.options)
         return self.request.acquire()
 
     def in_thread(self):
@@ -288,6 +295,9 @@ async def play(step):
             observers[name] = client(step).election(step["lock"]).observe()
         case "observed":
             return shown(await done(lambda: (anext if ASYNC else next)(observers[name])))
+        case "busy":
+            time.sleep(step["ms"] / 1000)
+            locks[name].check()  # before the event loop has a turn
         case "check":
             locks[name].check()
             left = locks[name].deadline - time.monotonic()
@@ -314,6 +324,8 @@ async def main():
             answer = await play(json.loads(line))
         except sidelock.LockError as error:
             answer = {"code": error.code, "retryable": error.retryable, "detail": error.detail}
+            answer |= {"message": str(error), "trace_id": error.trace_id}
+            answer |= {f"holder_{key}": error.holder and getattr(error.holder, key) for key in ("owner", "identity", "program")}
         print(json.dumps(answer), flush=True)
 
 

@@ -54,7 +54,7 @@ def calls_back_and_raises_at_the_end() -> int:
     told = threading.Event()
     try:
         with Client().lock("losses/threads", on_loss=lambda _: told.set()) as held:
-            asyncio.run(lose(held))
+            Client().release(held.claim_id)
             assert told.wait(LONG), "nothing was reported"
             try:
                 held.check()

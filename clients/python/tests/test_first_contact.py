@@ -1,11 +1,13 @@
 """What a new user sees: errors, `repr`, the version, and HTTP that proxies accept."""
 
+import os
+import pickle
 import re
 import socket
 
 import pytest
 import sidelock
-from sidelock import Client, LockError
+from sidelock import Client, LockError, LockLost
 from sidelock._connection import _Chunks
 from waits import LONG, in_thread
 
@@ -18,6 +20,20 @@ def test_errors_use_the_names_of_the_package(client):
     assert "ttl_ms" not in refused.value.detail
     with pytest.raises(TypeError, match="name .* not 42"):
         client.lock(42)
+
+
+def test_refusal_has_the_holder_and_the_trace_id_also_after_pickling(client, name):
+    with client.lock(name, owner="billing"), pytest.raises(LockError) as refused:
+        client.lock(name).acquire()
+    for error in (refused.value, pickle.loads(pickle.dumps(refused.value))):
+        assert (error.holder.owner, error.holder.pid) == ("billing", os.getpid())
+        assert str(error) == f"lock-held: {error.detail} (trace {error.trace_id})"
+
+
+def test_loss_that_the_sidecar_answers_has_the_trace_id(client):
+    with pytest.raises(LockLost, match=r"^claim-lost: not-found \(trace [0-9a-f]{32}\)$") as lost:
+        client.renew("unknown")
+    assert lost.value.trace_id and lost.value.holder is None
 
 
 def test_repr_shows_the_state_but_not_the_claim_id(client, url):

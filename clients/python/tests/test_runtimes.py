@@ -55,6 +55,29 @@ import sidelock
 PROGRAMS = {
     "gevent": PATCH + GEVENT,
     "gevent after the import": "import sidelock\n" + PATCH + GEVENT,
+    "a greenlet that does not yield for longer than the lease": PATCH + """
+from sidelock import Client
+with Client().lock("a", ttl=4) as held:
+    monkey.get_original("time", "sleep")(6)
+    held.check()
+    assert Client().verify("a", held.token)
+print("done")
+""",
+    "a grant that expires behind a busy event loop": """
+import asyncio, sidelock
+async def main():
+    blocking = sidelock.Client()
+    first = blocking.lock("a").acquire()
+    waiter = asyncio.create_task(sidelock.AsyncClient().lock("a", wait=60, ttl=3).acquire())
+    while not blocking.read("a").queue_length:
+        await asyncio.sleep(0.005)
+    first.release()
+    with blocking.lock("a", wait=60) as between:  # blocks the loop until the waiter's grant has expired
+        pass
+    assert (await waiter).token > between.token
+    print("done")
+asyncio.run(main())
+""",
     "exit handler": AT_EXIT,
     "no new threads, as at exit since Python 3.12": AT_EXIT + """
 import threading

@@ -3,6 +3,7 @@ package sidelock
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"time"
 )
@@ -50,11 +51,15 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 		}
 		interrupted := context.Cause(waiting)
 		a.giveBack(c)
+		var loss *LockError
 		switch {
 		case interrupted != nil:
 			return nil, interrupted
-		case CodeOf(err) == CodeClaimLost:
-			return nil, unreachable("the claim ended before its grant arrived: " + err.Error())
+		case errors.As(err, &loss) && loss.Code == CodeClaimLost:
+			// A grant expires if the process is frozen when it arrives. The wait then goes on with a new claim.
+			if loss.Reason != "ttl-expired" || a.request.Durable || time.Since(a.began) >= a.request.Wait {
+				return nil, unreachable("the claim ended before its grant arrived: " + loss.Reason).inTrace(loss.TraceID)
+			}
 		case CodeOf(err) == CodeClaimConflict && a.mayExist:
 		// The sidecar has restarted, and cannot continue the claim.
 		case CodeOf(err) == CodeWaitTimeout && a.request.Wait > waitMax && a.stream.isOld:

@@ -62,14 +62,23 @@ func callSite(counter uintptr) string {
 // goroutineID is the number that stack dumps show. The runtime never uses one twice.
 type goroutineID string
 
+// unknownGoroutine begins the random id of a goroutine whose number cannot be read.
+const unknownGoroutine = "?"
+
+func (id goroutineID) isKnown() bool { return !strings.HasPrefix(string(id), unknownGoroutine) }
+
 // currentGoroutine reads the first line of a stack dump, because Go has no other way. If that line ever changes, each call
-// counts as another goroutine, which shares no lock by mistake.
+// counts as another goroutine, which shares no lock or owner by mistake.
 func currentGoroutine() goroutineID {
 	var dump [40]byte
-	rest, ok := bytes.CutPrefix(dump[:runtime.Stack(dump[:], false)], []byte("goroutine "))
+	return goroutineOf(dump[:runtime.Stack(dump[:], false)])
+}
+
+func goroutineOf(dump []byte) goroutineID {
+	rest, ok := bytes.CutPrefix(dump, []byte("goroutine "))
 	number, _, _ := bytes.Cut(rest, []byte(" "))
 	if _, err := strconv.ParseUint(string(number), 10, 64); !ok || err != nil {
-		return goroutineID(newID())
+		return goroutineID(unknownGoroutine + newID())
 	}
 	return goroutineID(number)
 }

@@ -1,6 +1,7 @@
 package sidelock
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -24,6 +25,7 @@ type claim struct {
 
 	locks          []*Lock // that are not released; several after a re-entry
 	loss           error
+	releasedByID   error // a loss for the work, but the renewals go on while the work winds down
 	lease          time.Duration
 	deadline       time.Time
 	alarm          *time.Timer // at the deadline; nil until the grant
@@ -51,7 +53,7 @@ func (c *claim) start(ctx context.Context, granted claimState, s *stream) (*Lock
 	c.setDeadline(granted.deadline())
 	lock := c.newLock(ctx)
 	lock.setTokens(granted)
-	if c.reentry != (reentryKey{}) {
+	if c.reentry.goroutine != "" {
 		k.reentrant[c.reentry] = c
 	}
 	var bound <-chan struct{}
@@ -76,6 +78,9 @@ func (c *claim) start(ctx context.Context, granted claimState, s *stream) (*Lock
 
 func (c *claim) newLock(ctx context.Context) *Lock {
 	lock := &Lock{ClaimID: c.id, claim: c}
+	if c.reentry != (reentryKey{}) {
+		ctx = context.WithValue(ctx, c.reentry.lockSet, c)
+	}
 	lock.ctx, lock.cancel = context.WithCancelCause(ctx)
 	c.locks = append(c.locks, lock)
 	return lock
@@ -112,6 +117,9 @@ func (c *claim) check() error {
 	}
 	return c.loss
 }
+
+// lossForWork is check, or else the release by id.
+func (c *claim) lossForWork() error { return cmp.Or(c.check(), c.releasedByID) }
 
 // lose is final: the client no longer keeps the claim alive.
 func (c *claim) lose(loss error) {

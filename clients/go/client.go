@@ -10,6 +10,8 @@
 // Loss: the lock is certain until its Deadline, which moves on while the sidecar answers. At the deadline, or earlier if
 // the sidecar reports a loss, the lock's Context ends. Stop your work then.
 //
+// A process that is frozen for longer than the TTL loses its locks.
+//
 // Restart of the sidecar: the lock stays yours if the sidecar has a state directory and is back before the deadline.
 package sidelock
 
@@ -81,12 +83,11 @@ func (c *Client) lock(ctx context.Context, request Request, caller goroutineID, 
 		return nil, err
 	}
 	call := acquisition{keeper: c.keeper(), request: request, origin: origin{ImplicitOwner: implicitOwner}}
-	if request.Reentrant {
-		if request.Durable {
-			return nil, &LockError{Code: CodeInvalidRequest, Detail: "a durable lock cannot be re-entrant"}
+	if request.ReentrantByContext || request.Reentrant {
+		if call.reentry, err = call.keeper.newReentryKey(caller, request); err != nil {
+			return nil, err
 		}
-		call.reentry = newReentryKey(caller, request)
-		if lock, err := call.keeper.reenter(ctx, call.reentry, request.Owner); lock != nil || err != nil {
+		if lock, err := call.keeper.reenter(ctx, call.reentry, request); lock != nil || err != nil {
 			return lock, err
 		}
 	}

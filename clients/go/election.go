@@ -27,6 +27,7 @@ type CampaignOptions struct {
 	Wait     time.Duration // 0 means no limit
 	TTL      time.Duration
 	MinHold  time.Duration
+	MaxHold  time.Duration
 	Owner    string
 	Metadata map[string]string
 
@@ -54,6 +55,7 @@ func (e *Election) CampaignWith(ctx context.Context, options CampaignOptions) (*
 		Wait:         cmp.Or(options.Wait, Forever),
 		TTL:          options.TTL,
 		MinHold:      options.MinHold,
+		MaxHold:      options.MaxHold,
 		Owner:        options.Owner,
 		Metadata:     options.Metadata,
 		AsyncRelease: options.AsyncRelease,
@@ -106,7 +108,7 @@ func (e *Election) Observe(ctx context.Context, changed func(leader *Holder)) er
 		}
 	}
 	for {
-		if events, err := e.client.keeper().sidecar.openEvents(ctx, path+"/events"); err == nil {
+		if events, err := e.client.keeper().sidecar.openEvents(ctx, path+"/events", nil); err == nil {
 			readEvents(events, handle)
 		} else if !isRetryable(err) {
 			return err

@@ -18,10 +18,26 @@ type LockError struct {
 
 	// Deprecated: Use RetryAfter.
 	RetryAfterMs int64 `json:"-"`
+
+	TraceID string        `json:",omitempty"` // of the refused request: log it. Empty if the error is not an answer of the sidecar
+	Holder  *ClaimSummary `json:",omitempty"` // with CodeLockHeld and CodeWaitTimeout; nil if the sidecar names none
+}
+
+// ClaimSummary is a claim and the code that has made it. A field is empty if it is unknown, or if access rules hide it.
+type ClaimSummary struct {
+	ClaimID  string `json:"claim_id"`
+	Owner    string `json:"owner"`
+	Identity string `json:"identity"` // of its sidecar: a host or pod name
+	TraceID  string `json:"trace_id"` // of the request that has made the claim
+	App      `json:"app"`
 }
 
 func (e *LockError) Error() string {
-	return "sidelock: " + e.Code + ": " + cmp.Or(e.Reason, e.Detail)
+	text := "sidelock: " + e.Code + ": " + cmp.Or(e.Reason, e.Detail)
+	if e.TraceID != "" {
+		text += " (trace " + e.TraceID + ")"
+	}
+	return text
 }
 
 // CodeOf returns the code of a LockError, and "" for any other error.
@@ -36,16 +52,23 @@ func refusal(answer *http.Response) *LockError {
 	var problem struct {
 		Code, Detail, State, Reason string
 		Retryable                   bool
-		RetryAfterMs                int64 `json:"retry_after_ms"`
+		RetryAfterMs                int64  `json:"retry_after_ms"`
+		TraceID                     string `json:"trace_id"`
+		Holder                      *ClaimSummary
 	}
 	if json.NewDecoder(answer.Body).Decode(&problem); problem.Code == "" {
 		return unreachable(answer.Status + " without a problem: is this a sidecar?")
 	}
 	if problem.Code == CodeClaimLost {
-		return lost(cmp.Or(problem.Reason, problem.State))
+		return lost(cmp.Or(problem.Reason, problem.State)).inTrace(problem.TraceID)
 	}
 	after := time.Duration(problem.RetryAfterMs) * time.Millisecond
-	return &LockError{problem.Code, problem.Detail, problem.Retryable, after, "", problem.RetryAfterMs}
+	return &LockError{problem.Code, problem.Detail, problem.Retryable, after, "", problem.RetryAfterMs, problem.TraceID, problem.Holder}
+}
+
+func (e *LockError) inTrace(id string) *LockError {
+	e.TraceID = id
+	return e
 }
 
 func unreachable(detail string) *LockError {
@@ -61,8 +84,8 @@ func isRetryable(err error) bool {
 
 // claimError is the error of a request about a claim: a sidecar that does not know the claim has restarted and forgotten it.
 func claimError(err error) error {
-	if CodeOf(err) == CodeNotFound {
-		return lost("not-found")
+	if refused := (*LockError)(nil); errors.As(err, &refused) && refused.Code == CodeNotFound {
+		return lost("not-found").inTrace(refused.TraceID)
 	}
 	return err
 }

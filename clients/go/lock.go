@@ -89,7 +89,7 @@ func (l *Lock) leave() (isLast bool, loss error) {
 	c, k := l.claim, l.claim.keeper
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
-	loss = c.check()
+	loss = c.lossForWork()
 	l.end(ErrReleased)
 	if c.locks = slices.DeleteFunc(c.locks, func(other *Lock) bool { return other == l }); len(c.locks) > 0 {
 		return false, loss

@@ -18,7 +18,7 @@ type Request struct {
 	Lock  string        `json:"lock,omitempty"`
 	Locks []LockSpec    `json:"locks,omitempty"`
 	Wait  time.Duration `json:"-"` // how long to wait for the lock; 0 tries once, and Forever has no limit
-	TTL   time.Duration `json:"-"` // how long the lock outlives a broken connection, such as a restart of the sidecar, or the last renewal if it is durable; 0 means the default of the lock's policy, or else 10 s
+	TTL   time.Duration `json:"-"` // how long the lock outlives a frozen process or a broken connection, such as a restart of the sidecar, or the last renewal if it is durable; 0 means the default of the lock's policy, or else 10 s
 
 	Mode    string `json:"mode,omitempty"`    // exclusive (default), shared, or semaphore
 	Limit   int    `json:"limit,omitempty"`   // how many permits the semaphore has
@@ -29,9 +29,17 @@ type Request struct {
 	Value    string            `json:"value,omitempty"`    // what others can read while you hold the lock, such as the address of a leader
 	Priority int               `json:"priority,omitempty"` // 0 to 9; higher goes first
 	MinHold  time.Duration     `json:"-"`                  // how long the lock stays closed, even if you release it earlier
+	MaxHold  time.Duration     `json:"-"`                  // how long after the grant the lock is lost, even if the work goes on; 500 ms to 30 days, and 0 means no limit
 
 	// Durable locks outlive this process and its sidecar. They end with Release, or if nobody calls Renew in time.
 	Durable bool `json:"durable,omitempty"`
+
+	// ReentrantByContext lets a call take locks again if its context derives from the Context of a Lock that has them, in the
+	// same modes and with this option. It gets the same claim, which ends with the last Release. A request that states another
+	// Owner does not re-enter, and a durable lock cannot be re-entrant.
+	//
+	// Whoever has the context counts as the holder, on any goroutine. Give WithoutLocks(ctx) to goroutines that must wait.
+	ReentrantByContext bool `json:"-"`
 
 	// Reentrant lets a goroutine take locks again that it took with Reentrant, in the same modes. It gets the same claim,
 	// which ends with the last Release. A durable lock belongs to no goroutine, and cannot be re-entrant.
@@ -39,6 +47,9 @@ type Request struct {
 	// A request that states another Owner does not re-enter, nor does any request once the Context of a plain Lock has ended.
 	// If you hand a re-entrant lock to another goroutine, state an Owner for each task: else the next task of this goroutine
 	// can enter, too.
+	//
+	// Deprecated: Use ReentrantByContext. Go does not promise a way to tell goroutines apart, so Reentrant reads a stack dump,
+	// and the request fails with CodeInvalidRequest if that has another format.
 	Reentrant bool `json:"-"`
 
 	// AsyncRelease makes the release return without waiting for the cluster. Another pod may find the lock held just
@@ -78,7 +89,8 @@ func (r Request) body(from origin) []byte {
 		WaitMs      int64 `json:"wait_ms,omitempty"`
 		TTLMs       int64 `json:"ttl_ms,omitempty"`
 		MinHoldMs   int64 `json:"min_hold_ms,omitempty"`
-	}{r, from, forever, millis(r.Wait), millis(r.TTL), millis(r.MinHold)})
+		MaxHoldMs   int64 `json:"max_hold_ms,omitempty"`
+	}{r, from, forever, millis(r.Wait), millis(r.TTL), millis(r.MinHold), millis(r.MaxHold)})
 	return r.addFields(body)
 }
 

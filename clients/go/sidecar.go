@@ -127,11 +127,12 @@ func (s *sidecar) askWithHeader(ctx context.Context, method, path string, header
 }
 
 // openEvents returns as soon as a stream of Server-Sent Events begins. The end of ctx closes it.
-func (s *sidecar) openEvents(ctx context.Context, path string) (io.ReadCloser, error) {
+func (s *sidecar) openEvents(ctx context.Context, path string, header http.Header) (io.ReadCloser, error) {
 	request, err := s.newRequest(ctx, "GET", path, nil)
 	if err != nil {
 		return nil, err
 	}
+	maps.Copy(request.Header, header)
 	request.Header.Set("Accept", "text/event-stream")
 	answer, err := s.transport.RoundTrip(request)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"io"
+	"net/http"
 	"time"
 )
 
@@ -75,7 +76,8 @@ func (s *sidecar) openClientStream(connection context.Context, clientID string) 
 	opening, opened := context.WithCancel(context.Background())
 	go func() {
 		defer opened()
-		events, err = s.openEvents(connection, "/v1/clients/"+clientID+"/events")
+		// Without the header, a frozen process would keep its locks, which it counts as lost.
+		events, err = s.openEvents(connection, "/v1/clients/"+clientID+"/events", http.Header{"Prefer": {"require-renewals"}})
 	}()
 	if pause(opening, streamBeginMax) && s.ask(opening, "GET", "/livez", nil, nil) == nil && pause(opening, streamBeginMax) {
 		return nil, unreachable("the sidecar at " + s.address + " answers, but its event stream does not arrive: " +
@@ -113,7 +115,7 @@ func (c *claim) openOwnStream() <-chan struct{} {
 	tried := make(chan struct{})
 	go func() {
 		for first := true; first || pause(connection, retryEvery) && c.keeper.keeps(c); first = false {
-			events, err := c.keeper.sidecar.openEvents(connection, claimPath(c.id)+"/events?bind=true")
+			events, err := c.keeper.sidecar.openEvents(connection, claimPath(c.id)+"/events?bind=true", nil)
 			if first {
 				close(tried)
 			}

@@ -75,12 +75,15 @@ func (l *Lock) stop(cause error) {
 }
 
 // stopClaim ends the contexts of this process's locks of a claim, and returns these locks. For a claim that is not durable,
-// a release by id is a loss.
+// a release by id counts as a loss.
 func (k *keeper) stopClaim(id string) []*Lock {
 	k.mutex.Lock()
 	if c := k.claims[id]; c != nil {
 		defer k.mutex.Unlock()
-		c.lose(lost("released"))
+		c.releasedByID = lost("released")
+		for _, lock := range c.locks {
+			lock.end(c.lossForWork())
+		}
 		return slices.Clone(c.locks)
 	}
 	var locks []*Lock

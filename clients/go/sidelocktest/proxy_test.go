@@ -3,7 +3,11 @@ package sidelocktest_test
 import (
 	"context"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,6 +15,34 @@ import (
 	"sidelock.dev/go/internal/relay"
 	"sidelock.dev/go/sidelocktest"
 )
+
+// The relay holds the grant back, which to the sidecar is the same as a frozen process.
+func TestAWaitGoesOnIfItsGrantHasExpiredUnread(t *testing.T) {
+	server := sidelocktest.Start(t)
+	request := sidelock.Request{Lock: "a", Wait: time.Minute, TTL: 3 * time.Second}
+	var once sync.Once
+	between := make(chan int64, 1)
+	proxy := relay.Start(t, server.URL, func(w http.ResponseWriter, r *http.Request) (hasAnswered bool) {
+		if r.Method == "PUT" {
+			once.Do(func() {
+				grant := httptest.NewRecorder()
+				httputil.NewSingleHostReverseProxy(must(url.Parse(server.URL))).ServeHTTP(grant, r)
+				other := must(server.Client.Lock(background, request))
+				other.Release()
+				between <- other.Token
+				w.WriteHeader(grant.Code)
+				grant.Body.WriteTo(w)
+				hasAnswered = true
+			})
+		}
+		return hasAnswered
+	})
+	lock := must(sidelock.New(proxy.URL).Lock(background, request))
+	defer lock.Release()
+	if lock.Token <= <-between {
+		t.Error("the caller has got the expired grant")
+	}
+}
 
 func TestAProxyThatBuffersStreamsIsNamed(t *testing.T) {
 	proxy := relay.Start(t, sidelocktest.Start(t).URL, func(_ http.ResponseWriter, r *http.Request) bool {

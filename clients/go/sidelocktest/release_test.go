@@ -84,6 +84,28 @@ func TestAReleaseFromElsewhereFreesTheLockOfWorkThatWaitsForIt(t *testing.T) {
 	}
 }
 
+func TestAReleaseByIDRenewsAShortLeaseWhileItWaitsForTheWork(t *testing.T) {
+	client := sidelocktest.Start(t).Client
+	b := startBlock(client, sidelock.Request{Lock: "a", TTL: 3 * time.Second})
+	before := b.lock.Deadline()
+	must(0, client.Release(b.lock.ClaimID))
+	if !b.lock.Deadline().After(before) {
+		t.Error("the lease has run out while the work ran")
+	}
+	b.finish <- nil
+	if err := <-b.result; sidelock.CodeOf(err) != sidelock.CodeClaimLost {
+		t.Errorf("the block: %v", err)
+	}
+}
+
+func TestALossThatTheSidecarAnswersHasTheTraceID(t *testing.T) {
+	_, err := sidelocktest.Start(t).Client.Renew(background, "unknown", 0)
+	var lost *sidelock.LockError
+	if !errors.As(err, &lost) || err.Error() != "sidelock: claim-lost: not-found (trace "+lost.TraceID+")" {
+		t.Error(err)
+	}
+}
+
 func TestAStoppedBlockFailsOnlyWithErrorsOfItsOwn(t *testing.T) {
 	client := sidelocktest.Start(t).Client
 	joined := errors.Join(context.Canceled, errors.New("disk full"))

@@ -30,7 +30,7 @@ func nest(s step) (answer, error) {
 			entered <- lock.Token
 			<-goOn
 			if s.Parallel {
-				go inner(context.WithoutCancel(ctx))
+				go inner(sidelock.WithoutLocks(context.WithoutCancel(ctx)))
 				<-goOn
 			} else {
 				inner(ctx)

@@ -32,6 +32,7 @@ type step struct {
 	AsyncRelease                 bool  `json:"async_release"`
 	Traceparent, Inner, Value    string
 	Count                        int
+	Ms                           int64
 	FencingToken                 int64 `json:"fencing_token"`
 
 	Form, By   string
@@ -59,14 +60,19 @@ func (s step) ttl() time.Duration { return time.Duration(s.TTLMs) * time.Millise
 
 func (s step) request() sidelock.Request {
 	request := sidelock.Request{Lock: s.Lock, Wait: time.Duration(s.WaitMs) * time.Millisecond, TTL: s.ttl()}
-	request.Reentrant, request.AsyncRelease = s.Reentrant, s.AsyncRelease
+	request.ReentrantByContext, request.AsyncRelease = s.Reentrant, s.AsyncRelease
 	if s.Forever {
 		request.Wait = sidelock.Forever
 	}
 	if s.Fields != nil {
-		if err := json.Unmarshal(s.Fields, &request); err != nil {
+		fields := struct {
+			*sidelock.Request
+			MaxHoldMs int64 `json:"max_hold_ms"`
+		}{Request: &request}
+		if err := json.Unmarshal(s.Fields, &fields); err != nil {
 			panic(err)
 		}
+		request.MaxHold = time.Duration(fields.MaxHoldMs) * time.Millisecond
 	}
 	for _, name := range s.Locks {
 		request.Locks = append(request.Locks, sidelock.LockSpec{Name: name})
@@ -143,6 +149,9 @@ func play(s step) (answer, error) {
 		}
 	case "join":
 		return (<-begun[s.As])()
+	case "busy":
+		time.Sleep(time.Duration(s.Ms) * time.Millisecond)
+		return ok, locks[s.As].Check()
 	case "check":
 		left := float64(time.Until(locks[s.As].Deadline()).Microseconds()) / 1000
 		var token int64
@@ -187,6 +196,17 @@ func watch(name string, lock *sidelock.Lock) {
 	})
 }
 
+func describeError(refused *sidelock.LockError) answer {
+	said := answer{"code": refused.Code, "retryable": refused.Retryable, "detail": refused.Detail, "message": refused.Error()}
+	if refused.TraceID != "" {
+		said["trace_id"] = refused.TraceID
+	}
+	if holder := refused.Holder; holder != nil {
+		said["holder_owner"], said["holder_identity"], said["holder_program"] = holder.Owner, holder.Identity, holder.Program
+	}
+	return said
+}
+
 func main() {
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var s step
@@ -196,7 +216,7 @@ func main() {
 		said, err := play(s)
 		var refused *sidelock.LockError
 		if errors.As(err, &refused) {
-			said = answer{"code": refused.Code, "retryable": refused.Retryable, "detail": err.Error()}
+			said = describeError(refused)
 		} else if err != nil {
 			said = answer{"code": err.Error()}
 		}

@@ -47,7 +47,7 @@ func (w *work) runInForm(s step, body func(context.Context, *sidelock.Lock) erro
 	case "block":
 		return s.client().WithLock(ctx, s.request(), body)
 	case "campaign":
-		lock, err = w.election.Campaign(ctx, "value")
+		lock, err = w.election.CampaignWith(ctx, sidelock.CampaignOptions{Value: "value", TTL: s.ttl(), MaxHold: s.request().MaxHold})
 	default:
 		lock, err = s.lock(ctx)
 	}

@@ -119,8 +119,7 @@ final class Acquisition {
         } catch (LockException error) {
             if (nanosLeft() <= 0 && isLongWait())
                 throw new LockException("wait-timeout", "the lock was not granted within " + waitMs + " ms", true);
-            if (error.isLoss()) throw LockException.unreachable("the claim ended before its grant arrived: " + error.reason);
-            if (!needsNewClaim(error)) throw error;
+            if (!needsNewClaim(error)) throw error.isLoss() ? LockException.beforeGrant(error) : error;
             Threads.await(giveBack(), giveBackWait());
         }
         return null;
@@ -154,6 +153,8 @@ final class Acquisition {
         return switch (error.code) {
             case "claim-conflict" -> mayExist; // the sidecar has restarted, and cannot continue the claim
             case "wait-timeout" -> isLongWait() && stream.isOld(); // an old sidecar ends each wait after an hour
+            // A grant expires if the process is frozen when it arrives.
+            case "claim-lost" -> error.reason.equals("ttl-expired") && !request.isDurable() && millisSince(began) < waitMs;
             default -> false;
         };
     }

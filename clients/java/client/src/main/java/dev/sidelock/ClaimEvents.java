@@ -21,7 +21,7 @@ final class ClaimEvents {
         try {
             for (bind(); keeper.keeps(id); bind()) Thread.sleep(Sidecar.RETRY.toMillis());
         } catch (InterruptedException interrupted) {
-            keeper.lose(id, "stream-closed");
+            keeper.lose(id, LockException.lost("stream-closed"));
         }
     }
 
@@ -33,7 +33,7 @@ final class ClaimEvents {
             tried.countDown();
             Transport.readEvents(next, keeper::onEvent);
         } catch (LockException error) {
-            if (error.isLoss()) keeper.lose(id, error.reason); // else the deadline decides
+            if (error.isLoss()) keeper.lose(id, error); // else the deadline decides
         } finally {
             tried.countDown();
         }

@@ -196,8 +196,13 @@ public final class Client {
         return claim.start(keeper.sidecar.renew(claimId, ttl), null, Thread.currentThread());
     }
 
-    /** Gives a durable lock back, which any process may have taken. You can repeat it. */
-    public void release(String claimId) { keeper.sidecar.release(Sidecar.claimPath(claimId), false, Sidecar.ANSWER_MAX); }
+    /**
+     * Gives a durable lock back, which any process may have taken. You can repeat it.
+     * <p>
+     * A block of this process that holds the claim is stopped first, as by {@link Lock#release}. Unless the lock is durable, the
+     * block then fails with {@code claim-lost}.
+     */
+    public void release(String claimId) { ReleaseById.run(keeper, claimId); }
 
     /** {@return who holds a lock} The read is linearizable, so it fails while the cluster cannot be reached. */
     public LockState read(String name) throws InterruptedException {

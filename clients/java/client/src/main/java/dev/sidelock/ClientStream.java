@@ -15,6 +15,8 @@ final class ClientStream {
     private static final Duration PROBE_EVERY = Duration.ofSeconds(10);
     /** A stream opens at once. Twice this time is less than the 10 s after which a call gives up without knowing why. */
     private static final Duration OPEN_SLOW = Duration.ofSeconds(3);
+    /** Without it, a frozen process would keep its locks, which it counts as lost. */
+    private static final String REQUIRE_RENEWALS = "Prefer: require-renewals\r\n";
 
     final String clientId = Sidecar.newId();
     private final Keeper keeper;
@@ -36,7 +38,7 @@ final class ClientStream {
         var diagnosis = Threads.after(OPEN_SLOW.toNanos(), this::detectBuffering);
         LockException failure = null;
         try (connection) {
-            keeper.sidecar.transport.openEvents(connection, "/v1/clients/" + clientId + "/events");
+            keeper.sidecar.transport.openEvents(connection, "/v1/clients/" + clientId + "/events", REQUIRE_RENEWALS);
             diagnosis.cancel(false);
             if (opened.complete(null)) Transport.readEvents(connection, keeper::onEvent);
         } catch (LockException error) {

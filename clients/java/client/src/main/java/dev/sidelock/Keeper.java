@@ -82,12 +82,14 @@ final class Keeper {
 
     synchronized boolean keeps(String id) { return claims.containsKey(id); }
 
+    synchronized List<Lock> locksOf(String id) { return keeps(id) ? claims.get(id).locks() : List.of(); }
+
     void onEvent(Map<String, Object> event) {
-        if (event.get("claim_id") instanceof String id && Claim.hasEnded(event)) lose(id, Claim.why(event));
+        if (event.get("claim_id") instanceof String id && Claim.hasEnded(event)) lose(id, LockException.lost(Claim.why(event)));
     }
 
-    synchronized void lose(String id, String reason) {
-        if (keeps(id)) claims.get(id).lose(reason);
+    synchronized void lose(String id, LockException loss) {
+        if (keeps(id)) claims.get(id).lose(loss);
     }
 
     private synchronized void extend(String id, ClientStream boundTo, long deadline) {
@@ -158,7 +160,7 @@ final class Keeper {
             long sent = System.nanoTime();
             try {
                 var answer = sidecar.ask("POST", "/v1/clients/" + current.clientId + "/renew", body);
-                Json.object(answer.get("ended")).forEach((id, reason) -> lose(id, (String) reason));
+                Json.object(answer.get("ended")).forEach((id, reason) -> lose(id, LockException.lost((String) reason)));
                 Json.object(answer.get("safe_for_ms")).forEach((id, ms) -> extend(id, current, sent + Claim.nanos(ms)));
             } catch (LockException error) {
                 if (error.isNotFound()) disconnect(current);
@@ -171,7 +173,7 @@ final class Keeper {
         try {
             extend(id, current, sidecar.show(id).deadline());
         } catch (LockException error) {
-            if (error.isLoss()) lose(id, error.reason);
+            if (error.isLoss()) lose(id, error);
         }
     }
 }

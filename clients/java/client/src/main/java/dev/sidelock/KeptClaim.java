@@ -2,6 +2,7 @@ package dev.sidelock;
 
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -31,7 +32,10 @@ final class KeptClaim {
     private volatile Claim granted;
     private volatile long deadline;
     private long due, halfDue;
-    private String lossReason;
+    /** Callers get copies, with their own stack trace. */
+    private LockException loss;
+    /** A loss for the work, but the renewals go on while the work winds down. */
+    private volatile boolean isReleasedById;
     private Future<?> alarm;
     private ClientStream stream;
     /** Only at an old sidecar. */
@@ -72,7 +76,7 @@ final class KeptClaim {
     }
 
     private Lock newLock(Thread owner) {
-        throwIfLost();
+        throwIfLostForWork();
         var lock = new Lock(this, owner);
         locks.put(lock, null);
         return lock;
@@ -87,7 +91,7 @@ final class KeptClaim {
     /** Completes the future if the claim is lost before the release of this lock. */
     void reportLossTo(Lock lock, CompletableFuture<LockException> future) {
         synchronized (keeper) {
-            if (lossReason != null) future.complete(LockException.lost(lossReason));
+            if (loss != null) future.complete(loss.copy());
             else locks.replace(lock, future);
         }
     }
@@ -95,27 +99,34 @@ final class KeptClaim {
     /** Reads the clock, because the alarm is late after a pause of the process. */
     boolean isLost() {
         synchronized (keeper) {
-            if (lossReason == null && !locks.isEmpty() && System.nanoTime() - deadline >= 0) {
-                lose("deadline-passed");
+            if (loss == null && !locks.isEmpty() && System.nanoTime() - deadline >= 0) {
+                lose(LockException.lost("deadline-passed"));
                 keeper.abandon(this);
             }
-            return lossReason != null;
+            return loss != null;
         }
     }
 
     void throwIfLost() {
-        if (isLost()) throw LockException.lost(lossReason);
+        if (isLost()) throw loss.copy();
+    }
+
+    void markReleasedById() { isReleasedById = true; }
+
+    void throwIfLostForWork() {
+        throwIfLost();
+        if (isReleasedById) throw LockException.lost("released");
     }
 
     /** A loss is final: the client no longer keeps the claim alive. */
-    void lose(String reason) {
+    void lose(LockException error) {
         synchronized (keeper) {
-            if (lossReason != null || granted != null && locks.isEmpty()) return;
-            lossReason = reason;
+            if (loss != null || granted != null && locks.isEmpty()) return;
+            loss = error.copy();
             stopKeeping();
             // The app's callbacks may block.
             for (var future : locks.values())
-                if (future != null) Threads.POOL.execute(() -> future.complete(LockException.lost(reason)));
+                if (future != null) Threads.POOL.execute(() -> future.complete(error.copy()));
             if (ownStream != null) Threads.TIMER.schedule(ownStream::close, granted.leaseNanos(), TimeUnit.NANOSECONDS);
         }
     }
@@ -130,7 +141,7 @@ final class KeptClaim {
                 setDeadline(answer.deadline());
             }
         } catch (LockException error) {
-            if (error.isLoss()) lose(error.reason);
+            if (error.isLoss()) lose(error);
             throw error;
         }
     }
@@ -157,6 +168,8 @@ final class KeptClaim {
     }
 
     // The callers of the methods below hold the keeper's monitor.
+
+    List<Lock> locks() { return List.copyOf(locks.keySet()); }
 
     boolean hasOwnStream() { return ownStream != null; }
 

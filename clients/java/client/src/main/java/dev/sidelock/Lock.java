@@ -17,7 +17,7 @@ public final class Lock implements AutoCloseable {
      * How long a release waits for a block. Without a limit, work that calls {@code System.exit}
      * would wait for its own shutdown hook forever, and work that joins a releasing thread for that thread.
      */
-    private static final Duration BLOCK_WAIT_MAX = Duration.ofSeconds(5);
+    static final Duration BLOCK_WAIT_MAX = Duration.ofSeconds(5);
 
     private final KeptClaim claim;
     /** The thread that took the lock; null if a future got it. */
@@ -163,11 +163,23 @@ public final class Lock implements AutoCloseable {
         } catch (LockException error) { /* the end of the block tries again, or the claim ends with its lease */ }
     }
 
-    private void warnOfWork(Duration patience) {
+    void warnOfWork(Duration patience) {
         if (!isGivenUp) Warning.WORK_OUTLASTS_RELEASE.log(this, "waited " + patience.toMillis() + " ms");
     }
 
     void resign() { stopAndFree("resigned", BLOCK_WAIT_MAX); }
+
+    /** A durable block that releases its own claim needs no signal. For all other claims, a release by id counts as a loss. */
+    void stopForReleaseById() {
+        if (!claim.isDurable) claim.markReleasedById();
+        if (claim.isDurable && Thread.currentThread() == worker) isGivenUp = true;
+        else signal("released");
+    }
+
+    /** The end of the block; null if none runs, or this thread runs it. */
+    CompletableFuture<Void> blockElsewhere() { return Thread.currentThread() == worker ? null : block; }
+
+    boolean mayBeInLossCallback() { return Thread.currentThread() == signaller || claim.isLost(); }
 
     /** Asks the work to stop. Runs the loss callbacks on this thread, so that they come before the release. */
     void signal(String reason) {
@@ -187,6 +199,7 @@ public final class Lock implements AutoCloseable {
     void beginBlock() {
         block = new CompletableFuture<>();
         worker = Thread.currentThread();
+        ReleaseById.blockBegins(this);
     }
 
     /** The work goes on, but not on the thread that began the block. */
@@ -205,6 +218,7 @@ public final class Lock implements AutoCloseable {
             if (!claim.isDurable || signal != null) free();
             if (signal != null) claim.throwIfLost(); // also if the signaller has freed the lock
         } finally {
+            ReleaseById.blockEnds(this);
             ended.complete(null);
         }
     }
@@ -224,7 +238,7 @@ public final class Lock implements AutoCloseable {
         } finally {
             releasing.unlock();
         }
-        if (isFirst || !isReleased) claim.throwIfLost();
+        if (isFirst || !isReleased) claim.throwIfLostForWork();
     }
 
     /**

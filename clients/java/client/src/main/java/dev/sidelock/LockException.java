@@ -22,21 +22,38 @@ public final class LockException extends RuntimeException {
      * and does not know the claim), or released or resigned (by another part of this program).
      */
     public final String reason;
+    /** The trace of the refused request: log it. Null if the exception is not an answer of the sidecar. */
+    public final String traceId;
+    /** With lock-held and wait-timeout, a claim that holds the lock; null if the sidecar names none. */
+    public final ClaimSummary holder;
     /** The lock whose work this exception asks to stop; null for all other exceptions. */
     private transient Lock signalled;
 
-    private LockException(String code, String detail, boolean retryable, Duration retryAfter, String reason) {
-        super(code + ": " + detail);
+    private LockException(String code, String detail, boolean retryable, Duration retryAfter, String reason, String traceId,
+                          ClaimSummary holder) {
+        super(code + ": " + detail + (traceId == null ? "" : " (trace " + traceId + ")"));
         this.code = code;
         this.detail = detail;
         this.retryable = retryable;
         this.retryAfter = retryAfter;
         this.reason = reason;
+        this.traceId = traceId;
+        this.holder = holder;
     }
 
-    LockException(String code, String detail, boolean retryable) { this(code, detail, retryable, null, null); }
+    LockException(String code, String detail, boolean retryable) { this(code, detail, retryable, null, null, null, null); }
 
-    static LockException lost(String reason) { return new LockException("claim-lost", reason, false, null, reason); }
+    static LockException lost(String reason) { return lost(reason, null); }
+
+    private static LockException lost(String reason, String traceId) {
+        return new LockException("claim-lost", reason, false, null, reason, traceId, null);
+    }
+
+    /** A caller that never had the lock has not lost it, and can try again. */
+    static LockException beforeGrant(LockException loss) {
+        var detail = "the claim ended before its grant arrived: " + loss.reason;
+        return new LockException("sidecar-unreachable", detail, true, null, null, loss.traceId, null);
+    }
 
     /** Asks the work under a lock to stop, because another part of the program gives the lock up. */
     static LockException signal(Lock lock, String reason) {
@@ -65,10 +82,13 @@ public final class LockException extends RuntimeException {
     /** The sidecar's answer to a request about a claim, if it is a refusal. */
     static LockException of(Map<String, Object> problem) {
         var code = (String) problem.get("code");
+        var traceId = (String) problem.get("trace_id");
         // A sidecar that does not know the claim has restarted and forgotten it.
-        if (code.equals("claim-lost") || code.equals("not-found")) return lost(Claim.why(problem));
+        if (code.equals("claim-lost") || code.equals("not-found")) return lost(Claim.why(problem), traceId);
         var after = problem.get("retry_after_ms") instanceof Long ms ? Duration.ofMillis(ms) : null;
-        return new LockException(code, (String) problem.get("detail"), problem.get("retryable") == Boolean.TRUE, after, null);
+        var holder = problem.get("holder") instanceof Map<?, ?> claim ? ClaimSummary.of(Json.object(claim)) : null;
+        boolean retryable = problem.get("retryable") == Boolean.TRUE;
+        return new LockException(code, (String) problem.get("detail"), retryable, after, null, traceId, holder);
     }
 
     boolean isLoss() { return reason != null; }
@@ -76,5 +96,5 @@ public final class LockException extends RuntimeException {
     boolean isNotFound() { return "not-found".equals(reason); }
 
     /** With the stack trace of this thread. */
-    LockException copy() { return new LockException(code, detail, retryable, retryAfter, reason); }
+    LockException copy() { return new LockException(code, detail, retryable, retryAfter, reason, traceId, holder); }
 }

@@ -38,8 +38,8 @@ public final class Request {
     public Request waitForever() { return with("wait_ms", Long.MAX_VALUE); }
 
     /**
-     * How long the lock outlives a broken connection, such as a restart of the sidecar. The default is that of the lock's policy,
-     * or else 10 s. A durable lock ends so long after its last renewal.
+     * How long the lock outlives a frozen process, or a broken connection such as a restart of the sidecar. The default is that of
+     * the lock's policy, or else 10 s. A durable lock ends so long after its last renewal.
      */
     public Request ttl(Duration time) { return with("ttl_ms", millis(time)); }
 
@@ -66,6 +66,9 @@ public final class Request {
 
     /** How long the lock stays closed, even if you release it earlier. */
     public Request minHold(Duration time) { return with("min_hold_ms", millis(time)); }
+
+    /** How long after the grant the lock is lost, even if the work goes on: 500 ms to 30 days. A policy's shorter limit counts. */
+    public Request maxHold(Duration time) { return with("max_hold_ms", millis(time)); }
 
     /** The lock outlives this process and its sidecar. It ends with {@link Lock#release}, or if nobody renews it in time. */
     public Request durable() { return with("durable", true); }

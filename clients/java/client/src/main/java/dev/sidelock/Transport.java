@@ -140,8 +140,11 @@ final class Transport {
     }
 
     /** Returns as soon as a stream of Server-Sent Events begins. Has no time limit: a close would end the bound claims. */
-    void openEvents(Connection connection, String path) throws InterruptedException {
-        var head = "GET " + path + " HTTP/1.1\r\n" + commonHeaders("text/event-stream");
+    void openEvents(Connection connection, String path) throws InterruptedException { openEvents(connection, path, ""); }
+
+    /** Each of the headers ends with CRLF. */
+    void openEvents(Connection connection, String path, String headers) throws InterruptedException {
+        var head = "GET " + path + " HTTP/1.1\r\n" + commonHeaders("text/event-stream") + headers;
         try {
             connection.send(head, "");
             int status = connection.status();

@@ -9,7 +9,11 @@ import io.opentelemetry.api.trace.Span;
 import io.opentelemetry.api.trace.SpanContext;
 import io.opentelemetry.api.trace.TraceFlags;
 import io.opentelemetry.api.trace.TraceState;
+import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
+import java.io.ObjectInputStream;
+import java.io.ObjectOutputStream;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
 import java.util.List;
@@ -38,6 +42,22 @@ class ClientTest {
         var why = Json.write(sidecar.ask("GET", Sidecar.lockPath(name) + "/why?consistency=linearizable", ""));
         lock.release();
         assertTrue(why.contains(traceId), why);
+    }
+
+    @Test void a_refusal_has_the_holder_and_the_trace_id_also_after_serialization() throws Exception {
+        var refusal = client.withLock(request.owner("billing"), lock -> assertThrows(LockException.class, () -> client.lock(request)));
+        var bytes = new ByteArrayOutputStream();
+        try (var output = new ObjectOutputStream(bytes)) {
+            output.writeObject(refusal);
+        }
+        var copy = (LockException) new ObjectInputStream(new ByteArrayInputStream(bytes.toByteArray())).readObject();
+        assertEquals(List.of("billing", ProcessHandle.current().pid()), List.of(copy.holder.owner(), copy.holder.pid()));
+        assertEquals("lock-held: " + copy.detail + " (trace " + copy.traceId + ")", copy.getMessage());
+    }
+
+    @Test void a_loss_that_the_sidecar_answers_has_the_trace_id() {
+        var loss = assertThrows(LockException.class, () -> client.renew("unknown", null));
+        assertEquals("claim-lost: not-found (trace " + loss.traceId + ")", loss.getMessage());
     }
 
     @Test void a_holder_shows_its_thread_and_call_site() throws Exception {

@@ -9,6 +9,7 @@ import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
@@ -67,10 +68,12 @@ final class Conformance {
             if (step.get("form").equals("block")) return client(step).withLock(request(step), this::body);
             if (step.get("form").equals("future"))
                 return client(step).withLockAsync(request(step), lock -> Task.start(() -> body(lock)).result()).join();
-            try (var lock = step.get("form").equals("lock") ? client(step).lock(request(step)) : election.campaign("value")) {
+            try (var lock = step.get("form").equals("lock") ? client(step).lock(request(step)) : campaign()) {
                 return body(lock);
             }
         }
+
+        private Lock campaign() throws InterruptedException { return election.campaign("value", it -> withOptions(it, step)); }
 
         private Lock body(Lock lock) throws InterruptedException {
             var signal = lock.lost();
@@ -124,11 +127,15 @@ final class Conformance {
     @SuppressWarnings("unchecked")
     private static Request request(Map<String, Object> step) {
         var names = (List<String>) step.getOrDefault("locks", List.of(String.valueOf(step.get("lock"))));
-        var request = Request.of(names.toArray(String[]::new));
+        return withOptions(Request.of(names.toArray(String[]::new)), step);
+    }
+
+    private static Request withOptions(Request request, Map<String, Object> step) {
         if (step.get("wait_ms") instanceof Long wait) request = request.waitFor(Duration.ofMillis(wait));
         if (step.get("ttl_ms") instanceof Long ttl) request = request.ttl(Duration.ofMillis(ttl));
-        for (var field : ((Map<String, Object>) step.getOrDefault("fields", Map.of())).entrySet())
-            request = request.with(field.getKey(), field.getValue());
+        for (var field : Json.object(step.get("fields")).entrySet())
+            request = field.getKey().equals("max_hold_ms") ? request.maxHold(Duration.ofMillis((Long) field.getValue()))
+                : request.with(field.getKey(), field.getValue());
         if (step.get("forever") == Boolean.TRUE) request = request.waitForever();
         if (step.get("async_release") == Boolean.TRUE) request = request.asyncRelease();
         return step.get("reentrant") == Boolean.TRUE ? request.reentrant() : request;
@@ -155,6 +162,19 @@ final class Conformance {
     private static Map<String, Object> describe(Optional<Holder> holder) {
         var answer = new HashMap<String, Object>(Map.of("ok", true));
         holder.ifPresent(it -> answer.putAll(Map.of("token", it.token(), "value", it.value())));
+        return answer;
+    }
+
+    private static Map<String, Object> describe(LockException error) {
+        var answer = new HashMap<String, Object>(
+            Map.of("code", error.code, "retryable", error.retryable, "detail", error.detail, "message", error.getMessage()));
+        answer.put("trace_id", error.traceId);
+        if (error.holder != null) {
+            answer.put("holder_owner", error.holder.owner());
+            answer.put("holder_identity", error.holder.identity());
+            answer.put("holder_program", error.holder.program());
+        }
+        answer.values().removeIf(Objects::isNull);
         return answer;
     }
 
@@ -224,6 +244,10 @@ final class Conformance {
                     MANY.get(name).add(client(step).lock(request(step).with("lock", step.get("lock") + "/" + number)));
             }
             case "release-many" -> MANY.get(name).forEach(Lock::release);
+            case "busy" -> {
+                Thread.sleep((Long) step.get("ms"));
+                LOCKS.get(name).check();
+            }
             case "check" -> {
                 var lock = LOCKS.get(name);
                 lock.check();
@@ -249,8 +273,7 @@ final class Conformance {
             try {
                 answer = play(Json.read(line));
             } catch (LockException | CompletionException error) {
-                var refused = (LockException) (error.getCause() == null ? error : error.getCause());
-                answer = Map.of("code", refused.code, "retryable", refused.retryable, "detail", refused.getMessage());
+                answer = describe((LockException) (error.getCause() == null ? error : error.getCause()));
             }
             System.out.println(Json.write(answer));
         }

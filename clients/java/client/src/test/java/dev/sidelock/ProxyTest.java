@@ -5,8 +5,11 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.sidelock.testing.Cluster;
+import java.time.Duration;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -35,6 +38,20 @@ class ProxyTest {
             observer.cancel(true);
             Cluster.breakLock(name, true);
             assertEquals("broken", lock.lost().get().reason);
+        }
+    }
+
+    /** The relay holds the grant back, which to the sidecar is the same as a frozen process. */
+    @Test void a_wait_goes_on_if_its_grant_has_expired_unread() throws Exception {
+        var request = Request.of(name).waitFor(Duration.ofMinutes(1)).ttl(Duration.ofSeconds(3));
+        var between = new CompletableFuture<Long>();
+        UnaryOperator<String> holdBack = answer -> {
+            if (answer.startsWith("HTTP/1.1 201") && !between.isDone())
+                between.complete(new Client().withLockAsync(request, lock -> CompletableFuture.completedFuture(lock.token())).join());
+            return answer;
+        };
+        try (var relay = new Relay(UnaryOperator.identity(), holdBack); var lock = relay.client().lock(request)) {
+            assertTrue(lock.token() > between.get());
         }
     }
 

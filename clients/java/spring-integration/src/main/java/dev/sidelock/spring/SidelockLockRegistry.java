@@ -43,7 +43,8 @@ public final class SidelockLockRegistry implements LockRegistry {
 
     /**
      * With {@code expireAfter} of zero, the claims are not durable. They are faster, and free within a second after the process has
-     * died, but an outage of some seconds gives the lock to others while its thread works on. Send the {@link #token} then.
+     * died, but an outage or a pause of the JVM of some seconds gives the lock to others while its thread works on. Send the
+     * {@link #token} then.
      */
     public SidelockLockRegistry(Client client, Duration expireAfter) {
         if (expireAfter.isNegative()) throw new IllegalArgumentException("expireAfter must not be negative");

@@ -61,12 +61,13 @@ final class LockedMethod {
     private static UnaryOperator<Request> options(WithLock annotation) {
         boolean isForever = annotation.waitFor().equals("forever");
         Duration wait = isForever ? null : duration(annotation.waitFor());
-        Duration ttl = duration(annotation.ttl()), minHold = duration(annotation.minHold());
+        Duration ttl = duration(annotation.ttl()), minHold = duration(annotation.minHold()), maxHold = duration(annotation.maxHold());
         return request -> {
             if (isForever) request = request.waitForever();
             if (wait != null) request = request.waitFor(wait);
             if (ttl != null) request = request.ttl(ttl);
             if (minHold != null) request = request.minHold(minHold);
+            if (maxHold != null) request = request.maxHold(maxHold);
             if (annotation.shared()) request = request.mode("shared");
             if (annotation.limit() != 0) request = request.limit(annotation.limit());
             if (annotation.priority() != 0) request = request.priority(annotation.priority());

@@ -33,11 +33,14 @@ public @interface WithLock {
     /** {@return how long to wait for the lock: {@code 500ms}, {@code 5s}, {@code PT1M} or {@code forever}} By default, it tries once. */
     String waitFor() default "";
 
-    /** {@return how long the lock outlives a broken connection} See {@link dev.sidelock.Request#ttl}. */
+    /** {@return how long the lock outlives a frozen process or a broken connection} See {@link dev.sidelock.Request#ttl}. */
     String ttl() default "";
 
     /** {@return how long the lock stays closed, even if the method returns earlier} */
     String minHold() default "";
+
+    /** {@return how long after the grant the lock is lost, even if the method still runs} See {@link dev.sidelock.Request#maxHold}. */
+    String maxHold() default "";
 
     /** {@return whether other shared holders may run at the same time} */
     boolean shared() default false;

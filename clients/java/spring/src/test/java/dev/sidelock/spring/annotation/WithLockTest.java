@@ -51,6 +51,8 @@ class WithLockTest {
             return work;
         }
 
+        @WithLock(value = "orders/#{#p0}", maxHold = "3s") public void hang(String id) { CurrentLock.get().lost().join(); }
+
         @Async @WithLock("orders/#{#p0}") public void inBackground(String id, Runnable work) { work.run(); }
 
         @Transactional @WithLock("orders/#{#p0}") public void save(String id) {}
@@ -115,6 +117,10 @@ class WithLockTest {
         Cluster.awaitQueue(client, name, 1);
         first.release();
         assertTrue(token.get() > first.token());
+    }
+
+    @Test void a_method_loses_its_lock_after_its_longest_hold() {
+        assertEquals("claim-lost", assertThrows(LockException.class, () -> orders.hang(id)).code);
     }
 
     @Test void a_checked_exception_passes() {

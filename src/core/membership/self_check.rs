@@ -82,9 +82,7 @@ async fn check(node: &LocalNode, group: &RaftGroup, is_first: bool) -> Option<De
         return Some(Departure::Copied);
     }
     group.hold_elections(ElectionHold::CopyCheck, false);
-    if members.is_empty() {
-        return None;
-    }
+    // Also without members: a node that has moved before it got its first entry knows the others only from its command line.
     let replies = check_in_with_members(node, group.cluster_id(), &members).await;
     if replies.own_cluster.iter().any(|reply| reply.removed) {
         return Some(Departure::Removed);

@@ -14,29 +14,26 @@ use crate::pod::Pod;
 use crate::preload::Preload;
 use crate::test_cluster::TestCluster;
 
-struct Site {
+/// Nodes whose disks can be stalled.
+struct Nodes {
     cluster: TestCluster,
-    pod: Pod,
-    leader: u16,
     library: Preload,
 }
 
-impl Site {
-    async fn start() -> Self {
+struct Site {
+    nodes: Nodes,
+    pod: Pod,
+    leader: u16,
+}
+
+impl Nodes {
+    fn new() -> Self {
         let library = Preload::compile(include_str!("stalled_sync.c"));
         fs::create_dir(&library.control).expect("it is ours");
         // With one worker, any blocked task silences the whole node.
         let launcher = [&library.launcher()[..], &["env", "TOKIO_WORKER_THREADS=1"]].concat();
-        let mut cluster = TestCluster::new(3).started_by(&launcher);
-        cluster.start_founders(3);
-        let pod = Pod::start(&cluster.cores(), &["--no-delegations"]).await;
-        pod.take("first", "first").await;
-        Self {
-            leader: cluster.leader().await,
-            cluster,
-            pod,
-            library,
-        }
+        let cluster = TestCluster::new(3).started_by(&launcher);
+        Self { cluster, library }
     }
 
     fn control_file(&self, node: u16) -> PathBuf {
@@ -70,6 +67,17 @@ impl Site {
         let has_stalled = async || fs::read(&file).ok()?.first().copied();
         self.cluster.until("a stalled sync", has_stalled).await;
     }
+}
+
+impl Site {
+    async fn start() -> Self {
+        let mut nodes = Nodes::new();
+        nodes.cluster.start_founders(3);
+        let pod = Pod::start(&nodes.cluster.cores(), &["--no-delegations"]).await;
+        pod.take("first", "first").await;
+        let leader = nodes.cluster.leader().await;
+        Self { nodes, pod, leader }
+    }
 
     async fn claim(&self) -> u16 {
         let body = json!({"lock": "orders", "wait_ms": 20_000});
@@ -83,14 +91,14 @@ async fn a_grant_waits_until_a_majority_has_synced() {
         let site = Site::start().await;
         let [follower, other] = [1, 2].map(|step| (site.leader + step - 1) % 3 + 1);
         let stalled = [follower, if stalls_leader { site.leader } else { other }];
-        stalled.iter().for_each(|node| site.stall(*node));
+        stalled.iter().for_each(|node| site.nodes.stall(*node));
         let mut claim = pin!(site.claim());
         let early = timeout(Duration::from_millis(500), &mut claim).await;
         assert!(early.is_err(), "{early:?} with one synced disk of three");
         for node in stalled {
-            site.until_stalled(node).await;
+            site.nodes.until_stalled(node).await;
         }
-        fs::remove_file(site.control_file(stalled[1])).expect("it is there");
+        fs::remove_file(site.nodes.control_file(stalled[1])).expect("it is there");
         assert_eq!(claim.await, 201);
     }
 }
@@ -98,39 +106,80 @@ async fn a_grant_waits_until_a_majority_has_synced() {
 #[tokio::test]
 async fn a_grant_does_not_wait_for_the_leaders_sync() {
     let site = Site::start().await;
-    site.stall(site.leader);
+    site.nodes.stall(site.leader);
     assert_eq!(site.claim().await, 201);
-    site.until_stalled(site.leader).await;
-    assert_eq!(site.cluster.leader().await, site.leader);
+    site.nodes.until_stalled(site.leader).await;
+    assert_eq!(site.nodes.cluster.leader().await, site.leader);
 }
 
 #[tokio::test]
 async fn a_hung_sync_shows_in_readiness_and_metrics_until_it_ends() {
     let site = Site::start().await;
     let follower = site.leader % 3 + 1;
-    site.stall(follower);
+    site.nodes.stall(follower);
     assert_eq!(site.claim().await, 201);
-    site.cluster
+    site.nodes
+        .cluster
         .not_ready(follower, "disk of this node hangs")
         .await;
-    assert!(site.pending_seconds(follower).await.unwrap() > 5.0);
-    assert_eq!(site.cluster.get(follower, "/livez").await.unwrap().0, 200);
+    assert!(site.nodes.pending_seconds(follower).await.unwrap() > 5.0);
+    assert_eq!(
+        site.nodes.cluster.get(follower, "/livez").await.unwrap().0,
+        200
+    );
 
-    fs::remove_file(site.control_file(follower)).unwrap();
-    let is_ready = async || (site.cluster.get(follower, "/readyz").await?.0 == 200).then_some(());
-    site.cluster.until("a ready node", is_ready).await;
+    fs::remove_file(site.nodes.control_file(follower)).unwrap();
+    let is_ready =
+        async || (site.nodes.cluster.get(follower, "/readyz").await?.0 == 200).then_some(());
+    site.nodes.cluster.until("a ready node", is_ready).await;
 }
 
 #[tokio::test]
 async fn a_leader_whose_writes_hang_stops_no_grant_and_ends_on_sigterm() {
     let mut site = Site::start().await;
-    site.stall_writes_too(site.leader);
+    site.nodes.stall_writes_too(site.leader);
     assert_eq!(site.claim().await, 201);
-    site.until_stalled(site.leader).await;
-    site.cluster
+    site.nodes.until_stalled(site.leader).await;
+    site.nodes
+        .cluster
         .not_ready(site.leader, "disk of this node hangs")
         .await;
-    assert!(site.pending_seconds(site.leader).await.unwrap() > 5.0);
+    assert!(site.nodes.pending_seconds(site.leader).await.unwrap() > 5.0);
     site.pod.take("third", "third").await;
-    assert!(site.cluster.stop(site.leader).await);
+    assert!(site.nodes.cluster.stop(site.leader).await);
+}
+
+/// The node has no membership, so it knows the others only from `--peers`.
+#[tokio::test]
+async fn a_member_that_moves_before_it_has_stored_an_entry_is_a_member_there() {
+    let mut nodes = Nodes::new();
+    let peers = nodes.cluster.peers(3);
+    nodes.cluster.start(1, &["--peers", &peers]);
+    nodes.cluster.not_ready(1, "does not answer").await;
+    // The first node binds its own disk after those of the others, and only then starts the log.
+    nodes.stall(1);
+    for node in [2, 3] {
+        nodes.cluster.start(node, &["--peers", &peers]);
+    }
+    let has_joined =
+        async || (nodes.cluster.count_log_lines(2, "leadership changed") > 0).then_some(());
+    nodes.cluster.until("a bound disk", has_joined).await;
+    nodes.stall_writes_too(2);
+    fs::remove_file(nodes.control_file(1)).expect("it is there");
+    let is_ready = async |cluster: &TestCluster, node| {
+        (cluster.get(node, "/readyz").await?.0 == 200).then_some(())
+    };
+    nodes
+        .cluster
+        .until("a leader", async || is_ready(&nodes.cluster, 3).await)
+        .await;
+    nodes.until_stalled(2).await;
+
+    let cluster = &mut nodes.cluster;
+    cluster.kill(2);
+    let (address, peers) = (cluster.change_port(2), cluster.peers(3));
+    cluster.start(2, &["--advertise", &address, "--peers", &peers]);
+    cluster
+        .until("readiness", async || is_ready(cluster, 2).await)
+        .await;
 }

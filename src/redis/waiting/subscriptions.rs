@@ -45,27 +45,38 @@ impl Topic {
         }
     }
 
+    /// The registry of Spring Integration whose locks the topic is about.
+    fn registry(&self) -> Option<&str> {
+        match self.is_pattern {
+            true => spring::registry_of_pattern(&self.name),
+            // The name of one of Redisson's locks can end like Spring's channel.
+            false if redisson::key_of_channel(&self.name).is_some() => None,
+            false => spring::registry_of_channel(&self.name),
+        }
+    }
+
     /// Refuses all topics that are not about locks.
     fn named_lock(&self, caller: &Caller) -> Result<Option<LockName>, Reply> {
         let name = &self.name;
-        let key = match self.is_pattern {
-            true => spring::registry_of_pattern(name).map(str::as_bytes),
-            false => redisson::key_of_channel(name),
-        };
+        if let Some(registry) = self.registry() {
+            return caller.lock_name(registry.as_bytes()).map(|_| None);
+        }
+        let key = redisson::key_of_channel(name).filter(|_| !self.is_pattern);
         let key = key.ok_or_else(|| {
             Reply::unsupported(format_args!("{name:?} is not the channel of a lock"))
         })?;
-        let lock = caller.lock_name(key)?;
-        Ok((!self.is_pattern).then_some(lock))
+        caller.lock_name(key).map(Some)
     }
 
     /// The message that a key is free. `None` if the topic is not about the key.
     fn message(&self, key: &str) -> Option<Reply> {
         let name = self.name.as_str();
         let push = |parts: &[&str]| Reply::Push(parts.iter().copied().map(Reply::text).collect());
-        if self.is_pattern {
-            let channel = spring::channel_of(spring::registry_of_pattern(name)?, key)?;
-            return Some(push(&["pmessage", name, &channel, key]));
+        if let Some(registry) = self.registry() {
+            return spring::has_key(registry, key).then(|| match self.is_pattern {
+                true => push(&["pmessage", name, &spring::channel_of(registry, key), key]),
+                false => push(&["message", name, key]),
+            });
         }
         let is_about_key = name.contains(key) && redisson::channel_of(key) == name;
         is_about_key.then(|| push(&["message", name, redisson::UNLOCK_MESSAGE]))
@@ -197,7 +208,7 @@ impl Subscriptions {
         for lock in locks {
             // A channel watches the lock that it names already. Only a name in braces can be another lock of the channel.
             let topics = self.topics.iter().filter(|(topic, subscription)| {
-                (topic.is_pattern || lock.as_str().ends_with('}'))
+                (subscription.named_lock.is_none() || lock.as_str().ends_with('}'))
                     && subscription.message(topic, lock).is_some()
             });
             let topics: Vec<Topic> = topics.map(|(topic, _)| topic.clone()).collect();

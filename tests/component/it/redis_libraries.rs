@@ -127,6 +127,16 @@ async fn a_subscriber_that_reconnects_learns_of_a_release_in_between() {
             ["PSUBSCRIBE", "r-channel:*"],
             json!(["pmessage", "r-channel:*", "r-channel:r:a", "r:a"]),
         ),
+        (
+            "s:a",
+            ["SUBSCRIBE", "s-channel"],
+            json!(["message", "s-channel", "s:a"]),
+        ),
+        (
+            "{c}-channel",
+            ["SUBSCRIBE", "redisson_lock__channel:{c}-channel"],
+            json!(["message", "redisson_lock__channel:{c}-channel", "0"]),
+        ),
     ] {
         holder.enter(lock, "holder").await;
         let mut broken = setup.two.client().await;
@@ -138,6 +148,29 @@ async fn a_subscriber_that_reconnects_learns_of_a_release_in_between() {
         subscriber.call(&subscribe).await;
         assert_eq!(subscriber.reply().await, message);
     }
+}
+
+#[tokio::test]
+async fn the_plain_channel_of_a_spring_registry_names_only_its_own_free_keys() {
+    let setup = Setup::start().await;
+    let (mut holder, mut waiter) = (setup.one.client().await, setup.two.client().await);
+    let mut subscriber = setup.two.client().await;
+    assert_eq!(
+        subscriber.run("SUBSCRIBE shop-channel").await[0],
+        "subscribe"
+    );
+    let keys = ["shopping:orders", "shop:orders"];
+    for key in keys {
+        assert_eq!(holder.enter(key, "holder").await, 1);
+        assert_eq!(waiter.enter(key, "waiter").await, 0);
+    }
+    for key in keys {
+        holder.call(&["DEL", key]).await;
+    }
+    assert_eq!(
+        subscriber.reply().await,
+        json!(["message", "shop-channel", "shop:orders"])
+    );
 }
 
 #[tokio::test]

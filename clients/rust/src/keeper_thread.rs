@@ -15,13 +15,15 @@ pub(crate) struct KeeperThread {
 }
 
 impl KeeperThread {
-    pub(crate) fn start(app: &Handle) -> io::Result<Self> {
+    /// `before_end` runs while the tasks still exist, so before their streams close.
+    pub(crate) fn start(app: &Handle, before_end: impl FnOnce() + Send + 'static) -> io::Result<Self> {
         let ((owner, owner_dropped), (mut app_alive, app_ended)) = (oneshot::channel(), oneshot::channel::<()>());
         // The runtime follows the thread: a failed spawn would drop it here, which panics in async code.
         let (send_runtime, runtime) = mpsc::channel::<Runtime>();
         thread::Builder::new().name("sidelock-keeper".into()).spawn(move || {
             if let Ok(runtime) = runtime.recv() {
                 runtime.block_on(race(owner_dropped, app_ended)).ok();
+                before_end();
             }
         })?;
         let runtime = Builder::new_current_thread().enable_all().build()?;

@@ -45,7 +45,7 @@ pub(crate) struct Session {
     keeper_thread: KeeperThread,
     /// The sockets of `pool` make no progress while the app's runtime is blocked.
     keeper_pool: Pool,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     /// Locked while a stream is opened, and only on the keeper's thread.
     opening: AsyncMutex<()>,
     wake: Notify,
@@ -99,23 +99,25 @@ impl Session {
             locked(&session.state).used_at = now;
             return Ok(session);
         }
-        let state = State {
+        let state = Arc::new(Mutex::new(State {
             stream: Stream::Closed,
             claims: HashMap::new(),
             durable: HashMap::new(),
             abandoned: Vec::new(),
             wakes_at: now,
             used_at: now,
-        };
-        let runtime = Handle::current();
-        let keeper_thread = KeeperThread::start(&runtime)
+        }));
+        let (runtime, kept) = (Handle::current(), state.clone());
+        // A lock can outlive its runtime, but the closed stream frees it.
+        let lose_all = move || locked(&kept).claims.values().for_each(|claim| claim.hold.lose("stream-closed"));
+        let keeper_thread = KeeperThread::start(&runtime, lose_all)
             .map_err(|error| LockError::unreachable(format!("cannot start the thread that renews locks: {error}")))?;
         let session = Arc::new(Self {
             pool: Pool::new(sidecar.clone(), &runtime),
             runtime,
             keeper_pool: Pool::new(sidecar.clone(), &keeper_thread.runtime),
             keeper_thread,
-            state: Mutex::new(state),
+            state,
             opening: AsyncMutex::default(),
             wake: Notify::new(),
         });

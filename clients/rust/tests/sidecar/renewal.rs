@@ -91,6 +91,7 @@ fn a_shutdown_of_the_runtime_frees_a_lock_that_outlives_it() {
     let client = server.client();
     let lock = runtime().block_on(client.lock(Request::new("a").ttl(HOUR))).unwrap();
     assert!(take_over(&client) > lock.token());
+    assert_eq!(lock.check().unwrap_err().reason.as_deref(), Some("stream-closed"));
 }
 
 #[tokio::test]

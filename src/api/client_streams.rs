@@ -11,7 +11,7 @@ use crate::responses::claim_events::ClaimBinding;
 use crate::responses::claims::has_ended;
 use sidelock_config::limits;
 use sidelock_http::server::ClientConnection;
-use sidelock_sidecar::service::{ClaimError, ClaimView, Sidecar};
+use sidelock_sidecar::service::{Binding, ClaimError, ClaimView, Sidecar};
 use sidelock_table::id::ClaimId;
 use sidelock_views::problem::{Problem, ProblemCode};
 
@@ -26,6 +26,7 @@ pub(crate) struct ClientStreams(Arc<Mutex<HashMap<String, Arc<StreamClient>>>>);
 pub(crate) struct StreamClient {
     sidecar: Arc<dyn Sidecar>,
     connection: Arc<ClientConnection>,
+    binding: Binding,
     ended: mpsc::Sender<Box<ClaimView>>,
     /// `None` once the stream has ended.
     claims: Mutex<Option<HashMap<ClaimId, ClientClaim>>>,
@@ -52,6 +53,7 @@ impl ClientStreams {
         id: &str,
         sidecar: Arc<dyn Sidecar>,
         connection: Arc<ClientConnection>,
+        binding: Binding,
     ) -> Result<OpenStream, Problem> {
         let mut clients = lock(&self.0);
         let Entry::Vacant(entry) = clients.entry(id.to_owned()) else {
@@ -62,6 +64,7 @@ impl ClientStreams {
         entry.insert(Arc::new(StreamClient {
             sidecar,
             connection,
+            binding,
             ended: sender,
             claims: Mutex::new(Some(HashMap::new())),
         }));
@@ -90,7 +93,8 @@ impl StreamClient {
         {
             return Ok(());
         }
-        let binding = ClaimBinding::existing(&self.sidecar, id, self.connection.clone())?;
+        let binding =
+            ClaimBinding::existing(&self.sidecar, id, self.connection.clone(), self.binding)?;
         // If the stream has ended meanwhile, the binding is dropped like all the others.
         if let Some(claims) = claims.as_mut() {
             let (watch, stopped) = oneshot::channel();
@@ -100,6 +104,15 @@ impl StreamClient {
             };
             claims.insert(id.clone(), claim);
             tokio::spawn(self.clone().report_end(id.clone(), revision, stopped));
+        }
+        Ok(())
+    }
+
+    /// Binds a claim, and starts its lease anew unless the client has abandoned it.
+    pub(crate) fn renew(self: &Arc<Self>, id: &ClaimId) -> Result<(), ClaimError> {
+        self.bind(id, 0)?;
+        if self.binding == Binding::NeedsRenewals {
+            self.sidecar.extend_bound_lease(id);
         }
         Ok(())
     }

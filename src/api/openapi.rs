@@ -130,6 +130,8 @@ mod tests {
             ("ttl_ms", "maximum", limits::DURABLE_TTL_MS_MAX),
             ("wait_ms", "maximum", limits::WAIT_MS_MAX),
             ("min_hold_ms", "maximum", limits::DURABLE_TTL_MS_MAX),
+            ("max_hold_ms", "minimum", limits::TTL_MS_MIN),
+            ("max_hold_ms", "maximum", limits::MAX_HOLD_MS_MAX),
             ("value", "maxLength", limits::VALUE_BYTES_MAX as u64),
             ("priority", "maximum", u64::from(PRIORITY_MAX)),
         ];

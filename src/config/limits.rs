@@ -75,6 +75,8 @@ pub const TUNNELS_LISTED_MAX: usize = 100;
 pub const WAIT_MS_MAX: u64 = 3_600_000;
 /// Longest `min_hold_ms` of a claim that is not durable: the longest lease, because the claim must live that long.
 pub const MIN_HOLD_MS_MAX: u64 = TTL_MS_MAX;
+/// Longest `max_hold_ms` of a claim or a policy: 30 days.
+pub const MAX_HOLD_MS_MAX: u64 = 2_592_000_000;
 /// Wait of a long poll that names a revision but no time, in milliseconds. Common HTTP clients give up after 30 to 60 s.
 pub const LONG_POLL_MS_DEFAULT: u64 = 25_000;
 /// How long a cluster node waits for a change before it answers a read. The sidecar repeats the read for longer waits.

@@ -265,7 +265,13 @@ mutants! {
     LimpingLeaderStays by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// Sidecars do not learn that the cluster is slow, and take it for one without a quorum.
     SlowClusterUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    /// The promise for a durable claim lacks the time that its request has waited in the leader's queue.
+    QueueTimeUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    /// A resent request for a durable claim is promised the time in the leader's queue, although its first copy began the lease.
+    ResentTakeCredited by "lock_manager the_time_in_the_leaders_queue_counts_unless_a_claim_was_resent",
     // Claims.
+    /// A stream that needs renewals keeps its claims without them.
+    FrozenAppKept by "lock_manager a_stream_that_needs_renewals_keeps_its_claim_only_with_them",
     /// The sidecar keeps a grant that arrives after its claim has stopped waiting.
     LateGrantKept by "sim",
     /// After the deadline of the session, the API still reports a claim as granted.

@@ -449,6 +449,7 @@ impl Keyspace {
             },
             ttl_ms,
             min_hold_ms: 0,
+            hold_max_ms: None,
         }
     }
 

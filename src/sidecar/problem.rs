@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::service::{ClaimError, ClaimView, LockContention, Outage, Unavailable};
 use sidelock_config::duration::HumanDuration;
 use sidelock_table::claim::{ClaimSummary, WaitEdge};
-use sidelock_table::id::{ClaimId, LockName};
+use sidelock_table::id::{ClaimId, LockName, OwnerId};
 use sidelock_views::json_values::ms;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_views::waits::{ClaimSummaryBody, WaitEdgeBody, is_complete_cycle};
@@ -26,15 +26,17 @@ impl From<ClaimError> for Problem {
     fn from(error: ClaimError) -> Self {
         match error {
             ClaimError::Held(contention) => {
-                let detail = format!(
-                    "lock {:?} is held; try again later or wait for it",
-                    contention.lock
-                );
+                let (lock, holder) = (&contention.lock, held_by(&contention));
+                let by = holder.map_or(String::new(), |it| format!(" by {it}"));
+                let detail = format!("lock {lock:?} is held{by}; try again later or wait for it");
                 contention_problem(ProblemCode::LockHeld, detail, &contention)
             }
             ClaimError::WaitTimeout { waited, contention } => {
                 let (lock, time) = (&contention.lock, HumanDuration(waited));
-                let detail = format!("lock {lock:?} was not granted within {time}; try again");
+                let cause = held_by(&contention)
+                    .map_or(String::new(), |it| format!(": it is held by {it}"));
+                let detail =
+                    format!("lock {lock:?} was not granted within {time}{cause}; try again");
                 contention_problem(ProblemCode::WaitTimeout, detail, &contention)
                     .with_extension("waited_ms", ms(waited))
             }
@@ -310,6 +312,17 @@ fn party(claim: &ClaimSummary) -> String {
     }
 }
 
+/// Names the holder by the owner that its app has stated, and by its program.
+fn held_by(contention: &LockContention) -> Option<String> {
+    let holder = contention.holder.as_deref()?;
+    let info = &holder.info;
+    let is_stated = !info.owner.is_implicit() && info.owner != OwnerId::of(&info.claim_id);
+    Some(match is_stated && info.app.is_some() {
+        true => format!("{} ({})", info.owner, party(holder)),
+        false => party(holder),
+    })
+}
+
 fn contention_problem(code: ProblemCode, detail: String, contention: &LockContention) -> Problem {
     let problem = Problem::new(code, detail)
         .with_extension("lock", contention.lock.as_str())
@@ -365,6 +378,55 @@ mod tests {
             (Unavailable::Jeopardy { retry_after }, "jeopardy"),
         ] {
             assert_eq!(Problem::from(error).code().as_str(), code);
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_holder_by_its_stated_owner_and_its_program() {
+        use sidelock_table::claim::{AppInfo, ClaimInfo};
+        use sidelock_table::id::{ClaimRef, Seq, SessionId};
+
+        let id = ClaimId::parse("c").expect("an id");
+        let stated = OwnerId::from_text("billing").expect("an owner");
+        let implicit = OwnerId::implicit(&id).expect("an owner");
+        for (owner, program, name) in [
+            (OwnerId::of(&id), None, "c on pod"),
+            (stated.clone(), None, "billing on pod"),
+            (OwnerId::of(&id), Some("job.py"), "job.py on pod"),
+            (implicit, Some("job.py"), "job.py on pod"),
+            (stated, Some("job.py"), "billing (job.py on pod)"),
+        ] {
+            let app = program.map(|program| AppInfo {
+                program: program.into(),
+                ..AppInfo::default()
+            });
+            let holder = ClaimSummary {
+                claim: ClaimRef {
+                    session: SessionId(1),
+                    seq: Seq(1),
+                },
+                info: ClaimInfo {
+                    owner,
+                    app: app.map(Into::into),
+                    ..ClaimInfo::new(id.clone())
+                },
+                identity: "pod".into(),
+            };
+            let contention = LockContention {
+                lock: LockName::parse("a").expect("a name"),
+                holder: Some(Box::new(holder)),
+                waiters: 0,
+                retry_after: RETRY_AFTER,
+                policy: None,
+            };
+            let held = Problem::from(ClaimError::Held(contention.clone()));
+            assert_eq!(
+                held.detail(),
+                format!("lock \"a\" is held by {name}; try again later or wait for it")
+            );
+            let waited = RETRY_AFTER;
+            let timeout = Problem::from(ClaimError::WaitTimeout { waited, contention });
+            assert!(timeout.detail().contains(&format!("held by {name};")));
         }
     }
 

@@ -39,8 +39,10 @@ pub struct ClaimRequest {
     pub ttl: Duration,
     /// Whether the app has stated no lease, so that a policy may set another one.
     pub is_default_ttl: bool,
-    /// A policy ends the claim after this time, however often it is renewed.
+    /// The claim ends after this time, however often it is renewed: the shortest of `stated_hold_max` and the policies' limits.
     pub hold_max: Option<Duration>,
+    /// The app's own limit.
+    pub stated_hold_max: Option<Duration>,
     /// How many claims a policy allows in the queue of the lock.
     pub waiters_max: Option<u32>,
     /// How long to wait. Zero means: try once.
@@ -120,8 +122,18 @@ impl ClaimRequest {
             && self.value == other.value
             && self.priority == other.priority
             && self.min_hold == other.min_hold
+            && self.stated_hold_max == other.stated_hold_max
             && self.is_durable == other.is_durable
     }
+}
+
+/// What an open stream does for the lease of a claim that is bound to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Binding {
+    /// The claim needs no renewal.
+    KeepsAlive,
+    /// The lease runs out unless the client extends it, so a frozen app loses the claim.
+    NeedsRenewals,
 }
 
 /// A claim, as the app sees it. Times count from the response and are never too long.
@@ -846,12 +858,15 @@ pub trait Sidecar: Send + Sync + 'static {
         after: Option<u64>,
     ) -> Result<Vec<ClaimEvent>, ClaimError>;
 
-    /// Binds the claim to an open stream. A bound claim needs no renewal. Durable claims count as not found.
-    fn bind_stream(&self, id: &ClaimId) -> Result<(), ClaimError>;
+    /// Binds the claim to an open stream. Durable claims count as not found.
+    fn bind_stream(&self, id: &ClaimId, binding: Binding) -> Result<(), ClaimError>;
+
+    /// Starts the lease of a bound claim anew. Unlike a renewal, this makes no event and no state record.
+    fn extend_bound_lease(&self, id: &ClaimId);
 
     /// A bound stream has ended. If the app has closed it, the claim ends. If the connection broke, the claim keeps its
     /// whole lease from now on.
-    fn unbind_stream(&self, id: &ClaimId, closed_by_app: bool);
+    fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool);
 
     /// Reads a lock. Waits up to `wait` for a revision greater than `after`.
     async fn lock(

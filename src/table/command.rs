@@ -161,6 +161,8 @@ pub struct Take {
     pub ttl_ms: u32,
     /// How long the locks stay closed after the grant, in milliseconds, even if the claim ends earlier.
     pub min_hold_ms: u32,
+    /// The app's own limit for the hold, in milliseconds. Needs [`crate::version::Feature::ClaimHoldLimits`].
+    pub hold_max_ms: Option<u32>,
 }
 
 impl Take {
@@ -180,7 +182,7 @@ pub struct LeaseRenewal {
     pub based_on: RenewalNumber,
     /// A new value to publish.
     pub value: Option<Arc<str>>,
-    /// Whether a policy ends the hold with this lease, so that further renewals are refused.
+    /// Whether the longest hold ends with this lease, so that further renewals are refused.
     pub is_last: bool,
 }
 

@@ -67,6 +67,8 @@ pub enum Feature {
     MovedValues,
     /// The field [`crate::command::DurableRelease::is_unused`].
     UnusedReleases,
+    /// The field [`crate::command::Take::hold_max_ms`].
+    ClaimHoldLimits,
 }
 
 impl Feature {
@@ -90,7 +92,7 @@ impl Feature {
             | Self::BoundedReviews
             | Self::RecordDetails
             | Self::ReservedPlaces => 2,
-            Self::MovedValues | Self::UnusedReleases => 3,
+            Self::MovedValues | Self::UnusedReleases | Self::ClaimHoldLimits => 3,
         }
     }
 }

@@ -16,8 +16,6 @@ use sidelock_table::id::LOCK_NAME_BYTES_MAX;
 const DESCRIPTION_BYTES_MAX: usize = 512;
 const OWNER_BYTES_MAX: usize = 128;
 const AFTER_MAX: usize = 16;
-/// 30 days.
-const HOLD_MS_MAX: u32 = 30 * 24 * 3_600_000;
 const HOUR_MS: u32 = 3_600_000;
 const WEEK_MS: u32 = 7 * 24 * HOUR_MS;
 const VALIDATORS_MAX: usize = 64;
@@ -311,7 +309,11 @@ impl PolicyBody {
         for (field, value, (min, max)) in [
             ("ttl_ms.default", ttl.default, ttl_bounds),
             ("ttl_ms.max", ttl.max, ttl_bounds),
-            ("max_hold_ms", self.max_hold_ms, (ttl_bounds.0, HOLD_MS_MAX)),
+            (
+                "max_hold_ms",
+                self.max_hold_ms,
+                (ttl_bounds.0, bound(limits::MAX_HOLD_MS_MAX)),
+            ),
             ("max_wait_ms", self.max_wait_ms, (0, HOUR_MS)),
             ("max_waiters", self.max_waiters, (0, WAITERS_MAX)),
             ("max_claims", self.max_claims, (1, CLAIMS_MAX)),

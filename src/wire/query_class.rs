@@ -52,7 +52,7 @@ impl QueryClass {
         };
         match request {
             Some(Request::Renew(_) | Request::Release(_)) => Self::Upkeep,
-            Some(Request::Take(_) | Request::Vote(_)) => Self::Claim,
+            Some(Request::Take(_) | Request::LimitedTake(_) | Request::Vote(_)) => Self::Claim,
             Some(Request::Get(get)) => Self::of_get(get.wait_ms),
             Some(Request::ListConsents(_)) | None => Self::Read,
             Some(Request::Transact(it)) => {

@@ -24,7 +24,7 @@ use sidelock_http::long_poll::long_poll;
 use sidelock_http::server::ClientConnection;
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimRequest, ClaimView, ReleaseAnswer, Unavailable,
+    Binding, ClaimAnswer, ClaimError, ClaimRequest, ClaimView, ReleaseAnswer, Unavailable,
 };
 use sidelock_table::id::ClaimId;
 use sidelock_telemetry::sidecar_metrics::DecisionOutcome;
@@ -388,7 +388,12 @@ pub(crate) async fn stream_claim_events(
         return Ok(NO_CONTENT.into_response());
     }
     let binding = match bind {
-        true => Some(ClaimBinding::existing(&state.sidecar, &id, connection)?),
+        true => Some(ClaimBinding::existing(
+            &state.sidecar,
+            &id,
+            connection,
+            Binding::KeepsAlive,
+        )?),
         false => None,
     };
     let sidecar = state.sidecar.clone();

@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::context::AppState;
 use crate::openapi_params::ClientIdPath;
 use crate::requests::action_bodies::{ClientRenewRequestBody, parse_client_renew};
+use crate::requests::prefer::{RENEWALS_APPLIED, prefers_renewals};
 use crate::requests::query::{QueryParams, client_id};
 use crate::responses::claims::ClaimBody;
 use crate::responses::clients::ClientRenewalBody;
@@ -18,7 +19,7 @@ use crate::responses::event_stream::event_stream_response;
 use sidelock_http::event_stream::json_event;
 use sidelock_http::json::{OK, json_response};
 use sidelock_http::server::ClientConnection;
-use sidelock_sidecar::service::ClaimError;
+use sidelock_sidecar::service::{Binding, ClaimError};
 use sidelock_views::problem::Problem;
 use sidelock_views::query::path_name;
 use sidelock_views::request_body::read_body;
@@ -29,11 +30,17 @@ use sidelock_views::request_body::read_body;
 /// they expire at once. If the connection from another machine breaks, or the sidecar restarts, they keep their `ttl_ms`:
 /// open a stream with a new id, and bind them with `renewClient`.
 ///
+/// With `Prefer: require-renewals`, a claim also expires if `renewClient` has not named it for its `ttl_ms`. A frozen app then
+/// loses its locks.
+///
 /// The first event is `open`. When a bound claim ends, an event with the name of its state follows: `lost`, `expired`,
 /// `revoked`, `released` or `cancelled`. Its data is a `Claim`. The stream has a comment every 5 s.
 #[utoipa::path(
     get, path = "/v1/clients/{client_id}/events", operation_id = "streamClientEvents", tag = "claims",
-    params(ClientIdPath),
+    params(
+        ClientIdPath,
+        ("Prefer" = inline(Option<String>), Header, description = "`require-renewals` (RFC 7240): claims expire unless the client renews them"),
+    ),
     responses(
         (status = 200, description = "The events", content_type = "text/event-stream", body = String),
         (status = 409, description = "claim-conflict: a stream with this id is open"),
@@ -47,20 +54,24 @@ pub(crate) async fn stream_client_events(
     QueryParams::parse(request.uri(), &[])?;
     let connection = ClientConnection::of(&request);
     let shutdown = connection.shutdown_token();
+    let binding = match prefers_renewals(request.headers()) {
+        true => Binding::NeedsRenewals,
+        false => Binding::KeepsAlive,
+    };
     let stream = state
         .clients
-        .open(client_id(&id)?, state.sidecar.clone(), connection)?;
+        .open(client_id(&id)?, state.sidecar.clone(), connection, binding)?;
     let ends = unfold(stream, |mut stream| async move {
         let view = stream.next_end().await?;
         let event = json_event(view.state.as_str(), &ClaimBody::from(&*view));
         Some((event, stream))
     });
     let events = iter([json_event("open", &json!({ "client_id": id }))]).chain(ends);
-    Ok(event_stream_response(
-        state.sidecar.clone(),
-        events,
-        shutdown,
-    ))
+    let mut response = event_stream_response(state.sidecar.clone(), events, shutdown);
+    if binding == Binding::NeedsRenewals {
+        response.headers_mut().extend([RENEWALS_APPLIED]);
+    }
+    Ok(response)
 }
 
 /// Get later deadlines for the claims of a client
@@ -89,7 +100,7 @@ pub(crate) async fn renew_client(
     }
     let mut body = ClientRenewalBody::default();
     for claim in &kept {
-        let view = match client.bind(claim, 0) {
+        let view = match client.renew(claim) {
             Ok(()) => state.sidecar.claim_view(claim, None, Duration::ZERO).await,
             Err(error) => Err(error),
         };

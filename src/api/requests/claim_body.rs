@@ -81,6 +81,10 @@ pub(crate) struct ClaimRequestBody {
     /// At most a day, or 31 days for a durable claim.
     #[schema(nullable = false, value_type = Option<u64>, maximum = 2678400000_i64)]
     min_hold_ms: Option<WholeNumber>,
+    /// The longest time for which the claim holds, however often it is renewed. Then it is revoked, with the reason
+    /// `max-hold`. If a policy has a shorter limit, that counts.
+    #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 2592000000_i64)]
+    max_hold_ms: Option<WholeNumber>,
     /// Whether the claim outlives its sidecar. The cluster keeps it for `ttl_ms` after the last renewal. Every sidecar that
     /// may claim the locks can read, renew and release it by its id, so keep the id secret.
     #[schema(nullable = false)]
@@ -105,6 +109,7 @@ json_object!(ClaimRequestBody {
     value,
     priority,
     min_hold_ms,
+    max_hold_ms,
     durable
 });
 
@@ -179,12 +184,16 @@ pub(crate) fn parse_claim(bytes: &[u8]) -> Result<ClaimRequest, Problem> {
     let ttl_ms = number_in("ttl_ms", request.ttl_ms, ttl_bounds)?;
     let min_hold_bounds = (0, min_hold_ms_max);
     let min_hold_ms = number_in("min_hold_ms", request.min_hold_ms, min_hold_bounds)?;
+    let max_hold_bounds = (limits::TTL_MS_MIN, limits::MAX_HOLD_MS_MAX);
+    let hold_max =
+        number_in("max_hold_ms", request.max_hold_ms, max_hold_bounds)?.map(Duration::from_millis);
     let priority = number_in("priority", request.priority, (0, PRIORITY_MAX.into()))?;
     Ok(ClaimRequest {
         locks,
         ttl: Duration::from_millis(ttl_ms.or(default_ttl_ms).unwrap_or(limits::TTL_MS_DEFAULT)),
         is_default_ttl: ttl_ms.is_none(),
-        hold_max: None,
+        hold_max,
+        stated_hold_max: hold_max,
         waiters_max: None,
         wait: parse_wait(&request, queue)?,
         queue,

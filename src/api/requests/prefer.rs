@@ -3,22 +3,38 @@
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 
 const RESPOND_ASYNC: &str = "respond-async";
+const REQUIRE_RENEWALS: &str = "require-renewals";
 
 /// The header of a response that has not waited.
-pub(crate) const ASYNC_APPLIED: (HeaderName, HeaderValue) = (
-    HeaderName::from_static("preference-applied"),
-    HeaderValue::from_static(RESPOND_ASYNC),
-);
+pub(crate) const ASYNC_APPLIED: (HeaderName, HeaderValue) = applied(RESPOND_ASYNC);
+/// The header of a stream whose claims need renewals.
+pub(crate) const RENEWALS_APPLIED: (HeaderName, HeaderValue) = applied(REQUIRE_RENEWALS);
+
+const fn applied(preference: &'static str) -> (HeaderName, HeaderValue) {
+    (
+        HeaderName::from_static("preference-applied"),
+        HeaderValue::from_static(preference),
+    )
+}
 
 /// Whether the client wants a response before its request has taken effect.
 pub(crate) fn prefers_async(headers: &HeaderMap) -> bool {
+    prefers(headers, RESPOND_ASYNC)
+}
+
+/// Whether the claims of a client's stream are to expire when the client stops renewing them.
+pub(crate) fn prefers_renewals(headers: &HeaderMap) -> bool {
+    prefers(headers, REQUIRE_RENEWALS)
+}
+
+fn prefers(headers: &HeaderMap, preference: &str) -> bool {
     let lists = headers.get_all("prefer").into_iter();
     // Every second part between quotation marks is the value of some preference.
     let unquoted = lists.flat_map(|list| list.to_str().unwrap_or("").split('"').step_by(2));
     let mut names = unquoted
         .flat_map(|text| text.split(','))
         .filter_map(|preference| preference.split([';', '=']).next());
-    names.any(|name| name.trim().eq_ignore_ascii_case(RESPOND_ASYNC))
+    names.any(|name| name.trim().eq_ignore_ascii_case(preference))
 }
 
 #[cfg(test)]

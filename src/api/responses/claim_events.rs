@@ -15,7 +15,7 @@ use super::claims::{ClaimBody, event_name, has_ended};
 use super::event_stream::event_stream_response;
 use sidelock_http::event_stream::json_event;
 use sidelock_http::server::ClientConnection;
-use sidelock_sidecar::service::{ClaimError, ClaimEvent, Sidecar};
+use sidelock_sidecar::service::{Binding, ClaimError, ClaimEvent, Sidecar};
 use sidelock_table::id::ClaimId;
 
 /// Reports to the sidecar when and how the stream of a claim has ended.
@@ -23,21 +23,23 @@ pub(crate) struct ClaimBinding {
     sidecar: Arc<dyn Sidecar>,
     claim_id: ClaimId,
     connection: Arc<ClientConnection>,
+    kind: Binding,
     /// Whether the stream has begun. Before that, no client knows the claim.
     is_bound: bool,
     has_claim_ended: bool,
 }
 
 impl ClaimBinding {
-    /// Binds an existing claim: it needs no renewal until this is dropped.
+    /// Binds an existing claim until this is dropped.
     pub(crate) fn existing(
         sidecar: &Arc<dyn Sidecar>,
         claim_id: &ClaimId,
         connection: Arc<ClientConnection>,
+        kind: Binding,
     ) -> Result<Self, ClaimError> {
-        sidecar.bind_stream(claim_id)?;
+        sidecar.bind_stream(claim_id, kind)?;
         let mut binding = Self::new(sidecar, claim_id, connection);
-        binding.is_bound = true;
+        (binding.kind, binding.is_bound) = (kind, true);
         Ok(binding)
     }
 
@@ -51,6 +53,7 @@ impl ClaimBinding {
             sidecar: sidecar.clone(),
             claim_id: claim_id.clone(),
             connection,
+            kind: Binding::KeepsAlive,
             is_bound: false,
             has_claim_ended: false,
         }
@@ -63,7 +66,7 @@ impl ClaimBinding {
 
     /// Binds the claim once it exists.
     pub(crate) fn bind(&mut self) -> Result<(), ClaimError> {
-        self.sidecar.bind_stream(&self.claim_id)?;
+        self.sidecar.bind_stream(&self.claim_id, self.kind)?;
         self.is_bound = true;
         Ok(())
     }
@@ -75,7 +78,8 @@ impl Drop for ClaimBinding {
             return;
         }
         let closed_by_app = !self.is_bound || self.connection.closed_by_client();
-        self.sidecar.unbind_stream(&self.claim_id, closed_by_app);
+        self.sidecar
+            .unbind_stream(&self.claim_id, self.kind, closed_by_app);
     }
 }
 

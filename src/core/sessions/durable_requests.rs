@@ -9,6 +9,7 @@ use super::table_reader::ClaimPlace;
 use crate::auth::access::Rights;
 use crate::auth::redact;
 use crate::auth::rules::Right;
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::claim::LockRequest;
 use sidelock_table::command::{
     Change, Command, Compare, ConsentVote, DurableRelease, LeaseRenewal, Take, Transaction,
@@ -25,6 +26,9 @@ use sidelock_wire::v1::query_reply::Reply;
 /// How often and for how long to look whether a new cluster has the newest table version.
 const FINALIZE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const FINALIZE_CHECKS: usize = 100;
+
+const UNFINISHED_UPGRADE: &str =
+    "some nodes may run an earlier release: finish the upgrade with `sidelock cluster finalize`";
 
 type DurableResult = Result<DurableReply, v1::QueryError>;
 
@@ -92,11 +96,17 @@ impl QueryHandler {
         session: Option<SessionId>,
     ) -> DurableResult {
         check_locks(&take.acquire.locks, rights)?;
-        let hold_max_ms = self.reader.hold_max_ms(&take.acquire.locks);
+        if take.hold_max_ms.is_some() && !self.has_feature(Feature::ClaimHoldLimits).await {
+            let text =
+                format!("a durable claim cannot have `max_hold_ms` yet: {UNFINISHED_UPGRADE}");
+            return Ok(DurableReply::Refused(Refusal::Invalid(text.into())));
+        }
+        let hold_max_ms = self.reader.hold_max_ms(&take);
         take.ttl_ms = take.ttl_ms.min(hold_max_ms.unwrap_or(u32::MAX));
         // A stream without a session has just reached this node, or is about to leave it.
         take.session = session.ok_or(v1::QueryError::NotLeader)?;
-        self.propose_durable(Command::Take(Box::new(take))).await
+        let (reply, queued) = self.propose_timed(Command::Take(Box::new(take))).await?;
+        Ok(with_queue_time(reply, queued))
     }
 
     async fn vote(&self, vote: ConsentVote) -> DurableResult {
@@ -128,8 +138,9 @@ impl QueryHandler {
             return Ok(self.reader.keys(&transaction.compares));
         }
         if !self.has_feature(transaction.needed_feature()).await {
-            let text = "some nodes may run an earlier release: finish the upgrade with `sidelock cluster finalize`";
-            return Ok(DurableReply::Refused(Refusal::Invalid(text.into())));
+            return Ok(DurableReply::Refused(Refusal::Invalid(
+                UNFINISHED_UPGRADE.into(),
+            )));
         }
         for change in &mut transaction.changes {
             if let Err(text) = self.limit_lease(change) {
@@ -205,7 +216,7 @@ impl QueryHandler {
         let (ttl_ms, locks, hold_left_ms) = match change {
             Change::Take(take) => {
                 let locks = take.acquire.locks.as_slice().into();
-                let hold_left_ms = self.reader.hold_max_ms(&take.acquire.locks);
+                let hold_left_ms = self.reader.hold_max_ms(take);
                 (&mut take.ttl_ms, locks, hold_left_ms)
             }
             Change::Renew { id, ttl_ms } | Change::Replace { id, ttl_ms, .. } => {
@@ -264,12 +275,16 @@ impl QueryHandler {
             value,
             is_last: requested_ms >= hold_left_ms,
         };
+        // No promise reaches beyond the longest hold.
+        let hold_after_lease =
+            Duration::from_millis(hold_left_ms.saturating_sub(renewal.ttl_ms).into());
         let confirms_grant = current.lease.number.0 == 0;
         let renewed = self
             .proposer
             .renew_lease(renewal, confirms_grant, &self.origin);
-        let renewed = renewed.await.map_err(|error| proposal_error(&error))?;
-        Ok(self.reader.renewal_reply(id, renewed))
+        let (renewed, queued) = renewed.await.map_err(|error| proposal_error(&error))?;
+        let reply = self.reader.renewal_reply(id, renewed);
+        Ok(with_queue_time(reply, queued.min(hold_after_lease)))
     }
 
     async fn release(&self, release: DurableRelease) -> DurableResult {
@@ -277,9 +292,16 @@ impl QueryHandler {
     }
 
     async fn propose_durable(&self, command: Command) -> DurableResult {
-        match self.proposer.propose(command, &self.origin).await {
-            Ok(TableReply::Durable(reply)) => Ok(*reply),
-            Ok(other) => unreachable!("a durable claim has the reply {other:?}"),
+        Ok(self.propose_timed(command).await?.0)
+    }
+
+    async fn propose_timed(
+        &self,
+        command: Command,
+    ) -> Result<(DurableReply, Duration), v1::QueryError> {
+        match self.proposer.propose_timed(command, &self.origin).await {
+            Ok((TableReply::Durable(reply), queued)) => Ok((*reply, queued)),
+            Ok((other, _)) => unreachable!("a durable claim has the reply {other:?}"),
             Err(error) => Err(proposal_error(&error)),
         }
     }
@@ -324,6 +346,17 @@ impl QueryHandler {
         let confirmed = self.reader.ensure_linearizable().await;
         confirmed.map_err(read_error)
     }
+}
+
+/// With slow disks, a request waits for the fsync of the entry before it. That time would otherwise be missing from the promise.
+fn with_queue_time(mut reply: DurableReply, queued: Duration) -> DurableReply {
+    if mutants::is_active(Mutant::QueueTimeUnreported) {
+        return reply;
+    }
+    if let DurableReply::Found(claim) | DurableReply::Renewed(claim) = &mut reply {
+        claim.queued_ms = u32::try_from(queued.as_millis()).unwrap_or(0);
+    }
+    reply
 }
 
 fn check_locks(locks: &[LockRequest], rights: &Rights) -> Result<(), v1::QueryError> {

@@ -157,6 +157,18 @@ impl Proposer {
         command: Command,
         origin: &RequestOrigin,
     ) -> Result<Reply, RequestFailure> {
+        Ok(self.propose_timed(command, origin).await?.0)
+    }
+
+    /// The same, and for how long the command was queued. No node can have applied it before the end of that time.
+    ///
+    /// # Errors
+    /// See [`Self::propose`].
+    pub async fn propose_timed(
+        &self,
+        command: Command,
+        origin: &RequestOrigin,
+    ) -> Result<(Reply, Duration), RequestFailure> {
         let reply = self.enqueue_call(origin, |queue, reply_to| {
             queue.push_command(origin.sidecar, command, reply_to)
         })?;
@@ -166,7 +178,7 @@ impl Proposer {
 
     /// Renews the lease of a durable claim, and returns `None` if the claim cannot be renewed. An urgent renewal goes at once.
     /// Others wait for the next entry or the next [`Self::flush_lease_renewals`], because many claims renew all the time and
-    /// each entry costs several disk writes.
+    /// each entry costs several disk writes. The time is that of [`Self::propose_timed`].
     ///
     /// # Errors
     /// See [`Self::propose`].
@@ -175,7 +187,7 @@ impl Proposer {
         renewal: LeaseRenewal,
         is_urgent: bool,
         origin: &RequestOrigin,
-    ) -> Result<Option<RenewedLease>, RequestFailure> {
+    ) -> Result<(Option<RenewedLease>, Duration), RequestFailure> {
         let reply = self.enqueue_call(origin, |queue, reply_to| {
             queue.push_lease_renewal(origin.sidecar, renewal, reply_to)
         })?;
@@ -183,8 +195,8 @@ impl Proposer {
             self.0.wake.notify_one();
         }
         match reply.await? {
-            Reply::LeasesRenewed(mut renewed) => Ok(renewed.pop().flatten()),
-            other => unreachable!("a renewal has the reply {other:?}"),
+            (Reply::LeasesRenewed(mut renewed), queued) => Ok((renewed.pop().flatten(), queued)),
+            (other, _) => unreachable!("a renewal has the reply {other:?}"),
         }
     }
 
@@ -195,12 +207,14 @@ impl Proposer {
         }
     }
 
-    /// Queues a request with `push`, and returns its coming reply.
+    /// Queues a request with `push`, and returns its coming reply, with its time in the queue.
     fn enqueue_call(
         &self,
         origin: &RequestOrigin,
         push: impl FnOnce(&mut ProposalQueue<ReplyTo>, ReplyTo) -> Result<(), ReplyTo>,
-    ) -> Result<impl Future<Output = Result<Reply, RequestFailure>>, RequestFailure> {
+    ) -> Result<impl Future<Output = Result<(Reply, Duration), RequestFailure>>, RequestFailure>
+    {
+        let arrived = self.0.telemetry.now();
         let (sender, receiver) = oneshot::channel();
         let reply_to = ReplyTo::Caller(sender, Arc::clone(&origin.outbox));
         let mut state = self.lock();
@@ -208,9 +222,10 @@ impl Proposer {
             return Err(RequestFailure::Proposal(ProposeError::NotLeader));
         }
         push(&mut state.queue, reply_to).map_err(|_refused| RequestFailure::Overloaded)?;
-        Ok(async {
+        Ok(async move {
             let result = receiver.await.unwrap_or(Err(ProposeError::UnknownOutcome));
-            result.map_err(RequestFailure::Proposal)
+            let (reply, entry_started) = result.map_err(RequestFailure::Proposal)?;
+            Ok((reply, entry_started.since(arrived)))
         })
     }
 

@@ -17,7 +17,7 @@ use sidelock_config::limits::{NODE_LONG_POLL_MAX, TTL_MS_MAX};
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::Table;
 use sidelock_table::claim::{ClaimSummary, LockRequest, Mode};
-use sidelock_table::command::{Closure, Compare, PolicySet};
+use sidelock_table::command::{Closure, Compare, PolicySet, Take};
 use sidelock_table::durable::key_view::{KeyView, KeysReply, LONGEST_TTL_MS};
 use sidelock_table::durable::lease::{Lease, LeaseTimer};
 use sidelock_table::durable::pending_consent::PendingConsent;
@@ -446,10 +446,10 @@ impl TableReader {
         self.read(copy_closures)
     }
 
-    /// How long the policies of these locks let a claim hold.
-    pub fn hold_max_ms(&self, locks: &[LockRequest]) -> Option<u32> {
+    /// How long its own limit and the policies of its locks let a new claim hold.
+    pub fn hold_max_ms(&self, take: &Take) -> Option<u32> {
         let table = self.0.group.applied_table();
-        table.read(|table, _| table.hold_max_of(locks))
+        table.read(|table, _| table.hold_max_of(&take.acquire.locks, take.hold_max_ms))
     }
 
     /// The longest lease that the API and the policies of these locks allow.
@@ -472,8 +472,9 @@ impl TableReader {
                 // The hold begins with the grant.
                 ClaimStage::Waiting { .. } => table.counters().revision,
             };
-            let hold_max_ms = table.hold_max_of(&record.locks);
-            Some((claim, table.lease(claim)?.clone(), granted_at, hold_max_ms))
+            let lease = table.lease(claim)?.clone();
+            let hold_max_ms = table.hold_max_of(&record.locks, lease.hold_max_ms);
+            Some((claim, lease, granted_at, hold_max_ms))
         });
         let (claim, lease, granted_at, hold_max_ms) = found?;
         Some(CurrentLease {

@@ -7,7 +7,8 @@ use super::claim::{Claim, ClaimPhase, WaitingCaller};
 use super::lease::ClaimLease;
 use super::store::Claims;
 use crate::ids::{CallerId, ClaimKey};
-use crate::service::{ClaimError, ClaimEventKind, ClaimRequest};
+use crate::service::{Binding, ClaimError, ClaimEventKind, ClaimRequest};
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::{ClaimId, Seq};
 
@@ -145,31 +146,44 @@ impl Claims {
         self.change(key, |claim| {
             claim.queue |= other.queue;
             claim.bound_streams += other.bound_streams;
+            claim.keeping_streams += other.keeping_streams;
         });
     }
 
-    /// An open stream keeps the claim alive.
-    pub fn bind_stream(&mut self, key: ClaimKey) {
-        self.change(key, |claim| claim.bound_streams += 1);
+    /// The claim ends with an open stream.
+    pub fn bind_stream(&mut self, key: ClaimKey, binding: Binding) {
+        self.change(key, |claim| {
+            claim.bound_streams += 1;
+            claim.keeping_streams += u32::from(keeps_alive(binding));
+        });
     }
 
-    /// A stream that kept the claim alive is gone. The claim keeps its whole lease from now on. True if the claim is
-    /// live and has no other stream.
-    pub fn unbind_stream(&mut self, now: Instant, key: ClaimKey) -> bool {
+    /// Starts the lease of a bound claim anew. This needs no record: a later process gives such a claim its whole lease.
+    pub fn extend_bound_lease(&mut self, now: Instant, key: ClaimKey) {
+        self.touch(key, |claim| {
+            if claim.bound_streams > 0 {
+                restart_lease(claim, now);
+            }
+        });
+    }
+
+    /// A stream of the claim is gone. The claim keeps its whole lease from now on. True if the claim is live and has no
+    /// other stream.
+    pub fn unbind_stream(&mut self, now: Instant, key: ClaimKey, binding: Binding) -> bool {
         let is_last = self
             .get(key)
             .is_some_and(|it| it.bound_streams <= 1 && !it.has_ended());
-        self.touch(key, |claim| {
+        let unbind = |claim: &mut Claim| {
             claim.bound_streams = claim.bound_streams.saturating_sub(1);
-        });
-        if is_last {
-            self.change(key, |claim| {
-                claim.attended_until = now + claim.ttl;
-                if let ClaimPhase::Held { until, .. } = &mut claim.phase {
-                    *until = now + claim.ttl;
-                }
-            });
-        }
+            claim.keeping_streams = claim
+                .keeping_streams
+                .saturating_sub(keeps_alive(binding).into());
+            restart_lease(claim, now);
+        };
+        match is_last {
+            true => self.change(key, unbind),
+            false => self.touch(key, unbind),
+        };
         is_last
     }
 
@@ -202,5 +216,16 @@ impl Claims {
         self.touch(key, |claim| {
             claim.delivered_grants = claim.delivered_grants.saturating_sub(1);
         });
+    }
+}
+
+fn keeps_alive(binding: Binding) -> bool {
+    binding == Binding::KeepsAlive || mutants::is_active(Mutant::FrozenAppKept)
+}
+
+fn restart_lease(claim: &mut Claim, now: Instant) {
+    claim.attended_until = now + claim.ttl;
+    if let ClaimPhase::Held { until, .. } = &mut claim.phase {
+        *until = now + claim.ttl;
     }
 }

@@ -91,8 +91,10 @@ pub struct Claim {
     pub undelivered_grants: u32,
     /// Callers that were sent the grant, without those that left before they read it.
     pub delivered_grants: u32,
-    /// Open streams that keep the claim alive.
+    /// Open streams with which the claim ends.
     pub bound_streams: u32,
+    /// How many of them keep the claim alive without renewals.
+    pub keeping_streams: u32,
     /// Whether the state directory has a record of the claim.
     pub is_saved: bool,
     /// Whether the claim was restored from a tombstone to answer a request.
@@ -163,7 +165,7 @@ pub enum NextTimeout {
     Attendance,
     /// The app's lease is over.
     Lease,
-    /// The claim has held for as long as its policy allows.
+    /// The claim has held for as long as it may.
     HoldLimit,
     /// The minimum hold time of a released claim is over.
     MinHold,
@@ -254,6 +256,7 @@ impl Claim {
             undelivered_grants: 0,
             delivered_grants: 0,
             bound_streams: 0,
+            keeping_streams: 0,
             is_saved: false,
             from_tombstone: false,
             leave_notice: None,
@@ -352,7 +355,7 @@ impl Claim {
                 self.next_wait_timeout()
             }
             ClaimPhase::Held { until, .. } => {
-                let lease = (self.bound_streams == 0).then_some((*until, NextTimeout::Lease));
+                let lease = (self.keeping_streams == 0).then_some((*until, NextTimeout::Lease));
                 let hold = self.hold_end().map(|at| (at, NextTimeout::HoldLimit));
                 lease.into_iter().chain(hold).min_by_key(|(at, _)| *at)
             }
@@ -424,7 +427,7 @@ impl Claim {
         matches!(&self.phase, ClaimPhase::Ended(outcome) if outcome.release_at.is_some())
     }
 
-    /// When a policy ends the hold, however often the claim is renewed.
+    /// When the hold ends, however often the claim is renewed.
     pub fn hold_end(&self) -> Option<Instant> {
         match &self.phase {
             ClaimPhase::Held { since, .. } => Some(*since + self.request.hold_max?),

@@ -20,7 +20,7 @@ pub enum ClaimTimeout {
     Cancel(ClaimReason),
     /// The app's lease is over.
     Expire,
-    /// The claim has held for as long as its policy allows.
+    /// The claim has held for as long as it may.
     Revoke,
     /// The next request about a durable claim is due.
     CallCluster,

@@ -159,10 +159,10 @@ fn state_past_deadline() -> (ClaimState, Option<ClaimReason>) {
     (ClaimState::Jeopardy, Some(ClaimReason::DeadlinePassed))
 }
 
-/// A claim that is bound to an open stream always has its whole lease left: this is what it keeps if the stream breaks
-/// now. A policy may end the hold earlier.
+/// A claim that an open stream keeps alive always has its whole lease left: this is what it keeps if the stream breaks
+/// now. Its longest hold may end earlier.
 fn lease_end(claim: &Claim, until: Instant, now: Instant) -> Instant {
-    let until = match claim.bound_streams > 0 {
+    let until = match claim.keeping_streams > 0 {
         true => now + claim.ttl,
         false => until,
     };

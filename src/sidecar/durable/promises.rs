@@ -50,7 +50,8 @@ pub struct Promises {
 impl Promises {
     /// The cluster has renewed a claim. `sent` must be read before the request is sent.
     pub fn record(&mut self, id: &ClaimId, claim: DurableView, sent: Instant, margin: ClockMargin) {
-        let ttl = Duration::from_millis(claim.ttl_ms.into());
+        // The leader's clock has measured both times, so the margin applies to their sum.
+        let ttl = Duration::from_millis(u64::from(claim.queued_ms) + u64::from(claim.ttl_ms));
         let newest = self.by_id.get(id).map(|known| known.claim.number);
         if newest > Some(claim.number) {
             return; // the reply to an earlier renewal came late
@@ -145,6 +146,7 @@ mod tests {
             ttl_ms,
             left_ms: ttl_ms,
             waited_ms: 0,
+            queued_ms: 0,
             number: RenewalNumber(number),
             revision: Revision(number),
             stage: DurableStage::Holding {

@@ -13,10 +13,10 @@ use super::merged_lists::{
 };
 use super::router::FleetSidecar;
 use crate::service::{
-    BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView, Consistency,
-    ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView,
-    LockQuery, LockView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar,
-    SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext, Unavailable,
+    Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
+    Consistency, ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead,
+    HistoryView, LockQuery, LockView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer,
+    Sidecar, SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext, Unavailable,
 };
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::ClaimInfo;
@@ -207,14 +207,18 @@ impl Sidecar for FleetSidecar {
         self.follow_claim(id, read).await
     }
 
-    fn bind_stream(&self, id: &ClaimId) -> Result<(), ClaimError> {
-        self.known_member(id).driver.bind_stream(id)
+    fn bind_stream(&self, id: &ClaimId, binding: Binding) -> Result<(), ClaimError> {
+        self.known_member(id).driver.bind_stream(id, binding)
     }
 
-    fn unbind_stream(&self, id: &ClaimId, closed_by_app: bool) {
+    fn extend_bound_lease(&self, id: &ClaimId) {
+        self.known_member(id).driver.extend_bound_lease(id);
+    }
+
+    fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool) {
         self.known_member(id)
             .driver
-            .unbind_stream(id, closed_by_app);
+            .unbind_stream(id, binding, closed_by_app);
     }
 
     async fn lock(

@@ -11,7 +11,8 @@ use crate::claims::lifecycle::EndOptions;
 use crate::claims::view::claim_view_at_event;
 use crate::ids::{CallerId, ClaimKey};
 use crate::service::{
-    ClaimAnswer, ClaimError, ClaimEvent, ClaimEventKind, ClaimReason, ClaimState, ClaimView, Page,
+    Binding, ClaimAnswer, ClaimError, ClaimEvent, ClaimEventKind, ClaimReason, ClaimState,
+    ClaimView, Page,
 };
 use crate::session::operation_queue::OperationPurpose;
 use sidelock_config::limits::TTL_MS_MAX;
@@ -150,8 +151,13 @@ impl LockManager {
         Completion::Pending(caller)
     }
 
-    /// Binds a claim to an open stream, which keeps it alive.
-    pub fn bind_stream(&mut self, now: Instant, id: &ClaimId) -> Result<(), ClaimError> {
+    /// Binds a claim to an open stream.
+    pub fn bind_stream(
+        &mut self,
+        now: Instant,
+        id: &ClaimId,
+        binding: Binding,
+    ) -> Result<(), ClaimError> {
         let view = self.read_claim(now, id)?;
         let key = self.expect_claim(now, id)?;
         if view.is_durable {
@@ -160,16 +166,29 @@ impl LockManager {
         if self.claims.get(key).is_none_or(Claim::has_ended) {
             return Err(ClaimError::Ended(Box::new(view)));
         }
-        self.claims.bind_stream(key);
+        self.claims.bind_stream(key, binding);
         Ok(())
     }
 
-    /// A stream that kept a claim alive is gone. If the app has closed it, the claim ends.
-    pub fn unbind_stream(&mut self, now: Instant, id: &ClaimId, closed_by_app: bool) {
+    /// See [`crate::service::Sidecar::extend_bound_lease`].
+    pub fn extend_bound_lease(&mut self, now: Instant, id: &ClaimId) {
+        if let Some(key) = self.find_claim(now, id) {
+            self.claims.extend_bound_lease(now, key);
+        }
+    }
+
+    /// A stream of a claim is gone. If the app has closed it, the claim ends.
+    pub fn unbind_stream(
+        &mut self,
+        now: Instant,
+        id: &ClaimId,
+        binding: Binding,
+        closed_by_app: bool,
+    ) {
         let Some(key) = self.find_claim(now, id) else {
             return;
         };
-        if !self.claims.unbind_stream(now, key) || !closed_by_app {
+        if !self.claims.unbind_stream(now, key, binding) || !closed_by_app {
             return;
         }
         if self.claims.get(key).is_some_and(Claim::is_held) {

@@ -16,6 +16,7 @@ use crate::claims::lifecycle::EndOptions;
 use crate::claims::reports::reported_end;
 use crate::durable::calls::{CallPurpose, LeaseStep};
 use crate::ids::ClaimKey;
+use crate::reads::pending::NOT_UNDERSTOOD;
 use crate::service::{ClaimError, ClaimReason, Unavailable};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
@@ -122,6 +123,7 @@ impl LockManager {
             return;
         };
         let (id, attempt, is_inherited) = (claim.id.clone(), lease.attempt, lease.is_inherited);
+        let is_limited_take = step == LeaseStep::Take && claim.request.stated_hold_max.is_some();
         match result {
             Ok(DurableReply::Found(report)) if step == LeaseStep::Watch => {
                 self.promises.compare(&id, &report);
@@ -149,6 +151,16 @@ impl LockManager {
             Ok(_) => {
                 let error = self.session_lost_error();
                 self.end_lost_claim(now, key, ClaimReason::SessionLost, &error);
+            }
+            Err(Unavailable::OutcomeUnknown { cause, .. })
+                if is_limited_take
+                    && *cause
+                        == (Unavailable::UnusableReply {
+                            why: NOT_UNDERSTOOD,
+                        }) =>
+            {
+                let text = "a durable claim cannot have `max_hold_ms` yet: upgrade the nodes to 0.3.0 or later";
+                self.refuse_claim(now, key, &Err(ClaimError::Invalid(text.to_owned())));
             }
             Err(error) => self.handle_lease_failure(now, key, step, error),
         }
@@ -195,6 +207,7 @@ impl LockManager {
             acquire,
             ttl_ms: whole_ms(claim.request.ttl),
             min_hold_ms: whole_ms(claim.request.min_hold),
+            hold_max_ms: claim.request.stated_hold_max.map(whole_ms),
         };
         take.fingerprint = fingerprint(&take);
         let earlier_attempt = lease.attempt;

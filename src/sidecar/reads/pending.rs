@@ -12,6 +12,7 @@ use crate::service::{Consistency, ReadResult};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::query_class::QueryClass;
 
@@ -40,6 +41,8 @@ struct PendingRead {
     sent_on: Option<StreamRef>,
     /// Whether the query was ever sent.
     was_sent: bool,
+    /// Whether it was sent more than once.
+    was_resent: bool,
     /// A node that has refused the query. Another one may answer.
     refused_by: Option<StreamRef>,
     deadline: Instant,
@@ -67,6 +70,9 @@ pub struct StreamRole {
     /// Linearizable queries of later callers wait, because an earlier release is still on its way.
     pub query_barrier: Option<CallerId>,
 }
+
+/// The reason of [`ReadOutcome::UnusableReply`] if, for example, the node runs an earlier release.
+pub const NOT_UNDERSTOOD: &str = "one of the two does not understand the other";
 
 /// How a read ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,6 +152,7 @@ impl PendingReads {
                 may_fall_back,
                 sent_on: None,
                 was_sent: false,
+                was_resent: false,
                 refused_by: None,
                 deadline,
             },
@@ -214,7 +221,7 @@ impl PendingReads {
             if let Some(read) = self.pending.get_mut(&id) {
                 self.unsent.remove(&(read.class, read.linearizable, id));
                 read.sent_on = Some(stream);
-                read.was_sent = true;
+                read.was_resent = std::mem::replace(&mut read.was_sent, true);
                 queries.push(OutgoingQuery {
                     id,
                     linearizable: read.linearizable,
@@ -242,7 +249,11 @@ impl PendingReads {
                 return None;
             }
             Ok(value) => ReadOutcome::Answered(ReadResult {
-                value,
+                value: if read.was_resent {
+                    without_queue_time(value)
+                } else {
+                    value
+                },
                 linearizable: response.linearizable,
                 age: response.age,
                 missing_clusters: Vec::new(),
@@ -262,9 +273,7 @@ impl PendingReads {
             Err(ReadRefusal::TooLarge) => {
                 ReadOutcome::UnusableReply("it has more bytes than a message may have")
             }
-            Err(ReadRefusal::Invalid) => {
-                ReadOutcome::UnusableReply("one of the two does not understand the other")
-            }
+            Err(ReadRefusal::Invalid) => ReadOutcome::UnusableReply(NOT_UNDERSTOOD),
         };
         self.finish(response.id).map(|read| (read, outcome))
     }
@@ -420,6 +429,19 @@ fn pending_max(request: &ReadRequest, class: QueryClass) -> usize {
         (QueryClass::Claim | QueryClass::GrantWait, _) => DURABLE_REQUESTS_MAX,
         (QueryClass::Read, _) => READS_MAX,
     }
+}
+
+/// The first copy of a resent request may have begun the lease, before the leader had the copy that it has answered.
+fn without_queue_time(mut reply: ReadReply) -> ReadReply {
+    if mutants::is_active(Mutant::ResentTakeCredited) {
+        return reply;
+    }
+    if let ReadReply::Durable(durable) = &mut reply
+        && let DurableReply::Found(claim) = &mut **durable
+    {
+        claim.queued_ms = 0;
+    }
+    reply
 }
 
 /// Each class has its own limit and its own place in a frame.

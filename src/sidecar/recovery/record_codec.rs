@@ -186,6 +186,7 @@ fn encode_claim(claim: &SavedClaim) -> state::Claim {
         wait_ms: millis(request.wait),
         min_hold_ms: millis(request.min_hold),
         hold_max_ms: request.hold_max.map(millis),
+        stated_hold_max_ms: request.stated_hold_max.map(millis),
         is_default_ttl: request.is_default_ttl,
         is_resumable: request.is_resumable,
         ttl_ms: millis(claim.ttl),
@@ -239,6 +240,7 @@ fn decode_claim(claim: state::Claim) -> Option<SavedClaim> {
             value: acquire.value,
             min_hold: Duration::from_millis(claim.min_hold_ms),
             hold_max: claim.hold_max_ms.map(Duration::from_millis),
+            stated_hold_max: claim.stated_hold_max_ms.map(Duration::from_millis),
             is_default_ttl: claim.is_default_ttl,
             is_resumable: claim.is_resumable,
             ..ClaimRequest::from_claim_info(acquire.info, claim.has_owner)

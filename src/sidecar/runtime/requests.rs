@@ -12,10 +12,10 @@ use crate::cluster_client::frame::{ReadReply, ReadRequest};
 use crate::lock_manager::state::CallerResponse;
 use crate::name_prefix::NamePrefix;
 use crate::service::{
-    BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView, Consistency,
-    DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView, LockQuery, LockView,
-    ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar, SidecarMode, StatusView,
-    TokenStatus, TraceContext, Unavailable,
+    Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
+    Consistency, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView, LockQuery,
+    LockView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar, SidecarMode,
+    StatusView, TokenStatus, TraceContext, Unavailable,
 };
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
@@ -223,12 +223,20 @@ impl Sidecar for Driver {
         }
     }
 
-    fn bind_stream(&self, id: &ClaimId) -> Result<(), ClaimError> {
-        self.step(|state, now| state.lock_manager.bind_stream(now, id))
+    fn bind_stream(&self, id: &ClaimId, binding: Binding) -> Result<(), ClaimError> {
+        self.step(|state, now| state.lock_manager.bind_stream(now, id, binding))
     }
 
-    fn unbind_stream(&self, id: &ClaimId, closed_by_app: bool) {
-        self.step(|state, now| state.lock_manager.unbind_stream(now, id, closed_by_app));
+    fn extend_bound_lease(&self, id: &ClaimId) {
+        self.step(|state, now| state.lock_manager.extend_bound_lease(now, id));
+    }
+
+    fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool) {
+        self.step(|state, now| {
+            state
+                .lock_manager
+                .unbind_stream(now, id, binding, closed_by_app)
+        });
     }
 
     async fn lock(

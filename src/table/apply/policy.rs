@@ -65,10 +65,11 @@ impl Table {
             .map_or(0, |(_, policy)| policy.lock_delay_ms)
     }
 
-    /// How long a claim over these locks may hold, in milliseconds.
-    pub fn hold_max_of(&self, locks: &[LockRequest]) -> Option<u32> {
+    /// How long a claim over these locks may hold, in milliseconds. `own_ms` is the limit that the claim has stated.
+    pub fn hold_max_of(&self, locks: &[LockRequest], own_ms: Option<u32>) -> Option<u32> {
         let policies = locks.iter().filter_map(|lock| self.policy_of(&lock.name));
-        policies.filter_map(|(_, policy)| policy.hold_max_ms).min()
+        let limits = policies.filter_map(|(_, policy)| policy.hold_max_ms);
+        limits.chain(own_ms).min()
     }
 
     /// Sets or removes a policy. The change applies to later claims and deaths: no claim is revoked, and no running

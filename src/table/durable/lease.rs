@@ -27,6 +27,8 @@ pub struct Lease {
     pub ttl_ms: u32,
     /// How long the locks stay closed after the grant, in milliseconds, even if the claim ends earlier.
     pub min_hold_ms: u32,
+    /// See [`crate::command::Take::hold_max_ms`]. The leader applies it to each renewal.
+    pub hold_max_ms: Option<u32>,
     /// Whether a Redis client has made the claim. Whoever may claim the lock can change it; see [`super::transaction`].
     pub is_key: bool,
     /// The last renewal. 0 until the sidecar has confirmed the grant.

@@ -90,6 +90,9 @@ impl Table {
             identity: self.identity_of(claim),
             ttl_ms: take.ttl_ms,
             min_hold_ms: take.min_hold_ms,
+            hold_max_ms: take
+                .hold_max_ms
+                .filter(|_| self.has(Feature::ClaimHoldLimits)),
             is_key: false,
             number,
             renewed_at: self.counters.revision,

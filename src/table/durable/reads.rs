@@ -72,6 +72,7 @@ impl Table {
             ttl_ms: lease.ttl_ms,
             left_ms: lease.ttl_ms,
             waited_ms: 0,
+            queued_ms: 0,
             number: lease.number,
             revision: lease.changed_at.max(closed_at.unwrap_or_default()),
             stage,
@@ -109,6 +110,7 @@ fn pending_view(pending: &PendingConsent) -> DurableView {
         ttl_ms: take.ttl_ms,
         left_ms: take.ttl_ms,
         waited_ms: 0,
+        queued_ms: 0,
         number: RenewalNumber::default(),
         revision: pending.changed_at,
         stage: DurableStage::AwaitingConsent {
@@ -128,6 +130,7 @@ fn ended_view(ended: &EndedId) -> DurableView {
         ttl_ms: 0,
         left_ms: 0,
         waited_ms: 0,
+        queued_ms: 0,
         number: RenewalNumber::default(),
         revision: ended.revision,
         stage: DurableStage::Ended {

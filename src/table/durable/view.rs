@@ -25,6 +25,9 @@ pub struct DurableView {
     /// How long the claim has waited, in milliseconds, from its request to its grant. The table states 0; the node measures
     /// it.
     pub waited_ms: u64,
+    /// How long the leader had the request of this reply before it proposed it, in milliseconds. A lease that the request has
+    /// begun cannot have begun earlier. The table states 0; the leader measures it.
+    pub queued_ms: u32,
     /// The last renewal. 0 while the claim waits, and until its sidecar has confirmed the grant.
     pub number: RenewalNumber,
     /// Grows with every change and renewal of this claim, and when one of its locks is closed.

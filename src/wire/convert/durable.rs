@@ -52,6 +52,9 @@ impl From<&DurableRequest> for v1::DurableRequest {
     fn from(request: &DurableRequest) -> Self {
         use v1::durable_request::Request as Wire;
         let request = match request {
+            DurableRequest::Take(take) if take.hold_max_ms.is_some() => {
+                Wire::LimitedTake(take.as_ref().into())
+            }
             DurableRequest::Take(take) => Wire::Take(take.as_ref().into()),
             DurableRequest::Get {
                 id,
@@ -84,7 +87,7 @@ impl TryFrom<v1::DurableRequest> for DurableRequest {
     fn try_from(request: v1::DurableRequest) -> ConvertResult<Self> {
         use v1::durable_request::Request as Wire;
         Ok(match require("DurableRequest.request", request.request)? {
-            Wire::Take(take) => Self::Take(Box::new(take.try_into()?)),
+            Wire::Take(take) | Wire::LimitedTake(take) => Self::Take(Box::new(take.try_into()?)),
             Wire::Get(get) => Self::Get {
                 id: parse_claim_id("GetDurable.id", &get.id)?,
                 after_revision: Revision(get.after_revision),
@@ -126,6 +129,7 @@ impl From<&Take> for v1::TakeDurable {
             fingerprint: take.fingerprint,
             ttl_ms: take.ttl_ms,
             min_hold_ms: take.min_hold_ms,
+            hold_max_ms: take.hold_max_ms,
             session: take.session.0,
         }
     }
@@ -138,6 +142,9 @@ impl TryFrom<v1::TakeDurable> for Take {
         if take.ttl_ms == 0 {
             return invalid("TakeDurable.ttl_ms", FieldProblem::Range);
         }
+        if take.hold_max_ms == Some(0) {
+            return invalid("TakeDurable.hold_max_ms", FieldProblem::Range);
+        }
         Ok(Self {
             session: SessionId(take.session),
             attempt: take.attempt,
@@ -145,6 +152,7 @@ impl TryFrom<v1::TakeDurable> for Take {
             acquire: require("TakeDurable.acquire", take.acquire)?.try_into()?,
             ttl_ms: take.ttl_ms,
             min_hold_ms: take.min_hold_ms,
+            hold_max_ms: take.hold_max_ms,
         })
     }
 }
@@ -257,6 +265,7 @@ impl From<&DurableView> for v1::DurableClaim {
             revision: view.revision.0,
             left_ms: view.left_ms,
             waited_ms: view.waited_ms,
+            queued_ms: view.queued_ms,
             stage: Some(stage),
         }
     }
@@ -303,6 +312,7 @@ impl TryFrom<v1::DurableClaim> for DurableView {
             revision: Revision(claim.revision),
             left_ms: claim.left_ms,
             waited_ms: claim.waited_ms,
+            queued_ms: claim.queued_ms,
             stage,
         })
     }
@@ -364,6 +374,7 @@ impl From<&Lease> for disk::Lease {
             identity: lease.identity.to_string(),
             ttl_ms: lease.ttl_ms,
             min_hold_ms: lease.min_hold_ms,
+            hold_max_ms: lease.hold_max_ms,
             number: lease.number.0,
             renewed_at: lease.renewed_at.0,
             clock_ms: lease.clock_ms,
@@ -388,6 +399,7 @@ impl TryFrom<disk::Lease> for Lease {
             identity: lease.identity.into(),
             ttl_ms: lease.ttl_ms,
             min_hold_ms: lease.min_hold_ms,
+            hold_max_ms: lease.hold_max_ms,
             is_key: lease.is_key,
             number: RenewalNumber(lease.number),
             renewed_at: Revision(lease.renewed_at),

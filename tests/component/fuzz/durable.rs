@@ -156,6 +156,9 @@ fn take(dice: &mut Dice) -> v1::TakeDurable {
         fingerprint: dice.usual_or_any(&[1, 1, 2]),
         ttl_ms: dice.usual_or_any32(&[500, 3_000, 60_000]),
         min_hold_ms: dice.usual_or_any32(&[0, 0, 1_000, 4_000]),
+        hold_max_ms: dice
+            .once_in(4)
+            .then(|| dice.usual_or_any32(&[500, 4_000]).max(1)),
         session: 0,
     }
 }

@@ -106,6 +106,8 @@ async fn every_error_names_its_field() {
         (r#"{"lock":"a","queue":1}"#, "`queue`"),
         (r#"{"lock":"a","priority":10}"#, "`priority`"),
         (r#"{"lock":"a","min_hold_ms":86400001}"#, "`min_hold_ms`"),
+        (r#"{"lock":"a","max_hold_ms":499}"#, "`max_hold_ms`"),
+        (r#"{"lock":"a","max_hold_ms":2592000001}"#, "`max_hold_ms`"),
         (r#"{"lock":"a","mode":"exclusiv"}"#, "`mode`"),
         (r#"{"lock":"a","mode":"shared","limit":2}"#, "`limit`"),
         (r#"{"lock":"a","permits":2}"#, "`limit`"),

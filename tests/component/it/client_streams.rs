@@ -114,6 +114,49 @@ async fn an_abandoned_claim_ends_with_its_lease_and_others_outlive_theirs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_requires_renewals_loses_the_claims_that_it_stops_renewing() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let headers = format!("{EVENTS}prefer: require-renewals\r\n");
+    let mut stream = Stream::open(&served, "GET", "/v1/clients/k/events", &headers, "").await;
+    assert!(
+        stream.head.contains("preference-applied: require-renewals"),
+        "{}",
+        stream.head
+    );
+    stream.data_with("client_id").await;
+    for id in ["renewed", "frozen"] {
+        take(
+            &served,
+            &format!("{id}?client=k"),
+            json!({"lock": id, "ttl_ms": 5000}),
+        )
+        .await;
+    }
+    let renewals = async {
+        loop {
+            let renewed = renew(&served, json!({"claims": ["renewed"]})).await;
+            assert_eq!(renewed["ended"], json!({}));
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    let end = tokio::select! {
+        () = renewals => unreachable!(),
+        end = stream.data_with("claim_id") => end,
+    };
+    assert_eq!(
+        [&end["claim_id"], &end["reason"]],
+        ["frozen", "ttl-expired"]
+    );
+    assert_eq!(get(&served, "/v1/claims/renewed").await["state"], "granted");
+    drop(stream);
+    assert_eq!(
+        until_state(&served, "renewed", "expired").await["reason"],
+        "stream-closed"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_request_leaves_nothing_whenever_its_delete_arrives() {
     let cluster = Cluster::start().await;
     let served = cluster.serve().await;

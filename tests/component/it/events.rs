@@ -12,7 +12,7 @@ use crate::support::{Cluster, Served, request};
 /// An open event stream.
 pub struct Stream {
     socket: TcpStream,
-    head: String,
+    pub head: String,
     text: String,
 }
 

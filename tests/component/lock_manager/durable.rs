@@ -1,18 +1,23 @@
 //! Durable claims whose request the cluster does not answer.
 
 use sidelock_sidecar::cluster_client::frame::{
-    IncomingFrame, QueryResponse, ReadReply, ReadRequest,
+    IncomingFrame, QueryResponse, ReadRefusal, ReadReply, ReadRequest,
 };
 use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
 use sidelock_sidecar::recovery::record::{SavedRecord, SavedState};
 use sidelock_sidecar::recovery::record_codec::{decode, encode};
-use sidelock_sidecar::service::{ClaimError, ClaimRequest, Outage, Unavailable};
-use sidelock_table::id::Seq;
+use sidelock_sidecar::service::{
+    Binding, ClaimAnswer, ClaimError, ClaimRequest, Outage, Unavailable,
+};
+use sidelock_table::claim::ClaimSummary;
+use sidelock_table::command::Take;
+use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::id::{ClaimRef, RenewalNumber, Revision, Seq, SessionId};
 use sidelock_table::reply::DurableReply;
 use sidelock_views::problem::Problem;
 use sidelock_wire::convert::durable::DurableRequest;
 
-use crate::test_bench::{Bench, NO_QUORUM_AFTER, config, id, ms, queueing, request};
+use crate::test_bench::{Bench, NO_QUORUM_AFTER, config, id, ms, queueing, request, token};
 
 const ID: &str = "the-secret-id";
 
@@ -65,11 +70,15 @@ fn apply_give_back(bench: &mut Bench, attempt: u64) {
         panic!("expected a give-back");
     };
     assert_eq!((release.id, release.attempt), (id(ID), Some(attempt)));
+    respond(bench, query, Ok(DurableReply::Unknown));
+}
+
+fn respond(bench: &mut Bench, query: u64, result: Result<DurableReply, ReadRefusal>) {
     let response = QueryResponse {
         id: query,
         linearizable: true,
         age: ms(0),
-        result: Ok(ReadReply::Durable(Box::new(DurableReply::Unknown))),
+        result: result.map(|reply| ReadReply::Durable(Box::new(reply))),
     };
     bench.receive(IncomingFrame {
         query_responses: vec![response],
@@ -203,4 +212,115 @@ fn the_longest_hold_of_a_policy_survives_a_restart() {
     };
     bench.claim_granted("c", limited, 5);
     assert_eq!(restart(bench).view("c").expires_in, Some(ms(2_000)));
+}
+
+fn limited(lock: &str, hold_ms: u64) -> ClaimRequest {
+    ClaimRequest {
+        hold_max: Some(ms(hold_ms)),
+        stated_hold_max: Some(ms(hold_ms)),
+        ..request(lock)
+    }
+}
+
+#[test]
+fn a_repeated_request_must_state_the_same_longest_hold_also_after_a_restart() {
+    let mut bench = open_persistent();
+    bench.claim_granted("c", limited("a", 2_000), 5);
+    let mut bench = restart(bench);
+    for (request, is_same) in [
+        (limited("a", 2_000), true),
+        (limited("a", 3_000), false),
+        (request("a"), false),
+    ] {
+        let answer = bench.claim_now("c", request);
+        assert_eq!(
+            answer != Err(ClaimError::Conflict(id("c"))),
+            is_same,
+            "{answer:?}"
+        );
+    }
+}
+
+#[test]
+fn a_restart_never_shortens_the_extended_lease_of_a_bound_claim() {
+    let mut bench = open_persistent();
+    bench.claim_granted("c", request("a"), 5);
+    let bound =
+        bench.step(|manager, now| manager.bind_stream(now, &id("c"), Binding::NeedsRenewals));
+    bound.expect("it holds");
+    bench.pass_renewed(9_000);
+    bench.step(|manager, now| manager.extend_bound_lease(now, &id("c")));
+    assert_eq!(restart(bench).view("c").expires_in, Some(ms(10_000)));
+}
+
+#[test]
+fn a_longest_hold_that_the_nodes_do_not_know_is_refused_with_the_reason() {
+    let mut bench = Bench::open();
+    let caller = bench.claim_later(ID, durable(limited("a", 2_000)));
+    let (query, request) = sent(&mut bench);
+    let on_wire = sidelock_wire::v1::DurableRequest::from(&request).request;
+    assert!(matches!(
+        on_wire,
+        Some(sidelock_wire::v1::durable_request::Request::LimitedTake(_))
+    ));
+    respond(&mut bench, query, Err(ReadRefusal::Invalid));
+    let answer = bench.claim_result(caller);
+    assert!(
+        matches!(&answer, Err(ClaimError::Invalid(text)) if text.contains("upgrade the nodes")),
+        "{answer:?}"
+    );
+}
+
+fn granted(take: Take, queued_ms: u32) -> DurableReply {
+    DurableReply::Found(DurableView {
+        claim: ClaimSummary {
+            claim: ClaimRef {
+                session: SessionId(1),
+                seq: Seq(1),
+            },
+            info: take.acquire.info,
+            identity: "pod".into(),
+        },
+        attempt: take.attempt,
+        locks: take.acquire.locks.into(),
+        metadata: take.acquire.metadata,
+        value: None,
+        ttl_ms: take.ttl_ms,
+        left_ms: take.ttl_ms,
+        waited_ms: 0,
+        queued_ms,
+        number: RenewalNumber(1),
+        revision: Revision(1),
+        stage: DurableStage::Holding {
+            tokens: vec![token(5)],
+            granted_at: Revision(1),
+            ending: None,
+            leave_request: None,
+            is_restored: false,
+        },
+    })
+}
+
+#[test]
+fn the_time_in_the_leaders_queue_counts_unless_a_claim_was_resent() {
+    for (is_resent, expires_in_ms) in [(false, 9_500), (true, 8_000)] {
+        let mut bench = Bench::open();
+        let caller = bench.claim_later(ID, durable(request("a")));
+        let mut query = sent(&mut bench);
+        if is_resent {
+            bench.disconnect();
+            bench = connect(bench);
+            query = sent(&mut bench);
+        }
+        let (query, DurableRequest::Take(take)) = query else {
+            panic!("expected the request for a claim");
+        };
+        bench.pass(2_000);
+        respond(&mut bench, query, Ok(granted(*take, 1_500)));
+        let Ok(ClaimAnswer::Granted(view)) = bench.claim_result(caller) else {
+            panic!("granted");
+        };
+        assert_eq!(view.expires_in, Some(ms(expires_in_ms)));
+        assert!(view.safe_for < view.expires_in && view.safe_for > Some(ms(expires_in_ms - 500)));
+    }
 }

@@ -1,6 +1,6 @@
 //! The lease that an app has for its claim, and the times in the response.
 
-use sidelock_sidecar::service::{ClaimError, ClaimReason, ClaimState};
+use sidelock_sidecar::service::{Binding, ClaimError, ClaimReason, ClaimState};
 use sidelock_table::claim::EndCause;
 
 use crate::test_bench::{Bench, SESSION_SAFE, id, ms, request};
@@ -79,7 +79,7 @@ fn a_bound_event_stream_renews_its_claim_while_it_is_open() {
     let mut bench = Bench::open();
     bench.claim_granted("c", request("a"), 42);
     bench
-        .step(|manager, now| manager.bind_stream(now, &id("c")))
+        .step(|manager, now| manager.bind_stream(now, &id("c"), Binding::KeepsAlive))
         .expect("it holds");
     bench.pass_renewed(60_000);
     let view = bench.view("c");
@@ -92,9 +92,9 @@ fn a_claim_ends_if_its_app_closes_the_bound_event_stream() {
     let mut bench = Bench::open();
     let (seq, _) = bench.claim_granted("c", request("a"), 42);
     bench
-        .step(|manager, now| manager.bind_stream(now, &id("c")))
+        .step(|manager, now| manager.bind_stream(now, &id("c"), Binding::KeepsAlive))
         .expect("it holds");
-    bench.step(|manager, now| manager.unbind_stream(now, &id("c"), true));
+    bench.step(|manager, now| manager.unbind_stream(now, &id("c"), Binding::KeepsAlive, true));
     assert_eq!(
         bench.state("c"),
         (ClaimState::Expired, Some(ClaimReason::StreamClosed))
@@ -107,10 +107,10 @@ fn a_claim_keeps_its_lease_if_its_bound_event_stream_breaks() {
     let mut bench = Bench::open();
     bench.claim_granted("c", request("a"), 42);
     bench
-        .step(|manager, now| manager.bind_stream(now, &id("c")))
+        .step(|manager, now| manager.bind_stream(now, &id("c"), Binding::KeepsAlive))
         .expect("it holds");
     bench.pass_renewed(60_000);
-    bench.step(|manager, now| manager.unbind_stream(now, &id("c"), false));
+    bench.step(|manager, now| manager.unbind_stream(now, &id("c"), Binding::KeepsAlive, false));
     bench.pass_renewed(9_900);
     assert_eq!(bench.view("c").state, ClaimState::Granted);
     bench.pass_renewed(200);
@@ -118,6 +118,66 @@ fn a_claim_keeps_its_lease_if_its_bound_event_stream_breaks() {
         bench.state("c"),
         (ClaimState::Expired, Some(ClaimReason::TtlExpired))
     );
+}
+
+fn bound(bindings: &[Binding]) -> Bench {
+    let mut bench = Bench::open();
+    bench.claim_granted("c", request("a"), 42);
+    for binding in bindings {
+        let bound = bench.step(|manager, now| manager.bind_stream(now, &id("c"), *binding));
+        bound.expect("it holds");
+    }
+    bench
+}
+
+fn assert_expires_after(bench: &mut Bench, time_ms: u64) {
+    bench.pass_renewed(time_ms - 1);
+    assert_eq!(bench.view("c").safe_for, Some(ms(1)));
+    bench.pass_renewed(1);
+    assert_eq!(
+        bench.state("c"),
+        (ClaimState::Expired, Some(ClaimReason::TtlExpired))
+    );
+}
+
+#[test]
+fn a_stream_that_needs_renewals_keeps_its_claim_only_with_them() {
+    let mut bench = bound(&[Binding::NeedsRenewals]);
+    let revision = bench.view("c").revision;
+    for _ in 0..3 {
+        bench.pass_renewed(9_000);
+        bench.step(|manager, now| manager.extend_bound_lease(now, &id("c")));
+    }
+    assert_eq!(bench.view("c").revision, revision);
+    assert_expires_after(&mut bench, 10_000);
+    bench.step(|manager, now| manager.extend_bound_lease(now, &id("c")));
+    assert_eq!(bench.view("c").state, ClaimState::Expired);
+}
+
+#[test]
+fn a_claim_ends_if_its_app_closes_a_stream_that_needs_renewals() {
+    let mut bench = bound(&[Binding::NeedsRenewals]);
+    bench.step(|manager, now| manager.unbind_stream(now, &id("c"), Binding::NeedsRenewals, true));
+    assert_eq!(
+        bench.state("c"),
+        (ClaimState::Expired, Some(ClaimReason::StreamClosed))
+    );
+}
+
+#[test]
+fn a_claim_keeps_the_promised_lease_when_only_a_stream_that_needs_renewals_is_left() {
+    let mut bench = bound(&[Binding::NeedsRenewals, Binding::KeepsAlive]);
+    bench.pass_renewed(60_000);
+    bench.step(|manager, now| manager.unbind_stream(now, &id("c"), Binding::KeepsAlive, true));
+    assert_expires_after(&mut bench, 10_000);
+}
+
+#[test]
+fn a_claim_without_a_stream_is_not_extended() {
+    let mut bench = bound(&[]);
+    bench.pass_renewed(9_000);
+    bench.step(|manager, now| manager.extend_bound_lease(now, &id("c")));
+    assert_expires_after(&mut bench, 1_000);
 }
 
 #[test]

@@ -36,6 +36,7 @@ pub fn request(session: SessionId, claim_id: &str, lock: &str, attempt: u64) -> 
         },
         ttl_ms: 60_000,
         min_hold_ms: 0,
+        hold_max_ms: None,
     }
 }
 

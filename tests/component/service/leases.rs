@@ -102,6 +102,7 @@ fn take(session: SessionId) -> Command {
         },
         ttl_ms: TTL_MS as u32,
         min_hold_ms: 0,
+        hold_max_ms: None,
     }))
 }
 

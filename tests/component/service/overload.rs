@@ -148,6 +148,7 @@ fn take(name: &str) -> Box<Take> {
         acquire: acquire(name),
         ttl_ms: 60_000,
         min_hold_ms: 0,
+        hold_max_ms: None,
     })
 }
 

@@ -10,6 +10,7 @@ from differences import (
     ANY_SIDECAR,
     NEVER_WAITS,
     NO_IDS,
+    NO_OWN_HOLD_LIMIT,
     NO_REASONS,
     NOT_UNDER_QUOTA,
     NOTHING_TO_WAIT_FOR,
@@ -19,6 +20,7 @@ from kinds import DurableClaim, HttpClaim, RedisLock, equal
 
 ARRIVAL_GAP = 0.06  # seconds; the order is promised for claims that arrive more than 50 ms apart
 SHORT_TTL_MS = 1_500
+HOLD_MS = 3_000
 LOCKS_MAX = 64
 RING_OWNERS = 40  # with LOCKS_MAX holds and waits each, more than the 4,096 that a command checks
 
@@ -53,7 +55,9 @@ def one_holder(cell):
     token = holder.token()
     for sidecar in (cell.a, cell.b):
         equal(cell.claim(sidecar).request(), "lock-held")
-        equal(HttpClaim(sidecar, cell.lock).request(), "lock-held")
+        refused = HttpClaim(sidecar, cell.lock)
+        equal(refused.request(), "lock-held")
+        assert f"held by {holder.owner}" in refused.answer["detail"], refused.answer
     equal((holder.renew(), holder.token(), holder.release()), ("granted", token, "released"))
     assert cell.take(cell.b).token() > token
 
@@ -151,6 +155,24 @@ def lease_timeout(cell):
     assert time.monotonic() - began >= SHORT_TTL_MS / 1000, "the lease ended early"
     assert_lost(cell, holder, "expired", "ttl-expired", "lease-expired")
     equal(holder.release(), "claim-lost")
+
+
+@promise("longest hold")
+def longest_hold(cell):
+    """A holder that renews gives way. The time counts from the grant, also after a wait."""
+    if cell.differs(NO_OWN_HOLD_LIMIT):
+        refused = cell.claim().command("SET", cell.lock, "value", "NX", "PX", TTL_MS, "MAX_HOLD_MS", HOLD_MS)
+        assert refused.startswith("-ERR"), refused
+        return
+    began = time.monotonic()
+    holder = cell.take(max_hold_ms=HOLD_MS)
+    assert holder.answer["safe_for_ms"] <= HOLD_MS, holder.answer
+    waiter = cell.waiter(cell.b, queue=True, max_hold_ms=HOLD_MS)
+    assert waiter.request() in ("queued", "granted"), waiter.answer
+    for turn, claim in enumerate((holder, waiter), start=1):
+        assert_lost(cell, claim, "revoked", "max-hold", "max-hold")
+        assert time.monotonic() - began >= turn * HOLD_MS / 1000 * 0.9, "the hold ended early"
+    equal(cell.waiter().request(), "granted")
 
 
 @waiting_promise("abandoned waiters")

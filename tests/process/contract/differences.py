@@ -70,6 +70,9 @@ CLOSED_IS_TAKEN = Difference(
 NO_REASONS = Difference(
     ["Redis"], ["lease timeout", "break", "forced break", "closure notice"],
     "A client gets no notice to leave, and no reason for a lost lock. The history has the reason.")
+NO_OWN_HOLD_LIMIT = Difference(
+    ["Redis"], ["longest hold"],
+    "Only a policy can set `max_hold_ms`.")
 
 DIFFERENCES = [value for value in list(globals().values()) if isinstance(value, Difference)]
 

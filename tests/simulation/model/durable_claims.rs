@@ -457,6 +457,7 @@ fn view_of(take: &Take, claim: ClaimSummary, stage: DurableStage) -> DurableView
         ttl_ms: take.ttl_ms,
         left_ms: take.ttl_ms,
         waited_ms: 0,
+        queued_ms: 0,
         number: RenewalNumber(0),
         revision: Revision(0),
         stage,

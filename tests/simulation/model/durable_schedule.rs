@@ -144,6 +144,7 @@ fn take(
         },
         ttl_ms: 1_000 * (1 + below(random, 60)),
         min_hold_ms: u32::from(has_min_hold) * 30_000,
+        hold_max_ms: has_min_hold.then_some(60_000),
     }
 }
 

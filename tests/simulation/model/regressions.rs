@@ -117,6 +117,7 @@ impl DurableTest {
             acquire: acquire(Self::id(), "owner", &locks),
             ttl_ms: 60_000,
             min_hold_ms: 30_000,
+            hold_max_ms: None,
         };
         match self.0.run.step(&Command::Take(Box::new(take))) {
             Reply::Durable(reply) => *reply,

@@ -77,6 +77,7 @@ fn add_key(
         },
         ttl_ms,
         min_hold_ms: 0,
+        hold_max_ms: None,
     }));
     let holder = model.key_view(&lock).holder.map(|holder| holder.id);
     transaction

@@ -29,6 +29,14 @@ pub struct DurableClaims {
     promises: Promises,
     /// Requests without a reply.
     sent: BTreeMap<CallerId, SentRequest>,
+    counted: BTreeMap<ClaimId, CountedTime>,
+}
+
+/// The last answer for a claim, as an app that counts `safe_for_ms` from its request sees it.
+#[derive(Debug, Clone, Copy)]
+struct CountedTime {
+    sent: Instant,
+    deadline: Instant,
 }
 
 #[derive(Debug, Clone)]
@@ -43,6 +51,7 @@ impl DurableClaims {
     /// Does the same as the lock manager with the reply to a request.
     pub fn receive(
         &mut self,
+        now: Instant,
         caller: CallerId,
         reply: Result<ReadResult<ReadReply>, Unavailable>,
         margin: ClockMargin,
@@ -61,7 +70,17 @@ impl DurableClaims {
         let is_held = matches!(claim.stage, DurableStage::Holding { .. });
         if is_held && claim.number > RenewalNumber(0) {
             self.promises.record(&sent.id, claim, sent.at, margin);
+            let safe_until = self.promises.last(&sent.id).map_or(now, |it| it.safe_until);
+            let counted = CountedTime {
+                sent: sent.at,
+                deadline: sent.at + safe_until.since(now),
+            };
+            self.counted.insert(sent.id, counted);
         }
+    }
+
+    pub fn is_safe_for_app(&self, id: &ClaimId, now: Instant) -> bool {
+        self.counted.get(id).is_some_and(|it| it.deadline > now)
     }
 
     pub fn has_requests(&self) -> bool {
@@ -129,6 +148,7 @@ fn take(rng: &mut StdRng, id: &ClaimId) -> Take {
         },
         ttl_ms: rng.random_range(500..4_000),
         min_hold_ms: [0, 0, 1_000][rng.random_range(0..3)],
+        hold_max_ms: None,
     }
 }
 
@@ -192,14 +212,11 @@ impl World {
         id
     }
 
-    /// Renews a claim unless the pod has promised more than `safe_min` for it.
-    pub fn renew_if_below(&mut self, pod: usize, id: &ClaimId, safe_min: Duration) {
-        let until = self.pods[pod].clock(self.now_us) + safe_min;
-        if self.pods[pod]
-            .durable_claims
-            .safe_claim(id, until)
-            .is_none()
-        {
+    /// Renews a claim if the request of its last promise is older than `interval`.
+    pub fn renew_if_due(&mut self, pod: usize, id: &ClaimId, interval: Duration) {
+        let now = self.pods[pod].clock(self.now_us);
+        let last = self.pods[pod].durable_claims.counted.get(id);
+        if last.is_none_or(|it| it.sent + interval <= now) {
             let renew = DurableRequest::Renew {
                 id: id.clone(),
                 ttl_ms: 0,

@@ -20,8 +20,8 @@ const FAULT_US: u64 = 24 * SECOND_US;
 /// Within what the default clock margin tolerates.
 const DRIFT_PPM_MAX: i64 = 4_000;
 const DURABLE_TTL_MS: u32 = 10_000;
-/// Client packages renew after a third of the lease.
-const DURABLE_SAFE_MIN: Duration = Duration::from_millis(6_500);
+/// A third of the lease.
+const DURABLE_RENEWAL_INTERVAL: Duration = Duration::from_millis(3_333);
 /// Several round trips, but less than any slow fsync.
 const READ_TIME_MAX: Duration = Duration::from_millis(300);
 /// Average time between two claims or releases of other apps.
@@ -151,7 +151,7 @@ fn distant_leader(world: &mut World, leader: usize) {
 
 /// Apps renew durable claims only after a third of the lease, so these have less time for a change of the leader.
 fn slow_follower_and_killed_leader(world: &mut World, leader: usize) {
-    let sync_ms = world.rng.random_range(1_000..=1_300);
+    let sync_ms = world.rng.random_range(700..=1_000);
     world.slow_disk(follower_of(leader), sync_ms);
     kill_soon(world, leader);
 }
@@ -162,7 +162,7 @@ fn slowest_follower_and_killed_leader(world: &mut World, leader: usize) {
 }
 
 fn slow_disks_and_killed_leader(world: &mut World, leader: usize) {
-    world.slow_all_disks(800);
+    world.slow_all_disks(600);
     kill_soon(world, leader);
 }
 
@@ -311,8 +311,10 @@ impl World {
         for (pod, holder) in holders.iter_mut().enumerate() {
             // A renewal that fails is repeated soon.
             if holder.renew_at <= self.now_us && !self.pods[pod].durable_claims.has_requests() {
-                holder.renew_at = self.now_us + SECOND_US / 4;
-                self.renew_if_below(pod, &holder.id, DURABLE_SAFE_MIN);
+                self.renew_if_due(pod, &holder.id, DURABLE_RENEWAL_INTERVAL);
+                if self.pods[pod].durable_claims.has_requests() {
+                    holder.renew_at = self.now_us + SECOND_US / 4;
+                }
             }
         }
         self.restart_nodes();
@@ -329,9 +331,12 @@ impl World {
                 "{at}: the session of pod {} is not safe",
                 pod.number
             );
+            let now = pod.clock(self.now_us);
+            let is_safe = safe.contains_key(&holder.id)
+                && pod.durable_claims.is_safe_for_app(&holder.id, now);
             assert!(
-                safe.contains_key(&holder.id) || !row.covers_durable_claims,
-                "{at}: the durable claim of pod {} is not safe",
+                is_safe || !row.covers_durable_claims,
+                "{at}: the durable claim of pod {} is not safe for an app that counts from its request",
                 pod.number
             );
         }

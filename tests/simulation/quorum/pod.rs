@@ -191,7 +191,7 @@ impl Pod {
                     let answer = reply.as_ref().ok().map(|it| (caller, it.value.clone()));
                     self.read_answers.extend(answer);
                     let margin = self.config.clock_margin;
-                    self.durable_claims.receive(caller, reply, margin);
+                    self.durable_claims.receive(now, caller, reply, margin);
                 }
                 CallerResponse::Claim(Err(ClaimError::Unavailable(Unavailable::Moved {
                     slot,

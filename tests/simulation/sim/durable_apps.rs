@@ -123,6 +123,7 @@ impl World {
             },
             ttl_ms: claim.request.ttl.as_millis() as u32,
             min_hold_ms: 0,
+            hold_max_ms: None,
         };
         self.change_key(pod, &id, &claim, Change::Take(Box::new(take)));
     }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sidelock_sidecar::service::{
-    BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView, Consistency,
-    ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView,
-    LockQuery, LockView, ModeStatus, ModeView, Outage, Page, ReadResult, ReleaseAnswer, Sidecar,
-    SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext, Unavailable,
+    Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
+    Consistency, ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead,
+    HistoryView, LockQuery, LockView, ModeStatus, ModeView, Outage, Page, ReadResult,
+    ReleaseAnswer, Sidecar, SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext,
+    Unavailable,
 };
 use sidelock_table::command::{PolicySet, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
@@ -116,11 +117,13 @@ impl Sidecar for Refuser {
         self.release(id).await
     }
 
-    fn bind_stream(&self, id: &ClaimId) -> Result<(), ClaimError> {
+    fn bind_stream(&self, id: &ClaimId, _binding: Binding) -> Result<(), ClaimError> {
         Err(ClaimError::NotFound(id.clone()))
     }
 
-    fn unbind_stream(&self, _id: &ClaimId, _closed_by_app: bool) {}
+    fn extend_bound_lease(&self, _id: &ClaimId) {}
+
+    fn unbind_stream(&self, _id: &ClaimId, _binding: Binding, _closed_by_app: bool) {}
 
     async fn lock(
         &self,

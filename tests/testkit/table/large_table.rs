@@ -248,6 +248,7 @@ pub fn durable_request(session: SessionId, id: &str, request: ClaimRequest) -> B
         acquire,
         ttl_ms: 60_000,
         min_hold_ms: 0,
+        hold_max_ms: None,
     })
 }
 

@@ -23,9 +23,9 @@ pub enum ReplyTo {
     Renewal(Renewal, Arc<StreamOutbox>),
     /// A sidecar, for one of its operations.
     Operation(Box<PendingOperation>),
-    /// A task of the stream with this outbox.
+    /// A task of the stream with this outbox. It also gets the time at which the proposer began the entry.
     Caller(
-        oneshot::Sender<Result<Reply, ProposeError>>,
+        oneshot::Sender<Result<(Reply, Instant), ProposeError>>,
         Arc<StreamOutbox>,
     ),
     /// Nobody. Sidecars learn the result of these commands by events.
@@ -106,7 +106,7 @@ impl ProposedEntry {
         };
         let mut send = |reply| {
             let receiver = receivers.next().expect("each request has a receiver");
-            receiver.send(reply, telemetry);
+            receiver.send(reply, self.started, telemetry);
         };
         for reply in replies {
             match reply {
@@ -177,7 +177,7 @@ impl ReplyTo {
         }
     }
 
-    fn send(self, reply: Reply, telemetry: &LeaderTelemetry) {
+    fn send(self, reply: Reply, entry_started: Instant, telemetry: &LeaderTelemetry) {
         match (self, reply) {
             (Self::Renewal(renewal, outbox), Reply::Renewed(replies)) => {
                 let (session, number) = (renewal.session, renewal.number);
@@ -192,7 +192,7 @@ impl ReplyTo {
                 unreachable!("a request of a session has the reply {other:?}")
             }
             // The caller may have stopped waiting.
-            (Self::Caller(sender, _), reply) => drop(sender.send(Ok(reply))),
+            (Self::Caller(sender, _), reply) => drop(sender.send(Ok((reply, entry_started)))),
             (Self::Nobody, _) => {}
         }
     }

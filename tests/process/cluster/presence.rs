@@ -108,7 +108,17 @@ async fn a_node_id_that_is_given_twice_is_named() {
 #[tokio::test]
 async fn a_copy_of_a_running_nodes_directory_is_refused_for_good() {
     let mut cluster = TestCluster::of_three().await;
-    let node_id = cluster.leader().await % 3 + 1;
+    let leader = cluster.leader().await;
+    let node_id = leader % 3 + 1;
+    // A copy finds the original by its address in the membership, which the node must have stored first.
+    let has_stored = async || {
+        let status = cluster.status(leader).await?;
+        let mut members = status["members"].as_array()?.iter();
+        members
+            .any(|it| it["node"] == node_id && it["lag"] == 0)
+            .then_some(())
+    };
+    cluster.until("a stored membership", has_stored).await;
     let copy = cluster.data_dir(9);
     copy_dir(&cluster.data_dir(node_id), &copy);
     let copy = copy.display().to_string();

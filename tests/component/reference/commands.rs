@@ -1,6 +1,7 @@
 //! The pages of commands and settings, from the definition of the command line.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use clap::{Arg, Command};
 use sidelock::config::duration;
@@ -13,12 +14,17 @@ const OPTIONS_HEAD: &str = "| option | variable | default | meaning |\n|---|---|
 /// An option that so many commands have in the same words is described once.
 const SHARED_FROM: usize = 4;
 
+/// The rows that a page has so far, each with a link to its place.
+type Described = BTreeMap<String, String>;
+
 #[test]
 fn the_reference_lists_all_settings() {
     let sidelock = definition();
     let mut text = format!("{}\n", duration::HELP);
+    let mut described = Described::new();
     for name in SERVERS {
-        text += &section(sidelock.find_subcommand(name).expect("a server"), &[]);
+        let server = sidelock.find_subcommand(name).expect("a server");
+        text += &section(server, &mut described);
     }
     assert_current("configuration.md", &[("settings", text)]);
 }
@@ -47,8 +53,12 @@ fn the_reference_lists_all_commands() {
         duration::HELP,
         shared.concat()
     );
+    let mut described: Described = shared
+        .into_iter()
+        .map(|line| (line, "[Shared](#shared-options)".to_owned()))
+        .collect();
     for command in commands {
-        text += &section(command, &shared);
+        text += &section(command, &mut described);
     }
     assert_current("cli.md", &[("commands", text)]);
 }
@@ -105,7 +115,7 @@ fn shared_rows(commands: &[&Command]) -> Vec<String> {
     shared.into_iter().map(|(_, row)| row).collect()
 }
 
-fn section(command: &Command, shared: &[String]) -> String {
+fn section(command: &Command, described: &mut Described) -> String {
     let name = command.get_bin_name().expect("the definition is built");
     let level = "#".repeat(name.split(' ').count());
     let about = command.get_long_about().or(command.get_about());
@@ -120,18 +130,24 @@ fn section(command: &Command, shared: &[String]) -> String {
         "\n{level} {name}\n\n{about}\n\n```text\n{}\n```\n",
         usage.join("\n")
     );
-    let (common, own): (Vec<&Arg>, Vec<&Arg>) =
-        options(command).partition(|arg| shared.contains(&option_row(arg)));
-    if !own.is_empty() {
-        text += &format!("\n{OPTIONS_HEAD}");
-        text.extend(own.into_iter().map(option_row));
+    let here = format!("[As for `{name}`](#{})", name.replace(' ', "-"));
+    let mut own = String::new();
+    let mut elsewhere: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for arg in options(command) {
+        let line = option_row(arg);
+        let link = described.get(&line).cloned();
+        if let (Some(flag), Some(link)) = (arg.get_long(), link) {
+            elsewhere.entry(link).or_default().push(format!("--{flag}"));
+        } else {
+            own += &line;
+            described.insert(line, here.clone());
+        }
     }
-    if !common.is_empty() {
-        let flags = common.iter().filter_map(|arg| arg.get_long());
-        text += &format!(
-            "\n[Shared](#shared-options): {}\n",
-            code_list(flags.map(|flag| format!("--{flag}")))
-        );
+    if !own.is_empty() {
+        text += &format!("\n{OPTIONS_HEAD}{own}");
+    }
+    for (link, flags) in elsewhere {
+        text += &format!("\n{link}: {}\n", code_list(flags));
     }
     text
 }

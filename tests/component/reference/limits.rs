@@ -1,4 +1,4 @@
-//! The page of limits. Reads the constants from the sources, because their comments are the text and many are private.
+//! The pages of limits. Reads the constants from the sources, because their comments are the text and many are private.
 
 use std::path::{Path, PathBuf};
 
@@ -38,32 +38,58 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("table", "KEYS_MAX", "Keys of a Redis command, script or transaction"),
     ("redis", "ELEMENTS_MAX", "Values in the result of a Redis script"),
 ];
-const HEAD: &str = "| what | value | name in the code |\n|---|---|---|\n";
+/// Constants of `config/limits.rs` that no user has to know. They stand in the internals, with their names.
+const INTERNAL: &[&str] = &[
+    "OPEN_SLOT_BODY_BYTES_MAX",
+    "TIMEOUT_CHECK_INTERVAL",
+    "HALF_CLOSED_GRACE",
+    "PIPELINED_BYTES_MAX",
+    "UNREAD_GRANT_WINDOW",
+    "RESET_WAIT",
+    "KEEPALIVE_INTERVAL",
+    "LINGER_TIMEOUT",
+    "LINGER_BYTES_MAX",
+    "SHUTDOWN_GRACE",
+    "TUNNELS_PER_CONNECTION_MAX",
+    "TUNNEL_CHUNK_BYTES",
+    "NODE_LONG_POLL_MAX",
+    "CLIENT_EVENTS_MAX",
+    "CLIENT_EVENT_TIMEOUT",
+    "ATTEMPTS_REPORTED_MAX",
+];
+const HEAD: &str = "| what | value |\n|---|---|\n";
+const INTERNAL_HEAD: &str = "| what | value | name in the code |\n|---|---|---|\n";
 
 #[test]
 fn the_reference_lists_the_limits() {
     let src = root().join("src");
     let all = constants(&src);
-    let limit_row =
-        |it: &Constant, text: &str| row(&[text, &it.value(&all), &format!("`{}`", it.name)]);
     let mut capacity = HEAD.to_owned();
     for (folder, name, text) in CAPACITY {
         let found = all
             .iter()
             .filter(|it| it.file.starts_with(src.join(folder)));
-        capacity += &limit_row(only(found, name), text);
+        capacity += &row(&[*text, &only(found, name).value(&all)]);
     }
     let mut requests = HEAD.to_owned();
+    let mut internal = INTERNAL_HEAD.to_owned();
     for it in constants(&src.join("config/limits.rs")) {
         // A tuple only pairs other limits.
-        if !it.kind.starts_with('(') {
-            requests += &limit_row(&it, &it.comment);
+        if it.kind.starts_with('(') {
+            continue;
+        }
+        let value = it.value(&all);
+        if INTERNAL.contains(&it.name.as_str()) {
+            internal += &row(&[&it.comment, &value, &format!("`{}`", it.name)]);
+        } else {
+            requests += &row(&[&it.comment, &value]);
         }
     }
     assert_current(
         "limits.md",
         &[("capacity", capacity), ("requests", requests)],
     );
+    assert_current("../internals/limits.md", &[("internal", internal)]);
 }
 
 #[test]

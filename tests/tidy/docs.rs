@@ -62,8 +62,8 @@ fn only_whole_names_of_tests_count() {
 }
 
 #[test]
-fn the_security_page_names_tests_that_exist() {
-    let page = page("operate/security.md");
+fn the_page_about_tests_names_security_tests_that_exist() {
+    let page = page("internals/testing.md");
     let tests: Vec<&str> = code_spans(&page)
         .filter(|code| code.starts_with("tls: "))
         .collect();

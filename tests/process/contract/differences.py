@@ -1,4 +1,4 @@
-"""The intended differences between the kinds of claim. docs/concepts.md must list exactly these."""
+"""The intended differences between the kinds of claim. docs/reference/claim-kinds.md must list exactly these."""
 
 import dataclasses
 import difflib
@@ -7,7 +7,7 @@ import pathlib
 
 from demo_cluster import ROOT
 
-PAGE = "docs/concepts.md"
+PAGE = "docs/reference/claim-kinds.md"
 HEADER = ["| kind | differs in | how |", "|---|---|---|"]
 
 

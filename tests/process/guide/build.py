@@ -11,6 +11,8 @@ import sys
 from pages import ROOT
 
 CLIENTS = f"{ROOT}/clients"
+CACHE = os.environ.get("SIDELOCK_CACHE") or (os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")) + "/sidelock"
+DOTNET = f"{CACHE}/dotnet/dotnet"  # from `scripts/setup guide`
 # A program lives for a second: compile quickly, not well.
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 # The guide says to run TypeScript with tsx, which compiles some programs differently than tsc does.
@@ -86,14 +88,48 @@ def typescript(programs, out):
     return {program: [*tsx, _write(f"{out}/{program.name}.mts", program.text)] for program in programs}
 
 
+def ruby(programs, out):
+    commands = {}
+    for program in programs:
+        path = _write(f"{out}/{program.name}.rb", program.text)
+        if (said := _call(["sh", "-c", 'ruby -wc "$0" 2>&1', path], out)) != "Syntax OK\n":
+            raise Broken(said)
+        commands[program] = ["ruby", path]
+    return commands
+
+
+def csharp(programs, out):
+    # Without package sources, telemetry and update checks, the SDK needs no network. It writes only below `out`.
+    _write(f"{out}/nuget.config", "<configuration><packageSources><clear/></packageSources></configuration>")
+    dotnet = [
+        "env", f"HOME={out}", f"XDG_DATA_HOME={out}", f"TMPDIR={out}", "DOTNET_CLI_TELEMETRY_OPTOUT=1", "DOTNET_NOLOGO=1",
+        "DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE=1", "DOTNET_SKIP_WORKLOAD_INTEGRITY_CHECK=1",
+        "DOTNET_GENERATE_ASPNET_CERTIFICATE=0", "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1", "DOTNET_LTTNG=0", DOTNET,
+    ]
+    for program in programs:
+        path = _write(f"{out}/{program.name}.cs", program.text)
+        _call([*dotnet, "build", path, "--disable-build-servers", "-p:TreatWarningsAsErrors=true", "--output", f"{out}/bin"], out)
+    return {program: [*dotnet, f"{out}/bin/{program.name}.dll"] for program in programs}
+
+
+def python_libraries():
+    """Where `scripts/setup guide` puts psycopg."""
+    (folder,) = glob.glob(f"{CACHE}/venv-guide/lib/*/site-packages")
+    return folder
+
+
 def modules(folder="clients"):
     """Where `scripts/setup clients` puts the compiler of TypeScript, and in `guide` tsx."""
-    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    return (os.environ.get("SIDELOCK_CACHE") or f"{cache}/sidelock") + f"/{folder}/node_modules"
+    return f"{CACHE}/{folder}/node_modules"
 
 
-BUILDERS = {"curl": shell, "run": shell, "python": python, "go": go, "java": java, "typescript": typescript}
-NEEDS = {"go": ["go", "gofmt"], "java": ["java", "javac"], "typescript": ["node", f"{modules()}/.bin/tsc"], "run": ["sqlite3"]}
+BUILDERS = {
+    "curl": shell, "run": shell, "python": python, "go": go, "java": java, "typescript": typescript, "csharp": csharp, "ruby": ruby,
+}
+NEEDS = {
+    "go": ["go", "gofmt"], "java": ["java", "javac"], "typescript": ["node", f"{modules()}/.bin/tsc"], "run": ["sqlite3"],
+    "csharp": [DOTNET], "ruby": ["ruby"],
+}
 
 
 def missing(language):

@@ -1,5 +1,6 @@
 """Processes of a scenario: copies of a program, each in a group of its own, and what they print as it comes."""
 
+import contextlib
 import os
 import queue
 import re
@@ -21,7 +22,7 @@ def environment(**more):
     """That of a clean shell: no proxy stands before this machine, and no variable of ours decides anything."""
     kept = {
         name: value for name, value in os.environ.items()
-        if not name.lower().endswith("_proxy") and not name.startswith(("SIDELOCK_", "OTEL_"))
+        if not name.lower().endswith("_proxy") and not name.startswith(("SIDELOCK_", "OTEL_", "PG"))
     }
     return kept | more
 
@@ -29,15 +30,15 @@ def environment(**more):
 class Copy:
     """One running copy. `name` is for people."""
 
-    def __init__(self, name, command, directory, env):
+    def __init__(self, name, command, directory, env, has_input=False):
         self.name, self.said = name, []
         self._errors = open(f"{directory}/{name}.err", "w+b")
         with _starting:
             if _over.is_set():
                 raise Wrong(f"{name} was not started: all of this is over")
             self._process = subprocess.Popen(
-                command, cwd=directory, env=env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=self._errors,
-                text=True, start_new_session=True,
+                command, cwd=directory, env=env, stdin=subprocess.PIPE if has_input else subprocess.DEVNULL,
+                stdout=subprocess.PIPE, stderr=self._errors, text=True, start_new_session=True,
             )
             living.add(self)
         self._lines = queue.SimpleQueue()
@@ -62,8 +63,20 @@ class Copy:
             if found := re.search(pattern, line):
                 return found
 
-    def finish(self):
-        """What it said, once it has ended with 0."""
+    def enter(self, line):
+        """Needs `has_input`."""
+        print(line, file=self._process.stdin, flush=True)
+
+    @contextlib.contextmanager
+    def frozen(self):
+        os.killpg(self._process.pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.killpg(self._process.pid, signal.SIGCONT)
+
+    def finish(self, expected_code=0):
+        """What it said, once it has ended with this exit code."""
         until = time.monotonic() + FINISH_MAX
         try:
             while (line := self._lines.get(timeout=max(0.0, until - time.monotonic()))) is not None:
@@ -72,7 +85,7 @@ class Copy:
         except (queue.Empty, subprocess.TimeoutExpired):
             raise self.wrong("does not end") from None
         living.discard(self)
-        if code != 0:
+        if code != expected_code:
             raise self.wrong(f"exit code {code}")
         return self.said
 

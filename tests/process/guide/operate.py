@@ -138,7 +138,7 @@ def operators(binary, directory):
 def policies(binary, directory):
     """In the end the cluster has the policies of the page's file."""
     with open(f"{directory}/policies.yaml", "w") as file:
-        file.write(pages.rules(f"{pages.ROOT}/docs/reference/policies.md"))
+        file.write(pages.only_block(f"{pages.ROOT}/docs/reference/policies.md", "yaml"))
     cluster = Cluster(binary, directory)
     living.add(cluster)
     try:

@@ -8,7 +8,10 @@ ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", "..", "..")
 GUIDE = f"{ROOT}/docs/guide"
 LANGUAGES = ("curl", "python", "go", "java", "typescript")
 SHELL_RUN = "run"  # `sidelock run`, beside those that every page has
-FENCES = {"sh": None, "python": "python", "go": "go", "java": "java", "ts": "typescript"}
+# The pages that have other languages than LANGUAGES.
+LANGUAGES_OF_PAGE = {"plain-http": ("csharp", "ruby"), "fencing": ("python",)}
+ALL_LANGUAGES = (*LANGUAGES, "csharp", "ruby", SHELL_RUN)
+FENCES = {"sh": None, "python": "python", "go": "go", "java": "java", "ts": "typescript", "csharp": "csharp", "ruby": "ruby"}
 FENCE = re.compile(r"^```(\w+) program(?:=([a-z-]+))?$")
 
 
@@ -68,7 +71,8 @@ def complaints(found, judged):
         kinds = [(program.language, program.label) for program in found if program.page == page]
         labels = {label for _, label in kinds}
         only_shell = kinds and all(language == SHELL_RUN for language, _ in kinds)
-        for kind in [(language, label) for language in LANGUAGES for label in labels or {""} if not only_shell]:
+        languages = LANGUAGES_OF_PAGE.get(page, LANGUAGES)
+        for kind in [(language, label) for language in languages for label in labels or {""} if not only_shell]:
             if kinds.count(kind) != 1:
                 yield f"{page}: {kinds.count(kind)} programs in {'-'.join(filter(None, kind))}"
         if f"({page}.md)" not in listed:
@@ -77,9 +81,9 @@ def complaints(found, judged):
             yield f"{page}: nothing judges it"
 
 
-def rules(path):
-    """The one block of YAML."""
-    (text,) = [text for info, text in _blocks(path) if info == "```yaml"]
+def only_block(path, fence):
+    """The page's one block in this language."""
+    (text,) = [text for info, text in _blocks(path) if info == f"```{fence}"]
     return text
 
 

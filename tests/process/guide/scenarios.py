@@ -1,13 +1,19 @@
 """What each page of the guide promises, played with real copies of its programs and judged by what came of it."""
 
+import contextlib
 import os
 import re
 import signal
 import sqlite3
+import time
 
+import build
+import pages
+import postgres
 from copies import Wrong
 
 HAND_OVER_MAX = 5.0  # seconds; a lease would be 10
+LEASE = 10.0  # seconds; the default of claims and sessions
 
 
 def same(what, found, expected):
@@ -172,7 +178,85 @@ def once_an_hour(stage):
         same("the report", file.read(), "report\n")
 
 
+def plain_http(stage):
+    """Copies work one after the other, and stop when the lock is broken, the sidecar hangs, or the sidecar dies."""
+    plain_http_contention(stage)
+
+    copy = endless_worker(stage)
+    stage.sidecar.take_away("report")
+    same("after a break", copy.finish(1)[1:], ["failed: claim-lost"])
+
+    copy = endless_worker(stage)
+    with stage.sidecar.frozen():
+        stops_within_the_lease(stage, copy)
+
+    stage.new_sidecar()
+    copy = endless_worker(stage)
+    stage.sidecar.kill()
+    stops_within_the_lease(stage, copy)
+
+
+def plain_http_contention(stage):
+    """The first copy works for longer than a lease, while two others wait."""
+    steps = [int(LEASE * 12), 5, 5]  # of 0.1 s
+    (first,) = stage.start(1, "", str(steps[0]))
+    first.line("^working")
+    lines = [copy.finish() for copy in [first, *stage.start(2, "", str(steps[1]))]]
+    same("the ends of three copies", [it[1:] for it in lines], [["done"]] * 3)
+    tokens = sorted(int(it[0].split()[-1]) for it in lines)
+    expected = [f"{token} {step}" for token, count in zip(tokens, steps, strict=True) for step in range(count)]
+    with open(stage.path("report.txt")) as file:
+        same("the report", file.read().splitlines(), expected)
+    same("holders after the last release", stage.sidecar.lock("report")["holders"], [])
+
+
+def endless_worker(stage):
+    (copy,) = stage.start(1, "", "100000")
+    copy.line("^working")
+    return copy
+
+
+def stops_within_the_lease(stage, copy):
+    """The sidecar has just failed, so a cluster could give the lock to another copy after one lease."""
+    failed_at = time.time()
+    same("without a sidecar", copy.finish(1)[1:], ["failed: sidecar-unreachable"])
+    if (worked := os.path.getmtime(stage.path("report.txt")) - failed_at) >= LEASE:
+        raise copy.wrong(f"worked for {worked:.1f} s after the sidecar had failed")
+
+
+def fencing(stage):
+    """Postgres refuses the writes of two frozen holders: one before the next holder has written, and one after."""
+    with postgres.running() as database, contextlib.ExitStack() as first_frozen:
+        database.sql(pages.only_block(f"{pages.GUIDE}/fencing.md", "sql"))
+        env = database.env | {"PYTHONPATH": build.python_libraries()}
+
+        def start_and_read():
+            (copy,) = stage.start(1, env=env, has_input=True)
+            copy.line("^alice has 100")
+            return copy
+
+        def deposit(copy, amount):
+            copy.enter(amount)
+            return copy.finish()[1], database.sql("SELECT balance FROM accounts")
+
+        first = start_and_read()
+        first_frozen.enter_context(first.frozen())
+        second = start_and_read()
+        with second.frozen():
+            third = start_and_read()
+        same("a late write after the next read", deposit(second, 30), ("write refused", "100"))
+        same("the holder's write", deposit(third, 5), ("stored 105", "105"))
+        first_frozen.close()
+        same("a late write after the next write", deposit(first, 20), ("write refused", "105"))
+
+        database.sql("UPDATE accounts SET lock_token = lock_token + 1000000")
+        same("a late read", said(stage.start(1, env=env)), [["read refused"]])
+
+
+# The longest scenarios come first, so that the others run meanwhile.
 JUDGES = {
+    "plain-http": plain_http,
+    "fencing": fencing,
     "cron-job-once": cron_job_once,
     "leader-election": leader_election,
     "rate-limit": rate_limit,

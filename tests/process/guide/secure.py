@@ -10,7 +10,7 @@ class Secure:
     def __init__(self, binary, directory):
         grpc, http, api = demo.free_ports(3)
         with open(f"{directory}/rules.yaml", "w") as file:
-            file.write(pages.rules(f"{pages.ROOT}/docs/operate/tls.md"))
+            file.write(pages.only_block(f"{pages.ROOT}/docs/operate/tls.md", "yaml"))
         tls = lambda name: [
             "--tls-cert", f"{directory}/tls/{name}.pem", "--tls-key", f"{directory}/tls/{name}-key.pem",
             "--tls-ca", f"{directory}/tls/ca.pem",

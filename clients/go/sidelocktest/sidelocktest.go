@@ -34,7 +34,33 @@ type Server struct {
 
 // Start runs `sidelock dev` on a free port until the test and its subtests have ended. The program is SIDELOCK_BIN, or else
 // sidelock in PATH. If it does not start, the test fails. Parallel tests can each have their own.
+//
+// With SIDELOCK_TEST_URL, Start returns the running `sidelock dev` at that address instead. It first waits until no other
+// test uses that server, and breaks all locks there. A test and its subtests can then call Start only once. Call t.Parallel
+// before Start, and not in the subtests: a paused test would keep the others waiting.
 func Start(t testing.TB) *Server {
+	t.Helper()
+	url := strings.TrimRight(os.Getenv("SIDELOCK_TEST_URL"), "/")
+	if url == "" {
+		return startPrivate(t)
+	}
+	if !strings.HasPrefix(url, "http://") {
+		t.Fatalf("SIDELOCK_TEST_URL=%s: the address must be http://HOST:PORT", url)
+	}
+	server := serverAt(url)
+	if err := takeTurn(t, server); err != nil {
+		t.Fatalf("SIDELOCK_TEST_URL=%s: %v", url, err)
+	}
+	return server
+}
+
+func serverAt(url string) *Server {
+	client := sidelock.New(url)
+	client.TokenFile = ""
+	return &Server{URL: url, Client: client}
+}
+
+func startPrivate(t testing.TB) *Server {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)
@@ -50,7 +76,7 @@ func Start(t testing.TB) *Server {
 		err = command.Start()
 	}
 	if err != nil {
-		t.Fatalf("cannot start `sidelock dev`: %v. Put sidelock into PATH, or set SIDELOCK_BIN", err)
+		t.Fatalf("cannot start `sidelock dev`: %v. Put sidelock into PATH, or set SIDELOCK_BIN or SIDELOCK_TEST_URL", err)
 	}
 
 	tooLate := time.AfterFunc(startMax, stop)
@@ -64,12 +90,11 @@ func Start(t testing.TB) *Server {
 	}
 	go io.Copy(io.Discard, output)
 
-	client := sidelock.New(url)
-	client.TokenFile = ""
+	server := serverAt(url)
 	t.Cleanup(func() {
-		client.CloseIdleConnections()
+		server.Client.CloseIdleConnections()
 		stop()
 		command.Wait()
 	})
-	return &Server{URL: url, Client: client}
+	return server
 }

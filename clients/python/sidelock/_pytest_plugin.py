@@ -13,9 +13,9 @@ from .testing import dev_server
 @pytest.fixture
 def sidelock_url(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """The address of a `sidelock dev` for this test alone. Clients that are made during the test use it by default."""
+    monkeypatch.delenv("SIDELOCK_API_TOKEN_FILE", raising=False)
     with dev_server() as url:
         monkeypatch.setenv("SIDELOCK_URL", url)
-        monkeypatch.delenv("SIDELOCK_API_TOKEN_FILE", raising=False)
         yield url
 
 

@@ -1,8 +1,12 @@
 """One server for each module of tests."""
 
+import os
+
 import pytest
 from sidelock import Client
 from sidelock.testing import dev_server
+
+os.environ.pop("SIDELOCK_TEST_URL", None)  # these tests need private servers
 
 
 @pytest.fixture(scope="module")

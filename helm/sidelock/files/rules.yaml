@@ -329,6 +329,61 @@ groups:
           description: '{{ $value }} sidecars lost leases within 15 minutes. Their apps had to stop their work.'
           runbook: https://sidelock.dev/docs/runbooks/leases-lost-widely.md
 
+  # Both ratios reach 1 when refusals begin. A process without a budget or quota reports 0 for it, and has no ratio.
+  - name: sidelock-memory
+    rules:
+      # One use may take three quarters of the budget, and all uses together the whole.
+      - record: sidelock:memory_budget_used:ratio
+        expr: |
+          (
+            max without (use) (sidelock_memory_used_bytes) / 0.75 > sum without (use) (sidelock_memory_used_bytes)
+            or
+            sum without (use) (sidelock_memory_used_bytes)
+          )
+            / (sidelock_memory_budget_bytes > 0)
+      # An identity may have four times what stays free. So the largest one needs a quarter of its size in free room.
+      - record: sidelock:table_quota_used:ratio
+        expr: |
+          max by (cluster, cell) (
+            (sidelock_table_claim_bytes + sidelock_table_largest_identity_bytes / 4) / (sidelock_table_quota_bytes > 0)
+          )
+
+      - alert: SidelockSidecarMemoryFilling
+        expr: sidelock:memory_budget_used:ratio > 0.8
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: A sidecar's memory budget is filling up
+          description: '{{ $labels.instance }} is at {{ $value | humanizePercentage }} of what its memory budget allows. At 100 %, its apps get 429 `overloaded`.'
+          runbook: https://sidelock.dev/docs/runbooks/sidecar-memory-filling.md
+      # A cache without room forgets, and no request fails.
+      - alert: SidelockSidecarMemoryFull
+        expr: increase(sidelock_memory_refusals_total{use!="caches"}[15m]) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: A sidecar refuses work because its memory budget is full
+          description: '{{ $labels.instance }} had no room for {{ $labels.use }} {{ $value | humanize }} times in 15 minutes. Renewals and releases still work.'
+          runbook: https://sidelock.dev/docs/runbooks/sidecar-memory-full.md
+      - alert: SidelockTableFilling
+        expr: sidelock:table_quota_used:ratio > 0.8
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: The lock table is filling up
+          description: 'The lock table is at {{ $value | humanizePercentage }} of what its quota allows. At 100 %, the largest identity gets 429 `table-full`.'
+          runbook: https://sidelock.dev/docs/runbooks/table-filling.md
+      - alert: SidelockTableFull
+        expr: sum by (cluster, cell) (increase(sidelock_core_refusals_total{code="table-full"}[15m])) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: Claims are refused because the lock table is full
+          description: '{{ $value | humanize }} claims were refused with `table-full` in 15 minutes. Renewals, releases and breaks still work.'
+          runbook: https://sidelock.dev/docs/runbooks/table-full.md
+
   - name: sidelock-contention
     rules:
       - record: sidelock:claims_queued:sum

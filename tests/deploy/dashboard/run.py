@@ -85,6 +85,11 @@ def check(binary, directory, demo, screen):
     """Returns (number of checks, number of failures)."""
     with contextlib.ExitStack() as running:
         cluster = demo.Cluster(binary, directory, screen)
+        # Without these limits, the ratios of the row "Memory" have no data.
+        for node in cluster.cores.values():
+            node.command.append("--table-quota=256Mi")
+        for sidecar in cluster.sidecars:
+            sidecar.command.append("--memory-budget=80Mi")
         running.callback(cluster.stop)
         cluster.start()
         set_policy(binary, cluster, demo)

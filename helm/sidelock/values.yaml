@@ -41,6 +41,8 @@ core:
       memory: 256Mi
     limits:
       memory: 1Gi
+  # -- Memory for live claims in the lock table, such as 256Mi, or `none`. Default: a quarter of the nodes' memory limit
+  tableQuota: ""
   persistence:
     # -- Store the data on a volume. Required with more than one node
     enabled: true

@@ -126,6 +126,11 @@ spec:
             - name: SIDELOCK_FLEET_NAME
               value: {{ . | quote }}
             {{- end }}
+            {{- with include "sidelock.tableQuota" . }}
+            # Not a flag, because a node of an earlier release refuses unknown flags.
+            - name: SIDELOCK_TABLE_QUOTA
+              value: {{ . | quote }}
+            {{- end }}
             {{- with $core.log }}
             - name: SIDELOCK_LOG
               value: {{ . | quote }}

@@ -399,6 +399,9 @@ spec:
                   fieldPath: metadata.name
             - name: SIDELOCK_CORE_URL
               value: http://127.0.0.1:5627
+            # Not a flag, because a node of an earlier release refuses unknown flags.
+            - name: SIDELOCK_TABLE_QUOTA
+              value: "134217728"
             - name: SIDELOCK_LOG
               value: "info"
           ports:

@@ -996,6 +996,9 @@ spec:
                 configMapKeyRef:
                   name: sidelock-tokens
                   key: issuer
+            # Not a flag, because a node of an earlier release refuses unknown flags.
+            - name: SIDELOCK_TABLE_QUOTA
+              value: "536870912"
           ports:
             - name: grpc
               containerPort: 5626

@@ -950,6 +950,9 @@ spec:
                 configMapKeyRef:
                   name: sidelock-tokens
                   key: issuer
+            # Not a flag, because a node of an earlier release refuses unknown flags.
+            - name: SIDELOCK_TABLE_QUOTA
+              value: "268435456"
           ports:
             - name: grpc
               containerPort: 5626

@@ -47,6 +47,11 @@ impl Quantity {
             nanos: (digits * unit).div_ceil(scale),
         })
     }
+
+    /// An amount of memory in MiB, rounded up.
+    pub(super) fn mebibytes(&self) -> u128 {
+        self.nanos.div_ceil(NANOS_PER_UNIT << 20)
+    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::annotations;
 use super::annotations::{PodOptions, ResourceRequirement};
 use super::pod::Pod;
+use super::quantity::Quantity;
 use super::settings::{ADMIN_PORT, CaSource, Settings, TelemetrySettings};
 use super::telemetry;
 
@@ -40,8 +41,9 @@ const CONFIG_MAP_KEY: &str = "ca.crt";
 const TOKEN_TTL_SECONDS: u32 = 3_600;
 /// The sidecar's user in a pod whose user is root.
 const NONROOT_UID: u32 = 65_532;
-/// The volumes are in memory, so they are small.
-const VOLUME_SIZE: &str = "1Mi";
+const SOCKET_VOLUME_SIZE: &str = "1Mi";
+/// For a sidecar without a memory limit.
+const STATE_VOLUME_SIZE_DEFAULT: &str = "1Gi";
 
 /// Everything that the specification depends on.
 pub(super) struct SidecarSpec<'a> {
@@ -80,10 +82,9 @@ impl SidecarSpec<'_> {
 
     /// All volumes that the container mounts.
     pub(super) fn volumes(&self) -> Vec<Value> {
-        let memory = json!({"medium": "Memory", "sizeLimit": VOLUME_SIZE});
-        let mut volumes = vec![json!({"name": STATE_VOLUME, "emptyDir": memory})];
+        let mut volumes = vec![memory_volume(STATE_VOLUME, &self.state_volume_size())];
         if self.options.socket.is_some() {
-            volumes.push(json!({"name": SOCKET_VOLUME, "emptyDir": memory}));
+            volumes.push(memory_volume(SOCKET_VOLUME, SOCKET_VOLUME_SIZE));
         }
         if let Some(ca_source) = &self.settings.ca_source {
             let sources: Vec<Value> = self
@@ -102,6 +103,16 @@ impl SidecarSpec<'_> {
 
     pub(super) fn collector_ca(&self) -> Option<&str> {
         self.telemetry?.ca.as_deref()
+    }
+
+    /// Half of the memory limit. Claims may use three quarters of a budget that is less than two thirds of the limit, and
+    /// their records count against that share. The volume takes only the memory that its files need.
+    fn state_volume_size(&self) -> String {
+        let limit = self.options.memory.limit.as_deref();
+        match limit.and_then(Quantity::parse) {
+            Some(limit) => format!("{}Mi", limit.mebibytes().div_ceil(2)),
+            None => STATE_VOLUME_SIZE_DEFAULT.to_owned(),
+        }
     }
 
     fn token_source(&self) -> Option<Value> {
@@ -249,6 +260,10 @@ impl SidecarSpec<'_> {
             ("livenessProbe", every(10, 3, get("/livez"))),
         ]
     }
+}
+
+fn memory_volume(name: &str, size: &str) -> Value {
+    json!({"name": name, "emptyDir": {"medium": "Memory", "sizeLimit": size}})
 }
 
 /// Projects the certificate authorities into a file. An annotation of the pod becomes a file through the downward API.

@@ -34,15 +34,42 @@ fn the_sidecar_gets_the_cluster_and_the_prefix_of_its_namespace() {
 }
 
 #[test]
-fn the_state_is_in_a_small_volume_in_memory() {
+fn the_state_is_in_a_volume_in_memory() {
     let pod = injected(&pod(Some("true")));
     let state = named(&pod["spec"]["volumes"], "sidelock-state");
     assert_eq!(
         state["emptyDir"],
-        json!({"medium": "Memory", "sizeLimit": "1Mi"})
+        json!({"medium": "Memory", "sizeLimit": "64Mi"})
     );
     let mount = named(&sidecar(&pod)["volumeMounts"], "sidelock-state");
     assert_eq!(option(&pod, "--state-dir"), mount["mountPath"].as_str());
+}
+
+fn state_volume_size(original: &Value) -> Value {
+    let pod = injected(original);
+    named(&pod["spec"]["volumes"], "sidelock-state")["emptyDir"]["sizeLimit"].clone()
+}
+
+#[test]
+fn the_state_volume_has_half_of_the_memory_limit() {
+    for (annotation, value, size) in [
+        ("sidelock.dev/memory-limit", "16Mi", "8Mi"),
+        ("sidelock.dev/memory-limit", "1.5Gi", "768Mi"),
+        ("sidelock.dev/memory-limit", "500M", "239Mi"),
+        ("sidelock.dev/memory-limit", "268435456", "128Mi"),
+        // A request above the default limit raises the limit.
+        ("sidelock.dev/memory-request", "512Mi", "256Mi"),
+    ] {
+        let original = crate::support::annotated_pod(annotation, value);
+        assert_eq!(state_volume_size(&original), size, "{annotation}: {value}");
+    }
+}
+
+#[test]
+fn the_state_volume_is_bounded_without_a_memory_limit() {
+    let mut original = pod(Some("true"));
+    original["spec"]["resources"] = json!({"requests": {"cpu": "1"}});
+    assert_eq!(state_volume_size(&original), "1Gi");
 }
 
 #[test]

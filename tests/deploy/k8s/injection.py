@@ -76,7 +76,7 @@ def check_sidecar(world):
     names = [it["name"] for it in sidecar["env"]]
     ok("the pod's name is defined before the identity that contains it", names[:2] == ["POD_NAME", "SIDELOCK_IDENTITY"], str(names))
     mounted = {it["name"]: it for it in sidecar["volumeMounts"]}
-    ok("the sidecar's state is in memory", volumes["sidelock-state"]["emptyDir"] == {"medium": "Memory", "sizeLimit": "1Mi"} and "sidelock-state" in mounted)
+    ok("the sidecar's state is in memory", volumes["sidelock-state"]["emptyDir"] == {"medium": "Memory", "sizeLimit": "64Mi"} and "sidelock-state" in mounted)
     sources = volumes["sidelock-identity"]["projected"]["sources"]
     tokens = [it["serviceAccountToken"] for it in sources if "serviceAccountToken" in it]
     ok("the sidecar's token has the right audience and is valid for an hour", [(it["audience"], it["expirationSeconds"]) for it in tokens] == [("sidelock", 3600)], str(sources))

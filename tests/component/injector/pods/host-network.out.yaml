@@ -110,7 +110,7 @@ spec:
   volumes:
   - emptyDir:
       medium: Memory
-      sizeLimit: 1Mi
+      sizeLimit: 64Mi
     name: sidelock-state
   - emptyDir:
       medium: Memory

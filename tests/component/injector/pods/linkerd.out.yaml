@@ -114,7 +114,7 @@ spec:
   volumes:
   - emptyDir:
       medium: Memory
-      sizeLimit: 1Mi
+      sizeLimit: 64Mi
     name: sidelock-state
   - name: sidelock-identity
     projected:

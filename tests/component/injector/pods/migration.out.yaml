@@ -151,7 +151,7 @@ spec:
     name: scratch
   - emptyDir:
       medium: Memory
-      sizeLimit: 1Mi
+      sizeLimit: 32Mi
     name: sidelock-state
   - emptyDir:
       medium: Memory

@@ -125,7 +125,7 @@ spec:
       claimName: data-db-0
   - emptyDir:
       medium: Memory
-      sizeLimit: 1Mi
+      sizeLimit: 64Mi
     name: sidelock-state
   - name: sidelock-identity
     projected:

@@ -113,7 +113,7 @@ spec:
   volumes:
   - emptyDir:
       medium: Memory
-      sizeLimit: 1Mi
+      sizeLimit: 1Gi
     name: sidelock-state
   - name: sidelock-identity
     projected:

@@ -130,7 +130,7 @@ spec:
           path: token
   - emptyDir:
       medium: Memory
-      sizeLimit: 1Mi
+      sizeLimit: 64Mi
     name: sidelock-state
   - name: sidelock-identity
     projected:

@@ -1,4 +1,4 @@
-// Formats numbers, durations and ids. Functions that end in `Element` are for table cells: the exact value is in an
+// Formats numbers, sizes, durations and ids. Functions that end in `Element` are for table cells: the exact value is in an
 // attribute, and an undefined value becomes an empty string.
 
 import { el } from './dom.js';
@@ -33,6 +33,16 @@ export function formatInteger(number) {
   return integerFormat.format(number);
 }
 
+/**
+ * `512 B`, `3.5 KiB`, `80 MiB`. Rounds down, as the command line does.
+ * @param {number} bytes
+ */
+function formatBytes(bytes) {
+  const units = ['B', 'KiB', 'MiB', 'GiB'];
+  const power = Math.max(0, units.findLastIndex((_, index) => bytes >= 1024 ** index));
+  return `${Math.floor((bytes * 10) / 1024 ** power) / 10} ${units[power]}`;
+}
+
 /** `1 edge`, `2 edges`. */
 export function pluralize(count, noun) {
   return `${formatInteger(count)} ${noun}${count === 1 ? '' : 's'}`;
@@ -52,6 +62,17 @@ export function durationElement(ms) {
 
 export function integerElement(number) {
   return number === undefined ? '' : el('data', { value: number }, formatInteger(number));
+}
+
+/**
+ * With a limit, adds how much of it is used: `20 MiB (25 %)`.
+ * @param {number | undefined} bytes
+ * @param {number} [limit]
+ */
+export function bytesElement(bytes, limit) {
+  if (bytes === undefined) return '';
+  const share = limit ? ` (${Math.floor((100 * bytes) / limit)} %)` : '';
+  return el('data', { value: bytes }, formatBytes(bytes) + share);
 }
 
 /** A shortened id, with the full id as tooltip. */

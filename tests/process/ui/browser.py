@@ -24,6 +24,15 @@ READ_ROWS = """
 }))
 """
 
+READ_FACTS = "(facts) => facts.map(({children}) => [...children].map((it) => it.textContent))"
+
+REPLACE_FIELDS = """
+(fields) => {
+  window.parseJson ??= JSON.parse;
+  JSON.parse = (text) => window.parseJson(text, (name, value) => (Object.hasOwn(fields, name) ? fields[name] ?? undefined : value));
+}
+"""
+
 
 @contextlib.contextmanager
 def launch_chromium(playwright):
@@ -63,6 +72,14 @@ class UiPage:
     def rows(self, selector):
         """Returns the rows of a table. Numbers are exact and ids complete, even if the page shortens them."""
         return self.page.eval_on_selector(f"{selector} table", READ_ROWS)
+
+    def facts(self, selector):
+        """Returns a list of facts as {label: text}."""
+        return dict(self.page.eval_on_selector_all(f"{selector} > div", READ_FACTS))
+
+    def replace_fields(self, **fields):
+        """From now on, the page receives these values in the JSON fields of these names. None removes a field."""
+        self.page.evaluate(REPLACE_FIELDS, fields)
 
     def graph_edges(self, selector):
         """Returns the edges of a graph as (from, to, kind)."""

@@ -63,15 +63,60 @@ def sidecar_shows_its_status(env):
         return status["mode"], str(status["claims_granted"]), str(status["claims_queued"]), nodes
 
     def shown(ui):
-        facts = dict(ui.page.eval_on_selector_all(
-            "#sidecar-facts > div", "(facts) => facts.map(({children}) => [...children].map((it) => it.textContent))"
-        ))
+        facts = ui.facts("#sidecar-facts")
         return facts["Mode"], facts["Claims held"], facts["Claims waiting"], ui.rows("#sidecar")
 
     with open_page(env.browser, env.sidecar_1) as ui:
         wait_until_equal(status, lambda: shown(ui))
         wait_until_equal("mode: normal", lambda: ui.text("#server-state"))
         assert not ui.page.locator("#cluster").is_visible(), "a sidecar shows the panel of a node"
+
+
+@check
+def node_shows_who_uses_the_table(env):
+    def identities():
+        usage = read(env.leader, "/v1/cluster")["table_usage"]
+        return [[it["identity"], it["claims"], it["bytes"]] for it in usage["identities"]]
+
+    with open_page(env.browser, env.leader) as ui:
+        wait_until_equal("256 MiB", lambda: ui.facts("#cluster-usage-facts").get("Quota"))
+        wait_until_equal(identities, lambda: ui.rows("#cluster-usage"))
+        assert {"demo-sidecar-1", "demo-sidecar-2"} <= {row[0] for row in identities()}, identities()
+
+        ui.replace_fields(table_usage={
+            "claim_bytes": 3 << 29, "history_bytes": 3_584, "ended_id_bytes": 0,
+            "identities": [{"identity": "<b>shop</b>", "claims": 2, "bytes": 900}, {"identity": "", "claims": 1, "bytes": 800}],
+        })
+        facts = {"Quota": "none", "Live claims": "1.5 GiB", "History": "3.5 KiB", "Ids of ended claims": "0 B"}
+        wait_until_equal(facts, lambda: ui.facts("#cluster-usage-facts"))
+        assert ui.rows("#cluster-usage") == [["<b>shop</b>", 2, 900], ["claims from before table version 3", 1, 800]]
+
+        ui.replace_fields(table_usage=None)
+        wait_until_equal(False, ui.page.locator("#cluster-usage").is_visible)
+        assert ui.page.locator("#cluster-nodes").is_visible(), "the nodes are hidden too"
+
+
+@check
+def sidecar_shows_its_memory(env):
+    # The requests of this check change the other uses.
+    def claims():
+        uses = read(env.sidecar_1, "/v1/status")["memory"]["uses"]
+        return [[use["name"], use["bytes"], use["refusals"]] for use in uses if use["name"] == "claims"]
+
+    with open_page(env.browser, env.sidecar_1) as ui:
+        wait_until_equal("80 MiB", lambda: ui.facts("#sidecar-memory-facts").get("Budget"))
+        wait_until_equal(claims, lambda: [row for row in ui.rows("#sidecar-memory") if row[0] == "claims"])
+        assert claims()[0][1] > 0, claims()
+        assert [row[0] for row in ui.rows("#sidecar-memory")] == ["claims", "connections", "requests", "redis", "caches"]
+
+        ui.replace_fields(used_bytes=20 << 20)
+        wait_until_equal("20 MiB (25 %)", lambda: ui.facts("#sidecar-memory-facts")["In use"])
+
+        ui.replace_fields(memory=None)
+        wait_until_equal(False, ui.page.locator("#sidecar-memory").is_visible)
+        assert ui.page.locator("#sidecar-connections").is_visible(), "the connections are hidden too"
+    with open_page(env.browser, env.sidecar_2) as ui:
+        wait_until_equal("none", lambda: ui.facts("#sidecar-memory-facts").get("Budget"))
 
 
 @check

@@ -22,9 +22,12 @@ demo = _load_demo()
 
 
 def start_cluster(binary, directory):
-    """Starts the cluster. Only the first sidecar gets the routes for operators."""
+    """Starts the cluster. Only the first sidecar gets the routes for operators and a memory budget."""
     cluster = demo.Cluster(binary, directory, demo.Screen())
-    cluster.sidecars[0].command.append("--operator-routes")
+    cluster.sidecars[0].command += ["--operator-routes", "--memory-budget=80Mi"]
+    cluster.sidecars[1].command.append("--memory-budget=none")
+    for node in cluster.cores.values():
+        node.command.append("--table-quota=256Mi")
     try:
         cluster.start()
     except BaseException:

@@ -1,13 +1,19 @@
-// The state of the sidecar that serves this page, and its connections to the cluster. Only a sidecar shows this panel.
+// The state of the sidecar that serves this page, its connections to the cluster, and its memory. Only a sidecar shows this panel.
 
 import { byId, el } from '../dom.js';
-import { durationElement, formatDuration, integerElement } from '../format.js';
+import { bytesElement, durationElement, formatDuration, integerElement } from '../format.js';
 import { createTable } from '../table.js';
 import { updateFacts } from './facts.js';
+
+/**
+ * @typedef {{name: string, bytes: number, refusals: number}} MemoryUse
+ * @typedef {{budget_bytes?: number, used_bytes: number, uses: MemoryUse[]}} Memory
+ */
 
 export function createSidecarPanel() {
   const nodes = createNodesTable();
   byId('sidecar-connections').append(nodes.element);
+  const updateMemory = createMemoryView();
   return {
     update({ status }) {
       byId('sidecar').hidden = status === undefined;
@@ -26,6 +32,7 @@ export function createSidecarPanel() {
         ['Uptime', durationElement(status.uptime_ms)],
       ]);
       nodes.update(status.cores);
+      updateMemory(status.memory);
     },
   };
 }
@@ -40,4 +47,23 @@ function createNodesTable() {
     { header: 'Connected', value: (node) => (node.connected ? 'yes' : el('strong', { class: 'bad' }, 'no')) },
     { header: 'Leader', value: (node) => (node.leader ? 'yes' : '') },
   ], (node) => node.address, 'No nodes are known.');
+}
+
+/** @returns {(memory: Memory | undefined) => void} */
+function createMemoryView() {
+  const uses = createTable('Uses of the memory budget', [
+    { header: 'Use', value: (use) => use.name },
+    { header: 'Memory', value: (use) => bytesElement(use.bytes), numeric: true },
+    { header: 'Refusals', value: (use) => integerElement(use.refusals), numeric: true },
+  ], (use) => use.name);
+  byId('sidecar-memory').append(uses.element);
+  return (memory) => {
+    byId('sidecar-memory').hidden = memory === undefined;
+    if (memory === undefined) return;
+    updateFacts(byId('sidecar-memory-facts'), [
+      ['Budget', bytesElement(memory.budget_bytes) || 'none'],
+      ['In use', bytesElement(memory.used_bytes, memory.budget_bytes)],
+    ]);
+    uses.update(memory.uses);
+  };
 }

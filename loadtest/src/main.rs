@@ -2,6 +2,7 @@
 
 mod clients;
 mod commands;
+mod footprint;
 mod gray;
 mod measure;
 mod peers;

@@ -1,10 +1,13 @@
 //! Calls etcd's gRPC lock (v3lockpb), with one lease for each worker or for each acquire. Each worker has its own
 //! connection.
 
+use std::path::Path;
+
 use async_trait::async_trait;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
 use super::{AcquireRequest, Client, Failure, HeldLock, LEASE};
+use crate::peers::certificates::Subject;
 use etcdserverpb::LeaseGrantRequest;
 use etcdserverpb::lease_client::LeaseClient;
 use v3lockpb::lock_client::LockClient;
@@ -36,10 +39,7 @@ pub struct EtcdGrpc {
 
 impl EtcdGrpc {
     pub async fn connect(url: &str, keeps_lease: bool) -> anyhow::Result<Self> {
-        let channel = Endpoint::from_shared(url.to_owned())?
-            .tcp_nodelay(true)
-            .connect()
-            .await?;
+        let channel = endpoint(url)?.tcp_nodelay(true).connect().await?;
         let mut lease = 0;
         if keeps_lease {
             let ask = LeaseGrantRequest {
@@ -54,6 +54,18 @@ impl EtcdGrpc {
             lease,
         })
     }
+}
+
+/// `https://HOST:PORT#FOLDER` means mutual TLS with the certificates in that folder.
+fn endpoint(url: &str) -> anyhow::Result<Endpoint> {
+    let Some((url, folder)) = url.split_once('#') else {
+        return Ok(Endpoint::from_shared(url.to_owned())?);
+    };
+    let [chain, key, authority] = Subject::Client.files(Path::new(folder)).map(std::fs::read);
+    let tls = ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(authority?))
+        .identity(Identity::from_pem(chain?, key?));
+    Ok(Endpoint::from_shared(url.to_owned())?.tls_config(tls)?)
 }
 
 #[async_trait]

@@ -9,13 +9,10 @@ use sidelock::platform::clock::{BootClock, Clock};
 use crate::peers::{Binaries, CONTESTANTS, Systems, named};
 use crate::report;
 use crate::report::raw::{Facts, Line, Writer};
-use crate::scenarios::{Bench, Form, SCENARIOS, Scenario};
+use crate::scenarios::{Bench, Form, SCENARIOS, Scenario, ScenarioOptions};
 
 /// Peers that need no installation.
 const SMOKE: [&str; 4] = ["sidelock-kept", "sidelock", "echo", "fdatasync"];
-
-/// The default duration of the long run.
-const LONG_SECONDS: u64 = 1200;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -31,12 +28,14 @@ pub struct Args {
     /// Rounds of each run [default: 3, or 1 in the form smoke]
     #[arg(long)]
     rounds: Option<usize>,
-    /// Duration of the long run in seconds
-    #[arg(long, default_value_t = LONG_SECONDS)]
-    seconds: u64,
+    #[command(flatten)]
+    options: ScenarioOptions,
     /// The sidelock binary
     #[arg(long, default_value = "bin/sidelock")]
     sidelock: PathBuf,
+    /// Another sidelock binary, whose rows take turns with the others in `pairs` and `single`
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
     /// Folder with the binaries that `peers/install` has built
     #[arg(long, value_name = "DIR")]
     built: Option<PathBuf>,
@@ -57,8 +56,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if !sidelock.is_file() {
         bail!("{} is not there: `make build` makes it", sidelock.display());
     }
+    let baseline = args.baseline.as_ref().map(|path| {
+        std::fs::canonicalize(path).with_context(|| format!("--baseline {}", path.display()))
+    });
     let binaries = Binaries {
         sidelock,
+        baseline: baseline.transpose()?,
         built: args.built.clone().map_or_else(built, Ok)?,
     };
     let mut writer = Writer::create(&args.out)?;
@@ -76,10 +79,10 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         _ => args.peers,
     };
     let mut bench = Bench::new(args.form, rounds, Systems::new(binaries), writer, peers);
-    bench.long_run_seconds = args.seconds;
+    bench.options = args.options;
     let mut failed = Vec::new();
-    // A longer `long` run extends the time limit.
-    let long = Duration::from_secs(args.seconds.saturating_sub(LONG_SECONDS));
+    // `long` and two kinds of `footprint` each take --seconds.
+    let long = 3 * Duration::from_secs(bench.options.seconds.unwrap_or(0));
     let until = BootClock.now() + args.form.bound() + long;
     for scenario in scenarios {
         bench.print_line(&format!("{}: {}", scenario.name, scenario.about));

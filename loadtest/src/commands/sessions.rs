@@ -64,7 +64,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub fn credentials(paths: &[PathBuf]) -> anyhow::Result<Credentials> {
+fn credentials(paths: &[PathBuf]) -> anyhow::Result<Credentials> {
     let [chain, key, authorities] = paths else {
         anyhow::bail!("certificate, key and authorities are needed");
     };

@@ -43,6 +43,7 @@ impl Sidelock {
             let socket = host.disk.join("socket");
             let mut command = Command::new(binary);
             command.args(["sidecar", "--core", &cores.join(",")]);
+            command.arg("--state-dir").arg(host.disk.join("state"));
             command.args(["--identity", &host.name, "--socket"]);
             host.start(command.arg(&socket))?;
             let url = format!("unix:{}", socket.display());

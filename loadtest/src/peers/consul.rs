@@ -58,6 +58,7 @@ pub async fn start(built: &Path) -> anyhow::Result<Servers> {
         url: leader.expect("it was waited for"),
         version: first_line(Command::new(&binary).arg("version")),
         _folder: folder,
+        _certificates: None,
     })
 }
 

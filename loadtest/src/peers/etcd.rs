@@ -4,12 +4,15 @@ use std::path::Path;
 use std::process::Command;
 
 use hyper::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::certificates::{Certificates, Subject};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::servers::Servers;
 use super::{program, scratch};
 use crate::clients::http;
+
+const STATUS_PATH: &str = "/v3/maintenance/status";
 
 pub struct EtcdCluster {
     servers: Servers,
@@ -33,32 +36,45 @@ impl EtcdCluster {
     }
 }
 
-pub async fn start(built: &Path) -> anyhow::Result<EtcdCluster> {
+/// With certificates, clients and peers use mutual TLS.
+pub async fn start(
+    built: &Path,
+    certificates: Option<Certificates>,
+) -> anyhow::Result<EtcdCluster> {
+    let scheme = if certificates.is_some() {
+        "https"
+    } else {
+        "http"
+    };
     let binary = program(Some(built), "etcd")?;
     let folder = scratch("etcd")?;
     let nodes: Vec<_> = (0..3).map(|_| (free_port(), free_port())).collect();
     let cluster: Vec<_> = nodes
         .iter()
         .enumerate()
-        .map(|(number, (_, peer))| format!("e{number}=http://127.0.0.1:{peer}"))
+        .map(|(number, (_, peer))| format!("e{number}={scheme}://127.0.0.1:{peer}"))
         .collect();
     let mut processes = Vec::new();
     for (number, (client, peer)) in nodes.iter().enumerate() {
-        let client = format!("http://127.0.0.1:{client}");
-        let peer = format!("http://127.0.0.1:{peer}");
+        let client = format!("{scheme}://127.0.0.1:{client}");
+        let peer = format!("{scheme}://127.0.0.1:{peer}");
         let name = format!("e{number}");
         let mut command = node_command(&binary, &name, (&client, &peer), &cluster);
         command.args(["--log-level", "error", "--data-dir"]);
         command.arg(folder.path().join(&name));
+        command.args(certificates.iter().flat_map(tls_flags));
         processes.push(Process::start(folder.path(), &name, &mut command)?);
     }
     let urls = nodes
         .iter()
-        .map(|(client, _)| format!("http://127.0.0.1:{client}"));
+        .map(|(client, _)| format!("{scheme}://127.0.0.1:{client}"));
     let urls: Vec<_> = urls.collect();
     let mut leader = None;
     wait_for("etcd", async || {
-        leader = find_leader(&urls).await;
+        leader = match &certificates {
+            Some(certificates) => find_leader_with_tls(&urls, certificates).await,
+            None => find_leader(&urls).await,
+        };
         leader.is_some()
     })
     .await?;
@@ -67,8 +83,22 @@ pub async fn start(built: &Path) -> anyhow::Result<EtcdCluster> {
         url: leader.expect("it was waited for"),
         version: first_line(Command::new(&binary).arg("--version")),
         _folder: folder,
+        _certificates: certificates,
     };
     Ok(EtcdCluster { servers, urls })
+}
+
+fn tls_flags(certificates: &Certificates) -> Vec<String> {
+    let for_clients = ["--cert-file", "--key-file", "--trusted-ca-file"];
+    let for_peers = [
+        "--peer-cert-file",
+        "--peer-key-file",
+        "--peer-trusted-ca-file",
+    ];
+    let mut flags = certificates.flags(Subject::Node, for_clients);
+    flags.extend(certificates.flags(Subject::Node, for_peers));
+    flags.extend(["--client-cert-auth", "--peer-client-cert-auth"].map(str::to_owned));
+    flags
 }
 
 /// `cluster` has `NAME=PEER_URL` for each node.
@@ -91,11 +121,28 @@ pub fn node_command(
 
 pub async fn find_leader(urls: &[String]) -> Option<String> {
     for url in urls {
-        let answer = http::once(Method::POST, url, "/v3/maintenance/status", &json!({})).await;
+        let answer = http::once(Method::POST, url, STATUS_PATH, &json!({})).await;
         let status = answer.ok()?.success().ok()?;
-        if status["leader"].is_string() && status["leader"] == status["header"]["member_id"] {
+        if is_leader(&status) {
             return Some(url.clone());
         }
     }
     None
+}
+
+/// The URL has the folder of the certificates as its fragment, where the gRPC client looks for them.
+async fn find_leader_with_tls(urls: &[String], certificates: &Certificates) -> Option<String> {
+    for url in urls {
+        let answer = certificates
+            .request(Method::POST, &format!("{url}{STATUS_PATH}"))
+            .await;
+        if is_leader(&serde_json::from_str(&answer.ok()?).ok()?) {
+            return Some(format!("{url}#{}", certificates.folder().display()));
+        }
+    }
+    None
+}
+
+fn is_leader(status: &Value) -> bool {
+    status["leader"].is_string() && status["leader"] == status["header"]["member_id"]
 }

@@ -1,5 +1,7 @@
 //! The systems that are compared, and how each is started. A system that is not installed is left out.
 
+pub mod certificates;
+pub mod cgroup;
 mod consul;
 mod dapr;
 pub mod delay_proxy;
@@ -14,14 +16,19 @@ mod zookeeper;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use async_trait::async_trait;
 
+use self::certificates::Certificates;
+use self::sidelock::ClusterWithPods;
 use crate::clients::Protocol;
 use crate::measure::load::Target;
 
 #[derive(Debug, Clone)]
 pub struct Binaries {
     pub sidelock: PathBuf,
+    /// Another Sidelock binary to compare with.
+    pub baseline: Option<PathBuf>,
     /// The folder in which `peers/install` puts the binaries that it builds.
     pub built: PathBuf,
 }
@@ -39,7 +46,11 @@ pub struct Contestant {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum System {
     Sidelock,
+    SidelockTls,
+    Baseline,
+    BaselineTls,
     Etcd,
+    EtcdTls,
     Redis,
     RedisAlways,
     Zookeeper,
@@ -54,6 +65,8 @@ enum System {
 pub enum Access {
     Delegated,
     DelegatedSocket,
+    /// A sidecar without a state directory.
+    DelegatedStateless,
     Direct,
     DirectSocket,
     /// The sidecar's address for Redis clients.
@@ -87,11 +100,32 @@ pub const CONTESTANTS: &[Contestant] = &[
         "Sidelock, locks that stay at the sidecar",
     ),
     contestant(
+        "baseline-kept",
+        System::Baseline,
+        Protocol::Sidelock,
+        Access::Delegated,
+        "the same with the baseline's binary",
+    ),
+    contestant(
         "sidelock-kept-unix",
         System::Sidelock,
         Protocol::Sidelock,
         Access::DelegatedSocket,
         "the same over a Unix socket",
+    ),
+    contestant(
+        "sidelock-kept-stateless",
+        System::Sidelock,
+        Protocol::Sidelock,
+        Access::DelegatedStateless,
+        "locks that stay at a sidecar without a state directory",
+    ),
+    contestant(
+        "baseline-kept-stateless",
+        System::Baseline,
+        Protocol::Sidelock,
+        Access::DelegatedStateless,
+        "the same with the baseline's binary",
     ),
     contestant(
         "sidelock",
@@ -101,11 +135,32 @@ pub const CONTESTANTS: &[Contestant] = &[
         "Sidelock, every pair through the core (3 nodes)",
     ),
     contestant(
+        "baseline",
+        System::Baseline,
+        Protocol::Sidelock,
+        Access::Direct,
+        "the same with the baseline's binary",
+    ),
+    contestant(
         "sidelock-unix",
         System::Sidelock,
         Protocol::Sidelock,
         Access::DirectSocket,
         "the same over a Unix socket",
+    ),
+    contestant(
+        "sidelock-tls",
+        System::SidelockTls,
+        Protocol::Sidelock,
+        Access::Direct,
+        "Sidelock through the core, with mutual TLS between sidecar and nodes",
+    ),
+    contestant(
+        "baseline-tls",
+        System::BaselineTls,
+        Protocol::Sidelock,
+        Access::Direct,
+        "the same with the baseline's binary",
     ),
     contestant(
         "sidelock-async",
@@ -150,6 +205,13 @@ pub const CONTESTANTS: &[Contestant] = &[
         "the same without a lease for each worker",
     ),
     contestant(
+        "etcd-grpc-tls",
+        System::EtcdTls,
+        Protocol::EtcdGrpc,
+        Access::Only,
+        "etcd's gRPC lock, a lease for each worker, with mutual TLS between client and nodes",
+    ),
+    contestant(
         "redis",
         System::Redis,
         Protocol::Redis,
@@ -192,6 +254,14 @@ pub const CONTESTANTS: &[Contestant] = &[
         "two requests of the same sizes to a bare axum server: the limit of local HTTP",
     ),
 ];
+
+impl Contestant {
+    /// For a row of the baseline, the name of the same row for the measured binary.
+    pub fn baseline_of(&self) -> Option<String> {
+        let is_baseline = matches!(self.system, System::Baseline | System::BaselineTls);
+        is_baseline.then(|| self.name.replace("baseline", "sidelock"))
+    }
+}
 
 pub fn named(name: &str) -> Option<Contestant> {
     CONTESTANTS.iter().copied().find(|one| one.name == name)
@@ -276,9 +346,17 @@ impl Systems {
 
 async fn start(system: System, binaries: &Binaries) -> anyhow::Result<Box<dyn RunningSystem>> {
     let built = &binaries.built;
+    let baseline = || binaries.baseline.as_deref().context("pass --baseline");
     Ok(match system {
-        System::Sidelock => Box::new(sidelock::Pair::start(&binaries.sidelock).await?),
-        System::Etcd => Box::new(etcd::start(built).await?.into_servers()),
+        System::Sidelock => Box::new(ClusterWithPods::start(&binaries.sidelock).await?),
+        System::SidelockTls => Box::new(ClusterWithPods::start_with_tls(&binaries.sidelock).await?),
+        System::Baseline => Box::new(ClusterWithPods::start(baseline()?).await?),
+        System::BaselineTls => Box::new(ClusterWithPods::start_with_tls(baseline()?).await?),
+        System::EtcdTls => {
+            let certificates = Certificates::create(&binaries.sidelock)?;
+            Box::new(etcd::start(built, Some(certificates)).await?.into_servers())
+        }
+        System::Etcd => Box::new(etcd::start(built, None).await?.into_servers()),
         System::Redis => Box::new(redis::Redis::start(false).await?),
         System::RedisAlways => Box::new(redis::Redis::start(true).await?),
         System::Zookeeper => Box::new(zookeeper::start().await?),
@@ -292,6 +370,15 @@ async fn start(system: System, binaries: &Binaries) -> anyhow::Result<Box<dyn Ru
 pub fn scratch(name: &str) -> anyhow::Result<tempfile::TempDir> {
     let prefix = format!("lockbench-{name}-");
     Ok(tempfile::Builder::new().prefix(&prefix).tempdir()?)
+}
+
+/// A temporary folder in memory, like an `emptyDir` with the medium `Memory`.
+pub fn scratch_in_memory(name: &str) -> anyhow::Result<tempfile::TempDir> {
+    let prefix = format!("lockbench-{name}-");
+    let folder = tempfile::Builder::new()
+        .prefix(&prefix)
+        .tempdir_in("/dev/shm");
+    folder.context("creating a folder in /dev/shm")
 }
 
 /// The path of a program from Debian or from `peers/install`. The error says what is missing.

@@ -40,8 +40,11 @@ impl Process {
         self.child.id()
     }
 
-    /// Kills the process.
+    /// Kills the process, unless it has ended.
     pub fn kill(&mut self) {
+        if matches!(self.child.try_wait(), Ok(Some(_))) {
+            return;
+        }
         self.signal(Signal::KILL);
         if let Err(error) = self.child.wait() {
             eprintln!("waiting for {}: {error}", self.child.id());
@@ -67,9 +70,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if !matches!(self.child.try_wait(), Ok(Some(_))) {
-            self.kill();
-        }
+        self.kill();
     }
 }
 

@@ -1,5 +1,6 @@
 //! Three servers that replicate their data: addresses and processes.
 
+use super::certificates::Certificates;
 use super::process::Process;
 use super::{Access, RunningSystem};
 
@@ -10,6 +11,7 @@ pub struct Servers {
     pub version: String,
     /// The servers write to this folder, so it is dropped after them.
     pub _folder: tempfile::TempDir,
+    pub _certificates: Option<Certificates>,
 }
 
 impl RunningSystem for Servers {

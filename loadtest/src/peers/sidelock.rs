@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -10,11 +11,13 @@ use async_trait::async_trait;
 use hyper::Method;
 use serde_json::{Value, json};
 
+use super::certificates::{Certificates, Subject};
+use super::cgroup::Cgroup;
 use super::process::{Process, first_line, free_port, wait_for};
-use super::{Access, RunningSystem, delay_proxy, scratch};
+use super::{Access, RunningSystem, delay_proxy, scratch, scratch_in_memory};
 use crate::clients::{Protocol, http};
 use crate::measure::load::Target;
-use crate::measure::scrape::{Counters, scrape};
+use crate::measure::scrape::{Counters, parse, scrape};
 
 /// The default options, with delegations.
 pub const WITH_DELEGATIONS: &[&str] = &[];
@@ -22,12 +25,31 @@ pub const WITH_DELEGATIONS: &[&str] = &[];
 pub const WITHOUT_DELEGATIONS: &[&str] = &["--no-delegations"];
 
 pub struct Cluster {
-    binary: PathBuf,
     pub nodes: Vec<Node>,
     pods: usize,
+    launcher: Launcher,
+    /// Holds the state directories of the sidecars.
+    memory: tempfile::TempDir,
+}
+
+/// Everything that a start of a node needs.
+struct Launcher {
+    binary: PathBuf,
     folder: tempfile::TempDir,
-    /// Additional flags of each node.
-    more: Vec<String>,
+    ports: [NodePorts; 3],
+    /// With certificates, nodes and sidecars use mutual TLS.
+    certificates: Option<Certificates>,
+    /// One for each node, or none.
+    cgroups: Vec<Arc<Cgroup>>,
+}
+
+#[derive(Default, Clone, Copy)]
+pub struct PodOptions<'a> {
+    pub flags: &'a [&'a str],
+    pub env: &'a [(&'a str, &'a str)],
+    pub cgroup: Option<&'a Cgroup>,
+    /// By default a sidecar has a state directory in memory, as an injected one has.
+    pub is_stateless: bool,
 }
 
 pub struct Node {
@@ -62,20 +84,36 @@ pub struct Pod {
     pub socket: String,
     /// The URL for Redis clients.
     pub redis: String,
+    /// The state directory.
+    pub state: PathBuf,
 }
 
 impl Cluster {
     pub async fn start(binary: &Path) -> anyhow::Result<Self> {
-        Self::launch(binary, &[])?.until_ready().await
+        Self::start_in(binary, Vec::new()).await
+    }
+
+    /// Starts each node in its cgroup.
+    pub async fn start_in(binary: &Path, cgroups: Vec<Arc<Cgroup>>) -> anyhow::Result<Self> {
+        let mut launcher = Launcher::new(binary)?;
+        launcher.cgroups = cgroups;
+        Self::launch(launcher)?.until_ready().await
     }
 
     /// Starts a cluster in which every message to or from a node takes this time.
     pub async fn start_distant(binary: &Path, one_way: Duration) -> anyhow::Result<Self> {
-        let mut ports = [(); 3].map(|()| NodePorts::free());
-        for node in &mut ports {
+        let mut launcher = Launcher::new(binary)?;
+        for node in &mut launcher.ports {
             node.advertised = delay_proxy::start(node.grpc, one_way)?;
         }
-        Self::launch_at(binary, &ports, &[])?.until_ready().await
+        Self::launch(launcher)?.until_ready().await
+    }
+
+    /// Starts the nodes with mutual TLS, and does not wait until they are ready.
+    pub fn launch_with_tls(binary: &Path) -> anyhow::Result<Self> {
+        let mut launcher = Launcher::new(binary)?;
+        launcher.certificates = Some(Certificates::create(binary)?);
+        Self::launch(launcher)
     }
 
     async fn until_ready(self) -> anyhow::Result<Self> {
@@ -85,48 +123,56 @@ impl Cluster {
         Ok(self)
     }
 
-    /// Starts the nodes with additional flags and does not wait until they are ready.
-    pub fn launch(binary: &Path, more: &[String]) -> anyhow::Result<Self> {
-        Self::launch_at(binary, &[(); 3].map(|()| NodePorts::free()), more)
-    }
-
-    fn launch_at(binary: &Path, ports: &[NodePorts], more: &[String]) -> anyhow::Result<Self> {
-        let folder = scratch("sidelock")?;
-        let mut nodes = Vec::new();
-        for place in 1..=ports.len() {
-            nodes.push(Node::start(binary, folder.path(), place, ports, more)?);
-        }
+    fn launch(launcher: Launcher) -> anyhow::Result<Self> {
+        let nodes = (0..launcher.ports.len()).map(|place| launcher.start_member(place));
         Ok(Self {
-            binary: binary.to_owned(),
-            nodes,
+            nodes: nodes.collect::<anyhow::Result<_>>()?,
             pods: 0,
-            folder,
-            more: more.to_vec(),
+            launcher,
+            memory: scratch_in_memory("state")?,
         })
     }
 
-    /// Starts a sidecar and waits for its session.
-    pub async fn pod(&mut self, more: &[&str]) -> anyhow::Result<Pod> {
-        self.pod_with(more, &[]).await
+    pub fn binary(&self) -> &Path {
+        &self.launcher.binary
     }
 
-    /// The same with additional environment variables.
-    pub async fn pod_with(&mut self, more: &[&str], env: &[(&str, &str)]) -> anyhow::Result<Pod> {
+    pub fn certificates(&self) -> Option<&Certificates> {
+        self.launcher.certificates.as_ref()
+    }
+
+    /// Starts a sidecar and waits for its session.
+    pub async fn pod(&mut self, flags: &[&str]) -> anyhow::Result<Pod> {
+        let options = PodOptions {
+            flags,
+            ..PodOptions::default()
+        };
+        self.pod_as(options).await
+    }
+
+    pub async fn pod_as(&mut self, options: PodOptions<'_>) -> anyhow::Result<Pod> {
         self.pods += 1;
         let name = format!("pod{}", self.pods);
+        let folder = self.launcher.folder.path();
         let address = format!("127.0.0.1:{}", free_port());
-        let socket = self.folder.path().join(format!("{name}.sock"));
+        let socket = folder.join(format!("{name}.sock"));
         let redis = format!("127.0.0.1:{}", free_port());
-        let mut command = Command::new(&self.binary);
+        let state = self.memory.path().join(&name);
+        let mut command = self
+            .launcher
+            .command("sidecar", Subject::Client, options.cgroup);
         command
-            .args(["sidecar", "--http", &address, "--identity", &name])
+            .args(["--http", &address, "--identity", &name])
             .args(["--core", &self.cores().join(",")])
             .arg("--socket")
             .arg(&socket)
             .args(["--redis", &redis])
-            .args(more)
-            .envs(env.iter().copied());
-        let process = Process::start(self.folder.path(), &name, &mut command)?;
+            .args(options.flags)
+            .envs(options.env.iter().copied());
+        if !options.is_stateless {
+            command.arg("--state-dir").arg(&state);
+        }
+        let process = Process::start(folder, &name, &mut command)?;
         let url = format!("http://{address}");
         wait_for("a sidecar's session", async || {
             http::get(&url, "/v1/mode")
@@ -136,7 +182,7 @@ impl Cluster {
         .await
         .map_err(|error| {
             // The folder is removed with the cluster.
-            let log = std::fs::read_to_string(self.folder.path().join(format!("{name}.log")));
+            let log = std::fs::read_to_string(folder.join(format!("{name}.log")));
             let log = log.unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             let end = lines[lines.len().saturating_sub(5)..].join(" ");
@@ -147,6 +193,7 @@ impl Cluster {
             url,
             socket: format!("unix:{}", socket.display()),
             redis: format!("redis://{redis}"),
+            state,
         })
     }
 
@@ -177,15 +224,16 @@ impl Cluster {
 
     /// Starts a killed node again.
     pub fn restart(&mut self, place: usize) -> anyhow::Result<()> {
-        let ports: Vec<_> = self.nodes.iter().map(|node| node.ports).collect();
-        let node = Node::start(
-            &self.binary,
-            self.folder.path(),
-            place + 1,
-            &ports,
-            &self.more,
-        )?;
-        self.nodes[place] = node;
+        self.nodes[place] = self.launcher.start_member(place)?;
+        Ok(())
+    }
+
+    /// Kills a node, deletes its data, and lets it ask another node for admission.
+    pub fn rejoin_empty(&mut self, place: usize, other: usize) -> anyhow::Result<()> {
+        self.nodes[place].process.kill();
+        std::fs::remove_dir_all(&self.nodes[place].data)?;
+        let join = ["--join", &self.nodes[other].core()];
+        self.nodes[place] = self.launcher.start_node(place, join)?;
         Ok(())
     }
 
@@ -196,44 +244,74 @@ impl Cluster {
     pub async fn counters(&self) -> Vec<Counters> {
         let mut all = Vec::new();
         for node in &self.nodes {
-            all.push(scrape(&node.url()).await.unwrap_or_default());
+            all.push(self.scrape(node).await.unwrap_or_default());
         }
         all
+    }
+
+    pub async fn scrape(&self, node: &Node) -> anyhow::Result<Counters> {
+        let Some(certificates) = self.certificates() else {
+            return scrape(&node.url()).await;
+        };
+        let url = node.url().replace("http:", "https:") + "/metrics";
+        Ok(parse(&certificates.request(Method::GET, &url).await?))
+    }
+}
+
+impl Launcher {
+    fn new(binary: &Path) -> anyhow::Result<Self> {
+        Ok(Self {
+            binary: binary.to_owned(),
+            folder: scratch("sidelock")?,
+            ports: [(); 3].map(|()| NodePorts::free()),
+            certificates: None,
+            cgroups: Vec::new(),
+        })
+    }
+
+    fn command(&self, role: &str, subject: Subject, cgroup: Option<&Cgroup>) -> Command {
+        let mut command = match cgroup {
+            Some(cgroup) => cgroup.command(&self.binary),
+            None => Command::new(&self.binary),
+        };
+        command.arg(role);
+        if let Some(certificates) = &self.certificates {
+            command.args(certificates.sidelock_flags(subject));
+        }
+        command
+    }
+
+    fn start_member(&self, place: usize) -> anyhow::Result<Node> {
+        let peers: Vec<_> = (1..)
+            .zip(&self.ports)
+            .map(|(id, node)| format!("{id}=127.0.0.1:{}", node.advertised))
+            .collect();
+        self.start_node(place, ["--peers", &peers.join(",")])
+    }
+
+    /// `membership` is the flag with which the node finds its cluster.
+    fn start_node(&self, place: usize, membership: [&str; 2]) -> anyhow::Result<Node> {
+        let (id, ports, folder) = (place + 1, self.ports[place], self.folder.path());
+        let data = folder.join(format!("data{id}"));
+        let cgroup = self.cgroups.get(place).map(Arc::as_ref);
+        let mut command = self.command("core", Subject::Node, cgroup);
+        command
+            .args(["--node-id", &id.to_string()])
+            .args(["--grpc", &format!("127.0.0.1:{}", ports.grpc)])
+            .args(["--http", &format!("127.0.0.1:{}", ports.http)])
+            .args(membership)
+            .arg("--data-dir")
+            .arg(&data);
+        let process = Process::start(folder, &format!("core{id}"), &mut command)?;
+        Ok(Node {
+            process,
+            ports,
+            data,
+        })
     }
 }
 
 impl Node {
-    fn start(
-        binary: &Path,
-        folder: &Path,
-        place: usize,
-        ports: &[NodePorts],
-        more: &[String],
-    ) -> anyhow::Result<Self> {
-        let peers: Vec<_> = ports
-            .iter()
-            .enumerate()
-            .map(|(number, node)| format!("{}=127.0.0.1:{}", number + 1, node.advertised))
-            .collect();
-        let NodePorts { grpc, http, .. } = ports[place - 1];
-        let data = folder.join(format!("data{place}"));
-        let mut command = Command::new(binary);
-        command
-            .args(["core", "--node-id", &place.to_string()])
-            .args(["--grpc", &format!("127.0.0.1:{grpc}")])
-            .args(["--http", &format!("127.0.0.1:{http}")])
-            .args(["--peers", &peers.join(",")])
-            .arg("--data-dir")
-            .arg(&data)
-            .args(more);
-        let process = Process::start(folder, &format!("core{place}"), &mut command)?;
-        Ok(Self {
-            process,
-            ports: ports[place - 1],
-            data,
-        })
-    }
-
     /// The URL of the operators' port.
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports.http)
@@ -315,7 +393,7 @@ impl RunningSystem for ClusterUse<'_> {
     }
 
     fn version(&self) -> String {
-        first_line(Command::new(&self.cluster.binary).arg("version"))
+        first_line(Command::new(self.cluster.binary()).arg("version"))
     }
 
     async fn counters(&self) -> Vec<(&'static str, BTreeMap<String, f64>)> {
@@ -330,20 +408,32 @@ impl RunningSystem for ClusterUse<'_> {
     }
 }
 
-/// A cluster, a sidecar with delegations and one without.
-pub struct Pair {
-    cluster: Cluster,
+/// A cluster and three sidecars: with delegations, without, and with delegations but without a state directory.
+pub struct ClusterWithPods {
     pods: Vec<Pod>,
+    cluster: Cluster,
 }
 
-impl Pair {
+impl ClusterWithPods {
     pub async fn start(binary: &Path) -> anyhow::Result<Self> {
-        let mut cluster = Cluster::start(binary).await?;
+        Self::add_pods(Cluster::start(binary).await?).await
+    }
+
+    pub async fn start_with_tls(binary: &Path) -> anyhow::Result<Self> {
+        Self::add_pods(Cluster::launch_with_tls(binary)?).await
+    }
+
+    async fn add_pods(mut cluster: Cluster) -> anyhow::Result<Self> {
+        let stateless = PodOptions {
+            is_stateless: true,
+            ..PodOptions::default()
+        };
         let pods = vec![
             cluster.pod(WITH_DELEGATIONS).await?,
             cluster.pod(WITHOUT_DELEGATIONS).await?,
+            cluster.pod_as(stateless).await?,
         ];
-        Ok(Self { cluster, pods })
+        Ok(Self { pods, cluster })
     }
 
     fn part(&self) -> ClusterUse<'_> {
@@ -355,11 +445,12 @@ impl Pair {
 }
 
 #[async_trait]
-impl RunningSystem for Pair {
+impl RunningSystem for ClusterWithPods {
     fn url(&self, access: Access) -> String {
         match access {
             Access::Delegated => self.pods[0].url.clone(),
             Access::DelegatedSocket => self.pods[0].socket.clone(),
+            Access::DelegatedStateless => self.pods[2].url.clone(),
             Access::DirectSocket => self.pods[1].socket.clone(),
             Access::Redis => self.pods[1].redis.clone(),
             Access::Direct | Access::Only => self.pods[1].url.clone(),

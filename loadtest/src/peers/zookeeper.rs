@@ -76,5 +76,6 @@ pub async fn start() -> anyhow::Result<Servers> {
             "zookeeper",
         ])),
         _folder: folder,
+        _certificates: None,
     })
 }

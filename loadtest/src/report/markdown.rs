@@ -150,6 +150,31 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
+        "footprint",
+        &[
+            ("wanted", "size"),
+            ("sent", "sent"),
+            ("accepted", "accepted"),
+            ("seconds", "s"),
+            ("sidecar_kills", "sidecars killed"),
+            ("node_kills", "nodes killed"),
+            ("nodes_running", "nodes running"),
+            ("sidecar_peak_mb", "sidecar MB"),
+            ("node_peak_mb", "node MB"),
+            ("near_bystander_lost", "lock lost at this sidecar"),
+            ("far_bystander_lost", "at another"),
+            ("state_mb", "state directory MB"),
+            ("disk_mb", "disk MB"),
+            ("disk_quarter1_mb", "most in quarter 1"),
+            ("disk_quarter2_mb", "2"),
+            ("disk_quarter3_mb", "3"),
+            ("disk_quarter4_mb", "4"),
+            ("failed", "failed"),
+            ("snapshot_sent", "snapshot sent"),
+            ("backup_mb", "backup MB"),
+        ],
+    ),
+    (
         "long",
         &[
             ("pairs_per_s", "pairs/s"),
@@ -194,6 +219,7 @@ pub fn report(raw: &Raw, plots: &[String]) -> String {
     }
     text.push_str(&processor(&table));
     text.push_str(&refusals(raw));
+    text.push_str(&answers(raw));
     text.push_str("\n## Machine\n\n");
     for (name, fact) in &raw.facts.machine {
         writeln!(text, "- {name}: {fact}").expect(TO_STRING);
@@ -328,6 +354,23 @@ fn refusals(raw: &Raw) -> String {
     text
 }
 
+/// All answers to each flood.
+fn answers(raw: &Raw) -> String {
+    let mut rows = String::new();
+    for run in raw.runs.iter().filter(|run| !run.answers.is_empty()) {
+        let counts = run
+            .answers
+            .iter()
+            .map(|(answer, count)| format!("{count} × {answer}"));
+        let counts: Vec<_> = counts.collect();
+        writeln!(rows, "| {} | {} |", run.case, counts.join("; ")).expect(TO_STRING);
+    }
+    if rows.is_empty() {
+        return rows;
+    }
+    format!("\n## Answers to floods\n\n| case | answers |\n|---|---|\n{rows}")
+}
+
 fn cell(spread: Option<Spread>) -> String {
     let Some(Spread { min, median, max }) = spread else {
         return String::new();
@@ -364,6 +407,10 @@ pub fn short(raw: &Raw) -> String {
         .find(|case| case.name == "64 workers")
         .map(|case| &case.peers);
     for peer in peers.into_iter().flatten() {
+        let contestant = crate::peers::named(&peer.name);
+        if contestant.is_some_and(|one| one.baseline_of().is_some()) {
+            continue;
+        }
         let of = |scenario: &str, case: &str, figure: &str| {
             cell(table.figure(scenario, case, &peer.name, figure))
         };
@@ -373,7 +420,7 @@ pub fn short(raw: &Raw) -> String {
             (&peer.name, "etcd-grpc"),
             "pairs_per_s",
         );
-        let about = crate::peers::named(&peer.name).map_or("", |one| one.about);
+        let about = contestant.map_or("", |one| one.about);
         let cells = [
             format!("**{}**: {about}", peer.name),
             of("single", "1 worker", "acquire_p50_ms"),

@@ -4,6 +4,7 @@ pub mod machine;
 pub mod markdown;
 pub mod performance_targets;
 pub mod plots;
+mod ratios;
 pub mod raw;
 pub mod table;
 
@@ -11,12 +12,15 @@ use std::path::Path;
 
 use anyhow::Context;
 
-/// Writes the report for a folder with raw data, and the short table into a page of the docs. Prints the targets.
+/// Writes the report for a folder with raw data, and the short table into a page of the docs. Prints the targets and ratios.
 pub fn write(folder: &Path, readme: Option<&Path>) -> anyhow::Result<()> {
     let raw = raw::Raw::read(folder)?;
     let plots = plots::write(folder, &raw)?;
     std::fs::write(folder.join("report.md"), markdown::report(&raw, &plots))?;
     println!("{}", markdown::targets_table(&raw));
+    if let Some(ratios) = ratios::markdown(&table::Table::new(&raw.runs)) {
+        println!("{ratios}");
+    }
     if let Some(readme) = readme {
         let text = std::fs::read_to_string(readme)?;
         let new = markdown::between_markers(&text, &markdown::short(&raw));

@@ -27,6 +27,7 @@ pub fn targets(table: &Table) -> Vec<PerformanceTarget> {
     targets.extend(size(table));
     targets.extend(time(table));
     targets.push(gray(table));
+    targets.extend(footprint(table));
     targets
 }
 
@@ -288,6 +289,40 @@ fn gray(table: &Table) -> PerformanceTarget {
         Limit::AtMost(0.0),
         cases.and_then(|cases| cases.into_iter().reduce(|a, b| a + b)),
     )
+}
+
+fn footprint(table: &Table) -> Vec<PerformanceTarget> {
+    use Limit::AtMost;
+    let cases_with = |figures: &[&str]| {
+        let cases = table.cases("footprint").map(|case| {
+            let of = |figure: &&str| median(table, "footprint", &case.name, "sidelock", figure);
+            f64::from(figures.iter().any(|figure| of(figure) > Some(0.0)))
+        });
+        cases.reduce(|a, b| a + b)
+    };
+    vec![
+        target(
+            "cases of footprint with a kill or a failed step",
+            AtMost(0.0),
+            cases_with(&["sidecar_kills", "node_kills", "failed"]),
+        ),
+        target(
+            "cases of footprint in which a bystander lost its lock",
+            AtMost(0.0),
+            cases_with(&["near_bystander_lost", "far_bystander_lost"]),
+        ),
+        target(
+            "sidecar at its full rate with leases of an hour, anonymous MB",
+            AtMost(24.0),
+            median(
+                table,
+                "footprint",
+                "hour-pairs",
+                "sidelock",
+                "sidecar_peak_mb",
+            ),
+        ),
+    ]
 }
 
 fn median(table: &Table, scenario: &str, case: &str, peer: &str, figure: &str) -> Option<f64> {

@@ -129,7 +129,10 @@ fn by_x(table: &Table, scenario: &str, figure: &str, takes: impl Fn(&str) -> boo
 }
 
 fn series(raw: &Raw, what: &str) -> Vec<Line> {
-    let long: Option<&Run> = raw.runs.iter().find(|run| !run.series.is_empty());
+    let long: Option<&Run> = raw
+        .runs
+        .iter()
+        .find(|run| run.scenario == "long" && !run.series.is_empty());
     let named = long.iter().flat_map(|run| &run.series);
     let lines = named
         .filter(|(name, _)| name.ends_with(what))

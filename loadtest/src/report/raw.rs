@@ -52,6 +52,9 @@ pub struct Run {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(alias = "words")]
     pub errors: BTreeMap<String, u64>,
+    /// The number of all answers by status and code. Only `footprint` has them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub answers: BTreeMap<String, u64>,
 }
 
 /// The version that a peer reports.

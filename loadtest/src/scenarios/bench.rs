@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::Form;
 use super::used::Sample;
+use super::{Form, ScenarioOptions};
 use crate::measure::load::{self, Outcome, Plan, Target};
 use crate::measure::probe;
 use crate::peers::{CONTESTANTS, Contestant, RunningSystem, Systems};
@@ -26,8 +26,7 @@ pub struct Case {
 pub struct Bench {
     pub form: Form,
     pub rounds: usize,
-    /// The duration of the scenario `long`.
-    pub long_run_seconds: u64,
+    pub options: ScenarioOptions,
     pub systems: Systems,
     writer: Writer,
     /// Only these peers. All of them if the list is empty.
@@ -99,7 +98,7 @@ impl Bench {
         Self {
             form,
             rounds,
-            long_run_seconds: 0,
+            options: ScenarioOptions::default(),
             systems,
             writer,
             only,
@@ -156,7 +155,13 @@ impl Bench {
     pub async fn contestants(&mut self, names: &[&str]) -> anyhow::Result<Vec<Contestant>> {
         let mut ready = Vec::new();
         for one in CONTESTANTS {
-            if !self.is_selected(one.name) || !(names.is_empty() || names.contains(&one.name)) {
+            // The baseline runs beside each selected row of the measured binary.
+            let has_baseline = self.systems.binaries().baseline.is_some();
+            let is_selected = match one.baseline_of() {
+                Some(row) => has_baseline && (self.is_selected(&row) || self.is_selected(one.name)),
+                None => self.is_selected(one.name),
+            };
+            if !is_selected || !(names.is_empty() || names.contains(&one.name)) {
                 continue;
             }
             self.show_progress(&format!("starting {}", one.name));
@@ -182,7 +187,7 @@ impl Bench {
         Ok(())
     }
 
-    fn note_absent(&mut self, peer: &'static str, reason: String) -> anyhow::Result<()> {
+    pub fn note_absent(&mut self, peer: &'static str, reason: String) -> anyhow::Result<()> {
         if self.absent.insert(peer, reason.clone()).is_none() {
             self.print_line(&format!("{peer} is absent: {reason}"));
             let peer = peer.to_owned();

@@ -90,7 +90,7 @@ async fn first_grant(pod: &Pod, round: usize) -> anyhow::Result<Duration> {
 /// etcd drops a request that a follower has sent to a dead leader, and answers it only after seconds. So attempts overlap,
 /// each with its own lock, connection and lease, and the first grant counts.
 async fn first_etcd_grant(built: &Path) -> anyhow::Result<Duration> {
-    let mut cluster = etcd::start(built).await?;
+    let mut cluster = etcd::start(built, None).await?;
     let mut connected = Vec::new();
     for _ in 0..ETCD_ATTEMPTS {
         connected.push(clients::connect(Protocol::EtcdGateway, cluster.follower_url()).await?);

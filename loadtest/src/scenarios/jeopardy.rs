@@ -1,73 +1,45 @@
 //! The leader is killed while thousands of simulated sidecars are connected with mutual TLS. No session may come near
 //! its deadline. The simulated sidecars share the processors with the nodes, so the figures also show who has used them.
 
-use std::process::Command;
-use std::time::Duration;
-
 use anyhow::{Context, ensure};
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 use sidelock::tls::connector::Connector;
-use sidelock::tls::credentials::Credentials;
-use sidelock::tls::http_client;
 
 use super::bench::number;
 use super::fleet::{Fleet, Seen};
 use super::{Bench, Case};
 use crate::clients::session::{PING_EVERY, TTL, Way, serving};
-use crate::commands::sessions::credentials;
-use crate::measure::scrape::{self, Counters, SESSIONS_EXPIRED, STALLS, TERM};
+use crate::measure::scrape::{Counters, SESSIONS_EXPIRED, STALLS, TERM};
 use crate::measure::usage;
+use crate::peers::certificates::Subject;
 use crate::peers::process::wait_for;
-use crate::peers::scratch;
 use crate::peers::sidelock::Cluster;
-
-const SCRAPE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let sidecars: usize = bench.by_form(50, 500, 10_000);
-    let folder = scratch("certificates")?;
-    let binary = &bench.systems.binaries().sidelock;
-    let made = Command::new(binary)
-        .args(["certs", "--out"])
-        .arg(folder.path())
-        .output()?;
-    ensure!(made.status.success(), "{made:?}");
-    let paths = |name: &str| {
-        [
-            format!("{name}.pem"),
-            format!("{name}-key.pem"),
-            "ca.pem".to_owned(),
-        ]
-        .map(|file| folder.path().join(file))
-    };
-    let of_core = paths("core").map(|path| path.display().to_string());
-    let flags: Vec<String> = ["--tls-cert", "--tls-key", "--tls-ca"]
-        .into_iter()
-        .zip(of_core)
-        .flat_map(|(flag, path)| [flag.to_owned(), path])
-        .collect();
-    let mut cluster = Cluster::launch(binary, &flags)?;
+    let mut cluster = Cluster::launch_with_tls(&bench.systems.binaries().sidelock)?;
     let cores = cluster.cores();
-    let of_sidecars = paths("sidecar");
-    let credentials = credentials(&of_sidecars)?;
+    let certificates = cluster.certificates().context("no certificates")?;
+    let of_sidecars = Subject::Client.files(certificates.folder());
+    let credentials = certificates.client_credentials()?;
     let way = Way {
         ping: PING_EVERY,
-        connector: Connector::new(Some(credentials.clone())),
+        connector: Connector::new(Some(credentials)),
     };
     wait_for("a leader", async || serving(&cores, &way).await.is_some()).await?;
     let tls: Vec<String> = std::iter::once("--tls".to_owned())
         .chain(of_sidecars.map(|path| path.display().to_string()))
         .collect();
-    let first_term = highest(&scrape_nodes(&cluster, &credentials).await?, TERM);
+    let first_term = highest(&scrape_nodes(&cluster).await?, TERM);
     let fleet = Fleet::start(&cores, sidecars, &tls).await?;
-    let started = Sample::take(&cluster, &fleet, &credentials).await?;
+    let started = Sample::take(&cluster, &fleet).await?;
     tokio::time::sleep(TTL / 2).await;
-    let before = Sample::take(&cluster, &fleet, &credentials).await?;
+    let before = Sample::take(&cluster, &fleet).await?;
     let leader = serving(&cores, &way).await.context("a leader")?;
     cluster.nodes.remove(leader).process.kill();
     // Longer than a lease, so that every missing renewal shows.
     tokio::time::sleep(TTL + TTL / 2).await;
-    let after = Sample::take(&cluster, &fleet, &credentials).await?;
+    let after = Sample::take(&cluster, &fleet).await?;
     let since_kill = |of: fn(&Seen) -> u64| f64_of(of(&after.seen) - of(&before.seen));
     let cores_used = |of: fn(&Sample) -> f64| {
         (of(&before) - of(&started)) / before.at.since(started.at).as_secs_f64()
@@ -120,12 +92,8 @@ struct Sample {
 }
 
 impl Sample {
-    async fn take(
-        cluster: &Cluster,
-        fleet: &Fleet,
-        credentials: &Credentials,
-    ) -> anyhow::Result<Self> {
-        let nodes = scrape_nodes(cluster, credentials).await?;
+    async fn take(cluster: &Cluster, fleet: &Fleet) -> anyhow::Result<Self> {
+        let nodes = scrape_nodes(cluster).await?;
         Ok(Self {
             at: BootClock.now(),
             seen: fleet.seen()?,
@@ -136,16 +104,10 @@ impl Sample {
     }
 }
 
-async fn scrape_nodes(
-    cluster: &Cluster,
-    credentials: &Credentials,
-) -> anyhow::Result<Vec<Counters>> {
-    let client = http_client::with_credentials(credentials)?;
-    let client = client.timeout(SCRAPE_TIMEOUT).build()?;
+async fn scrape_nodes(cluster: &Cluster) -> anyhow::Result<Vec<Counters>> {
     let mut all = Vec::new();
     for node in &cluster.nodes {
-        let url = node.url().replace("http:", "https:") + "/metrics";
-        all.push(scrape::parse(&client.get(url).send().await?.text().await?));
+        all.push(cluster.scrape(node).await?);
     }
     Ok(all)
 }

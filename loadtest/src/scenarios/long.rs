@@ -6,7 +6,7 @@ use std::time::Duration;
 use sidelock::platform::clock::{BootClock, Clock};
 
 use super::bench::{loaded, number};
-use super::{Bench, Case};
+use super::{Bench, Case, LONG_SECONDS};
 use crate::measure::load::{self, Locks, Outcome, Pace, Plan};
 use crate::measure::{probe, usage};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
@@ -16,7 +16,7 @@ const WORKERS: usize = 64;
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let measured = Duration::from_secs(bench.long_run_seconds);
+    let measured = Duration::from_secs(bench.options.seconds.unwrap_or(LONG_SECONDS));
     let mut cluster = Cluster::start(&bench.systems.binaries().sidelock).await?;
     let pods = cluster.pods(1, WITHOUT_DELEGATIONS).await?;
     let part = ClusterUse {

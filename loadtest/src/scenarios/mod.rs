@@ -7,6 +7,7 @@ mod expiry;
 mod failover;
 mod fifo;
 mod fleet;
+mod footprint;
 mod gray;
 mod greedy;
 mod hand_over;
@@ -17,6 +18,7 @@ mod jeopardy;
 mod locality;
 mod long;
 mod names;
+mod options;
 mod overload;
 mod pairs;
 mod ping_pong;
@@ -35,14 +37,16 @@ use clap::ValueEnum;
 use futures::future::LocalBoxFuture;
 
 pub use bench::{Bench, Case};
+use options::LONG_SECONDS;
+pub use options::ScenarioOptions;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Form {
     /// Half a minute, to see whether everything works.
     Smoke,
-    /// About 8 minutes, for a comparison with the other services.
+    /// About 10 minutes, for a comparison with the other services.
     Quick,
-    /// About 90 minutes with all scenarios, including the long run of 20 minutes.
+    /// About 105 minutes with all scenarios, including the long run of 20 minutes.
     Full,
 }
 
@@ -51,8 +55,8 @@ impl Form {
     pub fn bound(self) -> Duration {
         Duration::from_secs(match self {
             Self::Smoke => 3 * 60,
-            Self::Quick => 12 * 60,
-            Self::Full => 150 * 60,
+            Self::Quick => 15 * 60,
+            Self::Full => 170 * 60,
         })
     }
 }
@@ -216,6 +220,12 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "sidecars over TLS, the leader is killed",
         from: Form::Smoke,
         run: |bench| Box::pin(jeopardy::run(bench)),
+    },
+    Scenario {
+        name: "footprint",
+        about: "floods under the default memory limits",
+        from: Form::Smoke,
+        run: |bench| Box::pin(footprint::run(bench)),
     },
     Scenario {
         name: "long",

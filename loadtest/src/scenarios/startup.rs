@@ -8,8 +8,8 @@ use sidelock::platform::clock::{BootClock, Clock};
 use super::{Bench, Case};
 use crate::measure::usage;
 use crate::peers::process::{Process, free_port, wait_for};
-use crate::peers::scratch;
 use crate::peers::sidelock::{Cluster, WITH_DELEGATIONS, ready};
+use crate::peers::{scratch, scratch_in_memory};
 
 /// After this time the memory use no longer changes.
 const IDLE: Duration = Duration::from_millis(1_500);
@@ -26,7 +26,16 @@ async fn sidecar(bench: &mut Bench, round: usize) -> anyhow::Result<()> {
     let began = BootClock.now();
     let mut cluster = Cluster::start(&bench.systems.binaries().sidelock).await?;
     let formed = BootClock.now().since(began);
-    let (process, took) = alone(bench, &["sidecar", "--core", &cluster.cores().join(",")]).await?;
+    let memory = scratch_in_memory("state")?;
+    let (cores, state) = (cluster.cores().join(","), memory.path().join("state"));
+    let args = [
+        "sidecar",
+        "--core",
+        &cores,
+        "--state-dir",
+        &state.to_string_lossy(),
+    ];
+    let (process, took) = alone(bench, &args).await?;
     // This sidecar also has its session.
     let pod = cluster.pod(WITH_DELEGATIONS).await?;
     tokio::time::sleep(IDLE).await;

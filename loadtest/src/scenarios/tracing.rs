@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use super::bench::loaded;
 use super::{Bench, Case};
 use crate::measure::load::{Locks, Plan};
-use crate::peers::sidelock::{Cluster, ClusterUse, Pod, WITH_DELEGATIONS};
+use crate::peers::sidelock::{Cluster, ClusterUse, Pod, PodOptions, WITH_DELEGATIONS};
 
 const WORKERS: usize = 64;
 const PEER: &str = "sidelock-kept";
@@ -52,7 +52,12 @@ async fn sidecars(cluster: &mut Cluster, endpoint: &str) -> anyhow::Result<Vec<P
             ],
             None => Vec::new(),
         };
-        pods.push(cluster.pod_with(WITH_DELEGATIONS, &env).await?);
+        let options = PodOptions {
+            flags: WITH_DELEGATIONS,
+            env: &env,
+            ..PodOptions::default()
+        };
+        pods.push(cluster.pod_as(options).await?);
     }
     Ok(pods)
 }

@@ -24,6 +24,7 @@ const (
 	CodeHeadersTooLarge      = "headers-too-large"
 	CodeUnsupportedMediaType = "unsupported-media-type"
 	CodeQuotaExceeded        = "quota-exceeded"
+	CodeTableFull            = "table-full"
 	CodeOverloaded           = "overloaded"
 	CodeInternal             = "internal"
 	CodeClosed               = "closed"

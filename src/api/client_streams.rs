@@ -11,13 +11,17 @@ use crate::responses::claim_events::ClaimBinding;
 use crate::responses::claims::has_ended;
 use sidelock_config::limits;
 use sidelock_http::server::ClientConnection;
-use sidelock_sidecar::service::{Binding, ClaimError, ClaimView, Sidecar};
+use sidelock_platform::memory_budget::{MemoryUse, Priority, Reservation};
+use sidelock_sidecar::service::{Binding, ClaimError, ClaimView, Sidecar, Unavailable};
 use sidelock_table::id::ClaimId;
 use sidelock_views::problem::{Problem, ProblemCode};
 
 /// A claim is watched only after this time, which delays the report of a very early loss by as much. Short holds then cost the
 /// lock manager no watcher.
 const WATCH_DELAY: Duration = Duration::from_millis(10);
+
+/// A binding, and the task that waits for the end of its claim.
+const BINDING_BYTES: usize = 3 * 1024;
 
 /// The clients with an open stream, by id. The limit of connections bounds their number.
 #[derive(Clone, Default)]
@@ -38,6 +42,7 @@ struct ClientClaim {
     binding: Option<ClaimBinding>,
     /// Dropping this stops the task that waits for the end of the claim.
     _watch: oneshot::Sender<()>,
+    _memory: Reservation,
 }
 
 /// The receiving end of a stream. Dropping it unbinds all claims of the client.
@@ -93,6 +98,10 @@ impl StreamClient {
         {
             return Ok(());
         }
+        // The claim is live already, and the binding keeps it so.
+        let mut memory = self.sidecar.memory_budget().charge(MemoryUse::Claims, 0);
+        let reserved = memory.try_resize(BINDING_BYTES, Priority::Upkeep);
+        reserved.map_err(Unavailable::MemoryFull)?;
         let binding =
             ClaimBinding::existing(&self.sidecar, id, self.connection.clone(), self.binding)?;
         // If the stream has ended meanwhile, the binding is dropped like all the others.
@@ -101,6 +110,7 @@ impl StreamClient {
             let claim = ClientClaim {
                 binding: Some(binding),
                 _watch: watch,
+                _memory: memory,
             };
             claims.insert(id.clone(), claim);
             tokio::spawn(self.clone().report_end(id.clone(), revision, stopped));

@@ -46,6 +46,7 @@ pub fn collect_metrics(sidecar: &dyn Sidecar) -> &Registry {
     let modes = modes.map(|mode| (mode.as_str(), mode == current));
     let metrics = sidecar.metrics();
     metrics.set_stats(stats, &modes);
+    metrics.set_memory(sidecar.memory_budget());
     metrics.registry()
 }
 

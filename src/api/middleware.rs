@@ -5,6 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use axum::body::HttpBody;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -19,11 +20,16 @@ use super::responses::mode::{SIDELOCK_MODE, mode_value};
 use super::spans::RequestTrace;
 use sidelock_http::route::ResponseFormat;
 use sidelock_http::server::check_admitted;
+use sidelock_platform::memory_budget::{BudgetFull, MemoryUse, Priority};
+use sidelock_sidecar::service::Unavailable;
 use sidelock_views::accept::{accept_quality, accepts_by_name};
 use sidelock_views::problem::{MEDIA_TYPE as PROBLEM, Problem, ProblemCode};
 
 /// These routes need no token: the kubelet cannot send one.
 const PUBLIC_ROUTES: &[&str] = &["/livez", "/readyz"];
+
+/// Metrics and the largest claim fit.
+const UNCHECKED_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 const JSON: &str = "application/json";
 const EVENTS: &str = "text/event-stream";
@@ -189,7 +195,20 @@ impl RouteLayer {
         }
     }
 
+    /// A large response stays in memory until its client has read it. Only a read can be refused at this point.
+    fn check_size(&self, info: &RequestInfo, response: &Response) -> Result<(), BudgetFull> {
+        let bytes = usize::try_from(response.body().size_hint().lower()).unwrap_or(usize::MAX);
+        if bytes <= UNCHECKED_RESPONSE_BYTES_MAX || info.method != Method::GET {
+            return Ok(());
+        }
+        let memory = self.state.sidecar.memory_budget();
+        memory.check(MemoryUse::Requests, bytes, Priority::Normal)
+    }
+
     fn complete_response(&self, info: &RequestInfo, mut response: Response) -> Response {
+        if let Err(full) = self.check_size(info, &response) {
+            response = Problem::from(Unavailable::MemoryFull(full)).into_response();
+        }
         if let Some(problem) = response.extensions_mut().remove::<Problem>() {
             response = problem.render(info.uri.path(), &info.trace.trace_id);
         }

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use sidelock_config::limits;
 use sidelock_http::server::{Listener, Server, ServerLimits};
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_views::problem::{Problem, ProblemCode};
 
 const LIMITS: ServerLimits = ServerLimits {
@@ -28,6 +29,7 @@ const LIMITS: ServerLimits = ServerLimits {
 pub async fn serve(
     listeners: Vec<Listener>,
     sockets_max: usize,
+    memory: MemoryBudget,
     router: Router,
     shutdown: impl Future<Output = ()>,
 ) {
@@ -36,6 +38,7 @@ pub async fn serve(
         router,
         limits: &LIMITS,
         sockets_max: sockets_max.min(limits::CONNECTIONS_MAX),
+        memory,
         tls: None,
         closing: closing.clone(),
     };
@@ -48,16 +51,19 @@ pub async fn serve(
 
 /// Probes, renewals and releases: callers that wait must not cost a holder its claim.
 fn fits_reserve(method: &Method, path: &str) -> bool {
-    match path.strip_prefix("/v1/claims/") {
-        Some(rest) => {
-            method == Method::DELETE || method == Method::POST && rest.ends_with("/renew")
-        }
-        None => matches!(path, "/livez" | "/readyz" | "/metrics"),
+    let (is_claim, is_client) = (
+        path.starts_with("/v1/claims/"),
+        path.starts_with("/v1/clients/"),
+    );
+    match *method {
+        Method::DELETE if is_claim => true,
+        Method::POST if is_claim || is_client => path.ends_with("/renew"),
+        _ => matches!(path, "/livez" | "/readyz" | "/metrics"),
     }
 }
 
 fn connections_exhausted() -> Problem {
-    let detail = "all connections of this sidecar are in use, so only renewals, releases, /livez, \
-         /readyz and /metrics are answered; try again later";
+    let detail = "all connections that this sidecar's memory budget and its limit of open files allow are in use, \
+         so only renewals, releases, /livez, /readyz and /metrics are answered; try again later";
     Problem::new(ProblemCode::Overloaded, detail).with_retry_after(Duration::from_secs(1))
 }

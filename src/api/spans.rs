@@ -224,6 +224,7 @@ impl ClaimSpan {
             | ClaimError::SemaphoreLimit { .. }
             | ClaimError::QueueFull { .. }
             | ClaimError::TooManyClaims { .. }
+            | ClaimError::TableFull { .. }
             | ClaimError::TooManyConsents { .. }
             | ClaimError::Closed { .. }
             | ClaimError::ConsentDenied { .. }

@@ -87,10 +87,12 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
 fn dispatch(command: Command) -> CommandResult {
     let logs = LogOptions::default();
     match command {
-        Command::Dev(args) => run_server("dev", args.log_options(), dev::run(args)),
-        Command::Core(args) => run_server("core", logs, core::run(args)),
-        Command::Sidecar(args) => run_server("sidecar", logs, sidecar::run(args)),
-        Command::Injector(args) => run_server("injector", logs, injector::run(args)),
+        Command::Dev(args) => run_server("dev", args.log_options(), None, dev::run(args)),
+        Command::Core(args) => run_server("core", logs, None, core::run(args)),
+        Command::Sidecar(args) => {
+            run_server("sidecar", logs, Some(args.threads()), sidecar::run(args))
+        }
+        Command::Injector(args) => run_server("injector", logs, None, injector::run(args)),
         Command::Run(args) => run_holder(run::run(args)),
         Command::Acquire(args) => run_holder(durable::run_acquire(args)),
         Command::Renew(args) => run_client(durable::run_renew(args)),
@@ -114,15 +116,22 @@ fn dispatch(command: Command) -> CommandResult {
     }
 }
 
-/// Runs a server: on all processor cores, with logs and traces.
+/// Runs a server, with logs and traces. Without a number of threads, it has one for each processor core.
 fn run_server(
     name: &str,
     log_options: LogOptions,
+    threads: Option<u16>,
     command: impl Future<Output = CommandResult>,
 ) -> CommandResult {
     dev_process::end_with_parent()?;
     queue_output(&[&output::STDERR, &output::STDOUT])?;
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let mut runtime = match threads {
+        Some(1) => tokio::runtime::Builder::new_current_thread(),
+        Some(_) | None => tokio::runtime::Builder::new_multi_thread(),
+    };
+    if let Some(threads) = threads {
+        runtime.worker_threads(threads.into());
+    }
     if name == "core" {
         // `command` runs on this thread, so Raft's threads keep the higher priority.
         runtime.on_thread_start(runtime_thread::lower_priority());

@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod api_token;
+pub mod byte_size;
 pub mod duration;
 pub mod file;
 mod file_reader;

@@ -46,8 +46,12 @@ pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 pub const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes that are read and dropped in that case.
 pub const LINGER_BYTES_MAX: usize = 1024 * 1024;
-/// Connections at the same time. Each takes about 10 KiB. Others wait in the kernel's backlog.
+/// Connections at the same time. Others wait in the kernel's backlog.
 pub const CONNECTIONS_MAX: usize = 16_384;
+/// What an HTTP connection takes of a sidecar's memory budget: its buffers, and a waiting call or a stream.
+pub const CONNECTION_BYTES: usize = 28 * 1024;
+/// What a connection of a Redis client takes of that budget.
+pub const REDIS_CONNECTION_BYTES: usize = 20 * 1024;
 /// How long requests may continue after a shutdown has started.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 

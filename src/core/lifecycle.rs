@@ -19,6 +19,7 @@ use super::node_config::Config;
 use super::raft::candidacy::{ElectionHold, ServingPermit};
 use super::raft::failover;
 use super::raft::group::{GroupError, RaftGroup};
+use super::raft::log_trimmer;
 use super::raft::network::{Network, PeerChannels, ReplicaId};
 use super::raft::peer_addresses::PeerAddresses;
 use super::runtimes::Runtimes;
@@ -136,6 +137,7 @@ impl NodeLifecycle {
             applied_times,
         );
         table.set_history_retention(self.config.history);
+        table.set_quota(self.config.table_quota);
         table.watch_edge_delay(self.edge_delay.clone());
         let reader = table.reader().clone();
         tracing::info!(
@@ -185,7 +187,7 @@ impl NodeLifecycle {
     }
 
     /// Gives a new group its members and its table version, and lets preferred nodes lead. Keeps the settings of the members
-    /// and the age of the table up to date. Runs on the edge, and never ends.
+    /// and the age of the table up to date, and the log short. Runs on the edge, and never ends.
     async fn support_group(
         &self,
         group: &RaftGroup,
@@ -199,6 +201,7 @@ impl NodeLifecycle {
             settings_check::monitor(&self.local_node, group),
             preferred_leader::give_way(&self.local_node, group, health),
             table_age::track(group, reader, network, &self.clock),
+            log_trimmer::trim_by_size(group, self.config.log_retention),
         );
     }
 

@@ -32,6 +32,7 @@ use sidelock_platform::connection_limit::ConnectionLimit;
 use sidelock_platform::delay_gauge::DelayGauge;
 use sidelock_platform::file_descriptors;
 use sidelock_platform::listener;
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
 use sidelock_tls::connection::Connection;
 use sidelock_tls::connector::Connector;
@@ -307,6 +308,7 @@ pub(super) async fn serve_http(
         router,
         limits: &HTTP_LIMITS,
         sockets_max: listener.sockets_max,
+        memory: MemoryBudget::default(),
         tls: listener.tls,
         closing: shutdown,
     };

@@ -92,6 +92,7 @@ impl CoreNode {
             access_control: access_control.clone(),
             history_records: config.history.records,
             history_age: config.history.age,
+            table_quota: config.table_quota,
             fleet_name: config.fleet_name.clone(),
         };
         let settings = KnownSettings::load(own_settings, storage.clone())?;

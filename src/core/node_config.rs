@@ -47,6 +47,8 @@ pub struct Config {
     pub timings: RaftTimings,
     pub log_retention: LogRetention,
     pub history: HistoryRetention,
+    /// The memory that live claims may use while this node leads, in bytes.
+    pub table_quota: Option<u64>,
 }
 
 impl Config {
@@ -72,6 +74,7 @@ impl Config {
             timings: RaftTimings::default(),
             log_retention: LogRetention::default(),
             history: HistoryRetention::default(),
+            table_quota: None,
         }
     }
 }

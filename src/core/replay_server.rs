@@ -12,6 +12,7 @@ use super::backup::replay::Replay;
 use super::listeners::HTTP_LIMITS;
 use sidelock_config::limits::LIVE_PAGES_MAX;
 use sidelock_http::server::Server;
+use sidelock_platform::memory_budget::MemoryBudget;
 
 /// Connections of each listener. A few people look at a replay.
 const CONNECTIONS_MAX: usize = 128;
@@ -28,6 +29,7 @@ pub async fn serve(listeners: Vec<TcpListener>, replay: Replay, shutdown: Cancel
         router,
         limits: &HTTP_LIMITS,
         sockets_max,
+        memory: MemoryBudget::default(),
         tls: None,
         closing: shutdown,
     };

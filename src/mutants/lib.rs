@@ -286,6 +286,18 @@ mutants! {
     DrainFreesHeld by "lock_manager a_drain_returns_only_unused_locks",
     /// The sidecar calls a local read linearizable although the lock is recalled.
     StaleReadLinearizable by "lock_manager a_recalled_lock_is_not_read_locally",
+
+    // Memory.
+    /// The table accepts claims beyond its quota.
+    TableQuotaIgnored by "rules a_full_table_refuses_new_claims_of_every_kind",
+    /// One identity can use the whole quota.
+    OneIdentityTakesAll by "rules one_identity_cannot_use_the_whole_quota",
+    /// A node that crashed between the writes of a large snapshot starts with the part that it has.
+    InstallNotFinished by "storage a_crash_during_the_install_of_a_large_snapshot_loses_nothing",
+    /// A sidecar accepts claims beyond its memory budget.
+    ClaimsBeyondBudget by "lock_manager a_full_budget_refuses_new_claims_and_serves_the_holders",
+    /// A full store of ended claims forgets the newest id.
+    NewestIdForgotten by "lock_manager a_full_store_of_ended_claims_forgets_the_oldest",
 }
 
 /// Whether the program runs with this bug.

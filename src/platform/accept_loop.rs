@@ -59,7 +59,14 @@ pub async fn accept_connections<L, D>(
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             (socket, permit) = next => match socket {
                 Ok(socket) => match slots.admit(permit) {
-                    Some(slot) => drop(connections.spawn(handle(socket, Arc::new(slot)))),
+                    Some(slot) => {
+                        let in_reserve = slot.is_in_reserve();
+                        connections.spawn(handle(socket, Arc::new(slot)));
+                        if in_reserve {
+                            // Its request gets an answer before later connections take its slot.
+                            tokio::task::yield_now().await;
+                        }
+                    }
                     None => tracing::warn!("connection refused: all slots are in use; raise the limit of open files"),
                 },
                 Err(error) => pause_after_error(&error).await,

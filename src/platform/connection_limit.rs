@@ -3,7 +3,7 @@
 //! A full listener closes an idle connection, preferably one that has not been used for long. If all connections are busy,
 //! new ones get reserved slots, in which only urgent requests such as health probes are answered. When the reserve is full
 //! too, its oldest connection is closed. So probes get an answer however busy the listener is, and no request in a normal slot
-//! is interrupted to make room.
+//! is interrupted to make room. A listener also counts as full if the memory budget has no room for another connection.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -14,10 +14,14 @@ use std::task::{Context, Poll};
 use futures::task::AtomicWaker;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::memory_budget::{MemoryBudget, MemoryUse, Priority, Reservation};
+
 /// Connections that are checked in the search for an idle one. The next search continues with the others.
 const EVICTION_SCAN_MAX: usize = 1_024;
 /// Reserved slots of a listener that answers probes.
 pub const PROBE_RESERVE: usize = 32;
+/// Slots that lack memory join the reserve up to this size, so that a burst of connections gets its refusals.
+const RESERVE_MAX: usize = 128;
 /// Sockets for connections that are asked to close and have not closed yet.
 const CLOSING_MAX: usize = 32;
 
@@ -34,6 +38,8 @@ struct SharedLimit {
     /// One permit for each open socket, including those that are about to close.
     sockets: Arc<Semaphore>,
     open: Mutex<OpenConnections>,
+    memory: MemoryBudget,
+    connection_bytes: usize,
 }
 
 /// The connections that have not been asked to close, by number.
@@ -66,6 +72,7 @@ pub struct ConnectionSlot {
     state: Arc<SlotState>,
     in_reserve: bool,
     _socket: OwnedSemaphorePermit,
+    _memory: Reservation,
 }
 
 /// Marks a connection as busy until it is dropped.
@@ -75,6 +82,16 @@ pub struct BusySlot(Arc<SlotState>);
 impl ConnectionLimit {
     /// `sockets` is the limit for all connections, of which `reserve` are for probes.
     pub fn new(sockets: usize, reserve: usize) -> Self {
+        Self::with_budget(sockets, reserve, MemoryBudget::default(), 0)
+    }
+
+    /// As [`Self::new`]. Each connection takes `connection_bytes` of the budget.
+    pub fn with_budget(
+        sockets: usize,
+        reserve: usize,
+        memory: MemoryBudget,
+        connection_bytes: usize,
+    ) -> Self {
         let reserve = reserve.min(sockets / 4);
         let closing = CLOSING_MAX.min(sockets / 4);
         Self(Arc::new(SharedLimit {
@@ -83,6 +100,8 @@ impl ConnectionLimit {
             protected_arrivals: closing as u64,
             sockets: Arc::new(Semaphore::new(sockets.max(1))),
             open: Mutex::default(),
+            memory,
+            connection_bytes,
         }))
     }
 
@@ -95,16 +114,24 @@ impl ConnectionLimit {
     /// Gives a slot to an accepted connection. Returns `None` if all connections are busy and there is no reserve.
     pub fn admit(&self, socket: OwnedSemaphorePermit) -> Option<ConnectionSlot> {
         let mut open = self.lock();
-        let in_reserve =
-            open.normal.len() >= self.0.normal_max && !open.evict_idle(self.0.protected_arrivals);
-        if in_reserve && self.0.reserve_max == 0 {
-            return None;
-        }
-        if in_reserve
-            && open.reserve.len() >= self.0.reserve_max
-            && let Some((_, oldest)) = open.reserve.pop_first()
-        {
-            oldest.request_close();
+        let limit = &*self.0;
+        let (memory, bytes) = (&limit.memory, limit.connection_bytes);
+        let has_memory = memory.has_room(MemoryUse::Connections, bytes, Priority::Normal);
+        let unused = limit.normal_max.saturating_sub(open.normal.len());
+        let lent_to_reserve = open.reserve.len().saturating_sub(limit.reserve_max);
+        let is_full = unused <= lent_to_reserve || !has_memory;
+        let in_reserve = is_full && !open.evict_idle(limit.protected_arrivals);
+        if in_reserve {
+            if !has_memory {
+                memory.record_refusal(MemoryUse::Connections);
+            }
+            let reserve_max = RESERVE_MAX.min(limit.reserve_max + unused);
+            if reserve_max == 0 {
+                return None;
+            }
+            if open.reserve.len() >= reserve_max {
+                open.evict_from_reserve();
+            }
         }
         open.arrivals += 1;
         let state = Arc::new(SlotState {
@@ -118,6 +145,7 @@ impl ConnectionLimit {
             state,
             in_reserve,
             _socket: socket,
+            _memory: memory.charge(MemoryUse::Connections, bytes),
         })
     }
 
@@ -154,6 +182,19 @@ impl OpenConnections {
         self.normal.remove(&idle.number.load(Ordering::Relaxed));
         idle.request_close();
         true
+    }
+
+    /// Asks the oldest connection that has its answer to close, or else the oldest of all.
+    fn evict_from_reserve(&mut self) {
+        let is_answered = |state: &SlotState| {
+            state.recently_used.load(Ordering::Relaxed) && !state.busy.load(Ordering::Relaxed)
+        };
+        let answered = self.reserve.iter().find(|(_, state)| is_answered(state));
+        let evicted = answered.or(self.reserve.first_key_value());
+        let number = evicted.map(|(number, _)| *number);
+        if let Some(state) = number.and_then(|number| self.reserve.remove(&number)) {
+            state.request_close();
+        }
     }
 
     fn insert(&mut self, state: Arc<SlotState>, in_reserve: bool) {
@@ -302,6 +343,23 @@ mod tests {
                 .expect("a slot is free")
                 .is_in_reserve()
         );
+    }
+
+    #[tokio::test]
+    async fn a_listener_without_memory_is_full() {
+        let memory = MemoryBudget::new(Some(40));
+        let slots = ConnectionLimit::with_budget(1_000, 0, memory.clone(), 10);
+        let all = admit_many(&slots, 3).await;
+        let _busy: Vec<BusySlot> = all.iter().map(ConnectionSlot::mark_busy).collect();
+        let mut late = admit_many(&slots, RESERVE_MAX).await;
+        drop(late[5].mark_busy());
+        late.extend(admit_one(&slots).await);
+        assert!(late.iter().all(ConnectionSlot::is_in_reserve));
+        let closing = (0..late.len()).filter(|index| is_closing(&late[*index]));
+        assert_eq!(closing.collect::<Vec<_>>(), [5]);
+        assert!(!all.iter().any(|it| it.is_in_reserve() || is_closing(it)));
+        drop((all, late));
+        assert_eq!(memory.total_used(), 0);
     }
 
     #[tokio::test]

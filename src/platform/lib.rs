@@ -10,6 +10,8 @@ pub mod file_descriptors;
 pub mod guarded_body;
 pub mod host;
 pub mod listener;
+pub mod memory_budget;
+pub mod memory_limit;
 pub mod private_files;
 pub mod runtime_thread;
 pub mod storage_engine;

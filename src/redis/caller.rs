@@ -11,7 +11,7 @@ use sidelock_table::id::{ClaimId, LockName, OwnerId};
 /// Unlocks that a sidecar remembers, in case their replies were lost.
 const FINISHED_UNLOCKS_MAX: usize = 16_384;
 
-/// The ids of requests that have released a re-entrant lock.
+/// The SHA-1 hashes of the ids of requests that have released a re-entrant lock. The ids can be long.
 pub type FinishedUnlocks = Recent<String, (), FINISHED_UNLOCKS_MAX>;
 
 /// Who runs the commands.

@@ -14,7 +14,7 @@ use super::interpreter;
 use super::keyspace::Caller;
 use super::listing::Listing;
 use super::reply::{Reply, Version};
-use super::request::Request;
+use super::request::{Request, request_bytes};
 use super::script_cache::Script;
 use super::server_info::{self, REDIS_VERSION};
 use super::waiting::blocking;
@@ -52,6 +52,8 @@ struct Queue {
     steps: Vec<Step>,
     /// Arguments of all steps.
     size: usize,
+    /// Their memory, with that of their scripts.
+    bytes: usize,
     /// One of the commands was invalid, so none will run.
     has_failed: bool,
 }
@@ -96,6 +98,16 @@ impl Connection {
             queued: None,
             is_closing: false,
         }
+    }
+
+    /// An estimate of what the connection keeps between commands, without its subscriptions.
+    pub fn memory_bytes(&self) -> usize {
+        let watched = self
+            .watched
+            .iter()
+            .map(|(lock, key)| key.memory_bytes(lock));
+        let queued = self.queued.as_ref().map_or(0, |queue| queue.bytes);
+        queued + watched.sum::<usize>() + self.caller.name.len()
     }
 
     pub fn is_blocked(&self) -> bool {
@@ -247,18 +259,29 @@ impl Connection {
     async fn run_step(
         &mut self,
         command: &'static Command,
-        request: Request,
+        mut request: Request,
         span: &SpanHandle,
     ) -> Result<Reply, Reply> {
-        let size = request.len();
+        if self.queued.is_some() {
+            // Otherwise each argument would keep a whole buffer of the connection alive.
+            request = request
+                .iter()
+                .map(|it| Bytes::copy_from_slice(it))
+                .collect();
+        }
+        let (size, bytes) = (request.len(), request_bytes(&request));
         let step = self.step(command, request);
         if let Some(queue) = &mut self.queued {
+            queue.bytes += match &step {
+                Ok(Step::Script { script, .. }) => bytes + script.text.len(),
+                Ok(_) | Err(_) => bytes,
+            };
             queue.size += size;
             queue.has_failed |= queue.size > REDIS_ARGUMENTS_MAX;
             queue.steps.push(step.unwrap_or_else(Step::Failed));
             return match queue.size > REDIS_ARGUMENTS_MAX {
                 true => {
-                    queue.steps.clear();
+                    (queue.steps, queue.bytes) = (Vec::new(), 0);
                     Err(Reply::error("the transaction has too many arguments"))
                 }
                 false => Ok(Reply::status("QUEUED")),
@@ -286,7 +309,8 @@ impl Connection {
             .is_some();
         if !is_known {
             interpreter::check(&script)?;
-            self.executor.scripts().insert(script.clone());
+            let own_copy = Script::new(Bytes::copy_from_slice(text));
+            self.executor.scripts().insert(own_copy);
         }
         Ok(script)
     }
@@ -490,6 +514,7 @@ fn error_code(text: &str) -> &'static str {
         "NOPROTO",
         "NOQUORUM",
         "NOSCRIPT",
+        "OOM",
         "TRYAGAIN",
         "WRONGPASS",
         "WRONGTYPE",

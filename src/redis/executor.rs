@@ -14,6 +14,7 @@ use super::commands::{self, Command};
 use super::interpreter::{self, Budget, BudgetExceeded};
 use super::keyspace::{Caller, Keyspace, KnownKey, claim_id};
 use super::libraries::redisson;
+use super::remembered_keys::RememberedKeys;
 use super::reply::Reply;
 use super::request::Request;
 use super::script_cache::{Script, ScriptCache};
@@ -46,8 +47,6 @@ const SLOW_CLUSTER_EXTENSION: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// When to look again whether a key was given back.
 const GIVE_BACK_PAUSE: Duration = Duration::from_millis(20);
-/// Keys that this sidecar remembers. They save a read before a release.
-const KNOWN_KEYS_MAX: usize = 65_536;
 
 /// A part of a transaction.
 #[derive(Debug, Clone)]
@@ -94,8 +93,7 @@ pub struct Executor {
     pub blocked_clients: Arc<Semaphore>,
     pub finished_unlocks: Arc<FinishedUnlocks>,
     scripts: Mutex<ScriptCache>,
-    /// The locks that Redis clients of this sidecar hold.
-    known: Mutex<KnownKeys>,
+    known: Mutex<RememberedKeys>,
     /// One long script runs at a time, so that the others cannot use up the processors.
     long_scripts: Semaphore,
 }
@@ -106,9 +104,9 @@ impl Executor {
             watchers: Arc::new(Watchers::new(sidecar.clone())),
             blocked_clients: Arc::new(Semaphore::new(REDIS_BLOCKED_CLIENTS_MAX)),
             finished_unlocks: Arc::default(),
+            known: Mutex::new(RememberedKeys::new(sidecar.memory_budget())),
             sidecar,
             scripts: Mutex::default(),
-            known: Mutex::default(),
             long_scripts: Semaphore::new(1),
         }
     }
@@ -473,21 +471,7 @@ impl Executor {
     }
 
     fn remember(&self, keys: Vec<KeyView>) {
-        let now = BootClock.now();
-        let mut all = self.known();
-        for key in keys {
-            let holder = key.holder.as_ref();
-            match holder.is_some_and(|holder| holder.id.is_some()) {
-                true => _ = all.insert(key.lock.clone(), KnownKey::remembered(key, now)),
-                false => _ = all.remove(&key.lock),
-            }
-        }
-        if all.len() > KNOWN_KEYS_MAX {
-            all.retain(|_, key| !key.has_expired(now));
-            if all.len() > KNOWN_KEYS_MAX / 2 {
-                all.clear();
-            }
-        }
+        self.known().record(keys, BootClock.now());
     }
 
     fn record(&self, outcome: DecisionOutcome) {
@@ -498,7 +482,7 @@ impl Executor {
         self.scripts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn known(&self) -> MutexGuard<'_, KnownKeys> {
+    fn known(&self) -> MutexGuard<'_, RememberedKeys> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -565,6 +549,7 @@ pub fn error_reply(error: ClaimError) -> Reply {
         ClaimError::Unavailable(Unavailable::Forbidden) | ClaimError::Denied { .. } => "NOPERM",
         // Clients may repeat the call, so this is only for requests without any effect.
         ClaimError::Unavailable(Unavailable::Moved { .. }) => "TRYAGAIN",
+        ClaimError::Unavailable(Unavailable::MemoryFull(_)) | ClaimError::TableFull { .. } => "OOM",
         ClaimError::Unavailable(_) => "NOQUORUM",
         ClaimError::SpansClusters(_) => "CROSSSLOT",
         _ => "ERR",

@@ -24,6 +24,8 @@ use sidelock_platform::clock::{BootClock, Clock};
 
 /// Compiled scripts that a thread remembers. Apps have a few.
 const COMPILED_MAX: usize = 128;
+/// Bytes of their texts. Compiled, a text can take several times as much.
+const COMPILED_TEXT_BYTES_MAX: usize = 256 * 1_024;
 /// Lua instructions between two looks at the clock. Scripts of lock libraries have fewer.
 const INSTRUCTIONS_BETWEEN_CHECKS: u32 = 1_000;
 
@@ -133,6 +135,7 @@ struct Interpreter {
     /// The globals of scripts.
     globals: Table,
     compiled: HashMap<String, Function>,
+    compiled_text_bytes: usize,
     /// The keys of the script that runs.
     keyspace: Rc<RefCell<Option<Keyspace>>>,
 }
@@ -165,6 +168,7 @@ impl Interpreter {
             lua,
             globals,
             compiled: HashMap::new(),
+            compiled_text_bytes: 0,
             keyspace,
         })
     }
@@ -199,9 +203,13 @@ impl Interpreter {
         // Bytecode could do anything.
         let chunk = self.lua.load(text).set_mode(ChunkMode::Text);
         let function = chunk.set_name("@user_script").into_function()?;
-        if self.compiled.len() >= COMPILED_MAX {
+        if self.compiled.len() >= COMPILED_MAX
+            || self.compiled_text_bytes >= COMPILED_TEXT_BYTES_MAX
+        {
             self.compiled.clear();
+            self.compiled_text_bytes = 0;
         }
+        self.compiled_text_bytes += text.len();
         let sha1 = script.sha1.clone();
         self.compiled.insert(sha1, function.clone());
         Ok(function)

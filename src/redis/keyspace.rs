@@ -10,6 +10,7 @@ pub use super::caller::{Caller, OwnClaims, claim_id};
 pub use super::known_key::KnownKey;
 use super::known_key::Restriction;
 use super::reply::Reply;
+use super::script_cache::sha1_hex;
 use super::used_key::{UsedKey, value_of};
 use super::value::Value;
 use sidelock_config::limits::VALUE_BYTES_MAX;
@@ -36,7 +37,7 @@ pub struct Keyspace {
     script_keys: Vec<Bytes>,
     /// The tokens after the commit, in the run that only makes the replies.
     granted_tokens: BTreeMap<LockName, u64>,
-    /// Ids for [`Caller::finished_unlocks`], once the changes are applied.
+    /// Entries for [`Caller::finished_unlocks`], once the changes are applied.
     unlock_ids: Vec<String>,
 }
 
@@ -216,14 +217,17 @@ impl Keyspace {
             .eq(other.used.iter().map(result))
     }
 
-    pub(super) fn finish_unlock(&mut self, id: String) {
+    pub(super) fn finish_unlock(&mut self, id: &str) {
         if self.unlock_ids.len() < KEYS_MAX {
-            self.unlock_ids.push(id);
+            self.unlock_ids.push(sha1_hex(id.as_bytes()));
         }
     }
 
     pub(super) fn is_unlock_finished(&self, id: &str) -> bool {
-        self.caller.finished_unlocks.get(&id.to_owned()).is_some()
+        self.caller
+            .finished_unlocks
+            .get(&sha1_hex(id.as_bytes()))
+            .is_some()
     }
 
     pub(super) fn unlock_ids(&self) -> &[String] {

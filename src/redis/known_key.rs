@@ -2,7 +2,9 @@
 
 use sidelock_platform::clock::Instant;
 use sidelock_table::durable::key_view::{KeyHolder, KeyView, LONGEST_TTL_MS};
-use sidelock_table::id::Revision;
+use sidelock_table::id::{LockName, Revision};
+
+const ENTRY_BYTES: usize = 320;
 
 /// What this sidecar knows about a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +47,12 @@ impl KnownKey {
             is_fresh: false,
             ..Self::new(view, since)
         }
+    }
+
+    /// An estimate of its memory, as an entry of a map.
+    pub(super) fn memory_bytes(&self, lock: &LockName) -> usize {
+        let value = self.holder.as_ref().and_then(|it| it.value.as_deref());
+        ENTRY_BYTES + lock.as_str().len() + value.map_or(0, str::len)
     }
 
     /// A guess. If it is wrong, the cluster refuses the changes, and reports the key.

@@ -16,6 +16,7 @@ mod libraries;
 mod listing;
 mod lua_values;
 mod recent;
+mod remembered_keys;
 pub mod reply;
 pub mod request;
 pub mod script_cache;

@@ -11,11 +11,16 @@ use super::recent::Recent;
 use super::reply::Reply;
 use super::value::Value;
 use sidelock_config::limits::{REDIS_CURSORS_MAX, REDIS_LISTED_KEYS_MAX, REDIS_PATTERN_BYTES_MAX};
-use sidelock_sidecar::service::{Consistency, LockQuery, LockStateFilter, LockView, Page, Sidecar};
+use sidelock_platform::memory_budget::{MemoryUse, Priority};
+use sidelock_sidecar::service::{
+    Consistency, LockQuery, LockStateFilter, LockView, Page, Sidecar, Unavailable,
+};
 use sidelock_table::views::locks::PAGE_MAX;
 
 /// Without `COUNT`. More than Redis's 10, because each page is a read of the cluster.
 const PAGE_DEFAULT: usize = 100;
+/// With the longest name.
+const LISTED_KEY_BYTES: usize = 600;
 
 pub struct Listing {
     sidecar: Arc<dyn Sidecar>,
@@ -71,9 +76,12 @@ impl Listing {
             count: PAGE_MAX,
         };
         let (mut keys, mut cursor) = (Vec::new(), None);
+        let mut memory = self.sidecar.memory_budget().charge(MemoryUse::Redis, 0);
         for _ in 0..REDIS_LISTED_KEYS_MAX / PAGE_MAX {
             let page = self.read_page(&selection, cursor).await?;
             keys.extend(page.items);
+            let reserved = memory.try_resize(keys.len() * LISTED_KEY_BYTES, Priority::Normal);
+            reserved.map_err(|full| error_reply(Unavailable::MemoryFull(full).into()))?;
             cursor = page.next_cursor;
             if cursor.is_none() {
                 return Ok(Reply::Array(keys));

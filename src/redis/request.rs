@@ -35,7 +35,17 @@ pub enum RequestError {
     TooLarge,
 }
 
+/// The memory of a request, or of the part that has arrived.
+pub fn request_bytes(arguments: &[Bytes]) -> usize {
+    let sizes = arguments.iter().map(|it| it.len() + 2 * size_of::<Bytes>());
+    sizes.sum()
+}
+
 impl RequestReader {
+    pub fn memory_bytes(&self) -> usize {
+        request_bytes(&self.arguments)
+    }
+
     /// The next request, if all of it has arrived. Removes from the buffer what was read.
     pub fn read(&mut self, buffer: &mut BytesMut) -> Result<Option<Request>, RequestError> {
         loop {

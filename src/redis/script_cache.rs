@@ -8,6 +8,8 @@ use sha1::{Digest, Sha1};
 
 /// Bytes of all scripts. The oldest is forgotten first; then its client sends it again.
 const BYTES_MAX: usize = 1_024 * 1_024;
+/// What each script takes besides its text.
+const ENTRY_BYTES: usize = 320;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Script {
@@ -37,14 +39,14 @@ impl ScriptCache {
         if self.scripts.contains_key(&script.sha1) {
             return;
         }
-        self.size += script.text.len();
+        self.size += script.text.len() + ENTRY_BYTES;
         self.by_age.push_back(script.sha1.clone());
         self.scripts.insert(script.sha1.clone(), script);
         while self.size > BYTES_MAX
             && let Some(oldest) = self.by_age.pop_front()
         {
             let removed = self.scripts.remove(&oldest);
-            self.size -= removed.map_or(0, |script| script.text.len());
+            self.size -= removed.map_or(0, |script| script.text.len() + ENTRY_BYTES);
         }
     }
 
@@ -70,7 +72,7 @@ mod tests {
     #[test]
     fn the_oldest_scripts_are_forgotten() {
         let mut cache = ScriptCache::default();
-        let script = |byte: u8| Script::new(vec![byte; BYTES_MAX / 3].into());
+        let script = |byte: u8| Script::new(vec![byte; BYTES_MAX / 3 - ENTRY_BYTES].into());
         for byte in 0..5 {
             cache.insert(script(byte));
         }

@@ -100,6 +100,7 @@ impl ClaimReason {
             | Refusal::SemaphoreLimit { .. }
             | Refusal::QueueFull { .. }
             | Refusal::TooManyClaims { .. }
+            | Refusal::TableFull { .. }
             | Refusal::TooManyConsents { .. }
             | Refusal::Closed { .. }
             | Refusal::Moved { .. }

@@ -154,6 +154,15 @@ impl NamePrefix {
                 claims_max,
                 policy: policy_prefix,
             },
+            Refusal::TableFull {
+                quota_bytes,
+                own_bytes,
+                own_claims,
+            } => ClaimError::TableFull {
+                quota_bytes,
+                own_bytes,
+                own_claims,
+            },
             Refusal::TooManyConsents { lock, consents_max } => ClaimError::TooManyConsents {
                 lock: self.strip(&lock),
                 consents_max,

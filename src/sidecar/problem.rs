@@ -6,7 +6,9 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 
 use crate::service::{ClaimError, ClaimView, LockContention, Outage, Unavailable};
+use sidelock_config::byte_size::HumanBytes;
 use sidelock_config::duration::HumanDuration;
+use sidelock_platform::memory_budget::BudgetFull;
 use sidelock_table::claim::{ClaimSummary, WaitEdge};
 use sidelock_table::id::{ClaimId, LockName, OwnerId};
 use sidelock_views::json_values::ms;
@@ -104,6 +106,20 @@ impl From<ClaimError> for Problem {
                     .with_extension("policy", &*policy)
                     .with_retry_after(RETRY_AFTER)
             }
+            ClaimError::TableFull {
+                quota_bytes,
+                own_bytes,
+                own_claims,
+            } => {
+                let (quota, own) = (HumanBytes(quota_bytes), HumanBytes(own_bytes));
+                let detail = format!(
+                    "the cluster's lock table has no room for more of this identity, whose {own_claims} claims use {own} of {quota}; release some, or ask an operator to run `sidelock cluster usage`"
+                );
+                Self::new(ProblemCode::TableFull, detail)
+                    .with_extension("quota_bytes", quota_bytes)
+                    .with_extension("used_bytes", own_bytes)
+                    .with_retry_after(RETRY_AFTER)
+            }
             ClaimError::TooManyConsents { lock, consents_max } => {
                 let detail = format!(
                     "{consents_max} claims already await consent, and no more may; try again when some are decided"
@@ -192,6 +208,7 @@ impl From<Unavailable> for Problem {
             Unavailable::Outage { cause, retry_after } => {
                 return outage_problem(&cause).with_retry_after(retry_after);
             }
+            Unavailable::MemoryFull(full) => return memory_problem(full),
             Unavailable::Jeopardy { retry_after } => (
                 ProblemCode::Jeopardy,
                 "the session's safe deadline has passed, and the cluster has not confirmed the session yet; \
@@ -244,6 +261,19 @@ impl From<Unavailable> for Problem {
         };
         Self::new(code, detail).with_retry_after(retry_after)
     }
+}
+
+fn memory_problem(full: BudgetFull) -> Problem {
+    let detail = format!(
+        "this sidecar's memory budget of {} has no room: {} use {}; release claims and close connections, or raise its memory limit",
+        HumanBytes(full.limit_bytes as u64),
+        full.largest_use.description(),
+        HumanBytes(full.largest_bytes as u64),
+    );
+    Problem::new(ProblemCode::Overloaded, detail)
+        .with_extension("budget_bytes", full.limit_bytes)
+        .with_extension("largest_use", full.largest_use.as_str())
+        .with_retry_after(RETRY_AFTER)
 }
 
 fn outage_problem(cause: &Outage) -> Problem {

@@ -13,6 +13,7 @@ pub use super::outage::{Outage, OutageKind};
 use sidelock_config::duration::HumanDuration;
 use sidelock_config::limits::WAIT_MS_MAX;
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::{BudgetFull, MemoryBudget};
 use sidelock_table::claim::{AppInfo, ClaimInfo, ClaimSummary, LockRequest, WaitEdge};
 use sidelock_table::command::{PolicySet, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
@@ -175,8 +176,6 @@ pub struct ClaimView {
     pub queue_entry: Option<Arc<QueueEntry>>,
     /// The owner.
     pub owner: OwnerId,
-    /// Free text.
-    pub metadata: BTreeMap<String, String>,
     /// The mode of the sidecar.
     pub mode: SidecarMode,
 }
@@ -577,6 +576,14 @@ pub enum ClaimError {
         /// Prefix of the policy.
         policy: Arc<str>,
     },
+    /// The quota of the cluster's lock table has no room for more of this sidecar's identity.
+    #[error("the lock table is full")]
+    TableFull {
+        quota_bytes: u64,
+        /// What the identity uses.
+        own_bytes: u64,
+        own_claims: u32,
+    },
     /// As many claims await consent as the cluster allows in total.
     #[error("{consents_max} claims await consent already")]
     TooManyConsents {
@@ -723,6 +730,9 @@ pub enum Unavailable {
         /// When trying again may make sense.
         retry_after: Duration,
     },
+    /// The request needs more memory than the budget has left.
+    #[error("the sidecar's memory budget is full")]
+    MemoryFull(BudgetFull),
     /// The change cannot be saved for a later process.
     #[error("a write to the sidecar's state directory hangs")]
     StateDirStalled,
@@ -959,6 +969,9 @@ pub trait Sidecar: Send + Sync + 'static {
     fn full_name(&self, name: &LockName) -> Option<LockName> {
         Some(name.clone())
     }
+
+    /// Everything that apps can make the sidecar keep counts against this budget.
+    fn memory_budget(&self) -> &MemoryBudget;
 
     /// The metrics.
     fn metrics(&self) -> &SidecarMetrics;

@@ -66,6 +66,8 @@ pub enum Command {
         /// The newest record to drop.
         up_to: Revision,
     },
+    /// Sets the memory that live claims may use; 0 for no quota. Needs [`crate::version::Feature::Quota`].
+    SetQuota { bytes: u64 },
     /// Continues with queues that earlier commands had no time to serve completely.
     ServeQueues,
     /// Ends the victim of a deadlock that [`super::deadlock::background_search`] has found. Needs

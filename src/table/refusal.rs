@@ -57,6 +57,13 @@ pub enum Refusal {
         claims_max: u32,
         policy_prefix: Arc<str>,
     },
+    /// The table's quota has no room for more of this identity.
+    TableFull {
+        quota_bytes: u64,
+        /// What the identity uses.
+        own_bytes: u64,
+        own_claims: u32,
+    },
     /// As many claims await consent as the cluster allows in total.
     TooManyConsents { lock: LockName, consents_max: u32 },
     /// The owner holds a lock that must be taken after the requested one.

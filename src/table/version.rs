@@ -69,6 +69,8 @@ pub enum Feature {
     UnusedReleases,
     /// The field [`crate::command::Take::hold_max_ms`].
     ClaimHoldLimits,
+    /// The command [`crate::command::Command::SetQuota`], and the field [`crate::state::lock_table::ClaimRecord::identity`].
+    Quota,
 }
 
 impl Feature {
@@ -92,7 +94,7 @@ impl Feature {
             | Self::BoundedReviews
             | Self::RecordDetails
             | Self::ReservedPlaces => 2,
-            Self::MovedValues | Self::UnusedReleases | Self::ClaimHoldLimits => 3,
+            Self::MovedValues | Self::UnusedReleases | Self::ClaimHoldLimits | Self::Quota => 3,
         }
     }
 }

@@ -87,12 +87,13 @@ const OPERATION_KINDS: [&str; 10] = [
     "close",
     "denied",
 ];
-const REFUSAL_CODES: [&str; 7] = [
+const REFUSAL_CODES: [&str; 8] = [
     "lock-held",
     "lock-delay",
     "deadlock",
     "semaphore-limit",
     "quota-exceeded",
+    "table-full",
     "invalid-request",
     "forbidden",
 ];

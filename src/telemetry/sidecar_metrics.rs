@@ -12,6 +12,7 @@ use super::registry::{
     ClaimStateLabels, FloatGauge, IntegerGauge, OptionalGauge, Registry, TracedHistogram,
 };
 use super::wait_budgets::BudgetCounters;
+use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse};
 
 pub struct SidecarMetrics {
     registry: Registry,
@@ -43,7 +44,13 @@ struct ScrapedMetrics {
     operations_sent: Counter,
     frames_sent: Counter,
     in_flight: IntegerGauge,
+    memory_budget: IntegerGauge,
+    memory_used: Family<UseLabels, IntegerGauge>,
+    memory_refusals: Family<UseLabels, Counter>,
 }
+
+/// `use` is a keyword, so it cannot be the name of a field.
+type UseLabels = [(&'static str, &'static str); 1];
 
 /// The state of a sidecar at the time of a scrape.
 #[derive(Debug, Clone, Copy, Default)]
@@ -151,6 +158,10 @@ impl Default for SidecarMetrics {
                     "sidelock_core_operations_in_flight",
                     IntegerGauge::default(),
                 ),
+                memory_budget: registry
+                    .register("sidelock_memory_budget_bytes", IntegerGauge::default()),
+                memory_used: registry.register("sidelock_memory_used_bytes", Family::default()),
+                memory_refusals: registry.register("sidelock_memory_refusals", Family::default()),
             },
             registry,
         }
@@ -252,6 +263,20 @@ impl SidecarMetrics {
             (&scraped.frames_sent, stats.frames_sent),
         ] {
             counter.inner().store(count, Ordering::Relaxed);
+        }
+    }
+
+    pub fn set_memory(&self, budget: &MemoryBudget) {
+        let scraped = &self.scraped;
+        let limit = budget.limit().unwrap_or(0);
+        scraped.memory_budget.set(limit as u64);
+        for by in MemoryUse::ALL {
+            let labels = [("use", by.as_str())];
+            let used = budget.used(by) as u64;
+            scraped.memory_used.get_or_create(&labels).set(used);
+            let refusals = scraped.memory_refusals.get_or_create(&labels);
+            let count = budget.refusals(by);
+            refusals.inner().store(count, Ordering::Relaxed);
         }
     }
 

@@ -60,8 +60,42 @@ pub struct ClusterStatusBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub different_settings: Option<Vec<String>>,
+    /// The memory of the lock table at this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub table_usage: Option<TableUsageBody>,
     /// The voters and learners.
     pub members: Vec<MemberBody>,
+}
+
+/// The estimated memory of the lock table, in bytes.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = TableUsage)]
+pub struct TableUsageBody {
+    /// The most that live claims may use; absent if there is no quota.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub quota_bytes: Option<u64>,
+    /// Live claims.
+    pub claim_bytes: u64,
+    /// History records.
+    pub history_bytes: u64,
+    /// The ids of durable claims that have ended.
+    pub ended_id_bytes: u64,
+    /// The 20 identities whose claims use most, the largest first.
+    pub identities: Vec<IdentityUsageBody>,
+}
+
+/// The live claims of one identity.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = IdentityUsage)]
+pub struct IdentityUsageBody {
+    /// The verified identity of the sidecars, or else their name. Empty for claims that are older than table version 3.
+    pub identity: String,
+    /// The number of claims and delegations.
+    pub claims: u32,
+    /// Their estimated memory.
+    pub bytes: u64,
 }
 
 /// A node of the cluster. Its progress and versions are absent if it does not answer.

@@ -75,6 +75,7 @@ problem_codes! {
         TooLarge = "too-large", PAYLOAD_TOO_LARGE, false, "Request body too large";
         UnsupportedMediaType = "unsupported-media-type", UNSUPPORTED_MEDIA_TYPE, false, "Unsupported media type";
         QuotaExceeded = "quota-exceeded", TOO_MANY_REQUESTS, true, "Quota exceeded";
+        TableFull = "table-full", TOO_MANY_REQUESTS, true, "Lock table is full";
         Overloaded = "overloaded", TOO_MANY_REQUESTS, true, "Too many requests";
         HeadersTooLarge = "headers-too-large", REQUEST_HEADER_FIELDS_TOO_LARGE, false, "Request headers too large";
         Internal = "internal", INTERNAL_SERVER_ERROR, false, "Internal error";

@@ -65,12 +65,17 @@ pub async fn collect_body(
     if body.size_hint().lower() > bytes_max as u64 {
         return too_large();
     }
-    let collected = Limited::new(body, bytes_max).collect();
-    match tokio::time::timeout(timeout, collected).await {
-        Ok(Ok(body)) => {
-            let body = body.to_bytes();
-            Ok(body.slice_ref(body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&body)))
+    let mut body = Limited::new(body, bytes_max);
+    // The chunks are copied. Each would keep a whole buffer of the connection alive, however short it is.
+    let collected = async {
+        let mut bytes = Vec::new();
+        while let Some(frame) = body.frame().await {
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
         }
+        Ok::<_, axum::BoxError>(Bytes::from(bytes))
+    };
+    match tokio::time::timeout(timeout, collected).await {
+        Ok(Ok(body)) => Ok(body.slice_ref(body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&body))),
         Ok(Err(error)) if error.is::<LengthLimitError>() => too_large(),
         Ok(Err(_)) => Err(Problem::invalid(
             "the body is incomplete, or its chunks are malformed",

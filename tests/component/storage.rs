@@ -5,7 +5,7 @@ use sidelock_testkit::cluster::storage as support;
 use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
@@ -17,13 +17,14 @@ use sidelock::core::storage::data_dir::Storage;
 use sidelock::core::storage::error::StorageError;
 use sidelock::core::storage::log_store::LogStore;
 use sidelock::core::storage::rocksdb_engine::RocksDbEngine;
-use sidelock::core::storage::snapshot_file::Snapshot;
+use sidelock::core::storage::snapshot_file::{Snapshot, SnapshotFile};
 use sidelock::core::storage::state_machine::StateMachine;
 use sidelock::platform::clock::BootClock;
 use sidelock::platform::storage_engine::{
     BackgroundJob, Engine, KeyReader, Keyspace, ScanVisitor, SnapshotJob, SyncCallback, Syncer,
     WriteBatch,
 };
+use sidelock::table::command::{Command, Operation, SequencedOperation};
 use support::{Workload, append, apply, bytes, entry, log_id, open, opened, read_all, run, vote};
 use tempfile::TempDir;
 
@@ -132,6 +133,24 @@ async fn snapshot_of(machine: &mut StateMachine) -> Snapshot {
     builder.build_snapshot().await.expect("the disk takes it")
 }
 
+fn transfer(snapshot: &Snapshot, storage: &Storage) -> SnapshotFile {
+    let mut incoming = storage.receive_snapshot().expect("a file");
+    let mut chunk = [0; 1000];
+    let mut offset = 0;
+    loop {
+        let read = snapshot
+            .snapshot
+            .read_at(offset, &mut chunk)
+            .expect("readable");
+        if read == 0 {
+            break;
+        }
+        incoming.write(&chunk[..read]).expect("the disk takes it");
+        offset += read as u64;
+    }
+    incoming.finish().expect("it is whole")
+}
+
 #[tokio::test]
 async fn a_replayed_log_and_a_snapshot_give_the_same_state() {
     let (from, to) = (temporary(), temporary());
@@ -151,21 +170,7 @@ async fn a_replayed_log_and_a_snapshot_give_the_same_state() {
 
     let follower = open(to.path()).expect("opens");
     let mut machine = follower.machine;
-    let mut incoming = follower.storage.receive_snapshot().expect("a file");
-    let mut chunk = [0; 1000];
-    let mut offset = 0;
-    loop {
-        let read = snapshot
-            .snapshot
-            .read_at(offset, &mut chunk)
-            .expect("readable");
-        if read == 0 {
-            break;
-        }
-        incoming.write(&chunk[..read]).expect("the disk takes it");
-        offset += read as u64;
-    }
-    let file = incoming.finish().expect("it is whole");
+    let file = transfer(&snapshot, &follower.storage);
     machine
         .install_snapshot(&snapshot.meta, file)
         .await
@@ -296,6 +301,8 @@ struct FaultyEngine {
     /// Writes wait while this is locked.
     write_gate: tokio::sync::Mutex<()>,
     next_write_fails: AtomicBool,
+    /// All later writes fail.
+    writes_left: AtomicI64,
 }
 
 impl FaultyEngine {
@@ -306,6 +313,7 @@ impl FaultyEngine {
             syncs: AtomicU64::new(0),
             write_gate: tokio::sync::Mutex::default(),
             next_write_fails: AtomicBool::new(false),
+            writes_left: AtomicI64::new(i64::MAX),
         })
     }
 
@@ -334,7 +342,8 @@ impl KeyReader for FaultyEngine {
 impl Engine for FaultyEngine {
     fn write(&self, batch: &WriteBatch) -> io::Result<()> {
         drop(futures::executor::block_on(self.write_gate.lock()));
-        match self.next_write_fails.swap(false, Ordering::SeqCst) {
+        let is_over = self.writes_left.fetch_sub(1, Ordering::SeqCst) <= 0;
+        match self.next_write_fails.swap(false, Ordering::SeqCst) || is_over {
             true => Err(io::Error::other("a write of a test failed")),
             false => self.inner.write(batch),
         }
@@ -550,4 +559,64 @@ async fn no_write_follows_a_failed_one() {
     assert!(error.to_string().contains("write failed"), "{error}");
     let key = sidelock::core::storage::keys::entry(1);
     assert_eq!(engine.get(Keyspace::Log, &key).expect("readable"), None);
+}
+
+/// Enlarges the values of new claims, so that the state takes several writes.
+fn with_large_value(mut command: Command) -> Command {
+    if let Command::Operate(SequencedOperation {
+        operation: Operation::Acquire(acquire),
+        ..
+    }) = &mut command
+    {
+        acquire.value = Some("v".repeat(1 << 20).into());
+    }
+    command
+}
+
+#[tokio::test]
+async fn a_crash_during_the_install_of_a_large_snapshot_loses_nothing() {
+    let from = temporary();
+    let mut leader = open(from.path()).unwrap();
+    let mut workload = Workload::default();
+    let commands = |index| {
+        entry(
+            1,
+            index,
+            workload.next().into_iter().map(with_large_value).collect(),
+        )
+    };
+    apply(&mut leader.machine, (0..20).map(commands).collect())
+        .await
+        .unwrap();
+    let snapshot = snapshot_of(&mut leader.machine).await;
+    let state = |node: &support::Opened| node.view.read(|table, index| (bytes(table), index));
+
+    for writes in 0.. {
+        let dir = temporary();
+        let engine = FaultyEngine::open(&dir);
+        let mut follower = engine.node(&dir);
+        let before = state(&follower);
+        let file = transfer(&snapshot, &follower.storage);
+        engine.writes_left.store(writes, Ordering::SeqCst);
+        let installed = follower
+            .machine
+            .install_snapshot(&snapshot.meta, file)
+            .await;
+        drop(follower);
+        engine.writes_left.store(i64::MAX, Ordering::SeqCst);
+        // The threads of the storage release the directory when they end.
+        let reopened = loop {
+            match Storage::open_with_engine(dir.path(), Arc::clone(&engine) as Arc<dyn Engine>) {
+                Err(StorageError::InUse { .. }) => tokio::task::yield_now().await,
+                other => break opened(other.unwrap()).unwrap(),
+            }
+        };
+        let expected = if writes == 0 { before } else { state(&leader) };
+        assert!(state(&reopened) == expected, "after {writes} writes");
+        assert!(!dir.path().join("snapshots/installing").exists());
+        if installed.is_ok() {
+            assert!(writes >= 3, "the install had {writes} writes");
+            return;
+        }
+    }
 }

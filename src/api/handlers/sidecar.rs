@@ -71,7 +71,10 @@ pub(crate) async fn get_status(
 ) -> Result<Response, Problem> {
     QueryParams::parse(request.uri(), &[])?;
     let status = state.sidecar.status();
-    Ok(json_response(OK, &StatusBody::from(&status)))
+    Ok(json_response(
+        OK,
+        &StatusBody::new(&status, state.sidecar.memory_budget()),
+    ))
 }
 
 /// Check whether the process is alive

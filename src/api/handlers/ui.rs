@@ -60,7 +60,10 @@ async fn overview(state: &AppState) -> Value {
     let mode = sidecar.mode_view();
     overview.insert("mode".into(), json!(ModeBody::from(&mode)));
     let status = sidecar.status();
-    overview.insert("status".into(), json!(StatusBody::from(&status)));
+    overview.insert(
+        "status".into(),
+        json!(StatusBody::new(&status, sidecar.memory_budget())),
+    );
     let queries = overview_queries(limits::CONTENDED_DEFAULT, limits::DEADLOCKS_DEFAULT);
     let results = queries.map(|(name, query)| async move {
         let read = match sidecar.diagnose(query, Consistency::Available).await {

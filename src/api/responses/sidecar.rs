@@ -3,6 +3,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse};
 use sidelock_sidecar::service::{
     ClusterMode, DrainView, ModeReason, ModeView, NodeConnectionView, SessionView, StatusView,
 };
@@ -142,8 +143,52 @@ pub(crate) struct StatusBody<'a> {
     in_flight: u64,
     /// How long the sidecar has been running.
     uptime_ms: u64,
+    /// The memory that apps make the sidecar use.
+    memory: MemoryBody,
     /// The nodes of the cluster.
     cores: Vec<CoreNodeBody<'a>>,
+}
+
+/// The memory budget of the sidecar, and an estimate of what is in use.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Memory)]
+pub(crate) struct MemoryBody {
+    /// The budget; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    budget_bytes: Option<u64>,
+    /// The sum of all uses.
+    used_bytes: u64,
+    /// What the memory is used for. Each use can have three quarters of the budget.
+    uses: Vec<MemoryUseBody>,
+}
+
+/// One use of the sidecar's memory.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = MemoryUse)]
+pub(crate) struct MemoryUseBody {
+    /// Open enum: claims, connections, requests, redis, caches.
+    #[schema(example = "claims")]
+    name: &'static str,
+    /// The estimated memory.
+    bytes: u64,
+    /// How often the budget had no room for more, since the sidecar started.
+    refusals: u64,
+}
+
+impl From<&MemoryBudget> for MemoryBody {
+    fn from(budget: &MemoryBudget) -> Self {
+        let uses = MemoryUse::ALL.map(|by| MemoryUseBody {
+            name: by.as_str(),
+            bytes: budget.used(by) as u64,
+            refusals: budget.refusals(by),
+        });
+        Self {
+            budget_bytes: budget.limit().map(|bytes| bytes as u64),
+            used_bytes: uses.iter().map(|it| it.bytes).sum(),
+            uses: uses.into(),
+        }
+    }
 }
 
 /// The sidecar's connection to a node.
@@ -162,9 +207,10 @@ pub(crate) struct CoreNodeBody<'a> {
     through: Option<&'a str>,
 }
 
-impl<'a> From<&'a StatusView> for StatusBody<'a> {
-    fn from(view: &'a StatusView) -> Self {
+impl<'a> StatusBody<'a> {
+    pub(crate) fn new(view: &'a StatusView, memory: &MemoryBudget) -> Self {
         Self {
+            memory: memory.into(),
             version: env!("CARGO_PKG_VERSION"),
             mode: ModeBody::from(&view.mode),
             claims_granted: view.granted,

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::core_endpoint::CoreEndpoint;
 use super::routing::targets::note_other_clusters;
+use super::table_usage::print_usage;
 use crate::cli::answers;
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
@@ -39,6 +40,8 @@ pub struct Args {
 enum Command {
     /// Show all nodes: the leader, how up to date each node is, whose settings differ, and who waits to join
     Status,
+    /// Show how much of the lock table's quota is in use, and by whom
+    Usage,
     /// Add a new node as a learner. Start the node with --join first
     Add {
         /// Node id, 1 to 65535
@@ -80,6 +83,11 @@ pub async fn run(args: Args) -> CommandResult {
             let answer = client.get("/v1/cluster").await?;
             print_status(&answer, args.json)?;
             note_other_clusters(&client, "see `sidelock fleet status`").await;
+            return Ok(exit::OK);
+        }
+        Command::Usage => {
+            print_usage(&client.get("/v1/cluster").await?, args.json)?;
+            note_other_clusters(&client, "each cluster has its own quota").await;
             return Ok(exit::OK);
         }
         Command::Add { node } => ("add", Some(node)),

@@ -19,4 +19,5 @@ pub mod replay;
 pub mod core_endpoint;
 mod lock_requests;
 pub mod routing;
+mod table_usage;
 mod why;

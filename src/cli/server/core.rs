@@ -12,6 +12,7 @@ use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::page_args::PageArgs;
 use crate::cli::tls_args::TlsArgs;
+use crate::config::byte_size::{self, ByteLimit};
 use crate::config::list::List;
 use crate::config::watched_file::WatchedFile;
 use crate::config::{address, duration};
@@ -23,8 +24,10 @@ use crate::core::backup::restore::RestoreOptions;
 use crate::core::node::{Config, CoreNode, StartError};
 use crate::core::raft::group::{LogRetention, RaftTimings};
 use crate::core::sessions::history_retention::HistoryRetention;
+use crate::core::sessions::table_quota::default_quota;
 use crate::platform::clock::BootClock;
 use crate::platform::host;
+use crate::platform::memory_limit;
 use crate::platform::private_files;
 use crate::table::state::history::{HISTORY_DEFAULT, HISTORY_MAX};
 use crate::table::token_floor::OPERATOR_FLOOR_MAX;
@@ -146,6 +149,10 @@ pub struct Args {
     #[arg(long, value_name = "TIME", env = "SIDELOCK_HISTORY_AGE", default_value = "24h",
           value_parser = duration::parse_history_retention)]
     history_age: Duration,
+    /// Memory that live claims may use on each node, such as 256Mi, or `none`. Default: a quarter of the cgroup's memory limit, or else 1Gi.
+    /// Use the same value on all nodes: that of the leader counts
+    #[arg(long, value_name = "SIZE", env = "SIDELOCK_TABLE_QUOTA", value_parser = byte_size::parse_limit)]
+    table_quota: Option<ByteLimit>,
     /// Accept connections from other machines without TLS. Every client that reaches the node can then take and release every lock
     #[arg(long, env = "SIDELOCK_INSECURE_PLAINTEXT", value_parser = BoolishValueParser::new())]
     insecure_plaintext: bool,
@@ -192,6 +199,10 @@ pub async fn run(args: Args) -> CommandResult {
         history: HistoryRetention {
             records: args.history_records,
             age: args.history_age,
+        },
+        table_quota: match args.table_quota {
+            Some(ByteLimit(given)) => given,
+            None => Some(default_quota(memory_limit::of_this_process())),
         },
     };
     let mut signals = ShutdownSignals::ignoring_hangup()?;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::local_api::LocalApiServer;
 use super::shutdown::{SIGINT_EXIT_CODE, ShutdownSignals};
-use super::sidecar::drain_and_stop;
+use super::sidecar::{drain_and_stop, memory_budget};
 use super::{dev_cluster, listeners, unix_socket};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::page_args::PageArgs;
@@ -20,9 +20,10 @@ use crate::cli::print;
 use crate::config::address::ListenAddress;
 use crate::config::duration;
 use crate::core::node::{Config, CoreNode};
+use crate::core::sessions::table_quota::default_quota;
 use crate::platform::clock::BootClock;
 use crate::platform::file_descriptors;
-use crate::platform::private_files;
+use crate::platform::{memory_limit, private_files};
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
 use crate::sidecar::service::Sidecar;
@@ -100,12 +101,18 @@ pub async fn run(args: Args) -> CommandResult {
     let url = base_url(args.http, tcp[0].0);
     let welcome = welcome(&url, redis_address, args.data_dir.is_some());
     let data_dir = DataDir::new(args.data_dir)?;
-    let config = Config::single_node(data_dir.path().to_owned());
+    // The node and the sidecar each get half.
+    let memory_limit = memory_limit::of_this_process().map(|limit| limit / 2);
+    let config = Config {
+        table_quota: Some(default_quota(memory_limit)),
+        ..Config::single_node(data_dir.path().to_owned())
+    };
     let node = CoreNode::start(config, Arc::new(BootClock)).await?;
-    let config = driver::Config {
+    let mut config = driver::Config {
         drain_timeout: args.drain_timeout,
         ..driver::Config::new(vec![node.grpc_addr().to_string()], "dev".to_owned())
     };
+    config.lock_manager.memory = memory_budget(None, memory_limit);
     let sidecar = FleetSidecar::start(config, Arc::new(BootClock), None);
     let sidecar = sidecar.map_err(|error| Failure::new(FAILED, error))?;
     let server = LocalApiServer {

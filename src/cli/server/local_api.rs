@@ -44,6 +44,7 @@ impl LocalApiServer {
             allowed_hosts,
             token: self.api_token.clone(),
         };
+        let memory = sidecar.memory_budget().clone();
         let redis_sidecar = sidecar.clone();
         let metrics_source = sidecar.clone();
         let push_metrics = metrics_push::run(
@@ -75,12 +76,20 @@ impl LocalApiServer {
         let serve_api = api::serve(
             listeners,
             api_sockets - redis_sockets,
+            memory.clone(),
             router,
             closing.clone().cancelled_owned(),
         );
         let serve_admin = async {
             if !admin.is_empty() {
-                api::serve(admin, admin_sockets, probes, closing.cancelled_owned()).await;
+                api::serve(
+                    admin,
+                    admin_sockets,
+                    memory.clone(),
+                    probes,
+                    closing.cancelled_owned(),
+                )
+                .await;
             }
         };
         let watch_token = async {

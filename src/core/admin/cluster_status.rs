@@ -7,11 +7,16 @@ use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::raft_types::split_raft_id;
 use crate::settings::setting::Setting;
-use sidelock_views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody, TunnelBody};
+use sidelock_table::state::usage::UsageView;
+use sidelock_views::cluster::{
+    ApplicantBody, ClusterStatusBody, IdentityUsageBody, MemberBody, TableUsageBody, TunnelBody,
+};
 use sidelock_wire::v1::{CarriedTunnel, IdentifyReply};
 
 /// A node that has not applied more committed entries than this is not ready.
 pub const READY_LAG_MAX: u64 = 1_000;
+
+const IDENTITIES_LISTED_MAX: usize = 20;
 
 /// The release that does not report its version.
 const FIRST_RELEASE: &str = "0.1.0";
@@ -47,9 +52,12 @@ async fn add_group(body: &mut ClusterStatusBody, local_node: &LocalNode, group: 
     let committed = reports.iter().flatten().map(|report| report.committed);
     let committed = committed.max().unwrap_or(0).max(own.committed);
     let leader_id = leader.as_ref().map(|(id, _)| *id);
-    let table_version = group
-        .applied_table()
-        .read(|table, _| table.counters().table_version);
+    let (table_version, usage) = group.applied_table().read(|table, _| {
+        (
+            table.counters().table_version,
+            table.usage(IDENTITIES_LISTED_MAX),
+        )
+    });
     let can_finalize = |report: &Option<IdentifyReply>| {
         report
             .as_ref()
@@ -71,8 +79,25 @@ async fn add_group(body: &mut ClusterStatusBody, local_node: &LocalNode, group: 
     body.committed = Some(committed);
     body.applied = Some(own.applied);
     body.table_version = Some(table_version);
+    body.table_usage = Some(usage_body(usage));
     body.finalize_due = Some(finalize_due);
     body.different_settings = Some(different_settings(&reports)).filter(|it| !it.is_empty());
+}
+
+fn usage_body(usage: UsageView) -> TableUsageBody {
+    let identities = usage.identities.into_iter();
+    let identities = identities.map(|(identity, own)| IdentityUsageBody {
+        identity: identity.to_string(),
+        claims: own.claims,
+        bytes: own.bytes,
+    });
+    TableUsageBody {
+        quota_bytes: usage.quota_bytes,
+        claim_bytes: usage.claim_bytes,
+        history_bytes: usage.history_bytes,
+        ended_id_bytes: usage.ended_id_bytes,
+        identities: identities.collect(),
+    }
 }
 
 fn different_settings(reports: &[Option<IdentifyReply>]) -> Vec<String> {

@@ -154,10 +154,28 @@ fn collect_group(group: &RaftGroup, progress: LogProgress, stats: &mut CoreStats
 
 fn collect_table(table: &ReplicatedTable, stats: &mut CoreStats) {
     let telemetry = table.telemetry();
-    let (sizes, oldest) = table
-        .group()
-        .applied_table()
-        .read(|table, _| (table.sizes(), telemetry.oldest_recall_age(table)));
+    let (sizes, usage, oldest) = table.group().applied_table().read(|table, _| {
+        (
+            table.sizes(),
+            table.usage(1),
+            telemetry.oldest_recall_age(table),
+        )
+    });
+    let largest = usage.identities.first().map_or(0, |(_, own)| own.bytes);
+    let bytes = [
+        ("sidelock_table_quota_bytes", usage.quota_bytes.unwrap_or(0)),
+        ("sidelock_table_claim_bytes", usage.claim_bytes),
+        ("sidelock_table_largest_identity_bytes", largest),
+        ("sidelock_table_history_bytes", usage.history_bytes),
+        ("sidelock_table_ended_id_bytes", usage.ended_id_bytes),
+        (
+            "sidelock_raft_log_bytes",
+            table.group().log_sizes().bytes_after(0),
+        ),
+    ];
+    stats
+        .gauges
+        .extend(bytes.map(|(name, bytes)| (name, to_gauge(bytes))));
     stats.claims_queued = sizes.waiting as u64;
     stats.claims_granted = (sizes.claims - sizes.waiting) as u64;
     stats.gauges.extend([

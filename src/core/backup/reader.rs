@@ -13,7 +13,7 @@ use super::error::BackupError;
 use crate::raft_codec;
 use crate::raft_types::LogEntry;
 use crate::storage::frames::{FrameReader, Magic};
-use crate::storage::stored_table::load_table;
+use crate::storage::stored_table::RecordLoader;
 use crate::storage::{keys, snapshot_file};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::invariants::checker;
@@ -82,16 +82,16 @@ impl BackupReader {
             Ok(_) | Err(_) => return Err(BackupError::NotBackup { path: name }),
         }
         let header: disk::BackupHeader = frames.read().map_err(storage_error)?;
-        let mut records = Vec::new();
+        let mut loader = RecordLoader::new(&name);
         let mut index = None;
         if header.has_snapshot {
             let meta = snapshot_file::read_frames(&mut frames, &mut |key, value| {
-                records.push((keys::with_prefix(key), value.to_vec()));
+                loader.add(&keys::with_prefix(key), value);
                 Ok(())
             });
             index = meta.map_err(storage_error)?.last_log_id.map(|id| id.index);
         }
-        let table = load_table(&name, &records).map_err(storage_error)?;
+        let table = loader.finish().map_err(storage_error)?;
         Ok(Self {
             path: name,
             frames,

@@ -10,6 +10,8 @@ use sidelock_mutants::{self as mutants, Mutant};
 pub const LIMPING_MIN: Duration = Duration::from_millis(150);
 /// A successor must be faster by this factor, so that nodes that are about as slow do not take turns.
 const SUCCESSOR_FACTOR: u32 = 4;
+/// A quorum with this delay is still better than one whose calls fail. The cluster works with fsyncs of up to 2 s.
+const WORKING_MAX: Duration = Duration::from_secs(3);
 
 /// What one voter has measured.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,7 +56,12 @@ impl VoterHealth {
     /// Whether `one` would hand the leadership to `other`.
     pub fn is_clearly_worse(&self, one: u64, other: u64) -> bool {
         let delay = self.delay_as_leader(one);
-        delay >= LIMPING_MIN && delay >= self.estimate_as_leader(other, HIGH) * SUCCESSOR_FACTOR
+        let other_delay = self.estimate_as_leader(other, HIGH);
+        // A failed call counts as only a second, which a slow disk on the other side would outweigh.
+        let only_other_works = self.needs_failed_link(one, LOW)
+            && !self.needs_failed_link(other, HIGH)
+            && other_delay <= WORKING_MAX;
+        only_other_works || delay >= LIMPING_MIN && delay >= other_delay * SUCCESSOR_FACTOR
     }
 
     /// The slowest disk that a quorum around this leader needs, with its Raft id.
@@ -79,14 +86,21 @@ impl VoterHealth {
         slowest.max(estimate(&self.disk(leader)))
     }
 
-    /// The delay and the Raft id of each voter of that quorum. Both directions of a link count: a node that nobody can call is
-    /// of no use to sidecars, even if its own calls work.
+    fn needs_failed_link(&self, leader: u64, estimate: Estimate) -> bool {
+        let mut quorum = self.fastest_quorum(leader, estimate).into_iter();
+        quorum.any(|(_, voter)| self.link(leader, voter, estimate) >= FAILED)
+    }
+
+    /// Both directions count: a node that nobody can call is of no use to sidecars, even if its own calls work.
+    fn link(&self, one: u64, other: u64, estimate: Estimate) -> Duration {
+        let call = |from: u64, to: u64| self.reports.get(&from)?.links.get(&to).map(estimate);
+        call(one, other).max(call(other, one)).unwrap_or_default()
+    }
+
+    /// The delay and the Raft id of each voter of the fastest quorum around this leader.
     fn fastest_quorum(&self, leader: u64, estimate: Estimate) -> Vec<(Duration, u64)> {
-        let link = |from: u64, to: u64| self.reports.get(&from)?.links.get(&to).map(estimate);
         let voters = self.voters.iter().map(|&voter| {
-            let link = link(leader, voter)
-                .max(link(voter, leader))
-                .unwrap_or_default();
+            let link = self.link(leader, voter, estimate);
             // The slowest disk is of more use than a node that does not answer.
             (link >= FAILED, link.max(estimate(&self.disk(voter))), voter)
         });
@@ -161,6 +175,20 @@ mod tests {
             Some(2)
         );
         assert_eq!(successor(&[5, 5, 5], &[(1, 2, 1_000), (2, 1, 1_000)]), None);
+    }
+
+    #[test]
+    fn a_leader_whose_calls_fail_hands_over_although_the_disks_are_slow() {
+        let uncallable = [(2, 1, 1_000), (3, 1, 1_000)];
+        assert_eq!(successor(&[800, 800, 800], &uncallable), Some(2));
+        assert_eq!(successor(&[5, 2_000, 2_000], &uncallable), Some(2));
+        assert_eq!(successor(&[5, 60_000, 5], &uncallable), None);
+        assert_eq!(
+            successor(&[800, 800, 800], &[(1, 2, 900), (1, 3, 900)]),
+            None
+        );
+        let all_fail = [(2, 1, 1_000), (3, 1, 1_000), (2, 3, 1_000)];
+        assert_eq!(successor(&[800, 800, 800], &all_fail), None);
     }
 
     #[test]

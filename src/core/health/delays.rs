@@ -11,6 +11,8 @@ const SAMPLES: usize = 11;
 pub const WINDOW: Duration = SAMPLE_INTERVAL.saturating_mul(SAMPLES as u32);
 /// The delay of a link on which calls fail, and the most that any link has.
 pub const FAILED: Duration = Duration::from_secs(1);
+/// A link has failed if Raft's calls broke before this many of the last samples. A single reset breaks them before one or two.
+const BROKEN_SAMPLES_MIN: u32 = 3;
 /// Growth of a link's usual round trip with each sample, so that a longer route counts as usual after some minutes.
 const BASELINE_GROWTH: Duration = Duration::from_micros(100);
 
@@ -55,6 +57,8 @@ pub struct LinkDelay {
     /// The shortest round trip; `None` before the first reply.
     baseline: Option<Duration>,
     last_call: Duration,
+    /// One bit for each sample, the latest lowest: whether a call of Raft broke since the one before.
+    breaks: u16,
     pub excess: SustainedDelay,
 }
 
@@ -68,8 +72,20 @@ impl LinkDelay {
         });
     }
 
+    pub fn estimate(&self) -> Delay {
+        let is_recent = self.breaks & 0b11 != 0;
+        match is_recent && self.breaks.count_ones() >= BROKEN_SAMPLES_MIN {
+            true => Delay {
+                low: FAILED,
+                high: FAILED,
+            },
+            false => self.excess.estimate(),
+        }
+    }
+
     /// Takes a sample. `unanswered_for` is the age of the call that is under way.
-    pub fn sample(&mut self, unanswered_for: Duration) {
+    pub fn sample(&mut self, unanswered_for: Duration, has_broken_call: bool) {
+        self.breaks = (self.breaks << 1 | u16::from(has_broken_call)) & ((1 << SAMPLES) - 1);
         let overdue = unanswered_for.saturating_sub(self.baseline.unwrap_or_default());
         self.excess.record(self.last_call.max(overdue).min(FAILED));
         self.baseline = self.baseline.map(|it| it + BASELINE_GROWTH);
@@ -87,7 +103,7 @@ mod tests {
     fn after_calls(link: &mut LinkDelay, count: usize, round_trip: Option<u64>) -> Duration {
         for _ in 0..count {
             link.record_call(round_trip.map(ms));
-            link.sample(Duration::ZERO);
+            link.sample(Duration::ZERO, false);
         }
         link.excess.estimate().low
     }
@@ -104,6 +120,24 @@ mod tests {
     }
 
     #[test]
+    fn a_link_fails_while_the_calls_of_raft_break_again_and_again() {
+        for (breaks, expected) in [
+            ("xx", Duration::ZERO),
+            ("x..x...x", FAILED),
+            ("xxxx.", FAILED),
+            ("xxxx..", Duration::ZERO),
+            ("xx..........x", Duration::ZERO),
+        ] {
+            let mut link = LinkDelay::default();
+            for mark in breaks.chars() {
+                link.record_call(Some(ms(1)));
+                link.sample(Duration::ZERO, mark == 'x');
+            }
+            assert_eq!(link.estimate().low, expected, "{breaks}");
+        }
+    }
+
+    #[test]
     fn distance_is_no_delay_and_a_longer_route_becomes_usual() {
         let mut link = LinkDelay::default();
         assert_eq!(after_calls(&mut link, 20, Some(200)), Duration::ZERO);
@@ -115,7 +149,7 @@ mod tests {
     fn a_call_without_a_reply_counts_while_it_waits() {
         let mut link = LinkDelay::default();
         link.record_call(Some(ms(0)));
-        (1..=8).for_each(|tick| link.sample(SAMPLE_INTERVAL * tick));
+        (1..=8).for_each(|tick| link.sample(SAMPLE_INTERVAL * tick, false));
         assert!(link.excess.estimate().low > ms(890));
     }
 }

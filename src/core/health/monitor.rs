@@ -137,10 +137,12 @@ impl HealthMonitor<'_> {
         let voters: BTreeSet<u64> = members.membership().voter_ids().collect();
         let is_peer = |id: &u64| *id != own_id && voters.contains(id) && voters.contains(&own_id);
         self.peers.retain(|id, _| is_peer(id));
+        let broken = self.group.broken_calls().take();
         for id in voters.iter().copied().filter(is_peer) {
             let peer = self.peers.entry(id).or_default();
             let unanswered_for = peer.called_at.map(|at| at.elapsed());
-            peer.link.sample(unanswered_for.unwrap_or_default());
+            peer.link
+                .sample(unanswered_for.unwrap_or_default(), broken.contains(&id));
         }
         let disk = self.storage.disk_delay();
         self.disk.record(disk.recent.max(disk.pending));
@@ -154,9 +156,7 @@ impl HealthMonitor<'_> {
         let links = self.peers.iter();
         let own = HealthReport {
             disk: self.disk.estimate(),
-            links: links
-                .map(|(id, it)| (*id, it.link.excess.estimate()))
-                .collect(),
+            links: links.map(|(id, it)| (*id, it.link.estimate())).collect(),
             can_lead: self.group.stands_for_election(),
             has_handed_over: self
                 .handed_over_at

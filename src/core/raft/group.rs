@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::apply_runtime::OffloadedStateMachine;
 use super::ballot::Ballot;
+use super::broken_calls::BrokenCalls;
 use super::candidacy::{ElectionHold, ElectionHolds, ServingPermit};
 use super::commit_times::CommitTimes;
 use super::leader_evidence::LeaderEvidence;
@@ -30,6 +31,7 @@ use crate::raft_types::{
 };
 use crate::storage::data_dir::Storage;
 use crate::storage::error::StorageError;
+use crate::storage::log_sizes::LogSizes;
 use crate::storage::snapshot_file::SnapshotFile;
 use crate::storage::state_machine::AppliedTable;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -89,7 +91,8 @@ impl Default for RaftTimings {
     }
 }
 
-/// How much of the log is kept, in entries. Each entry is a whole batch of commands.
+/// How much of the log is kept, in entries and in bytes; the limit that is reached first counts. Each entry is a whole batch of
+/// commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogRetention {
     /// Entries between two snapshots. A greater number costs disk space. It does not make a restart slower, because the
@@ -97,14 +100,18 @@ pub struct LogRetention {
     pub entries_per_snapshot: u64,
     /// Entries that remain before a snapshot. A node that was away for a short time needs only these, and no snapshot.
     pub entries_retained: u64,
+    /// Or the size of the last snapshot, if that is greater.
+    pub bytes_per_snapshot: u64,
+    pub bytes_retained: u64,
 }
 
 impl Default for LogRetention {
-    /// Some minutes under full load.
     fn default() -> Self {
         Self {
             entries_per_snapshot: 100_000,
             entries_retained: 20_000,
+            bytes_per_snapshot: 256 << 20,
+            bytes_retained: 64 << 20,
         }
     }
 }
@@ -174,6 +181,8 @@ struct RaftGroupInner {
     election_holds: std::sync::Mutex<ElectionHolds>,
     serving_state: watch::Sender<ServingState>,
     ballot: Ballot,
+    broken_calls: BrokenCalls,
+    log_sizes: LogSizes,
     commit_times: CommitTimes,
     health_reply: std::sync::Mutex<v1::HealthReply>,
     handovers: AtomicU64,
@@ -200,7 +209,9 @@ impl RaftGroup {
         let (log_store, (state_machine, applied_table)) = storage.load().await?;
         let config = Arc::new(raft_config(timings, retention).validate()?);
         let ballot = Ballot::new(log_store.vote_sync(replica_id.raft_id));
+        let (broken_calls, log_sizes) = (BrokenCalls::default(), log_store.sizes());
         let timed_network = TimedNetwork {
+            broken_calls: broken_calls.clone(),
             inner: network.clone(),
             ballot: ballot.clone(),
             call_timeout: timings.election_timeout_min,
@@ -229,6 +240,8 @@ impl RaftGroup {
             election_holds: std::sync::Mutex::default(),
             serving_state,
             ballot,
+            broken_calls,
+            log_sizes,
             commit_times: CommitTimes::default(),
             health_reply: std::sync::Mutex::default(),
             handovers: AtomicU64::new(0),
@@ -269,6 +282,14 @@ impl RaftGroup {
 
     pub fn ballot(&self) -> &Ballot {
         &self.0.ballot
+    }
+
+    pub fn broken_calls(&self) -> &BrokenCalls {
+        &self.0.broken_calls
+    }
+
+    pub fn log_sizes(&self) -> &LogSizes {
+        &self.0.log_sizes
     }
 
     /// How long the oldest proposal has been waiting for its commit; zero if none waits.

@@ -2,6 +2,7 @@
 
 pub mod apply_runtime;
 pub mod ballot;
+pub mod broken_calls;
 pub mod candidacy;
 pub mod commit_merger;
 mod commit_times;
@@ -10,6 +11,7 @@ pub mod failover_network;
 pub mod group;
 pub mod leader_evidence;
 pub mod leadership;
+pub mod log_trimmer;
 pub mod messages;
 pub mod network;
 pub mod peer_addresses;

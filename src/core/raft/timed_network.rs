@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -14,6 +15,7 @@ use openraft::raft::{
 use tokio::time::timeout;
 
 use super::ballot::Ballot;
+use super::broken_calls::BrokenCalls;
 use crate::raft_runtime::STORE_TIMEOUT;
 use crate::raft_types::{Member, TypeConfig, Vote};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
@@ -24,22 +26,27 @@ type CallResult<T> = Result<T, RPCError<TypeConfig>>;
 pub(super) struct TimedNetwork<N> {
     pub inner: N,
     pub ballot: Ballot,
+    pub broken_calls: BrokenCalls,
     /// Time for a call that needs no fsync. The next heartbeat waits for the last one, so this must be within the lease.
     pub call_timeout: Duration,
 }
 
 pub(super) struct TimedLink<L> {
     inner: L,
+    target: u64,
     ballot: Ballot,
+    broken_calls: BrokenCalls,
     call_timeout: Duration,
     sends_heartbeats: bool,
 }
 
 impl<N> TimedNetwork<N> {
-    fn link<L>(&self, inner: L, sends_heartbeats: bool) -> TimedLink<L> {
+    fn link<L>(&self, inner: L, target: u64, sends_heartbeats: bool) -> TimedLink<L> {
         TimedLink {
             inner,
+            target,
             ballot: self.ballot.clone(),
+            broken_calls: self.broken_calls.clone(),
             call_timeout: self.call_timeout,
             sends_heartbeats,
         }
@@ -55,12 +62,12 @@ where
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Self::Network {
         let inner = self.inner.new_client(target, node).await;
-        self.link(inner, false)
+        self.link(inner, target, false)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Self::Network {
         let inner = self.inner.new_heartbeat_client(target, node).await;
-        self.link(inner, true)
+        self.link(inner, target, true)
     }
 }
 
@@ -76,6 +83,7 @@ where
         _option: RPCOption,
     ) -> CallResult<AppendEntriesResponse<TypeConfig>> {
         let call = self.inner.append_entries(rpc, store_option());
+        let call = call.inspect_err(|_| self.broken_calls.record(self.target));
         within(self.call_timeout, call).await
     }
 
@@ -88,10 +96,13 @@ where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         // Heartbeats are single calls, because a stream for each would cost three times as much.
-        match self.sends_heartbeats {
-            true => openraft::network::stream_append_sequential(self, input, option),
-            false => self.inner.stream_append(input, option),
+        if self.sends_heartbeats {
+            return openraft::network::stream_append_sequential(self, input, option);
         }
+        let (broken_calls, target) = (&self.broken_calls, self.target);
+        let record = move |_: &RPCError<TypeConfig>| broken_calls.record(target);
+        let opened = self.inner.stream_append(input, option).inspect_err(record);
+        Box::pin(opened.map_ok(move |replies| replies.inspect_err(record).boxed()))
     }
 
     /// Repeats the request until the voter answers. Each repetition also restarts the voter's election timer, which has

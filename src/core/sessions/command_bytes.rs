@@ -78,6 +78,7 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
         | Command::EndConsent { .. }
         | Command::TrimHistory { .. }
         | Command::LimitHistory { .. }
+        | Command::SetQuota { .. }
         | Command::ServeQueues
         | Command::AdvanceClock { .. }
         | Command::SetTableVersion(_) => 0,

@@ -267,12 +267,17 @@ impl QueryHandler {
             0 => current.lease.ttl_ms,
             ttl_ms => ttl_ms,
         };
+        // The lease is renewed also if the table has no room for the value.
+        let refusal = value.as_deref().and_then(|value| {
+            self.reader
+                .read(|table| table.value_quota_refusal(current.claim, value))
+        });
         let hold_left_ms = current.hold_left_ms.unwrap_or(u32::MAX);
         let renewal = LeaseRenewal {
             claim: current.claim,
             ttl_ms: requested_ms.min(hold_left_ms).max(current.left_ms),
             based_on: current.lease.number,
-            value,
+            value: value.filter(|_| refusal.is_none()),
             is_last: requested_ms >= hold_left_ms,
         };
         // No promise reaches beyond the longest hold.
@@ -283,6 +288,9 @@ impl QueryHandler {
             .proposer
             .renew_lease(renewal, confirms_grant, &self.origin);
         let (renewed, queued) = renewed.await.map_err(|error| proposal_error(&error))?;
+        if let Some(refusal) = refusal.filter(|_| renewed.is_some()) {
+            return Ok(DurableReply::Refused(refusal));
+        }
         let reply = self.reader.renewal_reply(id, renewed);
         Ok(with_queue_time(reply, queued.min(hold_after_lease)))
     }

@@ -15,6 +15,7 @@ use super::leader_telemetry::LeaderTelemetry;
 use super::lease_timers::LeaseTimers;
 use super::revision_ages::RevisionAges;
 use super::stream_outbox::SessionStreams;
+use super::table_quota::QuotaSetter;
 use super::wait_times::WaitTimes;
 use crate::storage::state_machine::ApplyListener;
 use sidelock_platform::clock::{Instant, SharedClock, WallTime};
@@ -75,6 +76,7 @@ struct ReplicaTimers {
     /// Whether this node served at the last tick.
     serving: bool,
     history: HistoryTrimmer,
+    quota: QuotaSetter,
     last_clock_step: Option<Instant>,
     apply_started: Instant,
     last_apply_time: Duration,
@@ -172,6 +174,7 @@ impl EffectDispatcher {
             due.extend(timers.due_slots(now));
             due.extend(timers.due_consents(now));
             due.extend(timers.due_history_trims(now));
+            due.extend(timers.quota.due_command(now));
             due.extend(timers.due_clock_step(now));
         }
         due
@@ -180,6 +183,11 @@ impl EffectDispatcher {
     /// Sets how much history this node keeps when it leads.
     pub fn set_history_retention(&self, retention: HistoryRetention) {
         self.timers().history.set_retention(retention);
+    }
+
+    /// Sets the quota that the table gets when this node leads.
+    pub fn set_quota(&self, bytes: Option<u64>) {
+        self.timers().quota.wanted = bytes;
     }
 
     /// Continues with the times of an earlier process. Call it before the table reports its state.
@@ -430,6 +438,7 @@ impl ReplicaTimers {
         self.last_revision = counters.revision;
         self.clock_revision = counters.clock_revision;
         self.history.record_table(table);
+        self.quota.record_table(table);
     }
 
     /// How long ago this node applied a history record; `None` if it does not know.

@@ -522,6 +522,7 @@ fn refusal_code(refusal: &Refusal) -> &'static str {
         Refusal::QueueFull { .. }
         | Refusal::TooManyClaims { .. }
         | Refusal::TooManyConsents { .. } => "quota-exceeded",
+        Refusal::TableFull { .. } => "table-full",
         Refusal::LockOrder { .. } => "lock-order",
         Refusal::Closed { .. } | Refusal::Moved { .. } => "closed",
         Refusal::ConsentDenied { .. } => "consent-denied",

@@ -19,6 +19,7 @@ pub mod service;
 pub mod sidecar_stream;
 mod stream_outbox;
 pub mod table_age;
+pub mod table_quota;
 pub mod table_reader;
 mod wait_times;
 

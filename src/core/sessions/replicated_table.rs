@@ -90,6 +90,11 @@ impl ReplicatedTable {
         self.0.dispatcher.set_history_retention(retention);
     }
 
+    /// Sets the quota that the table has while this node leads.
+    pub fn set_quota(&self, bytes: Option<u64>) {
+        self.0.dispatcher.set_quota(bytes);
+    }
+
     /// While this gauge shows long delays, sessions and leases get more time. Only the first call counts.
     pub fn watch_edge_delay(&self, gauge: DelayGauge) {
         self.0.edge_delay.get_or_init(|| gauge);

@@ -23,11 +23,12 @@ pub enum Setting {
     TokenKeys,
     HistoryRecords,
     HistoryAge,
+    TableQuota,
     FleetName,
 }
 
 impl Setting {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Rules,
         Self::Authorities,
         Self::TokenIssuer,
@@ -35,6 +36,7 @@ impl Setting {
         Self::TokenKeys,
         Self::HistoryRecords,
         Self::HistoryAge,
+        Self::TableQuota,
         Self::FleetName,
     ];
 
@@ -48,6 +50,7 @@ impl Setting {
             Self::TokenKeys => "token-jwks",
             Self::HistoryRecords => "history-records",
             Self::HistoryAge => "history-age",
+            Self::TableQuota => "table-quota",
             Self::FleetName => "fleet-name",
         }
     }
@@ -56,7 +59,7 @@ impl Setting {
     pub fn controls_access(self) -> bool {
         !matches!(
             self,
-            Self::HistoryRecords | Self::HistoryAge | Self::FleetName
+            Self::HistoryRecords | Self::HistoryAge | Self::TableQuota | Self::FleetName
         )
     }
 
@@ -64,8 +67,11 @@ impl Setting {
         self.value_in(settings) != NONE
     }
 
+    /// A node of a release that lacks the setting differs from nobody.
     pub fn differs(self, one: &NodeSettings, other: &NodeSettings) -> bool {
-        self.value_in(one) != self.value_in(other)
+        let is_known =
+            |it: &NodeSettings| self != Self::TableQuota || it.values.contains_key(self.name());
+        is_known(one) && is_known(other) && self.value_in(one) != self.value_in(other)
     }
 
     fn value_in(self, settings: &NodeSettings) -> &str {
@@ -80,6 +86,7 @@ pub struct OwnSettings {
     pub access_control: AccessControl,
     pub history_records: u32,
     pub history_age: Duration,
+    pub table_quota: Option<u64>,
     pub fleet_name: Option<String>,
 }
 
@@ -117,6 +124,7 @@ impl OwnSettings {
             },
             Setting::HistoryRecords => self.history_records.to_string(),
             Setting::HistoryAge => duration::exact(self.history_age),
+            Setting::TableQuota => self.table_quota?.to_string(),
             Setting::FleetName => self.fleet_name.clone()?,
         })
     }

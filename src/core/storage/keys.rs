@@ -29,6 +29,7 @@
 //! | state | 0, 16 | sidelock.v1.Fleet | permanent, overwritten |
 //! | state | 0, 17, hash slot | Slot | as in the lock table |
 //! | state | 0, 18, hash slot, hash slot | JointClaim | as in the lock table |
+//! | state | 0, 255 | empty | while a large snapshot is installed |
 //!
 //! Numbers are big-endian, so that keys sort by what they name: the first number is a u32, the second (the kind) a u8,
 //! all others are u64. Kinds are only ever added, never reused. A value is a format byte, the message, and the CRC-32C
@@ -103,6 +104,11 @@ pub fn entry_index(key: &[u8]) -> Option<u64> {
 /// The last applied entry.
 pub fn applied() -> Vec<u8> {
     kind_key(0)
+}
+
+/// Marks the state as incomplete. It lies among the objects, so that earlier releases refuse such a state.
+pub fn installing() -> Vec<u8> {
+    kind_key(u8::MAX)
 }
 
 /// All keys of the Raft group in a keyspace: the first key, and the first key after them.

@@ -16,6 +16,7 @@ use super::durable_writer::WriteBudget;
 use super::entry_cache::EntryCache;
 use super::error::StorageError;
 use super::keys;
+use super::log_sizes::LogSizes;
 use super::open_disk::OpenDisk;
 use super::stored_messages::{decode_message, put_message, read_message};
 use super::vote_sync::VoteSync;
@@ -54,6 +55,7 @@ struct LogStoreState {
     /// a restarted node some waiting.
     committed_is_unsaved: bool,
     cache: EntryCache,
+    sizes: LogSizes,
     appends: u64,
     /// Lets a reader notice that entries were replaced while it waited for the disk.
     truncations: u64,
@@ -142,6 +144,10 @@ impl LogStore {
             entries.extend(read);
         }
         Ok(entries)
+    }
+
+    pub fn sizes(&self) -> LogSizes {
+        self.state().sizes.clone()
     }
 
     /// The votes of this node, which has this Raft id.
@@ -311,6 +317,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut state = self.state();
             for (entry, bytes) in written {
                 state.last_log_id = Some(entry.log_id);
+                state.sizes.append(entry.log_id.index, bytes);
                 has_gap |= !state.cache.push(entry, bytes, number);
             }
             state
@@ -333,6 +340,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.0.disk.writer.write(&batch)?;
         let mut state = self.state();
         state.truncate_cache(from);
+        state.sizes.truncate(from);
         state.truncations += 1;
         state.last_log_id = state.last_log_id.min(last).max(state.purged);
         Ok(())
@@ -351,6 +359,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         state.purged = Some(upto);
         state.last_log_id = state.last_log_id.max(Some(upto));
         state.cache.purge(upto.index);
+        state.sizes.purge(upto.index);
         Ok(())
     }
 }
@@ -366,6 +375,7 @@ fn load_entries(disk: &OpenDisk, state: &mut LogStoreState) -> Result<(), Storag
             return Err(gap_error(disk, &log_id));
         }
         state.last_log_id = Some(log_id);
+        state.sizes.append(log_id.index, bytes);
         state.cache.push(entry, bytes, 0);
         state.cache.evict(0);
         Ok(ControlFlow::Continue(()))

@@ -12,7 +12,7 @@ use super::durable_writer::PendingResult;
 use super::error::StorageError;
 use super::keys;
 use super::open_disk::OpenDisk;
-use super::snapshot_file::{self, Snapshot, SnapshotDir, SnapshotDraft, SnapshotFile};
+use super::snapshot_file::{Snapshot, SnapshotDir, SnapshotDraft, SnapshotFile};
 use super::stored_messages::read_message;
 use crate::raft_codec;
 use crate::raft_types::{SnapshotMeta, TypeConfig};
@@ -175,6 +175,11 @@ fn write_snapshot(
     mut draft: SnapshotDraft,
     is_cancelled: &dyn Fn() -> bool,
 ) -> io::Result<(SnapshotMeta, SnapshotFile)> {
+    if view.get(Keyspace::State, &keys::installing())?.is_some() {
+        return Err(io::Error::other(
+            "a snapshot of the leader is being installed",
+        ));
+    }
     let key = keys::applied();
     let applied = read_message::<disk::Applied>(view, Keyspace::State, &key, "the applied mark")?;
     let applied = raft_codec::applied_from_proto(applied.unwrap_or_default());
@@ -205,23 +210,5 @@ fn write_snapshot(
     Ok((meta, draft.finish()?))
 }
 
-/// Keys and stored values of a snapshot. Every checksum was checked.
+/// Keys and stored values of a snapshot. Only the migration has all of them in memory.
 pub(crate) type SnapshotRecords = Vec<(Vec<u8>, Vec<u8>)>;
-
-/// Reads and checks a whole snapshot on a thread of its own.
-pub(super) async fn read_snapshot(
-    disk: &OpenDisk,
-    snapshot: SnapshotFile,
-) -> io::Result<(SnapshotMeta, SnapshotRecords)> {
-    disk.run_blocking(move || {
-        let mut records = Vec::new();
-        let meta = snapshot_file::read(&snapshot, &mut |key, value| {
-            let key = keys::with_prefix(key);
-            keys::decode_value(&key, value)?;
-            records.push((key, value.to_vec()));
-            Ok(())
-        })?;
-        Ok((meta, records))
-    })
-    .await
-}

@@ -255,6 +255,21 @@ impl SnapshotFile {
         })
     }
 
+    /// Gives the file a second name, durably. Copies it on file systems without hard links.
+    pub(super) fn keep_as(&self, path: &Path) -> io::Result<()> {
+        if fs::hard_link(&self.path, path).is_err() {
+            let mut options = OpenOptions::new();
+            let mut copy = options
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(path)?;
+            io::copy(&mut self.reader(), &mut copy)?;
+            copy.sync_all()?;
+        }
+        File::open(path.parent().unwrap_or(path))?.sync_all()
+    }
+
     /// Gives the file its final name, durably, and removes older snapshots.
     pub(super) fn publish(self, dir: &SnapshotDir, meta: &SnapshotMeta) -> io::Result<Self> {
         let name = meta.last_log_id.map_or("empty".into(), |last| {
@@ -320,7 +335,7 @@ pub(crate) fn read_frames(
     }
 }
 
-fn open(path: &Path) -> Result<SnapshotFile, StorageError> {
+pub(super) fn open(path: &Path) -> Result<SnapshotFile, StorageError> {
     let opened = || {
         let file = File::open(path)?;
         Ok((file.metadata()?.len(), file))

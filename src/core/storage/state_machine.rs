@@ -7,20 +7,21 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{EntryPayload, OptionalSend};
+use tokio::sync::mpsc;
 
 use super::durable_writer::WriteBudget;
 use super::error::StorageError;
 use super::keys;
 use super::open_disk::OpenDisk;
-use super::snapshot::{self, CurrentSnapshot, SnapshotBuilder, SnapshotRecords};
+use super::snapshot::{CurrentSnapshot, SnapshotBuilder};
 use super::snapshot_file::{Snapshot, SnapshotFile};
+use super::snapshot_install;
 use super::stored_messages::{put_message, read_message};
-use super::stored_table::{load_table, put_object, read_objects};
+use super::stored_table::{load_table, put_object};
 use crate::raft_codec;
 use crate::raft_types::{
     BatchReply, LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig,
 };
-use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::storage_engine::{Keyspace, WriteBatch};
 use sidelock_table::id::Revision;
 use sidelock_table::state::lock_table::{StoredKey, StoredObject};
@@ -89,14 +90,14 @@ pub struct StateMachine {
 impl StateMachine {
     /// Loads the stored table. Raft then replays the entries after it.
     pub(super) fn open(disk: Arc<OpenDisk>) -> Result<(Self, AppliedTable), StorageError> {
+        snapshot_install::finish_interrupted(&disk)?;
         let what = disk.describe("applied mark");
         let key = keys::applied();
         let applied = read_message::<disk::Applied>(disk.engine(), Keyspace::State, &key, &what)?;
         let applied = raft_codec::applied_from_proto(applied.unwrap_or_default());
         let (last_applied, membership) =
             applied.map_err(|error| StorageError::unknown_format(what, error))?;
-        let what = disk.describe("state");
-        let table = load_table(&what, &read_objects(disk.engine(), &what)?)?;
+        let table = load_table(disk.engine(), &disk.describe("state"))?;
         let index = last_applied.map_or(0, |id| id.index);
         let current_snapshot = CurrentSnapshot::open(&disk.dir, index)?;
         let table = AppliedTable(Arc::new(Mutex::new(AppliedTableInner {
@@ -203,24 +204,43 @@ impl StateMachine {
         put_message(batch, Keyspace::State, keys::applied(), &applied);
     }
 
-    /// Replaces the whole state by that of a snapshot, as one batch.
-    async fn replace_state(
-        &mut self,
-        meta: &SnapshotMeta,
-        records: SnapshotRecords,
-    ) -> io::Result<()> {
-        let table = load_table("the snapshot", &records)?;
-        self.last_applied = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
-        let mut batch = WriteBatch::default();
-        delete_old_state(&mut batch);
-        for (key, value) in records {
-            batch.put(Keyspace::State, key, value);
-        }
-        self.put_applied(&mut batch);
-        self.write(batch).await?;
+    /// Checks the snapshot, writes it in the place of the stored state, and returns its table.
+    async fn store_snapshot(&self, meta: &SnapshotMeta, file: &SnapshotFile) -> io::Result<Table> {
+        let (sender, mut parts) = mpsc::channel(1);
+        let (disk, snapshot, announced) = (Arc::clone(&self.disk), file.clone(), meta.clone());
+        let read = self.disk.run_blocking(move || {
+            let (found, table) = snapshot_install::load_snapshot(&snapshot)?;
+            if found != announced {
+                let text = format!("the snapshot covers {found}, but {announced} was announced");
+                return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+            }
+            if snapshot_install::is_large(&snapshot) {
+                snapshot_install::keep_for_restart(&disk, &snapshot)?;
+            }
+            let send = |part| sender.blocking_send(part).map_err(io::Error::other);
+            Ok((table, snapshot_install::split_into_writes(&snapshot, send)?))
+        });
+        let write_parts = async {
+            while let Some(part) = parts.recv().await {
+                self.write(part).await?;
+            }
+            Ok(())
+        };
+        let ((table, last), ()) = futures::future::try_join(read, write_parts).await?;
+        self.write(last).await?;
         // Raft purges the log up to the snapshot next, so the state must be durable by then.
         self.disk.writer.wait_until_durable().await?;
+        if snapshot_install::is_large(file) {
+            let disk = Arc::clone(&self.disk);
+            let remove = move || snapshot_install::remove_kept(&disk);
+            self.disk.run_blocking(remove).await?;
+        }
+        Ok(table)
+    }
+
+    fn replace_table(&mut self, meta: &SnapshotMeta, table: Table) {
+        self.last_applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
         self.history_dropped = Revision::default();
         let mut shared = self.table.lock();
         shared.table = table;
@@ -228,7 +248,6 @@ impl StateMachine {
         if let Some(listener) = &shared.listener {
             listener.on_reloaded(&shared.table);
         }
-        Ok(())
     }
 }
 
@@ -272,16 +291,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotFile,
     ) -> Result<(), io::Error> {
-        let (found, records) = snapshot::read_snapshot(&self.disk, snapshot.clone()).await?;
-        if found != *meta {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("the snapshot covers {found}, but {meta} was announced"),
-            ));
-        }
-        self.replace_state(meta, records).await?;
+        let table = self.store_snapshot(meta, &snapshot).await?;
+        self.replace_table(meta, table);
         self.current_snapshot
-            .publish(&self.disk, found, snapshot)
+            .publish(&self.disk, meta.clone(), snapshot)
             .await?;
         Ok(())
     }
@@ -317,14 +330,6 @@ pub(super) fn put_initial_state(
     put_message(batch, Keyspace::State, keys::applied(), &applied);
     let purged = raft_codec::log_id_to_proto(&last);
     put_message(batch, Keyspace::Meta, keys::purged(), &purged);
-}
-
-/// Nothing of the old state may remain next to a new one.
-fn delete_old_state(batch: &mut WriteBatch) {
-    let (from, to) = keys::group_range();
-    if !mutants::is_active(Mutant::InstallKeepsOld) {
-        batch.delete_range(Keyspace::State, from, to);
-    }
 }
 
 /// A trace span for applying the entry, on the node that proposed it.

@@ -1,5 +1,6 @@
 //! The event stream of a lock.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ struct LockEvents {
     after: Option<Revision>,
     /// The result of the first read, until it is sent.
     first_read: Option<ReadOutcome<LockView>>,
-    last_sent: Option<LockView>,
+    /// A hash of the last state that was sent. The state itself can have megabytes.
+    last_sent: Option<u64>,
     /// Whether the current outage has been reported.
     outage_reported: bool,
     pause: Duration,
@@ -73,6 +75,30 @@ fn ends_stream(problem: &Problem) -> bool {
     [ProblemCode::Forbidden, ProblemCode::WrongCluster].contains(&problem.code())
 }
 
+/// Leaves out the revision, and what never changes for a claim.
+fn state_hash(lock: &LockView) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (lock.holders.len(), lock.waiter_count, lock.lock_delay_ms).hash(&mut hasher);
+    for it in &lock.holders {
+        let claim = (
+            it.claim.session.0,
+            it.claim.seq.0,
+            it.info.claim_id.as_str(),
+        );
+        let state = (it.mode.as_str(), it.token.get(), it.break_requested);
+        (claim, state, &it.value).hash(&mut hasher);
+    }
+    for it in &lock.queue {
+        let claim = (
+            it.claim.session.0,
+            it.claim.seq.0,
+            it.info.claim_id.as_str(),
+        );
+        (claim, it.mode.as_str(), it.info.priority).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
 impl LockEvents {
     /// The next event. `None` once the caller may no longer read the lock: the stream ends, and a client that
     /// reconnects gets the error.
@@ -108,19 +134,14 @@ impl LockEvents {
         self.outage_reported = false;
         self.after = Some(lock.revision);
         // A lock that nobody uses has the revision of the whole table, which changes all the time.
-        let is_unchanged = self.last_sent.as_ref().is_some_and(|last| {
-            last.holders == lock.holders
-                && last.queue == lock.queue
-                && last.waiter_count == lock.waiter_count
-                && last.lock_delay_ms == lock.lock_delay_ms
-        });
+        let state = state_hash(&lock);
+        let is_unchanged = self.last_sent.replace(state) == Some(state);
         if is_unchanged {
             self.pause = POLL_PAUSE;
             return None;
         }
         let body = LockBody::new(freshness, &lock);
         let event = json_event(body.event_name(), &body).id(lock.revision.0.to_string());
-        self.last_sent = Some(lock);
         Some(event)
     }
 

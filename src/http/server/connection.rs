@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use sidelock_config::limits;
 use sidelock_platform::clock::{BootClock, Clock, Instant};
+use sidelock_platform::memory_budget::Priority;
 use sidelock_tls::connection::ConnectionInfo;
 
 /// The state of a connection, shared by its socket and the handlers of its requests.
@@ -17,6 +18,8 @@ pub struct ClientConnection {
     peer: Option<ConnectionInfo>,
     /// Whether a request is being answered.
     request_active: AtomicBool,
+    /// Whether that request keeps or ends a claim, or is a probe.
+    request_urgent: AtomicBool,
     /// The number of requests so far; wraps around.
     request_count: AtomicU32,
     /// Whether the client is a process on this machine.
@@ -77,12 +80,20 @@ impl ClientConnection {
         self.request_active.load(Ordering::Relaxed)
     }
 
+    pub(super) fn request_priority(&self) -> Priority {
+        match self.is_request_active() && self.request_urgent.load(Ordering::Relaxed) {
+            true => Priority::Upkeep,
+            false => Priority::Normal,
+        }
+    }
+
     pub(super) fn request_count(&self) -> u32 {
         self.request_count.load(Ordering::Relaxed)
     }
 
     /// Marks a request as active until the guard is dropped.
-    pub(super) fn begin_request(self: &Arc<Self>) -> ActiveRequest {
+    pub(super) fn begin_request(self: &Arc<Self>, is_urgent: bool) -> ActiveRequest {
+        self.request_urgent.store(is_urgent, Ordering::Relaxed);
         self.request_active.store(true, Ordering::Relaxed);
         self.request_count.fetch_add(1, Ordering::Relaxed);
         ActiveRequest(self.clone())

@@ -1,9 +1,11 @@
 //! The HTTP/1.1 server of sidecars, nodes, replays and the injector. They differ in their routes and their `ServerLimits`.
 
+mod charged_body;
 mod connection;
 mod connection_timeouts;
 mod monitored_socket;
 mod refusal;
+mod request_memory;
 mod serve;
 mod server_limits;
 mod socket;

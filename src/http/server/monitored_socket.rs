@@ -1,7 +1,7 @@
 //! A client's socket under hyper. It notices early when the client closes the connection, applies the timeouts, and
 //! holds back error responses that hyper makes itself, so that the client gets a problem instead.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -13,9 +13,11 @@ use tokio::time::{Sleep, sleep};
 
 use super::connection::ClientConnection;
 use super::connection_timeouts::{Activity, ConnectionTimeouts, Timeout};
+use super::request_memory::RequestMemory;
 use super::server_limits::ServerLimits;
 use super::socket::ClientSocket;
 use sidelock_config::limits;
+use sidelock_platform::memory_budget::MemoryBudget;
 
 /// See the module.
 pub(super) struct MonitoredSocket<S> {
@@ -25,6 +27,7 @@ pub(super) struct MonitoredSocket<S> {
     /// The next check of the timeouts or, after a FIN, the end of the grace period.
     timer: Pin<Box<Sleep>>,
     timeouts: ConnectionTimeouts,
+    memory: RequestMemory,
     /// Bytes that have arrived before hyper asked for them.
     read_ahead: BytesMut,
     /// Whether hyper waits for bytes. It then notices a close itself, and nobody else may read.
@@ -42,6 +45,7 @@ impl<S: ClientSocket> MonitoredSocket<S> {
         socket: S,
         connection: Arc<ClientConnection>,
         limits: &'static ServerLimits,
+        memory: &MemoryBudget,
     ) -> Self {
         Self {
             socket,
@@ -49,6 +53,7 @@ impl<S: ClientSocket> MonitoredSocket<S> {
             connection,
             timer: Box::pin(sleep(limits.check_interval)),
             timeouts: ConnectionTimeouts::default(),
+            memory: RequestMemory::new(memory),
             read_ahead: BytesMut::new(),
             read_pending: false,
             write_stalled: false,
@@ -109,7 +114,17 @@ impl<S: ClientSocket> MonitoredSocket<S> {
     fn poll_socket(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         match ready!(Pin::new(&mut self.socket).poll_read(cx, buf)) {
-            Ok(()) if buf.filled().len() > before => self.connection.mark_responses_read(),
+            Ok(()) if buf.filled().len() > before => {
+                self.connection.mark_responses_read();
+                let (count, priority) = (
+                    buf.filled().len() - before,
+                    self.connection.request_priority(),
+                );
+                if self.memory.on_received(count, priority).is_err() {
+                    buf.set_filled(before);
+                    return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
+                }
+            }
             Ok(()) => {
                 self.fin_received = true;
                 self.connection.set_closed_by_client();
@@ -129,11 +144,14 @@ impl<S: ClientSocket> MonitoredSocket<S> {
             let count = self.read_ahead.len().min(buf.remaining());
             buf.put_slice(&self.read_ahead[..count]);
             self.read_ahead.advance(count);
+            if self.read_ahead.is_empty() {
+                self.read_ahead = BytesMut::new();
+            }
         } else if self.fin_received {
             return self.poll_half_closed(cx);
         } else {
             match self.poll_socket(cx, buf) {
-                Poll::Ready(read) => read?,
+                Poll::Ready(read) => read.inspect_err(|error| self.reject_if_too_large(error))?,
                 Poll::Pending => return self.poll_timeouts(cx),
             }
             if self.fin_received {
@@ -143,6 +161,12 @@ impl<S: ClientSocket> MonitoredSocket<S> {
         let activity = self.activity();
         self.timeouts.on_bytes_received(activity);
         Poll::Ready(Ok(()))
+    }
+
+    fn reject_if_too_large(&mut self, error: &io::Error) {
+        if error.kind() == io::ErrorKind::OutOfMemory {
+            self.rejected_status = Some(429);
+        }
     }
 
     /// Notices that the client has closed the connection while its request is being answered. hyper does not notice:
@@ -225,22 +249,38 @@ impl<S: ClientSocket> AsyncRead for MonitoredSocket<S> {
 
 impl<S: ClientSocket> AsyncWrite for MonitoredSocket<S> {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
+    }
+
+    /// Otherwise hyper copies each body into a buffer, which keeps its greatest size for as long as the connection lasts.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
         // During a request, these are bytes of its response, which may contain anything.
         if !this.connection.is_request_active() {
-            this.rejected_status = this.rejected_status.or_else(|| hyper_error_status(buf));
+            this.rejected_status = this
+                .rejected_status
+                .or_else(|| hyper_error_status(bufs.first()?));
         }
         if this.rejected_status.is_some() {
-            return Poll::Ready(Ok(buf.len()));
+            return Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum()));
         }
-        let written = Pin::new(&mut this.socket).poll_write(cx, buf);
+        let written = Pin::new(&mut this.socket).poll_write_vectored(cx, bufs);
         this.write_stalled = written.is_pending();
         if written.is_ready() {
             this.timeouts.on_bytes_sent();
+            this.memory.on_response(this.read_ahead.len());
         }
         match &written {
             // hyper waits for the end of the grace period, which is not needed once everything is answered.

@@ -1,6 +1,8 @@
 //! Requests that the server refuses before a handler sees them: malformed ones, and those on connections that are reserved
 //! for probes. The router's middleware makes the response, so that it has the same headers and metrics as any other error.
 
+use std::time::Duration;
+
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -50,13 +52,11 @@ pub async fn method_not_allowed(request: Request) -> Problem {
     Problem::new(ProblemCode::MethodNotAllowed, detail)
 }
 
-/// For a request on a reserved connection. After a refusal, the connection is closed.
-pub(super) fn refuse_unless_urgent(limits: &ServerLimits, request: &mut Request) {
-    if !(limits.fits_reserve)(request.method(), request.uri().path()) {
-        let close = HeaderValue::from_static("close");
-        let problem = (limits.connections_exhausted)().with_header(header::CONNECTION, close);
-        request.extensions_mut().insert(Refusal(problem));
-    }
+/// For a request that does not fit a reserved connection. After the refusal, the connection is closed.
+pub(super) fn refuse_for_lack_of_room(limits: &ServerLimits, request: &mut Request) {
+    let close = HeaderValue::from_static("close");
+    let problem = (limits.connections_exhausted)().with_header(header::CONNECTION, close);
+    request.extensions_mut().insert(Refusal(problem));
 }
 
 /// Renders the complete response to a request that hyper or the socket has rejected.
@@ -102,6 +102,11 @@ fn rejection_problem(limits: &ServerLimits, status: u16) -> Problem {
                 limits.head_timeout
             ),
         ),
+        429 => Problem::new(
+            ProblemCode::Overloaded,
+            "the memory budget has no room for a request of this size; try again later",
+        )
+        .with_retry_after(Duration::from_secs(1)),
         // A URI that is too long also gets 431: hyper checks the size of the whole head first.
         431 => Problem::new(
             ProblemCode::HeadersTooLarge,

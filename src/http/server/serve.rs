@@ -16,17 +16,22 @@ use tokio_util::sync::CancellationToken;
 use tower::Service;
 use tracing::debug;
 
+use super::charged_body::ChargedBody;
 use super::connection::ClientConnection;
 use super::monitored_socket::MonitoredSocket;
-use super::refusal::{refuse_unless_urgent, render_rejection};
+use super::refusal::{refuse_for_lack_of_room, render_rejection};
 use super::server_limits::ServerLimits;
-use super::socket::{AcceptedSocket, ClientSocket, Listener, enable_keepalive};
+use super::socket::{AcceptedSocket, ClientSocket, Listener, enable_keepalive, limit_unsent_bytes};
 use sidelock_config::limits;
 use sidelock_platform::accept_loop::accept_connections;
 use sidelock_platform::connection_limit::{ConnectionLimit, ConnectionSlot, PROBE_RESERVE};
 use sidelock_platform::guarded_body::GuardedBody;
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_tls::listener::{ServerConfigSource, accept_tls};
+
+/// The size up to which the buffers of a connection may grow, unless a request's head may be larger.
+const BUFFER_BYTES_MIN: usize = 16 * 1024;
 
 pub struct Server {
     /// Its middleware must call [`super::check_admitted`].
@@ -34,6 +39,8 @@ pub struct Server {
     pub limits: &'static ServerLimits,
     /// Connections of all listeners together, including those that are reserved for probes.
     pub sockets_max: usize,
+    /// Connections and large messages count against it.
+    pub memory: MemoryBudget,
     /// Applies to TCP listeners.
     pub tls: Option<ServerTls>,
     /// Starts the shutdown. Event streams end at once, and active requests have `limits.shutdown_grace` to finish.
@@ -48,7 +55,8 @@ pub struct ServerTls {
 impl Server {
     /// Returns when the shutdown is complete.
     pub async fn serve(self, listeners: Vec<impl Into<Listener>>) {
-        let slots = ConnectionLimit::new(self.sockets_max, PROBE_RESERVE);
+        let (memory, bytes) = (self.memory.clone(), limits::CONNECTION_BYTES);
+        let slots = ConnectionLimit::with_budget(self.sockets_max, PROBE_RESERVE, memory, bytes);
         let server = Arc::new(self);
         let mut accepting = JoinSet::new();
         for listener in listeners {
@@ -74,6 +82,11 @@ impl Server {
         let Ok(address) = socket.peer_addr() else {
             return debug!("client reset the connection before its first request");
         };
+        if self.memory.limit().is_some()
+            && let Err(error) = limit_unsent_bytes(&socket)
+        {
+            debug!(%error, "cannot limit the send buffer");
+        }
         let Some(tls) = &self.tls else {
             let peer = ConnectionInfo {
                 address,
@@ -114,24 +127,28 @@ impl Server {
             debug!(%error, "cannot enable TCP keepalive");
         }
         let client = Arc::new(ClientConnection::new(self.closing.clone(), is_local, peer));
-        let socket = MonitoredSocket::new(socket, client.clone(), self.limits);
+        let socket = MonitoredSocket::new(socket, client.clone(), self.limits, &self.memory);
         let service = service_fn(|request: hyper::Request<Incoming>| {
-            let guards = (client.begin_request(), slot.mark_busy());
+            let is_urgent = (self.limits.fits_reserve)(request.method(), request.uri().path());
+            let guards = (client.begin_request(is_urgent), slot.mark_busy());
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(client.clone());
-            if slot.is_in_reserve() {
-                refuse_unless_urgent(self.limits, &mut request);
+            if slot.is_in_reserve() && !is_urgent {
+                refuse_for_lack_of_room(self.limits, &mut request);
             }
+            let memory = self.memory.clone();
             // A router is always ready.
             let response = Service::<Request>::call(&mut self.router.clone(), request);
             // Boxed, because hyper returns the socket only if this future can be moved.
             Box::pin(async move {
                 let response = response.await?;
-                Ok::<_, Infallible>(response.map(|body| GuardedBody::new(body, guards)))
+                let response = response.map(|body| GuardedBody::new(body, guards));
+                Ok::<_, Infallible>(response.map(|body| ChargedBody { body, memory }))
             })
         });
         let mut connection = http1::Builder::new()
             .max_header_size(self.limits.head_bytes_max)
+            .max_buf_size(self.limits.head_bytes_max.max(BUFFER_BYTES_MIN))
             .header_read_timeout(None)
             .serve_connection(TokioIo::new(socket), service);
         let mut is_closing = false;

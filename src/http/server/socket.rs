@@ -11,6 +11,8 @@ use tokio_rustls::server::TlsStream;
 use sidelock_config::limits;
 use sidelock_platform::accept_loop::SocketListener;
 
+const UNSENT_BYTES_MAX: u32 = 16 * 1024;
+
 /// A listener for clients.
 #[derive(Debug)]
 pub enum Listener {
@@ -94,6 +96,11 @@ impl ClientSocket for TlsStream<TcpStream> {
     fn is_local(&self) -> bool {
         self.get_ref().0.is_local()
     }
+}
+
+/// The kernel would take megabytes for a client that does not read, and cgroups count them as memory of this process.
+pub(super) fn limit_unsent_bytes(socket: &TcpStream) -> io::Result<()> {
+    socket2::SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
 /// Makes the kernel probe a silent client. Another machine may disappear without closing its connections.

@@ -24,6 +24,7 @@ use crate::settings::{CaSource, Settings};
 use sidelock_config::limits;
 use sidelock_http::server::{Server, ServerLimits, ServerTls, method_not_allowed, render_problems};
 use sidelock_platform::file_descriptors;
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_telemetry::metrics_push;
 use sidelock_telemetry::registry::{OPENMETRICS_MEDIA_TYPE, Registry};
 use sidelock_views::problem::{Problem, ProblemCode};
@@ -134,6 +135,7 @@ fn https_server(
         router,
         limits: &LIMITS,
         sockets_max: CONNECTIONS_MAX.min(sockets),
+        memory: MemoryBudget::default(),
         tls: Some(ServerTls {
             config: Box::new(move || tls_config.current()),
             handshake_timeout: HANDSHAKE_TIMEOUT,

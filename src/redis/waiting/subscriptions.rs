@@ -11,10 +11,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::watchers::Watchers;
 use crate::caller::Caller;
+use crate::executor::error_reply;
 use crate::libraries::{redisson, spring};
 use crate::reply::Reply;
 use sidelock_config::limits::{REDIS_SUBSCRIPTIONS_MAX, REDIS_WATCHED_LOCKS_MAX};
+use sidelock_platform::memory_budget::Reservation;
+use sidelock_sidecar::service::Unavailable;
 use sidelock_table::id::LockName;
+
+/// A subscription or a further watch of it, without the names.
+const WATCH_BYTES: usize = 2 * 1_024;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Topic {
@@ -27,7 +33,9 @@ struct Subscription {
     prefix: Arc<str>,
     /// The lock that a channel names. Other locks are watched from a refusal until they are free once.
     named_lock: Option<LockName>,
-    watches: BTreeMap<LockName, DropGuard>,
+    /// The subscription has reserved the memory for the watch of its named lock.
+    watches: BTreeMap<LockName, (DropGuard, Option<Reservation>)>,
+    _memory: Reservation,
 }
 
 pub struct Subscriptions {
@@ -43,6 +51,11 @@ impl Topic {
             is_pattern: command.starts_with('P'),
             name: String::from_utf8_lossy(name).into_owned(),
         }
+    }
+
+    /// The name is kept several times, and contains that of a lock.
+    fn watch_bytes(&self) -> usize {
+        WATCH_BYTES + 4 * self.name.len()
     }
 
     /// The registry of Spring Integration whose locks the topic is about.
@@ -121,8 +134,14 @@ impl Subscriptions {
                 "a connection has at most {REDIS_SUBSCRIPTIONS_MAX} subscriptions"
             )));
         }
+        let locks = locks?;
+        let memory = topics
+            .iter()
+            .map(|it| self.watchers.reserve(it.watch_bytes()));
+        let memory: Result<Vec<_>, _> = memory.collect();
+        let memory = memory.map_err(|full| error_reply(Unavailable::MemoryFull(full).into()))?;
         let mut replies = Vec::new();
-        for (topic, named_lock) in topics.into_iter().zip(locks?) {
+        for ((topic, named_lock), memory) in topics.into_iter().zip(locks).zip(memory) {
             self.refusals
                 .get_or_insert_with(|| self.watchers.refusals());
             let locks = named_lock
@@ -132,6 +151,7 @@ impl Subscriptions {
                 prefix: caller.prefix.clone(),
                 named_lock,
                 watches: BTreeMap::new(),
+                _memory: memory,
             });
             for lock in &locks {
                 self.watch(&topic, lock);
@@ -229,10 +249,15 @@ impl Subscriptions {
         {
             return;
         }
+        let is_further = subscription.named_lock.as_ref() != Some(lock);
+        let memory = is_further.then(|| self.watchers.reserve(topic.watch_bytes()));
+        let Ok(memory) = memory.transpose() else {
+            return;
+        };
         let end = CancellationToken::new();
         subscription
             .watches
-            .insert(lock.clone(), end.clone().drop_guard());
+            .insert(lock.clone(), (end.clone().drop_guard(), memory));
         let item = (topic.clone(), lock.clone());
         let free = self
             .watchers

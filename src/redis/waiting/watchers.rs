@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use crate::recent::Recent;
 use sidelock_config::limits::REDIS_WATCHED_LOCKS_MAX;
+use sidelock_platform::memory_budget::{BudgetFull, MemoryUse, Reservation};
 use sidelock_sidecar::service::{Consistency, Sidecar};
 use sidelock_table::command::{Compare, Transaction};
 use sidelock_table::id::{LockName, Revision, SessionId};
@@ -20,6 +21,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The wait of one read of a held lock. It occupies the leader to its end, even if all clients have left.
 const LONG_POLL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The task that watches a lock, and its read.
+const WATCHER_BYTES: usize = 4 * 1_024;
 /// A subscriber that misses more refusals reads [`Watchers::wanted_locks`].
 const UNREAD_REFUSALS_MAX: usize = 256;
 
@@ -39,6 +42,12 @@ impl Watchers {
             wanted: Recent::default(),
             refusals: broadcast::Sender::new(UNREAD_REFUSALS_MAX),
         }
+    }
+
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, BudgetFull> {
+        self.sidecar
+            .memory_budget()
+            .reserve(MemoryUse::Redis, bytes)
     }
 
     /// Records that a client has found a lock held, and may wait for it.
@@ -90,13 +99,19 @@ impl Watchers {
         if watched.len() >= REDIS_WATCHED_LOCKS_MAX {
             return None;
         }
+        let memory = self.reserve(WATCHER_BYTES).ok()?;
         let (state, receiver) = watch::channel(false);
         watched.insert(lock.clone(), state.clone());
-        tokio::spawn(self.clone().watch_lock(lock.clone(), state));
+        tokio::spawn(self.clone().watch_lock(lock.clone(), state, memory));
         Some(receiver)
     }
 
-    async fn watch_lock(self: Arc<Self>, lock: LockName, state: watch::Sender<bool>) {
+    async fn watch_lock(
+        self: Arc<Self>,
+        lock: LockName,
+        state: watch::Sender<bool>,
+        _memory: Reservation,
+    ) {
         let (mut revision, mut was_used) = (None, false);
         while !self.forget_if_unwanted(&lock) {
             let wait = match (revision, was_used) {

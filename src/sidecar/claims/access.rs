@@ -124,7 +124,8 @@ impl Claims {
         ttl: Option<Duration>,
         value: Option<Arc<str>>,
     ) -> Option<(Seq, Arc<str>)> {
-        self.change(key, |claim| {
+        let has_value = value.is_some();
+        let publish = self.change(key, |claim| {
             claim.ttl = ttl.unwrap_or(claim.ttl);
             claim.attended_until = now + claim.ttl;
             claim.events.push(ClaimEventKind::Renewed);
@@ -138,7 +139,11 @@ impl Claims {
                 claim.unpublished_value = value;
             }
             None
-        })?
+        })?;
+        if has_value {
+            self.recharge(key);
+        }
+        publish
     }
 
     /// Another lock manager had a claim with the same id, which waits without a caller.

@@ -103,6 +103,8 @@ pub struct Claim {
     pub leave_notice: Option<LeaveNotice>,
     /// When the timer of the claim fires. It may be too early, never too late.
     pub timer: Option<Instant>,
+    /// What the claim takes of the memory budget while the store has it.
+    pub charged_bytes: usize,
     /// The phase.
     pub phase: ClaimPhase,
 }
@@ -261,6 +263,7 @@ impl Claim {
             from_tombstone: false,
             leave_notice: None,
             timer: None,
+            charged_bytes: 0,
             phase: ClaimPhase::Requested,
             request: Box::new(request),
         }

@@ -2,6 +2,8 @@
 
 pub mod access;
 pub mod claim;
+pub mod ended_ids;
+pub mod footprint;
 pub mod lease;
 pub mod lifecycle;
 pub mod moving;

@@ -69,7 +69,6 @@ pub fn reported_claim(
     let is_owner_named = info.owner != OwnerId::of(&info.claim_id);
     let request = ClaimRequest {
         locks: locks.collect(),
-        metadata: report.metadata.clone(),
         is_durable: true,
         ..ClaimRequest::from_claim_info(info.clone(), is_owner_named)
     };

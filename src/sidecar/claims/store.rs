@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::claim::{Claim, ClaimPhase};
+use super::footprint::{claim_bytes, text_bytes};
 use super::lease::ClaimLease;
 use super::tombstones::Tombstones;
 use crate::ids::{CallerId, ClaimKey};
 use crate::recovery::claim_record::save_claim;
 use crate::recovery::record::SavedRecord;
-use crate::service::{ClaimEventKind, ClaimRequest, LeaveNotice};
+use crate::service::{ClaimEventKind, ClaimRequest, LeaveNotice, TraceContext};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
 use sidelock_table::id::{ClaimId, LockName, OwnerId, Seq};
 
 /// All claims. Claims that have ended move to tombstones, which need less memory.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Claims {
     by_key: BTreeMap<ClaimKey, Box<Claim>>,
     /// The claims of the session.
@@ -38,6 +40,7 @@ pub struct Claims {
     unsaved: UnsavedClaims,
     counts: ClaimCounts,
     last_key: u64,
+    memory: Reservation,
 }
 
 /// Numbers of claims.
@@ -60,15 +63,52 @@ struct UnsavedClaims {
 }
 
 impl Claims {
-    /// No claims. `is_persistent` is whether changes are to be saved.
-    pub fn new(is_persistent: bool) -> Self {
+    /// No claims. `is_persistent` is whether changes are to be saved. `hash_key` is a random number.
+    pub fn new(is_persistent: bool, memory: &MemoryBudget, hash_key: u64) -> Self {
         Self {
+            by_key: BTreeMap::new(),
+            keys_by_id: BTreeMap::new(),
+            keys_by_secret_id: BTreeMap::new(),
+            keys_by_shown_id: BTreeMap::new(),
+            keys_by_owner: BTreeMap::new(),
+            keys_by_seq: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            tombstones: Tombstones::new(memory, hash_key),
+            tombstone_candidates: Vec::new(),
+            woken_watchers: Vec::new(),
             unsaved: UnsavedClaims {
                 is_enabled: is_persistent,
                 ..UnsavedClaims::default()
             },
-            ..Self::default()
+            counts: ClaimCounts::default(),
+            last_key: 0,
+            memory: memory.charge(MemoryUse::Claims, 0),
         }
+    }
+
+    /// What a claim with this request takes of the memory budget.
+    pub fn bytes_for(&self, id: &ClaimId, request: &ClaimRequest, trace: &TraceContext) -> usize {
+        claim_bytes(id, request, trace, self.unsaved.is_enabled)
+    }
+
+    /// What a value takes of it that waits for the grant of its claim.
+    pub fn bytes_for_value(&self, value: Option<&str>) -> usize {
+        text_bytes(value.map_or(0, str::len), self.unsaved.is_enabled)
+    }
+
+    /// The value of a claim that waits has changed.
+    pub(super) fn recharge(&mut self, key: ClaimKey) {
+        let bytes = self.get(key).map_or(0, |claim| self.bytes_of(claim));
+        if let Some(claim) = self.by_key.get_mut(&key) {
+            self.memory
+                .shrink(std::mem::replace(&mut claim.charged_bytes, bytes));
+            self.memory.grow(bytes);
+        }
+    }
+
+    fn bytes_of(&self, claim: &Claim) -> usize {
+        let value = self.bytes_for_value(claim.unpublished_value.as_deref());
+        self.bytes_for(&claim.id, &claim.request, &claim.trace) + value
     }
 
     /// A claim.
@@ -189,6 +229,8 @@ impl Claims {
             self.keys_by_seq.insert(seq, key);
         }
         self.counts.add(&claim);
+        claim.charged_bytes = self.bytes_of(&claim);
+        self.memory.grow(claim.charged_bytes);
         set_timer(&mut self.timers, key, &mut claim);
         if claim.has_ended() {
             self.tombstone_candidates.push(key);
@@ -210,7 +252,7 @@ impl Claims {
         if let Some(key) = self.key_of(id) {
             return Some(key);
         }
-        let claim = self.tombstones.take(id, now)?;
+        let claim = self.tombstones.restore(id, now)?;
         Some(self.insert(claim))
     }
 
@@ -223,6 +265,9 @@ impl Claims {
     pub fn extract(&mut self, key: ClaimKey) -> Option<Claim> {
         self.remove_from_owner(key);
         let mut claim = *self.take_out(key)?;
+        if claim.from_tombstone {
+            self.tombstones.forget(&claim.id);
+        }
         if claim.is_saved {
             self.unsaved.mark_removed(claim.id.clone());
             claim.is_saved = false;
@@ -248,9 +293,7 @@ impl Claims {
                 self.tombstones.insert(*claim);
             }
         }
-        for id in self.tombstones.remove_expired(now) {
-            self.unsaved.mark_removed(id);
-        }
+        self.tombstones.remove_expired(now);
     }
 
     /// Removes a claim that was never granted, unless its end must still be reported to the cluster. Only its id is
@@ -270,13 +313,13 @@ impl Claims {
         if claim.seq().is_none() && !claim.queue && claim.watchers.is_empty() && !stays {
             let id = claim.id.clone();
             self.remove(key);
-            self.record_failed_attempt(id);
+            self.record_failed_attempt(&id);
         }
     }
 
     /// Remembers that a claim was attempted under this id and not granted.
-    pub fn record_failed_attempt(&mut self, id: ClaimId) {
-        if self.key_of(&id).is_none() {
+    pub fn record_failed_attempt(&mut self, id: &ClaimId) {
+        if self.key_of(id).is_none() {
             self.tombstones.record_failed_attempt(id);
         }
     }
@@ -425,6 +468,7 @@ impl Claims {
 
     fn take_out(&mut self, key: ClaimKey) -> Option<Box<Claim>> {
         let claim = self.by_key.remove(&key)?;
+        self.memory.shrink(claim.charged_bytes);
         if let Some(timer) = claim.timer {
             self.timers.remove(&(timer, key));
         }

@@ -49,7 +49,6 @@ pub fn claim_view(claim: &Claim, context: ViewContext<'_>) -> ClaimView {
         revision: claim.events.revision(),
         queue_entry: claim.queue_entry.clone(),
         owner: claim.owner(),
-        metadata: claim.request.metadata.clone(),
         mode: context.mode,
     };
     match &claim.phase {

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
+use prost::Message;
 use rand::Rng;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -315,7 +316,12 @@ async fn receive_frames<H: StreamHost>(
             .attached
             .and_then(|part| snapshot_parts.add_part(part));
         let named_leader = frame.leader.as_ref().map(|leader| leader.id);
+        let is_large = frame.encoded_len() > LARGE_FRAME_BYTES;
         host.receive_frame(stream, codec::decode(frame)?);
+        if is_large {
+            // Its requests write their responses, and so free it, before the next frame is decoded.
+            tokio::task::yield_now().await;
+        }
         if let Some(leader) = named_leader {
             // The connection to a new leader may have died while it was a follower.
             host.links()
@@ -331,6 +337,8 @@ async fn receive_frames<H: StreamHost>(
         frame = next;
     }
 }
+
+const LARGE_FRAME_BYTES: usize = 256 << 10;
 
 fn learn_addresses(connector: &Connector, frame: &v1::CoreFrame) {
     if mutants::is_active(Mutant::LearnedAddressIgnored) {

@@ -98,6 +98,7 @@ impl Delegations {
             Refusal::SemaphoreLimit { .. }
             | Refusal::QueueFull { .. }
             | Refusal::TooManyClaims { .. }
+            | Refusal::TableFull { .. }
             | Refusal::TooManyConsents { .. }
             | Refusal::Closed { .. }
             | Refusal::Moved { .. }

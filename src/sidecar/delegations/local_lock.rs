@@ -13,6 +13,10 @@ use sidelock_table::delegation::lifecycle::ENDED_CLAIMS_MAX;
 use sidelock_table::id::TokenBlock;
 use sidelock_table::id::{LockName, Revision, Seq, Token};
 
+/// A lock with its queues and its entries in the indexes.
+const LOCK_BYTES: usize = 1_536;
+const ENDED_CLAIM_BYTES: usize = 256;
+
 /// A claim that holds the lock under the delegation.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalHolder {
@@ -112,6 +116,8 @@ pub struct LocalLock {
     pub idle_since: Option<Instant>,
     /// When the last holder ended.
     pub freed_at: Option<Instant>,
+    /// What the lock takes of the memory budget.
+    pub(super) charged_bytes: usize,
 }
 
 /// A claim that gets the lock.
@@ -215,7 +221,18 @@ impl LocalLock {
             new_waiters: VecDeque::new(),
             idle_since: None,
             freed_at: None,
+            charged_bytes: 0,
         }
+    }
+
+    /// An estimate of its memory, without its live claims.
+    pub(super) fn footprint(&self) -> usize {
+        let ended = self
+            .delegation()
+            .into_iter()
+            .flat_map(|it| &it.ended_claims);
+        let ended = ended.map(|claim| ENDED_CLAIM_BYTES + claim.info.text_bytes());
+        LOCK_BYTES + self.name.as_str().len() + ended.sum::<usize>()
     }
 
     /// The app's name for the lock.

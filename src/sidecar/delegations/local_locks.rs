@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::local_lock::{ClusterRequest, LocalLock, LocalLockState};
 use crate::ids::LocalLockId;
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
 use sidelock_table::id::{LockName, Seq};
 
+/// Idle delegations are kept while they and all claims take less than this part of the memory budget.
+const IDLE_BUDGET_DIVISOR: usize = 2;
+
 /// All locks that claims of this sidecar hold or wait for without being known to the cluster by name.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct LocalLocks {
     by_id: BTreeMap<LocalLockId, Box<LocalLock>>,
     /// One entry for each lock. A semaphore has one for each claim.
@@ -17,9 +21,35 @@ pub struct LocalLocks {
     /// Retained delegations that nobody uses, oldest first.
     idle: BTreeSet<(Instant, LocalLockId)>,
     last_id: u64,
+    memory: Reservation,
 }
 
 impl LocalLocks {
+    pub fn new(memory: &MemoryBudget) -> Self {
+        Self {
+            by_id: BTreeMap::new(),
+            by_name: BTreeSet::new(),
+            by_seq: BTreeMap::new(),
+            idle: BTreeSet::new(),
+            last_id: 0,
+            memory: memory.charge(MemoryUse::Claims, 0),
+        }
+    }
+
+    /// Whether idle delegations should make room for claims.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.memory.is_use_beyond(IDLE_BUDGET_DIVISOR)
+    }
+
+    /// The memory of a lock may have changed.
+    pub fn recharge(&mut self, id: LocalLockId) {
+        if let Some(lock) = self.by_id.get_mut(&id) {
+            let bytes = lock.footprint();
+            let others = self.memory.bytes() - std::mem::replace(&mut lock.charged_bytes, bytes);
+            self.memory.resize(others + bytes);
+        }
+    }
+
     /// The locks with this name, oldest first.
     pub fn find_all<'a>(&'a self, name: &'a LockName) -> impl Iterator<Item = LocalLockId> + 'a {
         self.by_name
@@ -54,6 +84,7 @@ impl LocalLocks {
         let id = LocalLockId(self.last_id);
         self.by_name.insert((name.clone(), id));
         self.by_id.insert(id, Box::new(LocalLock::new(name)));
+        self.recharge(id);
         id
     }
 
@@ -62,6 +93,7 @@ impl LocalLocks {
         self.forget_seq(id);
         self.set_idle(id, None);
         let lock = self.by_id.remove(&id)?;
+        self.memory.shrink(lock.charged_bytes);
         self.by_name.remove(&(lock.name().clone(), id));
         Some(*lock)
     }

@@ -95,7 +95,8 @@ impl Delegations {
         }
         let (_, lock) = self.locks.longest_idle()?;
         let is_over = self.next_deadline().is_some_and(|at| at <= now)
-            || self.locks.idle_count() > IDLE_DELEGATIONS_MAX;
+            || self.locks.idle_count() > IDLE_DELEGATIONS_MAX
+            || self.locks.is_short_of_memory();
         is_over.then_some(LockAction::Return { lock, ended: None })
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
 use sidelock_table::id::LockName;
 
 /// A lock is retained only if a claim here has used it within this time. Most locks are used once, and others should
@@ -22,12 +23,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const EXTERNAL_READ_PAUSE: Duration = Duration::from_secs(2);
 /// With more locks than this, the policy forgets everything and starts again.
 const LOCKS_MAX: usize = 20_000;
+/// The same if the locks take more than this part of the memory budget.
+const BUDGET_DIVISOR: usize = 16;
+/// Without the name.
+const LOCK_BYTES: usize = 160;
 
 /// The policy and its statistics of each lock.
 #[derive(Debug)]
 pub struct RetentionPolicy {
     enabled: bool,
     locks: BTreeMap<LockName, LockUsage>,
+    memory: Reservation,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -43,10 +49,11 @@ struct LockUsage {
 
 impl RetentionPolicy {
     /// Knows nothing yet. If not enabled, no lock is ever retained.
-    pub fn new(enabled: bool) -> Self {
+    pub fn new(enabled: bool, memory: &MemoryBudget) -> Self {
         Self {
             enabled,
             locks: BTreeMap::new(),
+            memory: memory.charge(MemoryUse::Caches, 0),
         }
     }
 
@@ -72,23 +79,15 @@ impl RetentionPolicy {
         if !self.enabled {
             return;
         }
-        self.make_room(lock);
         match self.locks.get_mut(lock) {
             Some(usage) => usage.last_released = Some(now),
-            None => {
-                let usage = LockUsage {
-                    last_released: Some(now),
-                    ..LockUsage::default()
-                };
-                self.locks.insert(lock.clone(), usage);
-            }
+            None => self.add(lock).last_released = Some(now),
         }
     }
 
     /// Somebody outside of this sidecar has read a lock.
     pub fn record_external_read(&mut self, lock: &LockName, now: Instant) {
-        self.make_room(lock);
-        let usage = self.locks.entry(lock.clone()).or_default();
+        let usage = self.usage_mut(lock);
         usage.external_read_until = Some(now + EXTERNAL_READ_PAUSE);
     }
 
@@ -103,8 +102,7 @@ impl RetentionPolicy {
             }
             return;
         }
-        self.make_room(lock);
-        let usage = self.locks.entry(lock.clone()).or_default();
+        let usage = self.usage_mut(lock);
         usage.unused_recalls += 1;
         if usage.unused_recalls >= UNUSED_RECALLS_MAX {
             usage.pause = (usage.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -114,10 +112,21 @@ impl RetentionPolicy {
         }
     }
 
-    fn make_room(&mut self, lock: &LockName) {
-        if self.locks.len() >= LOCKS_MAX && !self.locks.contains_key(lock) {
-            self.locks.clear();
+    fn usage_mut(&mut self, lock: &LockName) -> &mut LockUsage {
+        match self.locks.contains_key(lock) {
+            true => self.locks.entry(lock.clone()).or_default(),
+            false => self.add(lock),
         }
+    }
+
+    fn add(&mut self, lock: &LockName) -> &mut LockUsage {
+        let bytes_max = self.memory.budget().share(BUDGET_DIVISOR);
+        if self.locks.len() >= LOCKS_MAX || self.memory.bytes() >= bytes_max {
+            self.locks.clear();
+            self.memory.resize(0);
+        }
+        self.memory.grow(LOCK_BYTES + lock.as_str().len());
+        self.locks.entry(lock.clone()).or_default()
     }
 }
 
@@ -132,7 +141,7 @@ mod tests {
     #[test]
     fn a_lock_that_others_need_more_is_not_retained_for_a_while() {
         let lock = LockName::parse("a").expect("a name");
-        let mut policy = RetentionPolicy::new(true);
+        let mut policy = RetentionPolicy::new(true, &MemoryBudget::default());
         assert!(
             !policy.should_retain(&lock, at(0)),
             "it may never be used again"
@@ -164,7 +173,7 @@ mod tests {
     #[test]
     fn an_unused_lock_is_not_retained() {
         let lock = LockName::parse("a").expect("a name");
-        let mut policy = RetentionPolicy::new(true);
+        let mut policy = RetentionPolicy::new(true, &MemoryBudget::default());
         policy.record_release(&lock, at(0));
         assert!(policy.should_retain(&lock, at(9)));
         assert!(!policy.should_retain(&lock, at(10)));
@@ -173,7 +182,7 @@ mod tests {
     #[test]
     fn a_disabled_policy_retains_nothing() {
         let lock = LockName::parse("a").expect("a name");
-        let mut policy = RetentionPolicy::new(false);
+        let mut policy = RetentionPolicy::new(false, &MemoryBudget::default());
         policy.record_release(&lock, at(0));
         assert!(!policy.should_retain(&lock, at(0)));
     }

@@ -13,6 +13,7 @@ use crate::ids::{ClaimKey, LocalLockId};
 use crate::service::ClaimRequest;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::apply::policy::WAITERS_MAX;
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::command::DelegationReturn;
@@ -65,10 +66,10 @@ pub enum RequestAgain {
 
 impl Delegations {
     /// No locks. If not enabled, no lock is ever delegated.
-    pub fn new(is_enabled: bool) -> Self {
+    pub fn new(is_enabled: bool, memory: &MemoryBudget) -> Self {
         Self {
-            locks: LocalLocks::default(),
-            retention_policy: RetentionPolicy::new(is_enabled),
+            locks: LocalLocks::new(memory),
+            retention_policy: RetentionPolicy::new(is_enabled, memory),
             unsettled: BTreeMap::new(),
             blocked: BTreeSet::new(),
             is_draining: false,
@@ -191,6 +192,7 @@ impl Delegations {
         if lock.remove(key) {
             lock.freed_at = Some(now);
         }
+        self.locks.recharge(id);
         self.unsettled.insert(id, Some(key));
     }
 

@@ -6,11 +6,17 @@ use std::time::Duration;
 
 use crate::session::safe_deadline::{ClockMargin, safe_deadline};
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Priority, Reservation};
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::id::{ClaimId, RenewalNumber};
 
 /// Promises that are remembered, some 50 MB. The one that ends first is forgotten first, and its claim counts as unsafe.
 const PROMISES_MAX: usize = 100_000;
+/// Promises are also forgotten while the memory budget is full and they have more than this part of it. Those of the sidecar's own
+/// claims stay below that.
+const BUDGET_DIVISOR: usize = 3;
+const PROMISE_BYTES: usize = 640;
+const LOCK_BYTES: usize = 64;
 
 /// The result of the last renewal that this sidecar has sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +30,15 @@ pub struct Promise {
 }
 
 impl Promise {
+    fn bytes(&self) -> usize {
+        let names = self
+            .claim
+            .locks
+            .iter()
+            .map(|it| it.name.as_str().len() + LOCK_BYTES);
+        PROMISE_BYTES + self.claim.claim.info.text_bytes() + names.sum::<usize>()
+    }
+
     /// The claim as the renewal left it, with the rest of the grace if its lock was closed.
     pub fn claim_at(&self, now: Instant) -> DurableView {
         let mut claim = self.claim.clone();
@@ -41,13 +56,28 @@ impl Promise {
 }
 
 /// The promises that have not ended.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Promises {
     by_id: BTreeMap<ClaimId, Promise>,
     by_end: BTreeSet<(Instant, ClaimId)>,
+    memory: Reservation,
+}
+
+impl Default for Promises {
+    fn default() -> Self {
+        Self::new(&MemoryBudget::default())
+    }
 }
 
 impl Promises {
+    pub fn new(memory: &MemoryBudget) -> Self {
+        Self {
+            by_id: BTreeMap::new(),
+            by_end: BTreeSet::new(),
+            memory: memory.charge(MemoryUse::Claims, 0),
+        }
+    }
+
     /// The cluster has renewed a claim. `sent` must be read before the request is sent.
     pub fn record(&mut self, id: &ClaimId, claim: DurableView, sent: Instant, margin: ClockMargin) {
         // The leader's clock has measured both times, so the margin applies to their sum.
@@ -60,16 +90,34 @@ impl Promises {
         let promise = Promise {
             safe_until: safe_deadline(sent, ttl, margin),
             expires_at: sent + ttl,
-            claim,
+            // No response to an app has these.
+            claim: DurableView {
+                metadata: BTreeMap::new(),
+                value: None,
+                ..claim
+            },
         };
+        self.memory.grow(promise.bytes());
         self.by_end.insert((promise.expires_at, id.clone()));
         self.by_id.insert(id.clone(), promise);
-        while let Some((end, first)) = self.by_end.first()
-            && (*end <= sent || self.by_id.len() > PROMISES_MAX)
-        {
-            let first = first.clone();
-            self.forget(&first);
+        self.forget_ended(sent);
+        while let Some((_, first)) = self.by_end.first().filter(|_| self.are_too_many()) {
+            self.forget(&first.clone());
         }
+    }
+
+    /// Frees the memory of promises that have ended by this time.
+    pub fn forget_ended(&mut self, at: Instant) {
+        while let Some((_, first)) = self.by_end.first().filter(|(end, _)| *end <= at) {
+            self.forget(&first.clone());
+        }
+    }
+
+    fn are_too_many(&self) -> bool {
+        let budget = self.memory.budget();
+        let are_large = self.memory.bytes() > budget.share(BUDGET_DIVISOR);
+        self.by_id.len() > PROMISES_MAX
+            || are_large && !budget.has_room(MemoryUse::Claims, 0, Priority::Normal)
     }
 
     /// The promise for a claim, whose last renewal has this number.
@@ -106,6 +154,7 @@ impl Promises {
     fn forget(&mut self, id: &ClaimId) {
         if let Some(old) = self.by_id.remove(id) {
             self.by_end.remove(&(old.expires_at, id.clone()));
+            self.memory.shrink(old.bytes());
         }
     }
 }

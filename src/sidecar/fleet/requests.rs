@@ -19,6 +19,7 @@ use crate::service::{
     Sidecar, SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext, Unavailable,
 };
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::claim::ClaimInfo;
 use sidelock_table::command::{PolicySet, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
@@ -401,6 +402,10 @@ impl Sidecar for FleetSidecar {
 
     fn full_name(&self, name: &LockName) -> Option<LockName> {
         self.home().driver.full_name(name)
+    }
+
+    fn memory_budget(&self) -> &MemoryBudget {
+        self.home().driver.memory_budget()
     }
 
     fn metrics(&self) -> &SidecarMetrics {

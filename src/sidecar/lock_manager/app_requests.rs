@@ -19,12 +19,13 @@ use crate::service::{
 use crate::session::operation_queue::{OperationPurpose, RequestTarget};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::{MemoryUse, Priority};
 use sidelock_table::apply::policy::WAITERS_MAX;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::Operation;
 use sidelock_table::id::{ClaimId, Seq};
 
-/// The number of live claims is limited, because each needs memory. The limit is far above what one pod uses.
+/// Live claims of a sidecar, also without a memory budget. The limit is far above what one pod uses.
 pub const CLAIMS_MAX: usize = 2_000_000;
 
 impl LockManager {
@@ -64,16 +65,18 @@ impl LockManager {
         {
             return Completion::Ready(Err(ClaimError::Conflict(id)));
         }
-        let admitted = self.check_admission(now).and_then(|()| {
+        let trace = trace.into();
+        let bytes = self.claims.bytes_for(&id, &request, &trace);
+        let admitted = self.check_admission(now, bytes).and_then(|()| {
             let names = self.name_prefix.prefixed_locks(&request);
             names.map(drop).map_err(ClaimError::Invalid)
         });
         let result = match admitted {
-            Ok(()) => self.create_claim(now, id.clone(), request, trace.into()),
+            Ok(()) => self.create_claim(now, id.clone(), request, trace),
             Err(error) => Completion::Ready(Err(error)),
         };
         if matches!(result, Completion::Ready(Err(_))) {
-            self.claims.record_failed_attempt(id);
+            self.claims.record_failed_attempt(&id);
         }
         result
     }
@@ -222,8 +225,8 @@ impl LockManager {
         self.claims.key_of(id)
     }
 
-    /// Whether the sidecar accepts a new claim of any kind.
-    pub(super) fn check_admission(&mut self, now: Instant) -> Result<(), ClaimError> {
+    /// Whether the sidecar accepts new claims of any kind that take so many bytes.
+    pub(super) fn check_admission(&mut self, now: Instant, bytes: usize) -> Result<(), ClaimError> {
         if self.is_draining {
             return Err(Unavailable::Draining.into());
         }
@@ -238,7 +241,25 @@ impl LockManager {
         if self.live_claims() >= CLAIMS_MAX as u64 {
             return Err(self.overloaded_error().into());
         }
-        Ok(())
+        self.check_memory(now, bytes)
+    }
+
+    /// Whether claims may grow by so many bytes.
+    pub(super) fn check_memory(&mut self, now: Instant, bytes: usize) -> Result<(), ClaimError> {
+        if self.has_memory_for(bytes) {
+            return Ok(());
+        }
+        self.promises.forget_ended(now);
+        let checked = self
+            .memory
+            .check(MemoryUse::Claims, bytes, Priority::Normal);
+        Ok(checked.map_err(Unavailable::MemoryFull)?)
+    }
+
+    pub(super) fn has_memory_for(&self, bytes: usize) -> bool {
+        self.memory
+            .has_room(MemoryUse::Claims, bytes, Priority::Normal)
+            || mutants::is_active(Mutant::ClaimsBeyondBudget)
     }
 
     fn create_claim(

@@ -129,6 +129,13 @@ impl LockManager {
                 format!("`ttl_ms` must be at most {TTL_MS_MAX}, unless the claim is durable");
             return Completion::Ready(Err(ClaimError::Invalid(text)));
         }
+        if value.is_some() && view.state == ClaimState::Queued {
+            let bytes = self.claims.bytes_for_value(value.as_deref());
+            if let Err(error) = self.check_memory(now, bytes) {
+                self.claims.renew(now, key, ttl, None);
+                return Completion::Ready(Err(error));
+            }
+        }
         if value.is_some()
             && view.state == ClaimState::Granted
             && let Some(lock) = self.claims.get(key).and_then(Claim::local_lock)

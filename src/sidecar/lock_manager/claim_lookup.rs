@@ -207,6 +207,8 @@ impl LockManager {
             Ok(DurableReply::Found(report) | DurableReply::Renewed(report)) => {
                 self.view_of_report(now, id, report)
             }
+            // The table has no room for the value of a renewal.
+            Ok(DurableReply::Refused(refusal)) => Err(self.refusal_error(refusal.clone())),
             Ok(_unknown) => self
                 .view_before_grant(now, id)
                 .ok_or_else(|| ClaimError::NotFound(id.clone())),

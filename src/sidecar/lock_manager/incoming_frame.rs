@@ -41,7 +41,7 @@ impl LockManager {
     /// any more.
     pub fn change_cluster(&mut self, now: Instant, lineage: ClusterLineage) {
         self.set_lineage(lineage);
-        self.promises = Promises::default();
+        self.promises = Promises::new(&self.memory);
         for stream in self.session.streams().collect::<Vec<_>>() {
             self.remove_stream(now, stream);
         }
@@ -223,9 +223,10 @@ impl LockManager {
                     return;
                 };
                 let view = self.claim_view(now, claim);
-                let result = match claim.has_ended() {
-                    false => Ok(view),
-                    true => Err(ClaimError::Ended(Box::new(view))),
+                let result = match reply {
+                    _ if claim.has_ended() => Err(ClaimError::Ended(Box::new(view))),
+                    Some(OperationReply::Refused(refusal)) => Err(self.refusal_error(refusal)),
+                    Some(_) | None => Ok(view),
                 };
                 self.responses
                     .respond(caller, CallerResponse::Renew(result));

@@ -10,8 +10,8 @@ use sidelock_table::claim::EndCause;
 use sidelock_table::id::ClaimId;
 
 /// A new state file has the locks and tokens of ended claims up to this size. Of older ones, it has only the ids: a
-/// busy pod ends thousands of claims in the minute for which they are remembered, and the directory may have only 1
-/// MiB.
+/// busy pod ends thousands of claims in the minute for which they are remembered, and an earlier injector gave the
+/// directory only 1 MiB.
 const ENDED_CLAIMS_BYTES_MAX: usize = 64 << 10;
 
 impl LockManager {
@@ -25,7 +25,10 @@ impl LockManager {
             manager.recovery.inherit(InheritedState {
                 latest_tokens: saved.latest_tokens,
             });
-            for claim in saved.claims.into_values() {
+            let mut claims: Vec<SavedClaim> = saved.claims.into_values().collect();
+            // The oldest ended claims are the first to be forgotten.
+            claims.sort_by_key(|claim| claim.requested_at);
+            for claim in claims {
                 manager.claims.insert(load_claim(claim, now));
             }
         }
@@ -69,6 +72,11 @@ impl LockManager {
 
     /// Everything that a new state file must have.
     pub fn snapshot_records(&self, now: Instant) -> Vec<SavedRecord> {
+        self.snapshot(now).collect()
+    }
+
+    /// As [`Self::snapshot_records`], one record at a time.
+    pub fn snapshot(&self, now: Instant) -> impl Iterator<Item = SavedRecord> {
         let delegations = self.delegations.iter();
         let delegations = delegations.filter_map(|(_, lock)| lock.delegation());
         let latest_tokens = delegations.map(|delegation| {
@@ -86,7 +94,7 @@ impl LockManager {
         let ended = self.claims.latest_tombstones(now);
         let ended = ended
             .filter_map(|claim| save_claim(&claim))
-            .map(|mut claim| {
+            .map(move |mut claim| {
                 bytes_left = bytes_left.saturating_sub(locks_bytes(&claim));
                 if bytes_left == 0 {
                     claim.request.locks.clear();
@@ -96,14 +104,14 @@ impl LockManager {
                 }
                 claim
             });
-        let claims = claims.chain(ended);
+        // The record of a claim replaces that of a tombstone with its id.
+        let claims = ended.chain(claims);
         let session = SavedRecord::Session(self.session.saved(), self.lineage().clone());
         std::iter::once(session)
             .chain(latest_tokens)
             .chain(self.give_backs.records())
             .chain(self.recovery.inherited_records())
             .chain(claims.map(|claim| SavedRecord::Claim(Box::new(claim))))
-            .collect()
     }
 }
 

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 use super::responses::Responses;
 pub use super::responses::{CallerResponse, Completion};
@@ -31,6 +31,7 @@ use crate::session::lease::{SessionConfig, earliest};
 use crate::session::safe_deadline::ClockMargin;
 use crate::telemetry_event::{TelemetryEvent, TelemetryLog};
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::reply::Refusal;
 
 /// Settings of the lock manager.
@@ -52,6 +53,8 @@ pub struct LockManagerConfig {
     pub delegations_enabled: bool,
     /// Whether the sidecar has a state directory.
     pub persist_claims: bool,
+    /// Shared with the listeners, and with the lock managers of other clusters.
+    pub memory: MemoryBudget,
     /// Seed of all random numbers: session keys and jitter.
     pub rng_seed: [u8; 32],
 }
@@ -61,6 +64,7 @@ pub struct LockManagerConfig {
 pub struct LockManager {
     pub(super) name_prefix: NamePrefix,
     pub(super) started_at: Instant,
+    pub(super) memory: MemoryBudget,
     pub(super) claims: Claims,
     pub(super) delegations: Delegations,
     pub(super) session: ClusterSession,
@@ -92,17 +96,18 @@ impl LockManager {
             // Two renewals in a row may get lost.
             renew_interval: config.session_ttl / 3,
         };
+        let hash_key = StdRng::from_seed(config.rng_seed.map(u8::reverse_bits)).random();
         let (node_count, no_quorum_after) = (config.node_count, config.no_quorum_after);
         Self {
             name_prefix: NamePrefix(config.name_prefix),
             started_at: now,
-            claims: Claims::new(config.persist_claims),
-            delegations: Delegations::new(config.delegations_enabled),
+            claims: Claims::new(config.persist_claims, &config.memory, hash_key),
+            delegations: Delegations::new(config.delegations_enabled, &config.memory),
             session: ClusterSession::new(session_config, node_count, no_quorum_after, rng, now),
-            reads: Reads::default(),
+            reads: Reads::new(&config.memory),
             calls: Calls::default(),
             give_backs: GiveBacks::new(config.persist_claims),
-            promises: Promises::default(),
+            promises: Promises::new(&config.memory),
             clock_margin: config.clock_margin,
             attempt_rng: StdRng::from_seed(config.rng_seed.map(|byte| !byte)),
             recovery: Recovery::new(config.persist_claims),
@@ -112,6 +117,7 @@ impl LockManager {
             moving_claims: MovingClaims::default(),
             is_draining: false,
             frames_sent: 0,
+            memory: config.memory,
         }
     }
 

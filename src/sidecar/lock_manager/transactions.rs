@@ -20,6 +20,9 @@ use sidelock_table::id::{ClaimId, LockName, OwnerId, Revision};
 use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
 
+/// About what the claim of a key takes of the memory budget. It has no value and no metadata.
+const KEY_CLAIM_BYTES: usize = 3_072;
+
 impl LockManager {
     /// See [`crate::service::Sidecar::transact`].
     pub fn transact(
@@ -113,11 +116,11 @@ impl LockManager {
     }
 
     fn admit_takes(&mut self, now: Instant, transaction: &Transaction) -> Result<(), ClaimError> {
-        for take in transaction.takes() {
+        for (index, take) in transaction.takes().enumerate() {
             if self.find_claim(now, take.id()).is_some() || self.give_backs.is_pending(take.id()) {
                 return Err(ClaimError::Conflict(take.id().clone()));
             }
-            self.check_admission(now)?;
+            self.check_admission(now, (index + 1) * KEY_CLAIM_BYTES)?;
             if !self.session.has_capacity() {
                 return Err(self.overloaded_error().into());
             }
@@ -150,6 +153,10 @@ impl LockManager {
                 // A client that renews a key here depends on this sidecar, even if it took the key elsewhere.
                 (None, Some((view, holder))) if known.is_none() => {
                     let take = transaction.takes().find(|take| *take.id() == id);
+                    // Such a key works without a claim here. Only a drain does not wait for it.
+                    if take.is_none() && !self.has_memory_for(KEY_CLAIM_BYTES) {
+                        continue;
+                    }
                     let trace = take.map(|_| trace.clone()).unwrap_or_default();
                     let key = self.insert_key_claim(now, id, take, trace, view, holder);
                     self.grant_claim(now, key, vec![holder.token]);

@@ -6,20 +6,24 @@ use std::time::Duration;
 
 use crate::service::{Page, ReadResult};
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
 use sidelock_table::id::LockName;
 use sidelock_table::views::locks::{LockStateFilter, LockView};
 
 /// The cache has at most this many locks, which need some 2 MB. The one that was read longest ago is removed first.
 pub const CACHED_LOCKS_MAX: usize = 4_096;
 
+/// The cache also has at most this part of the memory budget.
+const BUDGET_DIVISOR: usize = 16;
 /// Holders of one lock are cached up to this size, but always at least one.
 const HOLDERS_BYTES_MAX: usize = 16 << 10;
 
 /// Locks by their names in the cluster.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ReadCache {
     locks: BTreeMap<LockName, CachedLock>,
     by_age: BTreeSet<(Instant, LockName)>,
+    memory: Reservation,
 }
 
 #[derive(Debug)]
@@ -29,6 +33,14 @@ struct CachedLock {
 }
 
 impl ReadCache {
+    pub fn new(memory: &MemoryBudget) -> Self {
+        Self {
+            locks: BTreeMap::new(),
+            by_age: BTreeSet::new(),
+            memory: memory.charge(MemoryUse::Caches, 0),
+        }
+    }
+
     /// Stores the state that a lock had at this time.
     pub fn insert(&mut self, view: &LockView, at: Instant) {
         if self
@@ -46,19 +58,27 @@ impl ReadCache {
             bytes <= HOLDERS_BYTES_MAX
         });
         let fits = fits.count().max(1);
-        let mut cached = CachedLock {
+        let cached = CachedLock {
             read_at: at,
-            view: view.clone(),
+            view: LockView {
+                name: view.name.clone(),
+                holders: view.holders.iter().take(fits).cloned().collect(),
+                queue: view.queue.clone(),
+                ..*view
+            },
         };
-        cached.view.holders.truncate(fits);
+        self.memory.grow(cached.view.footprint());
         if let Some(before) = self.locks.insert(view.name.clone(), cached) {
             self.by_age.remove(&(before.read_at, view.name.clone()));
+            self.memory.shrink(before.view.footprint());
         }
         self.by_age.insert((at, view.name.clone()));
-        if self.locks.len() > CACHED_LOCKS_MAX
+        let bytes_max = self.memory.budget().share(BUDGET_DIVISOR);
+        while (self.locks.len() > CACHED_LOCKS_MAX || self.memory.bytes() > bytes_max)
             && let Some((_, oldest)) = self.by_age.pop_first()
+            && let Some(removed) = self.locks.remove(&oldest)
         {
-            self.locks.remove(&oldest);
+            self.memory.shrink(removed.view.footprint());
         }
     }
 

@@ -8,17 +8,25 @@ use crate::cluster_client::frame::{OutgoingQuery, QueryResponse, ReadReply, Read
 use crate::ids::{CallerId, StreamRef};
 use crate::service::{Consistency, LockView, Page, ReadResult};
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::claim::Mode;
 use sidelock_wire::query_class::QueryClass;
 
 /// Pending reads and the cache.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Reads {
     pending: PendingReads,
     cache: ReadCache,
 }
 
 impl Reads {
+    pub fn new(memory: &MemoryBudget) -> Self {
+        Self {
+            pending: PendingReads::default(),
+            cache: ReadCache::new(memory),
+        }
+    }
+
     /// Starts a read that goes to the cluster. False if too many of its class are pending.
     #[must_use]
     pub fn start(

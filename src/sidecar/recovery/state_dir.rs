@@ -3,8 +3,10 @@
 //! The file is not synced. If the process crashes, the kernel still has all records. After a crash of the machine, the
 //! file is not used: it is only valid for one boot, and only in the place where it was written.
 
+use std::borrow::Borrow;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -18,9 +20,10 @@ use sidelock_wire::state;
 
 /// Version of the file format. Files with another version are not read.
 const FORMAT_VERSION: u32 = 2;
-/// Smaller files are not rewritten. The value is small because the directory of an injected sidecar has only 1 MiB,
-/// which must have room for the old file and the new one.
-const REWRITE_BYTES_MIN: u64 = 1 << 17;
+/// Files are not rewritten below this size. A small file system gets a smaller one, because it must have room for the old file and the
+/// new one: an earlier injector gave the directory 1 MiB.
+const REWRITE_BYTES_MIN: RangeInclusive<u64> = 1 << 17..=2 << 20;
+const FILE_SYSTEM_DIVISOR: u64 = 32;
 /// The file is rewritten when it has grown by this factor.
 const REWRITE_GROWTH: u64 = 2;
 /// From `linux/magic.h`.
@@ -63,6 +66,7 @@ pub struct StateFile {
     file: File,
     size: u64,
     size_after_rewrite: u64,
+    rewrite_bytes_min: u64,
 }
 
 impl StateDir {
@@ -116,7 +120,11 @@ impl StateDir {
 
     pub(super) fn create_encoded(self, records: &[u8]) -> io::Result<StateFile> {
         let (file, size) = replace_file(&self.path, records)?;
+        let space =
+            rustix::fs::statvfs(&self.path).map_or(0, |it| it.f_blocks.saturating_mul(it.f_frsize));
+        let (lowest, highest) = REWRITE_BYTES_MIN.into_inner();
         Ok(StateFile {
+            rewrite_bytes_min: (space / FILE_SYSTEM_DIVISOR).clamp(lowest, highest),
             state_dir: self,
             file,
             size,
@@ -139,7 +147,10 @@ impl StateFile {
 
     /// Whether most of the file is probably outdated.
     pub fn needs_rewrite(&self) -> bool {
-        self.size > REWRITE_BYTES_MIN.max(self.size_after_rewrite * REWRITE_GROWTH)
+        self.size
+            > self
+                .rewrite_bytes_min
+                .max(self.size_after_rewrite * REWRITE_GROWTH)
     }
 
     /// As [`StateDir::create_file`].
@@ -182,10 +193,12 @@ fn replace_file(dir: &Path, records: &[u8]) -> io::Result<(File, u64)> {
     Ok((file, size))
 }
 
-pub(super) fn encode_records(records: &[SavedRecord]) -> Vec<u8> {
+pub(super) fn encode_records(
+    records: impl IntoIterator<Item = impl Borrow<SavedRecord>>,
+) -> Vec<u8> {
     let mut bytes = Vec::new();
     for record in records {
-        encode_record(&mut bytes, &encode(record));
+        encode_record(&mut bytes, &encode(record.borrow()));
     }
     bytes
 }
@@ -206,13 +219,15 @@ fn file_origin(file: &File) -> io::Result<state::Origin> {
 }
 
 fn encode_record(bytes: &mut Vec<u8>, record: &state::Record) {
-    let body = record.encode_to_vec();
+    let start = bytes.len();
+    bytes.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
+    record.encode(bytes).expect("a vector grows");
+    let (header, body) = bytes[start..].split_at_mut(RECORD_HEADER_BYTES);
     let length = u32::try_from(body.len()).expect("a claim has at most some 100 KiB");
     let length = length.to_le_bytes();
-    bytes.extend_from_slice(&length);
-    bytes.extend_from_slice(&crc32c::crc32c(&length).to_le_bytes());
-    bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
-    bytes.extend_from_slice(&body);
+    header[..4].copy_from_slice(&length);
+    header[4..8].copy_from_slice(&crc32c::crc32c(&length).to_le_bytes());
+    header[8..].copy_from_slice(&crc32c::crc32c(body).to_le_bytes());
 }
 
 /// The state that the records add up to. `None` if the file is damaged, a copy, or from another boot.

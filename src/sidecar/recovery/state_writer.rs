@@ -111,11 +111,11 @@ impl StateWriter {
     }
 
     /// Takes the records of a step. `snapshot` returns everything that a new file must have after that step.
-    pub fn save(
+    pub fn save<S: IntoIterator<Item = SavedRecord>>(
         &self,
         now: Instant,
         records: &[SavedRecord],
-        snapshot: impl Fn() -> Vec<SavedRecord>,
+        snapshot: impl Fn() -> S,
     ) {
         if self.inline.is_some() && records.is_empty() {
             return;
@@ -302,10 +302,13 @@ impl WriteQueue {
     }
 
     /// Returns whether a snapshot was queued. None is made during a write, which may hang.
-    fn provide_snapshot(&mut self, snapshot: impl Fn() -> Vec<SavedRecord>) -> bool {
+    fn provide_snapshot<S: IntoIterator<Item = SavedRecord>>(
+        &mut self,
+        snapshot: impl Fn() -> S,
+    ) -> bool {
         let is_due = self.needs_snapshot && !self.is_writing;
         if is_due {
-            self.next = Some(Write::Replace(encode_records(&snapshot())));
+            self.next = Some(Write::Replace(encode_records(snapshot())));
             self.needs_snapshot = false;
         }
         is_due

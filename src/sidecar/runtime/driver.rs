@@ -41,6 +41,7 @@ use crate::session::safe_deadline::ClockMargin;
 use sidelock_config::limits::SESSION_TTL_DEFAULT;
 use sidelock_config::token_file::TokenFile;
 use sidelock_platform::clock::{Instant, SharedClock};
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_table::id::ClaimId;
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
@@ -106,6 +107,7 @@ impl Config {
                 name_prefix: "".into(),
                 delegations_enabled: true,
                 persist_claims: false,
+                memory: MemoryBudget::default(),
                 rng_seed: rand::rng().random(),
             },
             core_addresses: cores,
@@ -140,6 +142,8 @@ pub struct Driver {
     pub(crate) drain: Drain,
     pub(crate) policies: Policies,
     pub(crate) name_prefix: NamePrefix,
+    pub(crate) no_quorum_after: Duration,
+    pub(crate) memory: MemoryBudget,
     /// See [`Config::region`].
     region: Arc<str>,
     pub(crate) telemetry: SidecarTelemetry,
@@ -262,6 +266,8 @@ impl Driver {
             clock,
             policies: Policies::default(),
             name_prefix: manager.name_prefix().clone(),
+            no_quorum_after: manager.no_quorum_after(),
+            memory: config.lock_manager.memory,
             region: config.region,
             stream_wakers: (0..=nodes_max).map(|_| AtomicWaker::new()).collect(),
             links: Links::default(),
@@ -446,7 +452,7 @@ impl Driver {
     fn save_changes(&self, state: &mut DriverState, now: Instant) {
         if let Some(writer) = &self.state_writer {
             let records = state.lock_manager.take_records();
-            writer.save(now, &records, || state.lock_manager.snapshot_records(now));
+            writer.save(now, &records, || state.lock_manager.snapshot(now));
             let are_delayed = state.held_frames.are_delayed(writer, now);
             state.lock_manager.set_frames_delayed(now, are_delayed);
         }

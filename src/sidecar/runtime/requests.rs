@@ -20,6 +20,7 @@ use crate::service::{
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
 use sidelock_platform::clock::Instant;
+use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse};
 use sidelock_table::claim::{ClaimInfo, LockRequest, Mode};
 use sidelock_table::command::{ConsentVote, PolicySet, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
@@ -32,6 +33,8 @@ use sidelock_wire::convert::durable::DurableRequest;
 
 /// How often an event stream looks whether the cluster is back.
 const EVENTS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const LISTED_ITEMS_MAX: usize = 1_000;
+const LISTED_ITEM_BYTES: usize = 1_024;
 const GIVE_BACK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[async_trait]
@@ -57,7 +60,7 @@ impl Sidecar for Driver {
     async fn policies(&self) -> Result<Arc<PolicySet>, Unavailable> {
         // The sidecar is ready before it has a session, and gets the policies with the session.
         let bound = match self.current_mode() {
-            SidecarMode::Normal => self.step(|state, _| state.lock_manager.no_quorum_after()),
+            SidecarMode::Normal => self.no_quorum_after,
             SidecarMode::Jeopardy | SidecarMode::ReadOnly => Duration::ZERO,
         };
         let known = tokio::time::timeout(bound, self.policies.known()).await;
@@ -488,6 +491,10 @@ impl Sidecar for Driver {
         self.name_prefix.add(name).ok()
     }
 
+    fn memory_budget(&self) -> &MemoryBudget {
+        &self.memory
+    }
+
     fn metrics(&self) -> &SidecarMetrics {
         &self.telemetry.metrics
     }
@@ -653,6 +660,8 @@ impl Driver {
                 | ReadRequest::History { .. }
                 | ReadRequest::Verify { .. }
         );
+        let reserved = list_bytes(&request).map(|it| self.memory.reserve(MemoryUse::Requests, it));
+        let _reply_memory = reserved.transpose().map_err(Unavailable::MemoryFull)?;
         let outcome = |state: &mut DriverState, now: Instant| {
             state.lock_manager.read(now, request, consistency)
         };
@@ -670,16 +679,29 @@ impl Driver {
     }
 
     fn add_name_prefix(&self, name: &LockName) -> Result<LockName, Unavailable> {
-        let prefixed = self.step(|state, _| state.lock_manager.name_prefix().add(name));
+        let prefixed = self.name_prefix.add(name);
         // A name that is too long cannot be claimed through this sidecar, so it is not shown either.
         prefixed.map_err(|_too_long| Unavailable::Forbidden)
     }
 
     /// Waits for a response as long as requests are held without a quorum. `None` if there was none.
     async fn wait_for_response(&self, waiting: PendingCall<'_>) -> Option<CallerResponse> {
-        let bound = self.step(|state, _| state.lock_manager.no_quorum_after());
-        waiting.response_within(bound).await
+        waiting.response_within(self.no_quorum_after).await
     }
+}
+
+/// What a list reserves while it waits. That bounds how many large replies arrive at once.
+fn list_bytes(request: &ReadRequest) -> Option<usize> {
+    let items = match request {
+        ReadRequest::Locks { limit, .. } | ReadRequest::History { limit, .. } => *limit as usize,
+        ReadRequest::HistoryAfter(read) => read.query.limit,
+        ReadRequest::Diagnostics(_) => LISTED_ITEMS_MAX,
+        ReadRequest::Lock { .. }
+        | ReadRequest::Verify { .. }
+        | ReadRequest::Durable(_)
+        | ReadRequest::Break { .. } => return None,
+    };
+    Some(items.min(LISTED_ITEMS_MAX) * LISTED_ITEM_BYTES)
 }
 
 /// The error for a call without a response of the right type: the sidecar stops, or there is a bug.

@@ -88,6 +88,11 @@ impl Table {
         if let Some(refusal) = self.policy_refusal(claim_ref, acquire) {
             return OperationReply::Refused(refusal);
         }
+        if !context.is_quota_checked
+            && let Some(refusal) = self.claim_quota_refusal(claim_ref, acquire)
+        {
+            return OperationReply::Refused(refusal);
+        }
         let block = self.allowed_block_size(&acquire.locks, block);
         let wait_reason = self.initial_wait_reason(&acquire.locks, acquire.wait, position);
         let is_undecided =
@@ -200,8 +205,11 @@ impl Table {
         if matches!(claim.stage, ClaimStage::Waiting { .. }) {
             return OperationReply::ValueSet(false);
         }
+        self.usage.remove_claim(claim_ref, claim);
         claim.value = Some(value.clone());
+        let bytes = self.usage.add_claim(claim_ref, claim);
         let requests = claim.locks.clone();
+        self.count_unstored(bytes);
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
         context.budget.spend(requests.len());
         let revision = self.next_revision();
@@ -417,6 +425,7 @@ impl Table {
             locks: acquire.locks.as_slice().into(),
             metadata: acquire.metadata.clone(),
             value: acquire.value.clone(),
+            identity: self.charged_identity(claim_ref.session),
             reserved_arrivals: 0..0,
             quotas: self.quotas_of(claim_ref, &acquire.locks),
             stage: ClaimStage::Waiting {
@@ -431,6 +440,8 @@ impl Table {
         for quota in &claim.quotas {
             *self.claim_counts.entry(quota.clone()).or_default() += 1;
         }
+        let bytes = self.usage.add_claim(claim_ref, &claim);
+        self.count_unstored(bytes);
         let is_new = self.claims.insert(claim_ref, Box::new(claim)).is_none();
         self.dirty_keys
             .record_put(StoredKey::Claim(claim_ref), is_new);
@@ -441,6 +452,7 @@ impl Table {
         let claim = self.claims.remove(&claim_ref).expect(CLAIM_IS_LIVE);
         self.dirty_keys.record_removal(StoredKey::Claim(claim_ref));
         self.claims_by_owner.remove(&owner_claim(claim_ref, &claim));
+        self.usage.remove_claim(claim_ref, &claim);
         for quota in &claim.quotas {
             if let Some(count) = self.claim_counts.get_mut(quota) {
                 *count -= 1;

@@ -99,6 +99,10 @@ impl Table {
                 self.limit_history(context, *records, *up_to);
                 Reply::Done
             }
+            Command::SetQuota { bytes } => {
+                self.set_quota(*bytes);
+                Reply::Done
+            }
             Command::ServeQueues => {
                 if !self.deferred_queues.is_empty() {
                     context.resume_before = Some(self.next_revision());

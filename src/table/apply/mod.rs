@@ -6,5 +6,6 @@ pub mod dispatch;
 pub mod policy;
 pub mod policy_set;
 pub mod queue_scheduler;
+mod quota;
 pub mod restore;
 pub mod session;

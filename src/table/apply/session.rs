@@ -290,7 +290,10 @@ impl Table {
             }
             Operation::Release(release) => self.release(context, claim_ref(release.claim), release),
             Operation::SetValue { claim, value } => {
-                self.set_value(context, claim_ref(*claim), value)
+                match self.value_quota_refusal(claim_ref(*claim), value) {
+                    Some(refusal) => OperationReply::Refused(refusal),
+                    None => self.set_value(context, claim_ref(*claim), value),
+                }
             }
             Operation::CloseSession => {
                 self.end_session(context, operation.session, EndCause::SessionClosed);

@@ -385,11 +385,13 @@ impl Table {
         };
         self.claims_by_owner.remove(&owner_claim(claim_ref, claim));
         let claim = self.claims.get_mut(&claim_ref).expect(CLAIM_IS_LIVE);
+        self.usage.remove_claim(claim_ref, claim);
         // `change_priority` sets the priority below, because it also moves the claim in its queues.
         claim.info = ClaimInfo {
             priority: claim.info.priority,
             ..info.clone()
         };
+        self.usage.add_claim(claim_ref, claim);
         self.claims_by_owner.insert(OwnerClaim {
             owner: (claim_ref.session, info.owner.clone()),
             is_holding: false,

@@ -319,6 +319,7 @@ impl Table {
             locks: Arc::new([request.clone()]),
             metadata: retained.metadata.clone(),
             value: None,
+            identity: self.charged_identity(claim_ref.session),
             // Locks whose policy limits claims are never delegated.
             quotas: Vec::new(),
             reserved_arrivals: 0..0,
@@ -330,6 +331,9 @@ impl Table {
             },
         };
         self.claims_by_owner.insert(owner_claim(claim_ref, &claim));
+        // The claim holds already, so the quota cannot refuse it.
+        let bytes = self.usage.add_claim(claim_ref, &claim);
+        self.count_unstored(bytes);
         let is_new = self.claims.insert(claim_ref, Box::new(claim)).is_none();
         self.dirty_keys
             .record_put(StoredKey::Claim(claim_ref), is_new);

@@ -61,6 +61,9 @@ impl Table {
                 consents_max: CONSENTS_MAX,
             });
         }
+        if let Some(refusal) = self.claim_quota_refusal(claim, &take.acquire) {
+            return DurableReply::Refused(refusal);
+        }
         let since = self.counters.revision;
         let pending = PendingConsent {
             claim,

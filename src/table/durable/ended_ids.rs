@@ -37,6 +37,8 @@ pub(crate) struct EndedIds {
     buckets: Vec<Vec<BucketEntry>>,
     /// Derived from `buckets`.
     by_age: BTreeSet<(Revision, ClaimId)>,
+    /// Derived from `buckets`.
+    bytes: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -64,6 +66,10 @@ impl EndedIds {
         place.ok().map(|at| &self.buckets[bucket][at].record.ended)
     }
 
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// All ids in their order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClaimId, &EndedId)> {
         let records = self.buckets.iter().flatten().map(|entry| &entry.record);
@@ -76,6 +82,7 @@ impl EndedIds {
         let old = self.remove(&id);
         self.buckets.resize_with(BUCKETS, Vec::new);
         self.by_age.insert((ended.revision, id.clone()));
+        self.bytes += ended.footprint(&id);
         let checksum = checksum(id.as_str());
         let (bucket, Ok(at) | Err(at)) = self.find(checksum, &id);
         let record = Box::new(IdRecord { id, ended });
@@ -87,6 +94,7 @@ impl EndedIds {
         let (bucket, place) = self.find(checksum(id.as_str()), id);
         let at = place.ok()?;
         let IdRecord { id, ended } = *self.buckets[bucket].remove(at).record;
+        self.bytes -= ended.footprint(&id);
         self.by_age.remove(&(ended.revision, id));
         Some(ended)
     }
@@ -111,10 +119,10 @@ impl EndedIds {
         (bucket, place)
     }
 
-    /// Removes the oldest id if there are too many, or if it ended at or before `up_to`.
-    pub(crate) fn pop_outdated(&mut self, up_to: Revision) -> Option<ClaimId> {
+    /// Removes the oldest id if the ids are too many or too large, or if it ended at or before `up_to`.
+    pub(crate) fn pop_outdated(&mut self, up_to: Revision, bytes_max: u64) -> Option<ClaimId> {
         let (revision, id) = self.by_age.first()?;
-        if *revision > up_to && self.by_age.len() <= ENDED_IDS_MAX {
+        if *revision > up_to && self.by_age.len() <= ENDED_IDS_MAX && self.bytes <= bytes_max {
             return None;
         }
         let id = id.clone();
@@ -156,7 +164,7 @@ mod tests {
         ids.insert(other.clone(), ended(&other, 2));
         assert!(ids.set_used_up(&one, true));
         assert_eq!(ids.get(&other), Some(&ended(&other, 2)));
-        assert_eq!(ids.pop_outdated(Revision(1)), Some(one));
+        assert_eq!(ids.pop_outdated(Revision(1), u64::MAX), Some(one));
         assert_eq!(ids.remove(&other), Some(ended(&other, 2)));
         assert_eq!(ids, EndedIds::default());
     }

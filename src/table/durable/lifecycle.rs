@@ -284,8 +284,9 @@ impl Table {
 
     /// Forgets ids that ended up to this revision, and the oldest ones if there are too many.
     pub(crate) fn trim_ended_ids(&mut self, up_to: Revision) {
+        let bytes_max = self.ended_id_bytes_max();
         for _ in 0..COMMAND_FORGOTTEN_MAX {
-            let Some(id) = self.ended_ids.pop_outdated(up_to) else {
+            let Some(id) = self.ended_ids.pop_outdated(up_to, bytes_max) else {
                 return;
             };
             self.dirty_keys.insert(StoredKey::EndedId(id));

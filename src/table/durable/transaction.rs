@@ -188,6 +188,7 @@ impl Table {
         }
         self.pending_refusal(transaction)
             .or_else(|| self.joint_refusal(transaction))
+            .or_else(|| self.transaction_quota_refusal(transaction))
     }
 
     fn is_replaceable(&self, transaction: &Transaction, id: &ClaimId) -> bool {
@@ -263,6 +264,7 @@ impl Table {
     }
 
     fn apply_changes(&mut self, context: &mut ApplyContext, transaction: &Transaction) {
+        context.is_quota_checked = true;
         for change in &transaction.changes {
             match change {
                 Change::Take(take) => self.take_key(context, take),

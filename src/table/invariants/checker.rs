@@ -9,6 +9,7 @@ use super::lock_order::{
     lock_order_is_valid,
 };
 use super::placement::{closing_slots_are_reviewed, locks_of_other_clusters_are_unused};
+use super::usage::usage_agrees_with_objects;
 use super::waits::{EarlierClaims, no_deadlock_remains, no_waiter_could_be_granted};
 use crate::apply::session::REPLIES_MAX;
 use crate::claim::Mode;
@@ -59,6 +60,7 @@ pub const INVARIANTS: &[(&str, Invariant)] = &[
     ("closing_slots_are_reviewed", closing_slots_are_reviewed),
     ("no_waiter_could_be_granted", no_waiter_could_be_granted),
     ("no_deadlock_remains", no_deadlock_remains),
+    ("usage_agrees_with_objects", usage_agrees_with_objects),
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -4,4 +4,5 @@ pub mod lookup;
 mod placement;
 #[cfg(test)]
 pub mod tests;
-pub mod waits;
+pub mod usage;
+mod waits;

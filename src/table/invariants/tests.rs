@@ -91,6 +91,7 @@ fn claim(owner: &str, requests: &[(&str, Mode)], stage: ClaimStage) -> ClaimReco
             .collect(),
         metadata: BTreeMap::new(),
         value: None,
+        identity: "pod".into(),
         quotas: Vec::new(),
         stage,
     }
@@ -161,6 +162,7 @@ fn insert_claim(table: &mut Table, claim_ref: ClaimRef, claim: ClaimRecord) {
         is_holding: matches!(claim.stage, ClaimStage::Holding { .. }),
         seq: claim_ref.seq,
     });
+    table.usage.add_claim(claim_ref, &claim);
     table.claims.insert(claim_ref, Box::new(claim));
 }
 
@@ -432,6 +434,8 @@ const CORRUPTIONS: &[Corruption] = &[
         let all = (1..10_002).map(|at| (Revision(at), record.clone()));
         t.history.extend(all);
     }),
+    ("usage_agrees_with_objects", |t| t.usage.claim_bytes += 1),
+    ("usage_agrees_with_objects", |t| t.usage.history_bytes += 1),
     ("deadlocks_are_indexed", |t| {
         t.deadlock_records.insert(Revision(1));
     }),

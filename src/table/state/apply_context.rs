@@ -28,6 +28,8 @@ pub(crate) struct ApplyContext {
     pub(crate) asked_holders: SmallSet<ClaimRef>,
     /// Whether earlier commands have asked all holders of closed locks to leave.
     pub(crate) holders_are_asked: bool,
+    /// Whether the claims of this command were found to fit the quota together.
+    pub(crate) is_quota_checked: bool,
     pub(crate) budget: WorkBudget,
     /// The index of the lock that blocked the last checked claim, in the list of that claim's locks.
     pub(crate) last_blocking_index: usize,
@@ -48,6 +50,7 @@ impl ApplyContext {
             deadlock_suspects: SmallSet::default(),
             asked_holders: SmallSet::default(),
             holders_are_asked: false,
+            is_quota_checked: false,
             budget,
             last_blocking_index: 0,
             resume_before: None,

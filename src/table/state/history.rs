@@ -20,6 +20,9 @@ pub const HISTORY_MAX: u32 = 1_000_000;
 /// How many records one command drops because of their age. The leader proposes the next command a minute later.
 const COMMAND_TRIMS_MAX: usize = 2_048;
 
+/// How many small records make room for one of the largest records, and for its claim.
+const REPLACED_RECORDS_MAX: usize = 512;
+
 /// How many edges of a deadlock are recorded. If more owners wait for each other, the cause is the order in which all
 /// of them take their locks, and the first edges show it as well.
 pub const CYCLE_EDGES_MAX: usize = 32;
@@ -57,7 +60,12 @@ impl Table {
     }
 
     fn has_excess_history(&self) -> bool {
-        self.history.len() > self.history_limit() as usize
+        self.history.len() > self.history_limit() as usize || self.has_excess_history_bytes()
+    }
+
+    /// The newest record stays, because the command that has made it may add details.
+    fn has_excess_history_bytes(&self) -> bool {
+        self.usage.history_bytes > self.history_bytes_max() && self.history.len() > 1
     }
 
     /// The next revision. Every change has its own.
@@ -103,14 +111,21 @@ impl Table {
         if record.event.cycle().is_some() {
             self.deadlock_records.insert(revision);
         }
+        let bytes = record.footprint();
+        self.usage.history_bytes += bytes;
+        self.count_unstored(bytes);
         self.history.insert(revision, record);
         // After the limit was reduced, each new record replaces two old ones.
         for _ in 0..2 {
-            if self.has_excess_history()
-                && let Some((oldest, _)) = self.history.pop_first()
-            {
-                self.forget_record(oldest);
+            if self.has_excess_history() {
+                self.forget_oldest_record();
             }
+        }
+        for _ in 0..REPLACED_RECORDS_MAX {
+            if !self.has_excess_history_bytes() {
+                break;
+            }
+            self.forget_oldest_record();
         }
         revision
     }
@@ -139,18 +154,20 @@ impl Table {
     pub(crate) fn trim_history(&mut self, context: &mut ApplyContext, up_to: Revision) {
         for _ in 0..self.rules.bound(COMMAND_TRIMS_MAX) {
             let has_excess = self.has_excess_history();
-            let oldest = self.history.first_entry();
-            let Some(oldest) = oldest.filter(|oldest| has_excess || *oldest.key() <= up_to) else {
+            let oldest = self.history.first_key_value();
+            if !oldest.is_some_and(|(oldest, _)| has_excess || *oldest <= up_to) {
                 return;
-            };
-            let (oldest, _) = oldest.remove_entry();
-            self.forget_record(oldest);
+            }
+            self.forget_oldest_record();
             context.budget.spend(1);
         }
     }
 
-    fn forget_record(&mut self, at: Revision) {
-        self.deadlock_records.remove(&at);
-        self.history_dropped = at;
+    fn forget_oldest_record(&mut self) {
+        if let Some((at, record)) = self.history.pop_first() {
+            self.usage.history_bytes -= record.footprint();
+            self.deadlock_records.remove(&at);
+            self.history_dropped = at;
+        }
     }
 }

@@ -31,6 +31,7 @@ use crate::reply::OperationReply;
 use crate::rules::Rules;
 use crate::state::delegation_state::DelegationState;
 use crate::state::record_details::RecordDetails;
+use crate::state::usage::Usage;
 
 /// The replicated lock table. Equal logs give equal tables, byte for byte.
 ///
@@ -65,6 +66,7 @@ pub struct Table {
     pub(crate) policy_reviews: BTreeMap<Arc<str>, Option<LockName>>,
     /// How many live claims each identity has under each policy that limits them. Derived from `claims`.
     pub(crate) claim_counts: BTreeMap<QuotaKey, u32>,
+    pub(crate) usage: Usage,
     pub(crate) history: BTreeMap<Revision, HistoryRecord>,
     /// The records of `history` that report a deadlock. Derived from `history`.
     pub(crate) deadlock_records: BTreeSet<Revision>,
@@ -90,6 +92,8 @@ pub struct Table {
     pub(crate) rules: Rules,
     /// Not replicated: all changed objects except history records since the last [`Table::take_changes`].
     pub(crate) dirty_keys: DirtyKeys<StoredKey>,
+    /// Not replicated: the bytes of the large objects among these changes, history records included.
+    pub(crate) unstored_large_bytes: u64,
     /// Not replicated: the newest history record that [`Table::take_changes`] has returned.
     pub(crate) reported_revision: Revision,
     /// Not replicated: history records up to this revision are dropped.
@@ -137,7 +141,7 @@ pub(crate) fn owner_claim(claim_ref: ClaimRef, claim: &ClaimRecord) -> OwnerClai
     }
 }
 
-/// The counters of the table. They never decrease, except for `history_limit`.
+/// The counters of the table. They never decrease, except for `history_limit` and `quota_bytes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// Selects the behaviour of the table, so that replicas of different program versions behave alike.
@@ -158,6 +162,8 @@ pub struct Counters {
     pub clock_revision: Revision,
     /// How many history records are kept; 0 for [`crate::state::history::HISTORY_DEFAULT`].
     pub history_limit: u32,
+    /// The memory that live claims may use; 0 if there is no quota.
+    pub quota_bytes: u64,
 }
 
 /// The clusters from whose backups this one was restored.
@@ -204,6 +210,9 @@ pub struct ClaimRecord {
     pub metadata: BTreeMap<String, String>,
     /// The value that others can read while the claim holds.
     pub value: Option<Arc<str>>,
+    /// The identity whose share of the table's quota the claim uses. Empty if the claim is older than
+    /// [`crate::version::Feature::Quota`].
+    pub identity: Arc<str>,
     /// The limits of claims for which this claim counts. Usually there are none.
     pub quotas: Vec<QuotaKey>,
     /// Unused arrival numbers for the claims that wait at the sidecar. `0..0` unless a delegation was requested.
@@ -420,6 +429,7 @@ impl PartialEq for Table {
             declared_prefixes,
             policy_reviews,
             claim_counts,
+            usage,
             history,
             deadlock_records,
             lock_order,
@@ -435,6 +445,7 @@ impl PartialEq for Table {
             entry_budget: _,
             rules: _,
             dirty_keys: _,
+            unstored_large_bytes: _,
             reported_revision: _,
             history_dropped: _,
         } = self;
@@ -456,6 +467,7 @@ impl PartialEq for Table {
             && *declared_prefixes == other.declared_prefixes
             && *policy_reviews == other.policy_reviews
             && *claim_counts == other.claim_counts
+            && *usage == other.usage
             && *history == other.history
             && *deadlock_records == other.deadlock_records
             && *lock_order == other.lock_order

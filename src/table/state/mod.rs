@@ -1,8 +1,10 @@
 pub mod apply_context;
 pub mod deferred_queues;
 pub mod delegation_state;
+pub(crate) mod footprint;
 pub mod history;
 pub mod lock_table;
 pub mod record_details;
 pub mod stored_objects;
 pub mod unstored_changes;
+pub mod usage;

@@ -1,6 +1,8 @@
 //! Converts the lock table into stored objects and back. Loading rebuilds the derived maps and rejects objects that do
 //! not fit together.
 
+use std::sync::Arc;
+
 use super::lock_table::{
     ClaimRecord, ClaimStage, Counters, Lock, Origin, StoredKey, StoredObject, Table,
 };
@@ -36,6 +38,47 @@ pub enum LoadError {
     /// A newer program has written the table.
     #[error("the table has version {0}")]
     NewerVersion(u32),
+}
+
+/// [`Table::load`] for objects that are read one at a time.
+#[derive(Debug, Default)]
+pub struct TableLoader {
+    table: Table,
+    has_counters: bool,
+}
+
+impl TableLoader {
+    pub fn add(&mut self, key: StoredKey, object: StoredObject) -> Result<(), LoadError> {
+        if key == StoredKey::Counters && std::mem::replace(&mut self.has_counters, true) {
+            return Err(LoadError::DuplicateKey(key));
+        }
+        self.table.insert_object(key, object)
+    }
+
+    pub fn finish(self) -> Result<Table, LoadError> {
+        let mut table = self.table;
+        table.index_sessions()?;
+        let names: Vec<ClaimRef> = table.claims.keys().copied().collect();
+        for name in names {
+            table.index_claim(name)?;
+        }
+        if let Some((claim, _)) = table
+            .leases
+            .iter()
+            .find(|(it, _)| !table.claims.contains_key(it))
+        {
+            return Err(LoadError::InvalidLease(claim));
+        }
+        table.index_delegations()?;
+        table.index_locks()?;
+        table.index_history();
+        table.index_ordered_prefixes();
+        table.reported_revision = table.counters.revision;
+        // The storage does not know whether a deadlock search was abandoned, so a search must run.
+        table.abandoned_searches = 1;
+        table.wait_changes = WaitChanges::of_loaded_table(table.counters.revision);
+        Ok(table)
+    }
 }
 
 impl Table {
@@ -223,35 +266,11 @@ impl Table {
     pub fn load(
         objects: impl IntoIterator<Item = (StoredKey, StoredObject)>,
     ) -> Result<Self, LoadError> {
-        let mut table = Self::default();
-        let mut has_counters = false;
+        let mut loader = TableLoader::default();
         for (key, object) in objects {
-            if key == StoredKey::Counters && std::mem::replace(&mut has_counters, true) {
-                return Err(LoadError::DuplicateKey(key));
-            }
-            table.insert_object(key, object)?;
+            loader.add(key, object)?;
         }
-        table.index_sessions()?;
-        let names: Vec<ClaimRef> = table.claims.keys().copied().collect();
-        for name in names {
-            table.index_claim(name)?;
-        }
-        if let Some((claim, _)) = table
-            .leases
-            .iter()
-            .find(|(it, _)| !table.claims.contains_key(it))
-        {
-            return Err(LoadError::InvalidLease(claim));
-        }
-        table.index_delegations()?;
-        table.index_locks()?;
-        table.index_history();
-        table.index_ordered_prefixes();
-        table.reported_revision = table.counters.revision;
-        // The storage does not know whether a deadlock search was abandoned, so a search must run.
-        table.abandoned_searches = 1;
-        table.wait_changes = WaitChanges::of_loaded_table(table.counters.revision);
-        Ok(table)
+        loader.finish()
     }
 
     fn insert_object(&mut self, key: StoredKey, object: StoredObject) -> Result<(), LoadError> {
@@ -269,7 +288,9 @@ impl Table {
             (StoredKey::Reply(id, seq), StoredObject::Reply(it)) => {
                 self.replies.insert((id, seq), it).is_some()
             }
-            (StoredKey::Claim(name), StoredObject::Claim(it)) => {
+            (StoredKey::Claim(name), StoredObject::Claim(mut it)) => {
+                self.usage.share_identity(&mut it);
+                self.usage.add_claim(name, &it);
                 self.claims.insert(name, Box::new(it)).is_some()
             }
             (StoredKey::Delegation(name), StoredObject::Delegation(it)) => {
@@ -301,6 +322,7 @@ impl Table {
                 self.policies.insert(prefix, it).is_some()
             }
             (StoredKey::History(at), StoredObject::History(it)) => {
+                self.usage.history_bytes += it.footprint();
                 self.history.insert(at, it).is_some()
             }
             (StoredKey::LockOrder(before, after), StoredObject::LockOrder(it)) => {
@@ -391,6 +413,7 @@ impl Table {
         if lease.is_none() && !self.sessions.contains_key(&claim_ref.session) {
             return Err(LoadError::MissingSession(StoredKey::Claim(claim_ref)));
         }
+        self.share_lock_names(claim_ref);
         let claim = &self.claims[&claim_ref];
         self.claims_by_owner.insert(owner_claim(claim_ref, claim));
         for quota in &claim.quotas {
@@ -433,6 +456,17 @@ impl Table {
             }
         }
         Ok(())
+    }
+
+    /// Without this, a loaded table would need more memory than the one that was stored.
+    fn share_lock_names(&mut self, claim_ref: ClaimRef) {
+        let claim = self.claims.get_mut(&claim_ref);
+        let requests = claim.and_then(|claim| Arc::get_mut(&mut claim.locks));
+        for request in requests.into_iter().flatten() {
+            if let Some((name, _)) = self.locks.get_key_value(&request.name) {
+                request.name = name.clone();
+            }
+        }
     }
 
     fn index_delegations(&mut self) -> Result<(), LoadError> {

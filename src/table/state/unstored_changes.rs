@@ -13,6 +13,10 @@ use sidelock_mutants::{self as mutants, Mutant};
 const UNSTORED_OBJECTS_MAX: usize = 2_048;
 /// More than the default length of the history, so that most records of a busy cluster are dropped before they are written.
 const UNSTORED_RECORDS_MAX: u64 = 12_288;
+/// A write is built in memory, so large objects must not gather in such numbers.
+const UNSTORED_LARGE_BYTES_MAX: u64 = 4 << 20;
+/// The counts above are enough for objects up to this size.
+const SMALL_OBJECT_BYTES_MAX: u64 = 2_048;
 /// Limits how much of the log a restart replays.
 const UNSTORED_REVISIONS_MAX: u64 = 65_536;
 
@@ -34,6 +38,14 @@ impl Table {
         self.dirty_keys.len() >= UNSTORED_OBJECTS_MAX
             || records >= UNSTORED_RECORDS_MAX
             || revisions >= UNSTORED_REVISIONS_MAX
+            || self.unstored_large_bytes >= UNSTORED_LARGE_BYTES_MAX
+    }
+
+    /// An object of this size was added or changed.
+    pub(crate) fn count_unstored(&mut self, bytes: u64) {
+        if bytes > SMALL_OBJECT_BYTES_MAX {
+            self.unstored_large_bytes += bytes;
+        }
     }
 
     /// The changes since the last call.
@@ -41,6 +53,7 @@ impl Table {
         let mut keys = self.dirty_keys.take();
         keys.extend(self.new_history_keys());
         self.reported_revision = self.counters.revision;
+        self.unstored_large_bytes = 0;
         StateChanges {
             keys,
             history_dropped: self.history_dropped,

@@ -20,6 +20,9 @@ pub const SCAN_MAX: usize = 10_000;
 /// The age of an answer whose server has not heard from a leader since it started.
 pub const UNKNOWN_AGE_MS: u32 = u32::MAX;
 
+/// A page of locks ends with the one that reaches this size in memory.
+pub const PAGE_BYTES_MAX: usize = 2 << 20;
+
 /// The state of one lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockView {
@@ -39,6 +42,23 @@ pub struct LockView {
 }
 
 impl LockView {
+    /// An estimate of its memory.
+    pub fn footprint(&self) -> usize {
+        const VIEW_BYTES: usize = 160;
+        const CLAIM_BYTES: usize = 320;
+        const METADATA_ENTRY_BYTES: usize = 96;
+        let holders = self.holders.iter().map(|holder| {
+            let pairs = holder.metadata.iter();
+            let pairs = pairs.map(|(key, text)| METADATA_ENTRY_BYTES + key.len() + text.len());
+            let value = holder.value.as_deref().map_or(0, str::len);
+            holder.info.text_bytes() + holder.identity.len() + pairs.sum::<usize>() + value
+        });
+        let waiters = self.queue.iter();
+        let waiters = waiters.map(|waiter| waiter.info.text_bytes() + waiter.identity.len());
+        let claims = holders.chain(waiters).map(|bytes| CLAIM_BYTES + bytes);
+        VIEW_BYTES + self.name.as_str().len() + claims.sum::<usize>()
+    }
+
     /// Whether the lock belongs to a list of locks in this state. `None` selects all locks in use.
     pub fn matches_state(&self, state: Option<LockStateFilter>) -> bool {
         let has_holders = !self.holders.is_empty();
@@ -224,6 +244,7 @@ impl Table {
         };
         let mut found = Vec::new();
         let mut shown = 0; // one lock can list a hundred waiters and a thousand holders
+        let mut bytes = 0;
         let locks = self.locks.range::<str, _>((from, Bound::Unbounded));
         for (walked, (name, lock)) in locks.enumerate() {
             // Names are sorted, so no later name has the prefix. A cursor always has it.
@@ -231,10 +252,13 @@ impl Table {
                 return (found, None);
             }
             if is_listed(lock, query.state) {
-                found.push(self.build_lock_view(name, lock));
+                let view = self.build_lock_view(name, lock);
+                bytes += view.footprint();
+                found.push(view);
                 shown += lock.holders.len() + lock.queue.len().min(QUEUE_SHOWN_MAX);
             }
-            if found.len() >= query.limit || (walked + 1).max(shown) >= SCAN_MAX {
+            let is_full = found.len() >= query.limit || bytes >= PAGE_BYTES_MAX;
+            if is_full || (walked + 1).max(shown) >= SCAN_MAX {
                 return (found, Some(name.clone()));
             }
         }

@@ -312,6 +312,7 @@ impl From<&Command> for disk::Command {
                 records: *records,
                 up_to: up_to.0,
             }),
+            Command::SetQuota { bytes } => Wire::SetQuotaBytes(*bytes),
             Command::ServeQueues => Wire::ServeQueues(disk::ServeQueues {}),
             Command::EndDeadlock(command) => Wire::EndDeadlock(command.into()),
             Command::ResolveDeadlock { claims } => {
@@ -394,6 +395,7 @@ impl TryFrom<disk::Command> for Command {
                 records: limit.records,
                 up_to: Revision(limit.up_to),
             },
+            Wire::SetQuotaBytes(bytes) => Self::SetQuota { bytes },
             Wire::ServeQueues(disk::ServeQueues {}) => Self::ServeQueues,
             Wire::EndDeadlock(command) => Self::EndDeadlock(command.try_into()?),
             Wire::ResolveDeadlock(disk::ResolveDeadlock { sessions, seqs }) => {
@@ -469,6 +471,7 @@ impl From<&Counters> for disk::Counters {
             clock_ms: counters.clock_ms,
             clock_revision: counters.clock_revision.0,
             history_limit: counters.history_limit,
+            quota_bytes: counters.quota_bytes,
         }
     }
 }
@@ -488,6 +491,7 @@ impl From<disk::Counters> for Counters {
             clock_ms: counters.clock_ms,
             clock_revision: Revision(counters.clock_revision),
             history_limit: counters.history_limit,
+            quota_bytes: counters.quota_bytes,
         }
     }
 }
@@ -543,6 +547,7 @@ impl From<&ClaimRecord> for disk::Claim {
             metadata: claim.metadata.clone(),
             value: claim.value.as_deref().map(str::to_owned),
             stage: Some((&claim.stage).into()),
+            identity: claim.identity.to_string(),
             quotas: claim.quotas.iter().map(encode_quota).collect(),
             reserved_arrivals_start: claim.reserved_arrivals.start,
             reserved_arrivals_end: claim.reserved_arrivals.end,
@@ -571,6 +576,7 @@ impl TryFrom<disk::Claim> for ClaimRecord {
             metadata: claim.metadata,
             value: claim.value.map(Arc::from),
             stage: require("Claim.stage", claim.stage)?.try_into()?,
+            identity: claim.identity.into(),
             quotas: claim.quotas.into_iter().map(decode_quota).collect(),
             reserved_arrivals: claim.reserved_arrivals_start..claim.reserved_arrivals_end,
         })

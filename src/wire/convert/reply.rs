@@ -266,6 +266,20 @@ impl From<&Refusal> for v1::Refusal {
             } => Wire::TooManyClaims(v1::TooManyClaims {
                 claims_max: *claims_max,
                 policy: policy_prefix.to_string(),
+                table_full: None,
+            }),
+            // Older sidecars know this message, too.
+            Refusal::TableFull {
+                quota_bytes,
+                own_bytes,
+                own_claims,
+            } => Wire::TooManyClaims(v1::TooManyClaims {
+                claims_max: *own_claims,
+                policy: "the quota of the lock table".to_owned(),
+                table_full: Some(v1::TableFull {
+                    quota_bytes: *quota_bytes,
+                    own_bytes: *own_bytes,
+                }),
             }),
             Refusal::LockOrder {
                 lock,
@@ -334,6 +348,15 @@ impl TryFrom<v1::Refusal> for Refusal {
                 lock: parse_lock_name("ClosedLock.lock", &closed.lock)?,
                 prefix: closed.prefix.into(),
                 reason: closed.reason.into(),
+            },
+            Wire::TooManyClaims(v1::TooManyClaims {
+                claims_max,
+                table_full: Some(full),
+                ..
+            }) => Self::TableFull {
+                quota_bytes: full.quota_bytes,
+                own_bytes: full.own_bytes,
+                own_claims: claims_max,
             },
             Wire::TooManyClaims(full) => Self::TooManyClaims {
                 claims_max: full.claims_max,

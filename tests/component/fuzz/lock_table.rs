@@ -299,6 +299,9 @@ impl Leader {
             3 => Command::TrimHistory {
                 up_to: Revision(dice.usual_or_any(&[5, 20])),
             },
+            4 if dice.once_in(2) => Command::SetQuota {
+                bytes: dice.usual_or_any(&[0, 4_000, 20_000]),
+            },
             4 => Command::EndLockDelay {
                 lock,
                 number: DelayNumber(dice.usual_or_any(&[1, 2])),

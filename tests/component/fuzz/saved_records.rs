@@ -95,6 +95,7 @@ pub fn config() -> LockManagerConfig {
         name_prefix: Arc::from(""),
         delegations_enabled: true,
         persist_claims: true,
+        memory: Default::default(),
         rng_seed: [7; 32],
     }
 }

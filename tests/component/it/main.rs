@@ -8,6 +8,7 @@ mod disconnects;
 mod durable;
 mod events;
 mod locks;
+mod memory;
 mod openapi;
 mod owners;
 mod paths;

@@ -66,13 +66,14 @@ impl Served {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let addr = listener.local_addr().expect("a bound listener");
         let (stop, stopped) = oneshot::channel();
+        let memory = sidecar.memory_budget().clone();
         let (router, _) = api::router_and_probes(sidecar, config);
         listeners.push(listener.into());
         let shutdown = async {
             // An error means that the sender was dropped.
             stopped.await.ok();
         };
-        let task = tokio::spawn(api::serve(listeners, sockets, router, shutdown));
+        let task = tokio::spawn(api::serve(listeners, sockets, memory, router, shutdown));
         Self {
             addr,
             stop: Some(stop),
@@ -225,8 +226,15 @@ pub struct Cluster {
 
 impl Cluster {
     pub async fn start() -> Self {
+        Self::with_quota(None).await
+    }
+
+    pub async fn with_quota(table_quota: Option<u64>) -> Self {
         let data = tempfile::tempdir().expect("a directory");
-        let config = NodeConfig::single_node(data.path().to_owned());
+        let config = NodeConfig {
+            table_quota,
+            ..NodeConfig::single_node(data.path().to_owned())
+        };
         let clock: SharedClock = Arc::new(BootClock);
         let node = CoreNode::start(config, clock.clone())
             .await

@@ -6,6 +6,7 @@ mod delegations;
 mod durable;
 mod leases;
 mod many_claims;
+mod memory;
 mod outages;
 mod overload;
 mod restarts;

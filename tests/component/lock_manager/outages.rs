@@ -371,6 +371,7 @@ fn a_drain_refuses_new_and_waiting_claims() {
 fn a_prefix_is_added_to_names_and_removed_from_responses() {
     use std::sync::Arc;
     let mut bench = Bench::with(sidelock_sidecar::lock_manager::state::LockManagerConfig {
+        memory: Default::default(),
         node_count: 1,
         session_ttl: ms(10_000),
         identity: Arc::from("bench"),

@@ -32,7 +32,7 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("sidecar", "DURABLE_REQUESTS_MAX", "Requests of a sidecar for new durable claims and Redis keys that wait for the cluster"),
     ("sidecar", "UPKEEP_REQUESTS_MAX", "Renewals and releases of durable claims and Redis keys that wait at a sidecar for the cluster"),
     ("core", "QUEUED_CLAIMS_MAX", "Requests that wait at the leader before it refuses claims of the busiest sidecars"),
-    ("sidecar", "TOMBSTONES_MAX", "Ended claims that a sidecar remembers"),
+    ("sidecar", "ENDED_IDS_MAX", "Ended claims that a sidecar remembers"),
     ("sidecar", "IDLE_DELEGATIONS_MAX", "Unused delegations that a sidecar keeps"),
     ("sidecar", "CACHED_LOCKS_MAX", "Locks that a sidecar can show while no node answers"),
     ("table", "KEYS_MAX", "Keys of a Redis command, script or transaction"),

@@ -13,7 +13,11 @@ use super::durable_claims::{id, request};
 use super::test_table::*;
 
 /// A transaction that expects these versions.
-fn transaction(session: SessionId, versions: &[(&str, Revision)], changes: &[Change]) -> Command {
+pub fn transaction(
+    session: SessionId,
+    versions: &[(&str, Revision)],
+    changes: &[Change],
+) -> Command {
     let compares = versions
         .iter()
         .map(|(lock, version)| Compare::new(name(lock), *version));
@@ -25,7 +29,7 @@ fn transaction(session: SessionId, versions: &[(&str, Revision)], changes: &[Cha
     }))
 }
 
-fn take(session: SessionId, claim_id: &str, lock: &str, value: &str) -> Change {
+pub fn take(session: SessionId, claim_id: &str, lock: &str, value: &str) -> Change {
     let mut take = request(session, claim_id, lock, 7);
     take.acquire.wait = false;
     take.acquire.value = Some(value.into());
@@ -33,7 +37,7 @@ fn take(session: SessionId, claim_id: &str, lock: &str, value: &str) -> Change {
 }
 
 impl TestTable {
-    fn transact(&mut self, command: Command) -> Result<KeysReply, Refusal> {
+    pub fn transact(&mut self, command: Command) -> Result<KeysReply, Refusal> {
         match self.apply(command).0 {
             Reply::Durable(reply) => match *reply {
                 DurableReply::Keys(reply) => Ok(reply),
@@ -51,7 +55,7 @@ impl TestTable {
         reply.expect("not refused").is_applied
     }
 
-    fn version(&self, lock: &str) -> Revision {
+    pub fn version(&self, lock: &str) -> Revision {
         self.table.key_view(&name(lock)).version
     }
 

@@ -48,6 +48,7 @@ fn treatment(key: &StoredKey, object: &StoredObject, next: &Table) -> Treatment 
             missed_order_edges: _,
             history_limit: _,
             table_version: _,
+            quota_bytes: _,
         }) => Treatment::Carried(
             counters.last_token >= *last_token
                 && counters.revision >= *revision

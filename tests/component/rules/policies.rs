@@ -24,7 +24,7 @@ impl TestTable {
         }
     }
 
-    fn delegate(&mut self, session: SessionId, lock: &str) -> OperationReply {
+    pub fn delegate(&mut self, session: SessionId, lock: &str) -> OperationReply {
         let seq = self.seqs.get(&session).copied().unwrap_or(0) + 1;
         let Operation::Acquire(acquire) = acquire(seq, &[(lock, X)], WAIT) else {
             unreachable!("it is an acquire");

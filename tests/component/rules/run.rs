@@ -17,6 +17,7 @@ mod lock_order;
 mod moved_state;
 mod policies;
 mod policy_sets;
+mod quota;
 mod reserved_places;
 mod restore;
 mod test_table;

@@ -258,6 +258,13 @@ fn refusal() -> impl Strategy<Value = Refusal> {
         }),
         (lock_name(), any::<u32>())
             .prop_map(|(lock, consents_max)| Refusal::TooManyConsents { lock, consents_max }),
+        any::<(u64, u64, u32)>().prop_map(|(quota_bytes, own_bytes, own_claims)| {
+            Refusal::TableFull {
+                quota_bytes,
+                own_bytes,
+                own_claims,
+            }
+        }),
         text().prop_map(Refusal::Invalid),
         lock_name().prop_map(|lock| Refusal::Denied { lock }),
     ]

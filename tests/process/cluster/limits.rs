@@ -217,3 +217,25 @@ async fn a_failed_disk_is_seen_before_the_process_ends() {
         .await;
     assert!(!cluster.stop(1).await, "it does not say that all was well");
 }
+
+#[tokio::test]
+async fn the_usage_command_shows_the_quota_of_the_leader() {
+    let mut cluster = TestCluster::new(1);
+    let peers = cluster.peers(1);
+    cluster.start(1, &["--peers", &peers, "--table-quota", "48Mi"]);
+    let url = cluster.url(cluster.leader().await, "");
+    let usage = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        let output = command
+            .args(["cluster", "usage", "--core-url", &url])
+            .output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    let shown = async {
+        while !usage().contains(" of 48 MiB") {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let waited = tokio::time::timeout(Duration::from_secs(30), shown).await;
+    assert!(waited.is_ok(), "{}", usage());
+}

@@ -14,6 +14,8 @@ use sidelock::platform::clock::BootClock;
 const RETENTION: LogRetention = LogRetention {
     entries_per_snapshot: 40,
     entries_retained: 5,
+    bytes_per_snapshot: u64::MAX,
+    bytes_retained: u64::MAX,
 };
 
 async fn start(node_id: u16, dir: &Path, join: Option<SocketAddr>) -> CoreNode {
@@ -119,6 +121,32 @@ async fn a_node_serves_while_snapshots_fail_and_tries_again() {
     })
     .await;
     assert!(write().await);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn few_large_entries_are_trimmed_by_their_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config {
+        log_retention: LogRetention {
+            entries_per_snapshot: 1_000_000,
+            entries_retained: 1_000_000,
+            bytes_per_snapshot: 64 << 10,
+            bytes_retained: 0,
+        },
+        ..Config::single_node(dir.path().to_owned())
+    };
+    let node = CoreNode::start(config, Arc::new(BootClock)).await.unwrap();
+    let reason = json!({ "reason": "r".repeat(200) });
+    until("a purge", async || {
+        post(&node, "/v1/locks/a/break", reason.clone()).await
+            && metric(&node, "sidelock_raft_purged_index").await > 30
+    })
+    .await;
+    until("a short log", async || {
+        metric(&node, "sidelock_raft_log_bytes").await < 64 << 10
+    })
+    .await;
     node.shutdown().await;
 }
 

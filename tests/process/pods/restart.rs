@@ -251,7 +251,7 @@ async fn after_an_orderly_stop_the_state_directory_is_empty() {
         .expect("the id is as good as new");
 }
 
-/// The Kubernetes webhook gives a sidecar 1 MiB of memory for this directory.
+/// The Kubernetes webhook of 0.2.0 gives a sidecar 1 MiB of memory for this directory.
 #[tokio::test]
 async fn the_state_directory_stays_small() {
     const PAIRS: u32 = 3_000;

@@ -349,7 +349,7 @@ fn refusal_name(refusal: &Refusal) -> &'static str {
         Refusal::ConsentDenied { .. } => "refused: consent denied",
         Refusal::ConsentTimeout => "refused: consent timeout",
         Refusal::TooManyConsents { .. } => "refused: too many consents",
-        Refusal::TooManyClaims { .. } | Refusal::LockOrder { .. } => {
+        Refusal::TooManyClaims { .. } | Refusal::TableFull { .. } | Refusal::LockOrder { .. } => {
             unreachable!("the schedules neither count nor order claims")
         }
     }

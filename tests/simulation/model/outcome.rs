@@ -281,6 +281,7 @@ fn plain_refusal(refusal: Refusal) -> Refusal {
         | Refusal::SemaphoreLimit { .. }
         | Refusal::QueueFull { .. }
         | Refusal::TooManyClaims { .. }
+        | Refusal::TableFull { .. }
         | Refusal::TooManyConsents { .. }
         | Refusal::Closed { .. }
         | Refusal::Moved { .. }

@@ -161,6 +161,7 @@ impl ReferenceModel {
                 Reply::Done
             }
             Command::LimitHistory { .. } => Reply::Done,
+            Command::SetQuota { .. } => unreachable!("the schedules have no quota"),
             Command::SetTableVersion(version) => {
                 self.table_version = self.table_version.max(*version);
                 Reply::Done

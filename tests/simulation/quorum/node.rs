@@ -36,6 +36,8 @@ use crate::raft_network::{Call, Calls, Method, Network, Receiver, Reply};
 const RETENTION: LogRetention = LogRetention {
     entries_per_snapshot: 60,
     entries_retained: 10,
+    bytes_per_snapshot: u64::MAX,
+    bytes_retained: u64::MAX,
 };
 
 /// A clock that shows the simulated time.

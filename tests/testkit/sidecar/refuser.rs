@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_sidecar::service::{
     Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
     Consistency, ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead,
@@ -22,7 +23,7 @@ use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
 use tokio::sync::watch;
 
 #[derive(Default)]
-pub struct Refuser(SidecarMetrics);
+pub struct Refuser(SidecarMetrics, MemoryBudget);
 
 const NORMAL: ModeStatus = ModeStatus {
     mode: SidecarMode::Normal,
@@ -226,6 +227,10 @@ impl Sidecar for Refuser {
             totals: ContentionTotals::default(),
             locks: Vec::new(),
         }
+    }
+
+    fn memory_budget(&self) -> &MemoryBudget {
+        &self.1
     }
 
     fn metrics(&self) -> &SidecarMetrics {

@@ -23,6 +23,7 @@ pub fn lock_manager_config(pod: usize, nodes: usize, seed: [u8; 32]) -> LockMana
         name_prefix: Arc::from(""),
         delegations_enabled: true,
         persist_claims: true,
+        memory: Default::default(),
         rng_seed: seed,
     }
 }

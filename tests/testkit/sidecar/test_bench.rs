@@ -112,6 +112,7 @@ pub fn config() -> LockManagerConfig {
         name_prefix: Arc::from(""),
         delegations_enabled: false,
         persist_claims: false,
+        memory: Default::default(),
         rng_seed: [7; 32],
     }
 }

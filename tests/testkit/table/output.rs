@@ -110,6 +110,7 @@ impl Script {
                 claims_max,
                 policy_prefix,
             } => format!("{claims_max} live claims, policy {policy_prefix:?}"),
+            Refusal::TableFull { quota_bytes, .. } => format!("the quota of {quota_bytes} is full"),
             Refusal::TooManyConsents { consents_max, .. } => {
                 format!("{consents_max} claims await consent")
             }

@@ -17,11 +17,19 @@ pub(super) enum Urgency {
 #[derive(Debug)]
 pub(super) struct FairQueue<K, T> {
     /// No queue is empty.
-    queues: BTreeMap<K, VecDeque<(Urgency, T)>>,
+    queues: BTreeMap<K, KeyQueue<T>>,
     /// Each key of `queues` is in one of these, by [`Urgency`].
     turns: [VecDeque<K>; 2],
     urgent_streak: usize,
     len: usize,
+    weight: usize,
+}
+
+#[derive(Debug)]
+struct KeyQueue<T> {
+    /// Each with its weight.
+    items: VecDeque<(Urgency, usize, T)>,
+    weight: usize,
 }
 
 impl<K, T> Default for FairQueue<K, T> {
@@ -31,6 +39,7 @@ impl<K, T> Default for FairQueue<K, T> {
             turns: Default::default(),
             urgent_streak: 0,
             len: 0,
+            weight: 0,
         }
     }
 }
@@ -40,18 +49,22 @@ impl<K: Ord + Copy, T> FairQueue<K, T> {
         self.len
     }
 
-    /// Whether at least `total_max` items wait, and this key has at least an equal share of that number.
+    /// Whether the items weigh at least `total_max`, and this key has at least an equal share of that weight.
     pub(super) fn exceeds_share(&self, key: K, total_max: usize) -> bool {
-        let has_share = |own: &VecDeque<_>| own.len() * self.queues.len() >= total_max;
-        self.len >= total_max && self.queues.get(&key).is_some_and(has_share)
+        let has_share = |own: &KeyQueue<T>| own.weight * self.queues.len() >= total_max;
+        self.weight >= total_max && self.queues.get(&key).is_some_and(has_share)
     }
 
-    pub(super) fn push(&mut self, key: K, urgency: Urgency, item: T) {
-        let queue = self.queues.entry(key).or_default();
-        if queue.is_empty() {
+    /// The weight counts only for [`Self::exceeds_share`].
+    pub(super) fn push(&mut self, key: K, urgency: Urgency, weight: usize, item: T) {
+        let queue = self.queues.entry(key).or_insert_with(|| {
             self.turns[urgency as usize].push_back(key);
-        }
-        queue.push_back((urgency, item));
+            let items = VecDeque::new();
+            KeyQueue { items, weight: 0 }
+        });
+        queue.items.push_back((urgency, weight, item));
+        queue.weight += weight;
+        self.weight += weight;
         self.len += 1;
     }
 
@@ -60,18 +73,21 @@ impl<K: Ord + Copy, T> FairQueue<K, T> {
         let Entry::Occupied(mut queue) = self.queues.entry(key) else {
             unreachable!("a key with a turn has a queue");
         };
-        let (_, item) = queue.get_mut().pop_front()?;
-        match queue.get().front() {
-            Some((urgency, _)) => self.turns[*urgency as usize].push_back(key),
+        let (_, weight, item) = queue.get_mut().items.pop_front()?;
+        queue.get_mut().weight -= weight;
+        match queue.get().items.front() {
+            Some((urgency, ..)) => self.turns[*urgency as usize].push_back(key),
             None => drop(queue.remove()),
         }
+        self.weight -= weight;
         self.len -= 1;
         Some((key, item))
     }
 
     /// All items. Those of one key are in order.
     pub(super) fn into_items(self) -> impl Iterator<Item = T> {
-        self.queues.into_values().flatten().map(|(_, item)| item)
+        let items = self.queues.into_values().flat_map(|queue| queue.items);
+        items.map(|(_, _, item)| item)
     }
 
     fn next_turn(&mut self) -> Option<K> {
@@ -101,7 +117,7 @@ mod tests {
                 true => Urgency::Urgent,
                 false => Urgency::Normal,
             };
-            queue.push(item.to_ascii_lowercase(), urgency, item);
+            queue.push(item.to_ascii_lowercase(), urgency, 1, item);
         }
         queue
     }
@@ -137,5 +153,12 @@ mod tests {
         assert_eq!(exceeding(11), [false; 4]);
         assert_eq!(exceeding(10), [true, false, false, false]);
         assert_eq!(exceeding(9), [true, true, false, false]);
+    }
+
+    #[test]
+    fn one_heavy_item_can_exceed_the_share() {
+        let mut queue = queue_of("aaa");
+        queue.push('b', Urgency::Normal, 9, 'b');
+        assert!(queue.exceeds_share('b', 10) && !queue.exceeds_share('a', 10));
     }
 }

@@ -19,6 +19,8 @@ pub const QUEUED_CLAIMS_MAX: usize = 65_536;
 /// The same for all other commands. Releases never get here in practice, because each of them ends a live claim; the limit
 /// only bounds the memory.
 const QUEUED_MAX: usize = 1_048_576;
+/// For these limits, a command counts once more for each so many bytes.
+const WEIGHT_BYTES: usize = 1_024;
 /// Each part of an entry leaves this fraction of its room to the later parts, if they need it.
 const RESERVE_DIVISOR: usize = 4;
 
@@ -108,9 +110,11 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
         if waiting.exceeds_share(sidecar, QUEUED_CLAIMS_MAX) {
             return Err(receiver);
         }
+        let weight = 1 + renewal.value.as_deref().map_or(0, str::len) / WEIGHT_BYTES;
         let queued = self.arrive(renewal, receiver);
         self.renewal_arrivals.insert(queued.arrival);
-        self.lease_renewals.push(sidecar, Urgency::Urgent, queued);
+        self.lease_renewals
+            .push(sidecar, Urgency::Urgent, weight, queued);
         Ok(())
     }
 
@@ -145,7 +149,8 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
                 *self.ordered_ids.entry((id.clone(), sidecar)).or_default() += 1;
             }
         }
-        self.commands.push(key, urgency, queued);
+        let weight = 1 + estimate_bytes(&queued.request) / WEIGHT_BYTES;
+        self.commands.push(key, urgency, weight, queued);
         Ok(())
     }
 

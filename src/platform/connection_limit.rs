@@ -272,8 +272,7 @@ mod tests {
     const SOCKETS: usize = 8;
 
     async fn admit_one(slots: &ConnectionLimit) -> Option<ConnectionSlot> {
-        let socket = slots
-            .acquire_socket()
+        let socket = tokio::task::unconstrained(slots.acquire_socket())
             .now_or_never()
             .expect("a socket is free");
         slots.admit(socket)

@@ -452,6 +452,18 @@ impl Claim {
     }
 }
 
+pub(super) fn end_event_kind(state: ClaimState) -> ClaimEventKind {
+    match state {
+        ClaimState::Released => ClaimEventKind::Released,
+        ClaimState::Expired => ClaimEventKind::Expired,
+        ClaimState::Lost => ClaimEventKind::Lost,
+        ClaimState::Revoked => ClaimEventKind::Revoked,
+        ClaimState::Cancelled | ClaimState::Queued | ClaimState::Granted | ClaimState::Jeopardy => {
+            ClaimEventKind::Cancelled
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::view::empty_request;

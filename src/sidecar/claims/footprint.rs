@@ -32,8 +32,10 @@ pub fn claim_bytes(
     let app = request.app.as_ref().map_or(0, |app| app.text_bytes());
     let single = 2 * id.as_str().len() + owner + value + app + trace.trace_id.len();
     let record = RECORD_BYTES + single + names.chain(pairs).sum::<usize>();
+    // A durable claim has a record only while it keeps a place in a queue.
+    let has_record = is_saved && (!request.is_durable || request.queue || request.is_resumable);
     CLAIM_BYTES
-        + text_bytes(record, is_saved)
+        + text_bytes(record, has_record)
         + request.locks.len() * LOCK_BYTES
         + request.metadata.len() * METADATA_ENTRY_BYTES
         + usize::from(request.is_durable) * DURABLE_BYTES

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claim::{Claim, ClaimOutcome, ClaimPhase, Placement};
+use super::claim::{Claim, ClaimOutcome, ClaimPhase, Placement, end_event_kind};
 use super::store::Claims;
 use crate::ids::{CallerId, ClaimKey, LocalLockId};
 use crate::service::{ClaimEventKind, ClaimReason, ClaimState, QueueEntry};
@@ -356,16 +356,4 @@ fn lease_duration(ttl: Duration) -> Duration {
         return ttl * 2;
     }
     ttl
-}
-
-pub(super) fn end_event_kind(state: ClaimState) -> ClaimEventKind {
-    match state {
-        ClaimState::Released => ClaimEventKind::Released,
-        ClaimState::Expired => ClaimEventKind::Expired,
-        ClaimState::Lost => ClaimEventKind::Lost,
-        ClaimState::Revoked => ClaimEventKind::Revoked,
-        ClaimState::Cancelled | ClaimState::Queued | ClaimState::Granted | ClaimState::Jeopardy => {
-            ClaimEventKind::Cancelled
-        }
-    }
 }

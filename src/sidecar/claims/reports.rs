@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase};
+use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase, end_event_kind};
 use super::lease::{ClaimLease, ClusterLease};
-use super::lifecycle::{EndOptions, end_event_kind};
+use super::lifecycle::EndOptions;
 use super::store::Claims;
 use crate::ids::ClaimKey;
 use crate::name_prefix::NamePrefix;

@@ -7,9 +7,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase};
+use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase, end_event_kind};
 use super::ended_ids::{EndedIds, Ending};
-use super::lifecycle::end_event_kind;
 use super::view::empty_request;
 use crate::service::{ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, TraceContext};
 use sidelock_platform::clock::Instant;

@@ -20,8 +20,8 @@ use sidelock_wire::state;
 
 /// Version of the file format. Files with another version are not read.
 const FORMAT_VERSION: u32 = 2;
-/// Files are not rewritten below this size. A small file system gets a smaller one, because it must have room for the old file and the
-/// new one: an earlier injector gave the directory 1 MiB.
+/// Files are not rewritten below this size. On a tmpfs, it grows with the file system, which must have room for the old file and the
+/// new one. The room elsewhere is not known: a kubelet evicts a pod whose volume is larger than its limit.
 const REWRITE_BYTES_MIN: RangeInclusive<u64> = 1 << 17..=2 << 20;
 const FILE_SYSTEM_DIVISOR: u64 = 32;
 /// The file is rewritten when it has grown by this factor.
@@ -120,8 +120,10 @@ impl StateDir {
 
     pub(super) fn create_encoded(self, records: &[u8]) -> io::Result<StateFile> {
         let (file, size) = replace_file(&self.path, records)?;
-        let space =
-            rustix::fs::statvfs(&self.path).map_or(0, |it| it.f_blocks.saturating_mul(it.f_frsize));
+        let space = rustix::fs::statvfs(&self.path)
+            .ok()
+            .filter(|_| Self::is_in_memory(&self.path));
+        let space = space.map_or(0, |it| it.f_blocks.saturating_mul(it.f_frsize));
         let (lowest, highest) = REWRITE_BYTES_MIN.into_inner();
         Ok(StateFile {
             rewrite_bytes_min: (space / FILE_SYSTEM_DIVISOR).clamp(lowest, highest),
@@ -197,10 +199,17 @@ pub(super) fn encode_records(
     records: impl IntoIterator<Item = impl Borrow<SavedRecord>>,
 ) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for record in records {
-        encode_record(&mut bytes, &encode(record.borrow()));
-    }
+    encode_records_into(&mut bytes, records);
     bytes
+}
+
+pub(super) fn encode_records_into(
+    bytes: &mut Vec<u8>,
+    records: impl IntoIterator<Item = impl Borrow<SavedRecord>>,
+) {
+    for record in records {
+        encode_record(bytes, &encode(record.borrow()));
+    }
 }
 
 /// Identifies this file and this boot.

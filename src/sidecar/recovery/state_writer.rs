@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 use super::record::SavedRecord;
-use super::state_dir::{StateDir, StateFile, encode_records};
+use super::state_dir::{StateDir, StateFile, encode_records, encode_records_into};
 pub use super::write_barriers::Barrier;
 use super::write_barriers::WriteBarriers;
 use sidelock_platform::clock::Instant;
@@ -19,12 +19,19 @@ use sidelock_table::id::ClaimId;
 
 /// More records are dropped, and the next write replaces the file by a snapshot.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
+const KEPT_BUFFER_BYTES: usize = 16 << 10;
 
 /// Ends its thread when dropped, after the last write.
 pub struct StateWriter {
     shared: Arc<Shared>,
     /// The file, if it is in memory. Otherwise the thread has it.
-    inline: Option<Mutex<Target>>,
+    inline: Option<Mutex<InlineWriter>>,
+}
+
+/// Needs no queue and no barriers.
+struct InlineWriter {
+    target: Target,
+    buffer: Vec<u8>,
 }
 
 struct Shared {
@@ -75,7 +82,10 @@ impl StateWriter {
         if is_in_memory {
             return Ok(Self {
                 shared: Shared::new(queue),
-                inline: Some(Mutex::new(target)),
+                inline: Some(Mutex::new(InlineWriter {
+                    target,
+                    buffer: Vec::new(),
+                })),
             });
         }
         queue.track(records);
@@ -117,8 +127,8 @@ impl StateWriter {
         records: &[SavedRecord],
         snapshot: impl Fn() -> S,
     ) {
-        if self.inline.is_some() && records.is_empty() {
-            return;
+        if let Some(mut inline) = self.inline() {
+            return inline.save(records, snapshot);
         }
         let mut queue = self.shared.queue();
         if queue.is_closed {
@@ -127,18 +137,9 @@ impl StateWriter {
         if !records.is_empty() {
             queue.count_step(now);
             queue.append(records);
-            if self.inline.is_none() {
-                queue.track(records);
-            }
+            queue.track(records);
         }
-        if let Some(target) = &self.inline {
-            drop(queue);
-            let mut target = target.lock().unwrap_or_else(PoisonError::into_inner);
-            self.shared.write_next(&mut target);
-            if self.shared.queue().provide_snapshot(snapshot) {
-                self.shared.write_next(&mut target);
-            }
-        } else if queue.provide_snapshot(snapshot) || !records.is_empty() {
+        if queue.provide_snapshot(snapshot) || !records.is_empty() {
             drop(queue);
             self.shared.has_work.notify_one();
         }
@@ -146,6 +147,9 @@ impl StateWriter {
 
     /// Deletes the file, which is not needed any more.
     pub fn remove(&self, now: Instant) {
+        if let Some(mut inline) = self.inline() {
+            return inline.target.remove();
+        }
         let mut queue = self.shared.queue();
         if std::mem::replace(&mut queue.is_closed, true) {
             return;
@@ -153,13 +157,12 @@ impl StateWriter {
         queue.count_step(now);
         queue.next = Some(Write::Remove);
         drop(queue);
-        match &self.inline {
-            Some(target) => {
-                let mut target = target.lock().unwrap_or_else(PoisonError::into_inner);
-                self.shared.write_next(&mut target);
-            }
-            None => self.shared.has_work.notify_one(),
-        }
+        self.shared.has_work.notify_one();
+    }
+
+    fn inline(&self) -> Option<MutexGuard<'_, InlineWriter>> {
+        let inline = self.inline.as_ref()?;
+        Some(inline.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Whether [`Self::save`] returns before the records are written.
@@ -214,6 +217,26 @@ impl Drop for StateWriter {
     fn drop(&mut self) {
         self.shared.queue().is_closed = true;
         self.shared.has_work.notify_one();
+    }
+}
+
+impl InlineWriter {
+    fn save<S: IntoIterator<Item = SavedRecord>>(
+        &mut self,
+        records: &[SavedRecord],
+        snapshot: impl Fn() -> S,
+    ) {
+        let (Target::Open(file), [_, ..]) = (&mut self.target, records) else {
+            return;
+        };
+        encode_records_into(&mut self.buffer, records);
+        let is_written = file.append_encoded(&self.buffer).is_ok();
+        self.buffer.clear();
+        self.buffer.shrink_to(KEPT_BUFFER_BYTES);
+        if !is_written || file.needs_rewrite() {
+            self.target
+                .write(Write::Replace(encode_records(snapshot())));
+        }
     }
 }
 

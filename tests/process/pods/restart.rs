@@ -266,7 +266,10 @@ async fn the_state_directory_stays_small() {
         largest = largest.max(std::fs::metadata(&file).expect("the file").len());
     }
     // While the file is replaced, a new one of at most half the size exists, too.
-    assert!(largest < 512 << 10, "{largest} bytes");
+    let is_in_memory =
+        sidelock::sidecar::recovery::state_dir::StateDir::is_in_memory(setup.dir.path());
+    let bytes_max = if is_in_memory { 3 << 20 } else { 512 << 10 };
+    assert!(largest < bytes_max, "{largest} bytes");
     setup.pod.kill();
     setup.pod.restart();
     let claim = settled(&setup.pod, "holds-on", &["jeopardy"]).await;

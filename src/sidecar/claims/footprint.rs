@@ -7,8 +7,8 @@ use sidelock_table::id::ClaimId;
 const CLAIM_BYTES: usize = 900;
 const LOCK_BYTES: usize = 48;
 const METADATA_ENTRY_BYTES: usize = 128;
-/// The lease, and the call that watches it.
-const DURABLE_BYTES: usize = 1_024;
+/// The lease, and its entries in further indexes.
+const DURABLE_BYTES: usize = 384;
 /// The open span of a hold.
 const SPAN_BYTES: usize = 1_024;
 /// The numbers in a record of the state file.

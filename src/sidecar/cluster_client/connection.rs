@@ -45,6 +45,7 @@ const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(20);
 /// HTTP/2 window: large enough for many replies at once.
 const WINDOW_BYTES: u32 = 8 << 20;
+const LARGE_FRAME_BYTES: usize = 256 << 10;
 
 /// Pause before a discovered node is called. It may be a configured one that is just being reached under another
 /// address.
@@ -337,8 +338,6 @@ async fn receive_frames<H: StreamHost>(
         frame = next;
     }
 }
-
-const LARGE_FRAME_BYTES: usize = 256 << 10;
 
 fn learn_addresses(connector: &Connector, frame: &v1::CoreFrame) {
     if mutants::is_active(Mutant::LearnedAddressIgnored) {

@@ -21,7 +21,7 @@ use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
 
 /// About what the claim of a key takes of the memory budget. It has no value and no metadata.
-const KEY_CLAIM_BYTES: usize = 3_072;
+const KEY_CLAIM_BYTES: usize = 2_560;
 
 impl LockManager {
     /// See [`crate::service::Sidecar::transact`].

@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
+use crate::cli::answers;
 use crate::cli::exit::{CommandResult, FAILED, Failure};
-use crate::cli::{answers, print};
+use crate::cli::print;
 use crate::config::byte_size::HumanBytes;
 use crate::views::cluster::{ClusterStatusBody, TableUsageBody};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::lookup::ensure;
 use crate::state::lock_table::Table;
-use crate::state::usage::{IdentityUsage, Usage};
+use crate::state::usage_counts::{IdentityUsage, Usage};
 
 /// The counted bytes are the sums over the claims and the history records.
 pub(super) fn usage_agrees_with_objects(table: &Table) -> Result<(), String> {

@@ -31,7 +31,7 @@ use crate::reply::OperationReply;
 use crate::rules::Rules;
 use crate::state::delegation_state::DelegationState;
 use crate::state::record_details::RecordDetails;
-use crate::state::usage::Usage;
+use crate::state::usage_counts::Usage;
 
 /// The replicated lock table. Equal logs give equal tables, byte for byte.
 ///

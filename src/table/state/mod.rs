@@ -8,3 +8,4 @@ pub mod record_details;
 pub mod stored_objects;
 pub mod unstored_changes;
 pub mod usage;
+pub mod usage_counts;

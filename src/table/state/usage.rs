@@ -1,26 +1,10 @@
 //! Counts how much of the table's quota is in use, and by whom. The unit is that of `footprint.rs`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::lock_table::{ClaimRecord, Table};
+use super::usage_counts::{IdentityUsage, Usage};
 use crate::id::ClaimRef;
-
-/// The live claims of one identity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct IdentityUsage {
-    pub claims: u32,
-    pub bytes: u64,
-}
-
-/// Derived from the claims and the history.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Usage {
-    /// Only identities that have claims.
-    pub(crate) by_identity: BTreeMap<Arc<str>, IdentityUsage>,
-    pub(crate) claim_bytes: u64,
-    pub(crate) history_bytes: u64,
-}
 
 /// The use of the quota, for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -93,7 +93,7 @@ pub struct LockRequest {
 }
 
 /// The mode in which a claim requests or holds a lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Mode {
     /// No other claim can hold the lock.
     Exclusive,

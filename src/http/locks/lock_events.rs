@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::backend::{LockBackend, ReadOutcome};
 use crate::event_stream::{json_event, outage_event, stream_response};
-use sidelock_table::id::{LockName, Revision};
+use sidelock_table::claim::ClaimInfo;
+use sidelock_table::id::{ClaimRef, LockName, Revision};
 use sidelock_table::views::locks::{Consistency, LockView};
 use sidelock_views::freshness::Freshness;
 use sidelock_views::locks::LockBody;
@@ -80,23 +81,18 @@ fn state_hash(lock: &LockView) -> u64 {
     let mut hasher = DefaultHasher::new();
     (lock.holders.len(), lock.waiter_count, lock.lock_delay_ms).hash(&mut hasher);
     for it in &lock.holders {
-        let claim = (
-            it.claim.session.0,
-            it.claim.seq.0,
-            it.info.claim_id.as_str(),
-        );
-        let state = (it.mode.as_str(), it.token.get(), it.break_requested);
-        (claim, state, &it.value).hash(&mut hasher);
+        claim_key(it.claim, &it.info).hash(&mut hasher);
+        (it.mode, it.token.get(), it.break_requested, &it.value).hash(&mut hasher);
     }
     for it in &lock.queue {
-        let claim = (
-            it.claim.session.0,
-            it.claim.seq.0,
-            it.info.claim_id.as_str(),
-        );
-        (claim, it.mode.as_str(), it.info.priority).hash(&mut hasher);
+        (claim_key(it.claim, &it.info), it.mode).hash(&mut hasher);
     }
     hasher.finish()
+}
+
+fn claim_key(claim: ClaimRef, info: &ClaimInfo) -> impl Hash {
+    let names = (info.claim_id.as_str(), info.owner.stored());
+    (claim.session.0, claim.seq.0, names, info.priority)
 }
 
 impl LockEvents {

@@ -168,7 +168,7 @@ fn set_latch(keyspace: &mut Keyspace, lock: &[u8], id: &str) -> Result<Reply, Re
     let unlock_id = id.to_owned();
     match field_of(keyspace, lock)? {
         Some(field) => keyspace.edit(lock, Value::Hash(HashField { unlock_id, ..field }))?,
-        None => keyspace.finish_unlock(&unlock_id),
+        None => keyspace.finish_unlock(id),
     }
     Ok(Reply::OK)
 }

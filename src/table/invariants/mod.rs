@@ -4,5 +4,5 @@ pub mod lookup;
 mod placement;
 #[cfg(test)]
 pub mod tests;
-pub mod usage;
-mod waits;
+mod usage;
+pub mod waits;

@@ -21,7 +21,7 @@ pub const SCAN_MAX: usize = 10_000;
 pub const UNKNOWN_AGE_MS: u32 = u32::MAX;
 
 /// A page of locks ends with the one that reaches this size in memory.
-pub const PAGE_BYTES_MAX: usize = 2 << 20;
+const PAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The state of one lock.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -296,7 +296,12 @@ async fn rules_change_at_one_node_after_the_other() {
         site.assert_holder_is_undisturbed().await;
     }
     assert_eq!(site.claims("bank/").await, [201; 2]);
-    assert!(!site.status().await.contains("differs"));
+    // The last node reviews whether it may lead only a moment after it has reloaded its rules.
+    until("a status without differences", async || {
+        let status = site.status().await;
+        (status.contains("leader") && !status.contains("differs")).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -41,8 +41,8 @@ pub(super) struct PortExclusion {
     pub(super) inbound: bool,
 }
 
-/// Istio's and Linkerd's annotations. Both read them when their own webhook changes the pod.
-pub(super) const PORT_EXCLUSIONS: [PortExclusion; 4] = [
+/// The annotations of Istio, Linkerd and Kuma. Each mesh reads them when its own webhook changes the pod.
+pub(super) const PORT_EXCLUSIONS: [PortExclusion; 6] = [
     PortExclusion {
         annotation: "traffic.sidecar.istio.io/excludeOutboundPorts",
         inbound: false,
@@ -57,6 +57,14 @@ pub(super) const PORT_EXCLUSIONS: [PortExclusion; 4] = [
     },
     PortExclusion {
         annotation: "config.linkerd.io/skip-inbound-ports",
+        inbound: true,
+    },
+    PortExclusion {
+        annotation: "traffic.kuma.io/exclude-outbound-ports",
+        inbound: false,
+    },
+    PortExclusion {
+        annotation: "traffic.kuma.io/exclude-inbound-ports",
         inbound: true,
     },
 ];

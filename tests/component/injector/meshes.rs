@@ -12,6 +12,8 @@ const ISTIO_OUT: &str = "traffic.sidecar.istio.io/excludeOutboundPorts";
 const ISTIO_IN: &str = "traffic.sidecar.istio.io/excludeInboundPorts";
 const LINKERD_OUT: &str = "config.linkerd.io/skip-outbound-ports";
 const LINKERD_IN: &str = "config.linkerd.io/skip-inbound-ports";
+const KUMA_OUT: &str = "traffic.kuma.io/exclude-outbound-ports";
+const KUMA_IN: &str = "traffic.kuma.io/exclude-inbound-ports";
 
 fn pod_with_init_containers(names: &[&str]) -> Value {
     let mut pod = pod(Some("true"));
@@ -38,6 +40,10 @@ fn the_sidecar_starts_after_the_mesh_and_before_all_others() {
         (
             vec!["linkerd-network-validator", "linkerd-proxy"],
             vec!["linkerd-network-validator", "linkerd-proxy", "sidelock"],
+        ),
+        (
+            vec!["kuma-init", "kuma-sidecar", "migrate"],
+            vec!["kuma-init", "kuma-sidecar", "sidelock", "migrate"],
         ),
         // Istio and Linkerd without native sidecars redirect the traffic after the pod's own init containers.
         (
@@ -68,13 +74,15 @@ fn containers_that_start_before_the_sidecar_do_not_get_its_address() {
 }
 
 #[test]
-fn the_ports_are_excluded_from_istio_and_linkerd() {
+fn the_ports_are_excluded_from_istio_linkerd_and_kuma() {
     let pod = injected(&pod(Some("true")));
     let annotations = &pod["metadata"]["annotations"];
     assert_eq!(annotations[ISTIO_OUT], "5626");
     assert_eq!(annotations[ISTIO_IN], "5628");
     assert_eq!(annotations[LINKERD_OUT], "5626");
     assert_eq!(annotations[LINKERD_IN], "5628");
+    assert_eq!(annotations[KUMA_OUT], "5626");
+    assert_eq!(annotations[KUMA_IN], "5628");
 }
 
 #[test]
@@ -87,6 +95,8 @@ fn ports_are_appended_to_existing_lists() {
         (ISTIO_IN, "15020,", "15020,5628"),
         (LINKERD_OUT, "4567,5600-5700", "4567,5600-5700"),
         (LINKERD_IN, "1-5627", "1-5627,5628"),
+        (KUMA_OUT, "3306", "3306,5626"),
+        (KUMA_IN, "8081", "8081,5628"),
     ] {
         let pod = injected(&annotated_pod(name, own));
         assert_eq!(pod["metadata"]["annotations"][name], longer, "{own}");

@@ -15,12 +15,14 @@ use crate::support::{PEM, Reviewed, SAFE_TO_EVICT, review, settings, submit, ver
 const CASES: u32 = 2_000;
 
 /// The annotations with lists to which the injector appends.
-const LISTS: [&str; 5] = [
+const LISTS: [&str; 7] = [
     SAFE_TO_EVICT,
     "traffic.sidecar.istio.io/excludeOutboundPorts",
     "traffic.sidecar.istio.io/excludeInboundPorts",
     "config.linkerd.io/skip-outbound-ports",
     "config.linkerd.io/skip-inbound-ports",
+    "traffic.kuma.io/exclude-outbound-ports",
+    "traffic.kuma.io/exclude-inbound-ports",
 ];
 
 fn config() -> ProptestConfig {

@@ -27,6 +27,8 @@ metadata:
     sidelock.dev/memory-limit: 400m
     sidelock.dev/socket: /tmp/sidelock.sock
     sidelock.dev/ttl: 10 seconds
+    traffic.kuma.io/exclude-inbound-ports: 4567,4568,5628
+    traffic.kuma.io/exclude-outbound-ports: 4567,4568,5626
     traffic.sidecar.istio.io/excludeInboundPorts: 4567,4568,5628
     traffic.sidecar.istio.io/excludeOutboundPorts: 4567,4568,5626
   labels:

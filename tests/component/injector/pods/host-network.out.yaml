@@ -12,6 +12,7 @@ metadata:
       -----END CERTIFICATE-----
     sidelock.dev/injected: VERSION
     sidelock.dev/socket: /run/agent/sidelock/api.sock
+    traffic.kuma.io/exclude-outbound-ports: 4567,4568,5626
     traffic.sidecar.istio.io/excludeOutboundPorts: 4567,4568,5626
   generateName: agent-
   labels:

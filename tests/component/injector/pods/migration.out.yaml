@@ -18,6 +18,8 @@ metadata:
     sidelock.dev/memory-request: 64Mi
     sidelock.dev/socket: 'true'
     sidelock.dev/ttl: 20s
+    traffic.kuma.io/exclude-inbound-ports: 4567,4568,5628
+    traffic.kuma.io/exclude-outbound-ports: 4567,4568,5626
     traffic.sidecar.istio.io/excludeInboundPorts: 4567,4568,5628
     traffic.sidecar.istio.io/excludeOutboundPorts: 4567,4568,5626
   generateName: report-28401234-

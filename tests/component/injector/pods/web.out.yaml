@@ -11,6 +11,8 @@ metadata:
       MAA=
       -----END CERTIFICATE-----
     sidelock.dev/injected: VERSION
+    traffic.kuma.io/exclude-inbound-ports: 4567,4568,5628
+    traffic.kuma.io/exclude-outbound-ports: 4567,4568,5626
     traffic.sidecar.istio.io/excludeInboundPorts: 4567,4568,5628
     traffic.sidecar.istio.io/excludeOutboundPorts: 4567,4568,5626
   generateName: web-5d59d67564-

@@ -12,7 +12,7 @@ clusterDomain: cluster.local
 labels: {}
 
 image:
-  # -- Image of nodes, injector and sidecars. Its entrypoint must be `/sidelock`
+  # -- Image of all pods and of the sidecars. Its entrypoint must be `/sidelock`
   repository: ghcr.io/sidelock/sidelock
   # -- Image tag. Default: the chart's appVersion
   tag: ""
@@ -46,8 +46,10 @@ core:
   persistence:
     # -- Store the data on a volume. Required with more than one node
     enabled: true
-    # -- Size of the volume
+    # -- Size of the volume. If you raise it, the keeper enlarges the existing volumes
     size: 8Gi
+    # -- The first `size` of this release. Only Argo CD and `helm template` need it, when you raise `size`
+    initialSize: ""
     # -- Storage class of the volume. Default: the Kubernetes cluster's default class. `-` sets an empty class
     storageClass: ""
     # -- Annotations of the volume claims
@@ -84,14 +86,14 @@ core:
 tls:
   # -- Use mutual TLS for all traffic with the nodes, and HTTPS for operators. Turn it off only for a trial
   enabled: true
-  # -- Source of the certificates: selfSigned (Helm creates them), certManager, or secret (you provide them)
+  # -- Source of the certificates: selfSigned (Helm creates them), keeper (it creates and renews them), certManager, or secret (you provide them)
   source: selfSigned
   selfSigned:
-    # -- Lifetime in days of certificates that Helm creates. Only `helm upgrade` renews them
+    # -- Lifetime in days of certificates from Helm or the keeper
     days: 1095
-    # -- `helm upgrade` renews certificates that have fewer days left than this
+    # -- `helm upgrade`, or the keeper, renews certificates that have fewer days left than this
     renewDays: 365
-    # -- Lifetime in days of the CA that Helm creates
+    # -- Lifetime in days of a new CA
     caDays: 3650
   certManager:
     issuer:
@@ -190,22 +192,15 @@ injector:
   disruptionBudget: true
 
 keeper:
-  # -- Run the keeper. It adds new nodes to the Sidelock cluster, removes old ones, and fetches the keys of tokens
+  # -- Run the keeper. See "The keeper"
   enabled: true
-  image:
-    # -- Image with kubectl and a shell
-    repository: docker.io/alpine/k8s
-    # -- Image tag
-    tag: 1.34.1
-    # -- Image digest. Overrides the tag
-    digest: ""
-    # -- Image pull policy
-    pullPolicy: IfNotPresent
+  # -- Deprecated and ignored: the keeper runs from `image`
+  image: {}
   # -- Seconds between two checks of the Sidelock cluster
   periodSeconds: 5
   # -- Pause rollouts while a node is down. For that, the keeper may patch the StatefulSet and delete its pods
   guardRollouts: true
-  # -- Time limit in seconds for removing nodes before an upgrade. After that, the upgrade fails
+  # -- Time limit in seconds of the hook before an upgrade, which removes nodes. Above 270, raise Helm's `--timeout` too
   shrinkSeconds: 180
   # -- Resources of the keeper
   resources:
@@ -264,8 +259,20 @@ drill:
     limits:
       memory: 3Gi
 
+restore:
+  # -- Backup for empty nodes: a volume claim, or `CLAIM/PATH`. Of a directory, the newest confirmed backup. A running cluster stays as it is
+  from: ""
+  # -- How long the restored cluster grants no locks, such as 10m. Default: the longest session TTL in the backup
+  quarantine: ""
+  # -- All tokens of the restored cluster are greater than this number. Default: they depend on the clock
+  tokenFloor: ""
+
+mesh:
+  # -- Put all pods but the injector into Istio's ambient mesh, and admit its port 15008. Default: they stay out of all meshes
+  ambient: false
+
 networkPolicy:
-  # -- Allow only these connections: sidecars and nodes to port 5626, `operators` to 5627, the API server to the webhook
+  # -- Allow only these connections: sidecars and nodes to port 5626, keeper, jobs and `operators` to 5627, the API server to the webhook
   enabled: true
   # -- Additional peers that may call port 5626. Pods with a sidecar may always call it
   sidecars: []

@@ -10,13 +10,13 @@
 {{- fail "rules need tls.enabled: without TLS, sidecars have no identity" -}}
 {{- end -}}
 {{- if and .Values.policies (not .Values.keeper.enabled) -}}
-{{- fail "policies need keeper.enabled: a job with the keeper's permissions sets them. Or use `sidelock policies apply`" -}}
+{{- fail "policies need keeper.enabled: the keeper sets them. Or use `sidelock policies apply`" -}}
 {{- end -}}
-{{- if and .Values.fleet.join (not (and .Values.fleet.name .Values.keeper.enabled .Values.tls.enabled)) -}}
+{{- if and (.Values.fleet).join (not (and .Values.fleet.name .Values.keeper.enabled .Values.tls.enabled)) -}}
 {{- fail "fleet.join needs fleet.name, keeper.enabled and tls.enabled. Both Sidelock clusters must trust the same CA" -}}
 {{- end -}}
-{{- if and (or .Values.backup.enabled .Values.drill.enabled) (not .Values.tls.enabled) -}}
-{{- fail "backup.enabled and drill.enabled need tls.enabled: without TLS, a node accepts these commands only from its own machine" -}}
+{{- if and (or (.Values.backup).enabled (.Values.drill).enabled) (not .Values.tls.enabled) -}}
+{{- fail "backup.enabled and drill.enabled need tls.enabled: their jobs identify themselves with the nodes' certificate" -}}
 {{- end -}}
 {{- if .Values.tokens.enabled -}}
 {{- if and (eq .Values.tokens.source "cluster") (not .Values.keeper.enabled) -}}
@@ -33,6 +33,10 @@
 {{- $_ := required "tokens.configMap is required with tokens.source=configMap" .Values.tokens.configMap -}}
 {{- end -}}
 {{- end -}}
+{{- if and (eq .Values.tls.source "keeper") (not .Values.keeper.enabled) -}}
+{{- fail "tls.source=keeper needs keeper.enabled" -}}
+{{- end -}}
+{{- include "sidelock.checkRestore" . -}}
 {{- if eq .Values.tls.source "secret" -}}
 {{- if .Values.tls.enabled -}}
 {{- $_ := required "tls.secret.core is required with tls.source=secret" .Values.tls.secret.core -}}
@@ -45,5 +49,29 @@
 {{- end -}}
 {{- if ge (int .Values.tls.selfSigned.renewDays) (int .Values.tls.selfSigned.days) -}}
 {{- fail "tls.selfSigned.renewDays must be less than tls.selfSigned.days. Otherwise every upgrade creates new certificates" -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "sidelock.checkRestore" -}}
+{{- $restore := .Values.restore | default dict -}}
+{{- if $restore.from -}}
+{{- $parts := splitList "/" $restore.from -}}
+{{- if has ".." $parts -}}
+{{- fail "restore.from must be CLAIM or CLAIM/PATH, with a path inside the volume" -}}
+{{- end -}}
+{{- if not .Values.core.persistence.enabled -}}
+{{- fail "restore.from needs core.persistence.enabled: otherwise each new pod would wait for another restore" -}}
+{{- end -}}
+{{- if not (or .Values.tls.enabled .Values.keeper.enabled) -}}
+{{- fail "restore.from needs tls.enabled or keeper.enabled: otherwise a node accepts a backup only from its own machine" -}}
+{{- end -}}
+{{- if include "sidelock.imageLacksKeeper" . -}}
+{{- fail (printf "restore.from needs nodes of 0.3.0 or newer, but image.tag is %s" .Values.image.tag) -}}
+{{- end -}}
+{{- if and (include "sidelock.seesCluster" .) (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (first $parts))) -}}
+{{- fail (printf "restore.from names the volume claim %s, which does not exist in the namespace %s. Correct it, or set it to an empty text" (first $parts) .Release.Namespace) -}}
+{{- end -}}
+{{- else if or $restore.quarantine $restore.tokenFloor -}}
+{{- fail "restore.quarantine and restore.tokenFloor need restore.from: without it, empty nodes form a new cluster" -}}
 {{- end -}}
 {{- end -}}

@@ -24,7 +24,15 @@
 {{- define "sidelock.backup" -}}{{ include "sidelock.fullname" . }}-backup{{- end -}}
 {{- define "sidelock.backups" -}}{{ include "sidelock.fullname" . }}-backups{{- end -}}
 {{- define "sidelock.drill" -}}{{ include "sidelock.fullname" . }}-drill{{- end -}}
+{{- define "sidelock.restore" -}}{{ include "sidelock.fullname" . }}-restore{{- end -}}
 {{- define "sidelock.test" -}}{{ include "sidelock.fullname" . }}-test{{- end -}}
+
+{{/*
+The webhook configuration is cluster-wide, so its name contains the namespace. The API server calls webhooks in the order of
+these names. Ours begins with a digit, so it is called before consul-, istio-, kuma- and linkerd-. A mesh is called only once,
+and then reads which ports to exclude. So the injector has to list its ports before.
+*/}}
+{{- define "sidelock.webhook" -}}0-{{ include "sidelock.injector" . }}.{{ .Release.Namespace }}{{- end -}}
 
 {{/* Selects the pods of a component: dict "root" $ "component" "core". Immutable, so never change it. */}}
 {{- define "sidelock.selector" -}}
@@ -52,12 +60,7 @@ The labels do not contain the version of the chart, so a new chart with the same
 {{ include "sidelock.selector" . }}
 app.kubernetes.io/part-of: sidelock
 sidelock.dev/inject: "false"
-{{- with .root.Values.labels }}
-{{ toYaml . }}
-{{- end }}
-{{- with .more }}
-{{ toYaml . }}
-{{- end }}
+{{ mergeOverwrite (include "sidelock.meshLabels" . | fromJson) (.root.Values.labels | default dict) (.more | default dict) | toYaml }}
 {{- end -}}
 
 {{/* dict "image" .Values.image "tag" "0.1.0" */}}
@@ -139,10 +142,13 @@ priorityClassName: {{ . }}
 {{- end }}
 {{- end -}}
 
-{{/* The address of a node for other nodes and sidecars: dict "root" $ "ordinal" 0. */}}
-{{- define "sidelock.nodeAddress" -}}
-{{ include "sidelock.core" .root }}-{{ .ordinal }}.{{ include "sidelock.nodes" .root }}.{{ .root.Release.Namespace }}.svc.{{ .root.Values.clusterDomain }}:5626
+{{/* The DNS name of a node: dict "root" $ "ordinal" 0. */}}
+{{- define "sidelock.nodeHost" -}}
+{{ include "sidelock.core" .root }}-{{ .ordinal }}.{{ include "sidelock.nodes" .root }}.{{ .root.Release.Namespace }}.svc.{{ .root.Values.clusterDomain }}
 {{- end -}}
+
+{{/* The address of a node for other nodes and sidecars. */}}
+{{- define "sidelock.nodeAddress" -}}{{ include "sidelock.nodeHost" . }}:5626{{- end -}}
 
 {{/* The nodes that sidecars call first. Sidecars learn about other nodes from these. */}}
 {{- define "sidelock.coreList" -}}
@@ -155,6 +161,9 @@ priorityClassName: {{ . }}
 
 {{/* For a switch that is on by default. It is absent after `helm upgrade --reuse-values` from a chart without it. */}}
 {{- define "sidelock.notFalse" -}}{{ if ne (toJson .) "false" }}yes{{ end }}{{- end -}}
+
+{{/* A quantity as text. A number from a file of values arrives as a float, such as 1e+10. */}}
+{{- define "sidelock.quantity" -}}{{ kindIs "string" . | ternary . (int64 .) }}{{- end -}}
 
 {{- define "sidelock.injectorPort" -}}{{ .Values.injector.port | default 8443 | int }}{{- end -}}
 

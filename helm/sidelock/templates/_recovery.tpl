@@ -16,6 +16,8 @@ template:
   metadata:
     labels:
       {{- include "sidelock.podLabels" (dict "root" $root "component" .component) | nindent 6 }}
+    annotations:
+      {{- include "sidelock.podAnnotations" list | nindent 6 }}
   spec:
     restartPolicy: Never
     serviceAccountName: {{ include "sidelock.core" $root }}

@@ -76,6 +76,10 @@
 {{- end -}}
 
 {{/* Processes read the collector's CA only at their start. As an annotation, a new one restarts the pods. */}}
+{{- define "sidelock.otlpAnnotations" -}}
+{{- empty .Values.telemetry.ca | ternary dict (dict "sidelock.dev/otlp-ca" .Values.telemetry.ca) | toJson -}}
+{{- end -}}
+
 {{- define "sidelock.otlpVolume" -}}
 - name: otlp
   projected:

@@ -1,5 +1,5 @@
 {{- /* Certificates from cert-manager, signed by your issuer or by a CA that the chart creates for this release. */ -}}
-{{- if and (eq .Values.tls.source "certManager") (or .Values.tls.enabled .Values.injector.enabled) }}
+{{- if eq (include "sidelock.certificateSource" .) "certManager" }}
 {{- $issuer := .Values.tls.certManager.issuer }}
 {{- if not $issuer.name }}
 {{- $issuer = dict "name" (include "sidelock.caSecret" .) "kind" "Issuer" "group" "cert-manager.io" }}
@@ -20,6 +20,10 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "certificates") | nindent 4 }}
+  {{- /* With --enable-certificate-owner-ref, the secret would be deleted together with this object. */}}
+  {{- with include "sidelock.caAnnotations" . }}
+  {{- . | nindent 2 }}
+  {{- end }}
 spec:
   isCA: true
   commonName: {{ include "sidelock.caSecret" . }}
@@ -48,17 +52,7 @@ spec:
   ca:
     secretName: {{ include "sidelock.caSecret" . }}
 {{- end }}
-{{- $wanted := list }}
-{{- if .Values.tls.enabled }}
-{{- $wanted = append $wanted (dict "name" (include "sidelock.core" .) "secret" (include "sidelock.coreSecret" .) "component" "core"
-      "dns" (include "sidelock.coreNames" . | fromJsonArray) "ips" (list "127.0.0.1" "::1") "usages" (list "digital signature" "server auth" "client auth")) }}
-{{- end }}
-{{- if .Values.injector.enabled }}
-{{- $wanted = append $wanted (dict "name" (include "sidelock.injector" .) "secret" (include "sidelock.injectorSecret" .) "component" "injector"
-      "dns" (include "sidelock.serviceNames" (dict "root" . "name" (include "sidelock.injector" .)) | fromJsonArray) "ips" (list)
-      "usages" (list "digital signature" "server auth")) }}
-{{- end }}
-{{- range $wanted }}
+{{- range include "sidelock.wantedCertificates" . | fromJsonArray }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate

@@ -1,6 +1,6 @@
 {{- /* The secrets with Helm's certificates. No pod mounts the CA's key. */ -}}
-{{- if and (eq .Values.tls.source "selfSigned") (or .Values.tls.enabled .Values.injector.enabled) }}
-{{- include "sidelock.createCertificates" . }}
+{{- if eq (include "sidelock.certificateSource" .) "selfSigned" }}
+{{- include "sidelock.loadCa" . }}
 apiVersion: v1
 kind: Secret
 type: Opaque
@@ -9,17 +9,14 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "certificates") | nindent 4 }}
+  {{- with include "sidelock.caAnnotations" . }}
+  {{- . | nindent 2 }}
+  {{- end }}
 data:
-  ca.crt: {{ .sidelockCertificates.ca.Cert | b64enc }}
-  ca.key: {{ .sidelockCertificates.ca.Key | b64enc }}
-{{- $wanted := list }}
-{{- if .Values.tls.enabled }}
-{{- $wanted = append $wanted (dict "secret" (include "sidelock.coreSecret" .) "component" "core" "certificate" .sidelockCertificates.core) }}
-{{- end }}
-{{- if .Values.injector.enabled }}
-{{- $wanted = append $wanted (dict "secret" (include "sidelock.injectorSecret" .) "component" "injector" "certificate" .sidelockCertificates.injector) }}
-{{- end }}
-{{- range $wanted }}
+  ca.crt: {{ .sidelockCa.Cert | b64enc }}
+  ca.key: {{ .sidelockCa.Key | b64enc }}
+{{- range include "sidelock.wantedCertificates" . | fromJsonArray }}
+{{- $certificate := include "sidelock.certificate" (dict "root" $ "ca" $.sidelockCa "name" .name "dns" .dns "ips" .ips) | fromJson }}
 ---
 apiVersion: v1
 kind: Secret
@@ -30,11 +27,11 @@ metadata:
   labels:
     {{- include "sidelock.labels" (dict "root" $ "component" .component) | nindent 4 }}
   annotations:
-    sidelock.dev/certificate-id: {{ .certificate.id | quote }}
-    sidelock.dev/valid-until: {{ .certificate.until | quote }}
+    sidelock.dev/certificate-id: {{ $certificate.id | quote }}
+    sidelock.dev/valid-until: {{ $certificate.until | quote }}
 data:
-  tls.crt: {{ .certificate.cert }}
-  tls.key: {{ .certificate.key }}
-  ca.crt: {{ $.sidelockCertificates.ca.Cert | b64enc }}
+  tls.crt: {{ $certificate.cert }}
+  tls.key: {{ $certificate.key }}
+  ca.crt: {{ $.sidelockCa.Cert | b64enc }}
 {{- end }}
 {{- end }}

@@ -10,7 +10,9 @@ would let these three form a second cluster. As they list all five as peers, the
 
 Nodes above core.replicas exist after `kubectl scale`. They have no peers and can only join.
 
-The pods' template does not contain this file, so changing the number of nodes restarts no pod.
+With restore.from, new nodes do not form a cluster, but wait for the job that sends them the backup (recovery/restore.yaml).
+
+The pods' template does not contain this file, so changing it restarts no pod.
 */ -}}
 {{- $peers := list -}}
 {{- range $ordinal := until (int .Values.core.replicas) -}}
@@ -31,6 +33,15 @@ data:
       {{- range $peers }}
       - {{ . }}
       {{- end }}
+    {{- if ($.Values.restore).from }}
+    await-restore: true
+    {{- with $.Values.restore.quarantine }}
+    quarantine: {{ quote . }}
+    {{- end }}
+    {{- with $.Values.restore.tokenFloor }}
+    token-floor: {{ int64 . }}
+    {{- end }}
+    {{- end }}
     {{- else }}
     join: {{ include "sidelock.core" $ }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}:5626
     {{- end }}

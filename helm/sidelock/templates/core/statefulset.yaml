@@ -32,13 +32,8 @@ spec:
       labels:
         {{- include "sidelock.podLabels" (dict "root" . "component" "core" "more" $core.podLabels) | nindent 8 }}
       annotations:
-        kubectl.kubernetes.io/default-container: core
-        {{- with .Values.telemetry.ca }}
-        sidelock.dev/otlp-ca: {{ . | quote }}
-        {{- end }}
-        {{- with $core.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- $annotations := include "sidelock.otlpAnnotations" . | fromJson | merge (dict "kubectl.kubernetes.io/default-container" "core") }}
+        {{- include "sidelock.podAnnotations" (list $annotations $core.podAnnotations) | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: false
@@ -122,7 +117,12 @@ spec:
             - name: SIDELOCK_ALLOW_NO_TOKENS
               value: "true"
             {{- end }}
-            {{- with .Values.fleet.name }}
+            {{- if and .Values.keeper.enabled (not .Values.tls.enabled) }}
+            # Without TLS, a node would accept changes only from its own machine, and so not from the keeper.
+            - name: SIDELOCK_INSECURE_ADMIN
+              value: "true"
+            {{- end }}
+            {{- with (.Values.fleet).name }}
             - name: SIDELOCK_FLEET_NAME
               value: {{ . | quote }}
             {{- end }}
@@ -254,5 +254,5 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ $core.persistence.size }}
+            storage: {{ include "sidelock.initialVolumeSize" . | quote }}
   {{- end }}

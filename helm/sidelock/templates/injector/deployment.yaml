@@ -18,15 +18,8 @@ spec:
     metadata:
       labels:
         {{- include "sidelock.podLabels" (dict "root" . "component" "injector" "more" $injector.podLabels) | nindent 8 }}
-      {{- if or $injector.podAnnotations .Values.telemetry.ca }}
       annotations:
-        {{- with .Values.telemetry.ca }}
-        sidelock.dev/otlp-ca: {{ . | quote }}
-        {{- end }}
-        {{- with $injector.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- end }}
+        {{- include "sidelock.podAnnotations" (list (include "sidelock.otlpAnnotations" . | fromJson) $injector.podAnnotations) | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: true

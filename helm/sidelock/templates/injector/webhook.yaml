@@ -8,10 +8,7 @@ express "on the pod or on its namespace". With `sidelock.dev/inject: "false"`, a
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
-  # The configuration is cluster-wide, so its name contains the namespace. The API server calls webhooks in the order of
-  # these names. Ours begins with a digit, so it is called before consul-, istio-, kuma- and linkerd-. A mesh is called
-  # only once, and then reads which ports to exclude. So the injector has to list its ports before.
-  name: {{ printf "0-%s.%s" $name .Release.Namespace }}
+  name: {{ include "sidelock.webhook" . }}
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "injector") | nindent 4 }}
   {{- if eq .Values.tls.source "certManager" }}

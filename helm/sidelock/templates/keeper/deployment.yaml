@@ -16,15 +16,6 @@ spec:
     matchLabels:
       {{- include "sidelock.selector" (dict "root" . "component" "keeper") | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- include "sidelock.podLabels" (dict "root" . "component" "keeper" "more" .Values.keeper.podLabels) | nindent 8 }}
-      annotations:
-        sidelock.dev/script: {{ .Files.Get "files/keeper.sh" | sha256sum | trunc 16 }}
-        {{- with .Values.keeper.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-    spec:
-      terminationGracePeriodSeconds: 10
-      {{- include "sidelock.keeperPod" (dict "root" . "account" $name "script" $name "commands" (list "exec sh /keeper/keeper.sh reconcile")) | nindent 6 }}
+    {{- $args := include "sidelock.keeperKubernetesArgs" (dict "root" . "command" "run") | fromJsonArray }}
+    {{- include "sidelock.keeperPod" (dict "root" . "component" "keeper" "account" $name "args" $args) | nindent 4 }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- /* The keeper's service account and its permissions in this namespace. */ -}}
+{{- /* The keeper's service account and its permissions. */ -}}
 {{- if .Values.keeper.enabled }}
 {{- $name := include "sidelock.keeper" . }}
 apiVersion: v1
@@ -18,7 +18,7 @@ metadata:
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "keeper") | nindent 4 }}
 rules:
-  {{- include "sidelock.keeperRules" . | nindent 2 }}
+  {{- include "sidelock.keeperRules" (dict "root" . "command" "run") | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -35,4 +35,34 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
+{{- with include "sidelock.keeperWebhook" . }}
+{{- $clusterWideName := printf "%s.%s" $name $.Release.Namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $clusterWideName }}
+  labels:
+    {{- include "sidelock.labels" (dict "root" $ "component" "keeper") | nindent 4 }}
+rules:
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingwebhookconfigurations]
+    resourceNames: [{{ . }}]
+    verbs: [get, list, watch, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $clusterWideName }}
+  labels:
+    {{- include "sidelock.labels" (dict "root" $ "component" "keeper") | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $clusterWideName }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ $name }}
+    namespace: {{ $.Release.Namespace }}
+{{- end }}
 {{- end }}

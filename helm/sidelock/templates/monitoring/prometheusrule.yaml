@@ -15,13 +15,13 @@ metadata:
     {{- end }}
 spec:
   {{- .Files.Get "files/rules.yaml" | nindent 2 }}
-  {{- if and (eq $namespace .Release.Namespace) (or .Values.backup.enabled .Values.drill.enabled) }}
+  {{- if and (eq $namespace .Release.Namespace) (or (.Values.backup).enabled (.Values.drill).enabled) }}
     # After how many seconds without a success the alerts about backups and drills fire.
     - name: sidelock-schedules
       rules:
         {{- range list "backup" "drill" }}
         {{- $values := index $.Values . }}
-        {{- if $values.enabled }}
+        {{- if ($values).enabled }}
         - record: sidelock:{{ . }}_overdue:seconds
           expr: vector({{ mul 3600 (int $values.overdueHours) }})
           labels:

@@ -4,7 +4,7 @@ work. Many storage classes also create a volume only for its first pod, and `hel
 */ -}}
 {{- range $component := list "backup" "drill" }}
 {{- $values := index $.Values $component }}
-{{- if $values.enabled }}
+{{- if ($values).enabled }}
 {{- $name := include (printf "sidelock.%s" $component) $ }}
 {{- $job := include "sidelock.recoveryJob" (dict "root" $ "component" $component) }}
 ---

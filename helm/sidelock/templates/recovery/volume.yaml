@@ -1,6 +1,6 @@
 {{- /* The volume for backups. `helm uninstall` keeps it. */ -}}
-{{- $persistence := .Values.backup.persistence }}
-{{- if and .Values.backup.enabled (not $persistence.existingClaim) }}
+{{- $persistence := (.Values.backup).persistence }}
+{{- if and (.Values.backup).enabled (not $persistence.existingClaim) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,0 +1,25 @@
+{{- /*
+Sends a backup to empty nodes, which wait for it (core/nodes.yaml). Changes nothing if a cluster runs.
+
+Not a hook: with `--wait`, Helm would wait for the nodes first. Each revision of the release has a job of its own, so the same
+values can restore again.
+*/ -}}
+{{- with (.Values.restore).from }}
+{{- $parts := splitList "/" . }}
+{{- $job := include "sidelock.keeperJob" (dict
+  "root" $ "component" "restore" "seconds" 3000
+  "args" (list "restore" (prepend (rest $parts) "/backups" | compact | join "/") (printf "--replicas=%d" (int $.Values.core.replicas)))
+  "volume" (dict "persistentVolumeClaim" (dict "claimName" (first $parts) "readOnly" true)) "mountPath" "/backups"
+  "resources" (($.Values.backup).resources | default $.Values.core.resources)
+  "placement" (pick $.Values.core "nodeSelector" "tolerations")
+) }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "sidelock.restore" $ }}-{{ printf "%d %s" $.Release.Revision $job | sha256sum | trunc 8 }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "sidelock.labels" (dict "root" $ "component" "restore") | nindent 4 }}
+spec:
+  {{- $job | nindent 2 }}
+{{- end }}

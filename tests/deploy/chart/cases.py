@@ -8,8 +8,8 @@ A case has a `name`, and optionally a `profile` and `values`. The rest is one of
 - `of: KIND/NAME`, the path `at`, and checks of the value at this path: `is`, `has` (an element, or part of a text),
   `lacks`, `matches` (a regex), `count`, or `absent: true`.
 
-A path has keys joined by dots. A key with dots is in double quotes. [0] is an element of a list, and [name=core] is the
-element that has this value.
+`*` in a name stands for any text. A path has keys joined by dots. A key with dots is in double quotes. [0] is an
+element of a list, and [name=core] is the element that has this value.
 """
 
 import glob

@@ -7,13 +7,14 @@ import yaml
 
 import golden
 from helm import NAMESPACE, PROFILES, find, pod_templates
+from schemas import VARIANTS
 
 QUORUMS = {1: 1, 3: 2, 5: 3, 7: 4, 9: 5}
-CLUSTER_WIDE = {"MutatingWebhookConfiguration"}
+CLUSTER_WIDE = {"MutatingWebhookConfiguration", "ClusterRole", "ClusterRoleBinding"}
 # Beginnings of the names under which meshes register their webhooks. Revisions, namespaces and releases follow.
 MESHES = ("consul", "istio-revision-tag-", "istio-sidecar-injector", "kuma-", "linkerd-proxy-injector-webhook-config")
 # Secrets and config maps that cert-manager or the keeper creates.
-MADE = {"ha": {"sidelock-core-tls", "sidelock-injector-tls", "sidelock-tokens"}, "default": {"sidelock-tokens"}, "openshift": {"sidelock-tokens"}, "dev": set()}
+MADE = {profile: {"sidelock-core-tls", "sidelock-injector-tls", "sidelock-tokens"} for profile in PROFILES} | {"dev": set()}
 
 
 def references(spec):
@@ -96,18 +97,22 @@ def quorums(world):
         world.report.ok(f"sidecars know all {replicas} nodes", core_list.count(":5626") == replicas, core_list)
 
 
-def repeated_rendering(world):
-    """Checks that the same values render the same text, except for new keys."""
-    for profile in PROFILES:
-        one, two = world.helm.text(profile), world.helm.text(profile)
-        world.report.ok(f"{profile}: two renderings are equal", golden.masked(one) == golden.masked(two))
-        if profile == "ha":
-            world.report.ok("ha: two renderings are equal, keys included, because cert-manager creates them", one == two)
+def callers(world):
+    """Checks that the nodes' network policy admits exactly the chart's pods that call port 5627."""
+    objects = world.helm.objects("default", VARIANTS["full"])
+    policy = find(objects, "NetworkPolicy", "sidelock-core")["spec"]
+    rules = [rule for rule in policy["ingress"] if {"port": 5627, "protocol": "TCP"} in rule["ports"]]
+    selectors = [peer["podSelector"]["matchLabels"] for rule in rules for peer in rule["from"] if set(peer) == {"podSelector"}]
+    pods = list(pod_templates(objects))
+    admitted = {name for name, _, metadata in pods if any(within(selector, metadata["labels"]) for selector in selectors)}
+    calling = {name for name, spec, _ in pods if spec["containers"][0]["args"][0] in ("keeper", "backup", "drill")}
+    world.report.ok("the keeper and all jobs may call the nodes, and no other pod", calling and admitted == calling, str(admitted ^ calling))
+    world.report.ok("the hook's policy cuts off nobody", find(objects, "NetworkPolicy", "sidelock-hook-nodes")["spec"] == policy)
 
 
 def long_names(world):
     """Checks that names have at most 63 characters with the longest release name."""
-    objects = world.helm.objects(release="a-release-with-a-name-as-long-as-helm-allows-it-truly")
+    objects = world.helm.objects("default", VARIANTS["full"], release="a-release-with-a-name-as-long-as-helm-allows-it-truly")
     for it in objects:
         if it["kind"] == "StatefulSet":
             pod = it["metadata"]["name"] + "-8"
@@ -136,6 +141,8 @@ def unnecessary_restarts(world):
     dated = [name for name, _, metadata in pod_templates(world.helm.objects()) if not name.startswith("Pod/") and "helm.sh/chart" in metadata["labels"]]
     world.report.ok("a new chart with the same image restarts no pod", not dated, str(dated))
     world.report.ok("changing the number of nodes restarts no node", templates[0] == templates[1] == templates[2])
+    restoring = find(world.helm.objects("default", {"restore": {"from": "backups"}}), "StatefulSet", "sidelock-core")
+    world.report.ok("setting restore.from restarts no node", restoring["spec"]["template"] == templates[1])
 
 
 def included_files(world):
@@ -146,9 +153,6 @@ def included_files(world):
     world.report.ok("the alerts are unchanged", groups[:-1] == alerts and groups[-1]["name"] == "sidelock-schedules")
     dashboard = find(objects, "ConfigMap", "sidelock-dashboards")["data"]["sidelock.json"]
     world.report.ok("the dashboard is unchanged", dashboard.strip() == files["dashboard.json"].strip())
-    for name in ("sidelock-keeper", "sidelock-hook"):
-        script = find(objects, "ConfigMap", name)["data"]["keeper.sh"]
-        world.report.ok(f"the script of {name} is unchanged", script.strip() == files["keeper.sh"].strip())
 
 
 def monitors_per_namespace(world):
@@ -164,7 +168,7 @@ def check(world):
     for profile in PROFILES:
         check_profile(world.report, profile, world.helm.objects(profile))
     quorums(world)
-    repeated_rendering(world)
+    callers(world)
     long_names(world)
     before_meshes(world)
     unnecessary_restarts(world)

@@ -9,7 +9,8 @@ from schemas import VARIANTS
 FLAG = re.compile(r"^--[a-z][a-z-]*")
 # Read by the logging and by OpenTelemetry, so no command lists it.
 NO_FLAG = {"SIDELOCK_LOG"}
-IMAGE = "/sidelock"
+COMMANDS = {"core", "cluster", "injector", "sidecar", "run", "backup", "drill"}
+COMMANDS |= {f"keeper {command}" for command in ("run", "prepare", "policies", "fleet", "restore")}
 
 
 class Help:
@@ -21,18 +22,19 @@ class Help:
     def of(self, command):
         """Returns (flags, variables) of a command. Both are empty if the command does not exist."""
         if command not in self.kept:
-            done = subprocess.run([self.sidelock, command, "--help"], capture_output=True, text=True, timeout=30)
+            done = subprocess.run([self.sidelock, *command.split(), "--help"], capture_output=True, text=True, timeout=30)
             text = done.stdout if done.returncode == 0 else ""
             self.kept[command] = set(re.findall(r"--[a-z][a-z-]*", text)), set(re.findall(r"\[env: (\w+)=", text))
         return self.kept[command]
 
 
 def commands(container):
-    """Yields (command, flags, variables) of a container and of what the keeper runs in it, with the same variables."""
+    """Yields (command, flags, variables) of a container and of what operators run in it, with the same variables."""
     variables = {it["name"] for it in container.get("env", []) if it["name"].startswith("SIDELOCK_")} - NO_FLAG
     arguments = container["args"]
     own = arguments[: arguments.index("--")] if "--" in arguments else arguments
-    yield arguments[0], {FLAG.match(it)[0] for it in own if FLAG.match(it)}, variables
+    command = " ".join(arguments[:2]) if arguments[0] == "keeper" else arguments[0]
+    yield command, {FLAG.match(it)[0] for it in own if FLAG.match(it)}, variables
     if arguments[0] == "core":
         yield "cluster", set(), variables
 
@@ -49,8 +51,6 @@ def check(world):
         wrong = []
         for pod, spec, _ in pod_templates(objects):
             for container in [*spec.get("initContainers", []), *spec["containers"]]:
-                if IMAGE not in container["image"]:
-                    continue
                 variables, known = set(), set()
                 for command, flags, variables in commands(container):
                     seen.add(command)
@@ -60,4 +60,4 @@ def check(world):
                     wrong += [] if has_flags else [f"{pod}: there is no command {command}"]
                 wrong += [f"{pod}: nobody reads {variable}" for variable in sorted(variables - known)]
         world.report.ok(f"{name}: all flags and variables exist", not wrong, "; ".join(wrong))
-    world.report.ok("every command of the chart was checked", seen == {"core", "cluster", "injector", "sidecar", "run", "backup", "drill"}, str(seen))
+    world.report.ok("every command of the chart was checked", seen == COMMANDS, str(seen))

@@ -1,5 +1,6 @@
 """Renders and lints the chart with a real Helm. Keeps what it has rendered."""
 
+import fnmatch
 import json
 import os
 import subprocess
@@ -15,9 +16,13 @@ PROFILES = {
     "ha": ["values-ha.yaml"],
     "openshift": ["values-openshift.yaml"],
 }
+# Without a cluster, Helm creates the certificates itself only if there is no keeper.
+HELM_CERTIFICATES = {"keeper": {"enabled": False}, "tokens": {"source": "configMap", "configMap": "keys"}}
 # The default Kubernetes version for rendering.
 KUBE_VERSION = "1.33.0"
 BOUND_SECONDS = 60
+# libyaml is faster, but PyYAML may lack it.
+LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class RenderError(Exception):
@@ -67,7 +72,7 @@ class Helm:
         key = json.dumps([profile, values, where], sort_keys=True, default=str)
         if key not in self.kept:
             text = self.text(profile, values, more=("--kube-version", KUBE_VERSION), **where)
-            self.kept[key] = [document for document in yaml.safe_load_all(text) if document]
+            self.kept[key] = [document for document in yaml.load_all(text, LOADER) if document]
         return self.kept[key]
 
     def notes(self, profile="default", values=None):
@@ -89,9 +94,9 @@ class Helm:
 
 
 def find(objects, kind, name):
-    """Returns the object of this kind and name, or None."""
+    """Returns the object of this kind and name, or None. `*` in the name stands for any text, such as a hash."""
     for it in objects:
-        if it["kind"] == kind and it["metadata"]["name"] == name:
+        if it["kind"] == kind and fnmatch.fnmatchcase(it["metadata"]["name"], name):
             return it
     return None
 

@@ -10,11 +10,12 @@ import os
 import socket
 import ssl
 import subprocess
+import time
 
-from cluster import free_ports, wait_for
-from helm import find
+from helm import HELM_CERTIFICATES, find
 
 WEBHOOK = "0-sidelock-injector.locks"
+START_SECONDS = 60
 VALUES = {
     "by default": {},
     "without tokens": {"tokens": {"enabled": False}},
@@ -27,18 +28,25 @@ REQUEST = {
 }
 
 
+def free_port():
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return probe.getsockname()[1]
+
+
 class Injector:
     """The injector. Only paths and ports of the rendered arguments are replaced."""
 
     def __init__(self, sidelock, home, objects):
         os.makedirs(home)
+        self.log = f"{home}/log"
         self.client = find(objects, "MutatingWebhookConfiguration", WEBHOOK)["webhooks"][0]["clientConfig"]
         for secret, files in {"sidelock-injector-tls": ("tls.crt", "tls.key"), "sidelock-core-tls": ("ca.crt",)}.items():
             data = (find(objects, "Secret", secret) or {"data": {}})["data"]
             for name in set(files) & set(data):
                 with open(f"{home}/{name}", "wb") as file:
                     file.write(base64.b64decode(data[name]))
-        self.port = free_ports(1)[0]
+        self.port = free_port()
         container = find(objects, "Deployment", "sidelock-injector")["spec"]["template"]["spec"]["containers"][0]
         moved = {"/etc/sidelock/tls": home, "/etc/sidelock/ca": home, "[::]:8443": f"127.0.0.1:{self.port}"}
         arguments = list(container["args"])
@@ -46,7 +54,7 @@ class Injector:
             arguments = [it.replace(there, here) for it in arguments]
         # There is no API server that the injector could ask for the version.
         command = [sidelock, *arguments, "--kubernetes-version=1.33"]
-        with open(f"{home}/log", "wb") as log:
+        with open(self.log, "wb") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
 
     def reviewed(self):
@@ -67,7 +75,12 @@ class Injector:
 
     def patch(self):
         """The changes to the pod, as {path: value}."""
-        response = wait_for("the injector", self.reviewed, 20)
+        deadline = time.monotonic() + START_SECONDS
+        while not (response := self.reviewed()):
+            if self.process.poll() is not None or time.monotonic() > deadline:
+                with open(self.log) as log:
+                    raise RuntimeError(f"the injector does not answer: {log.read()}")
+            time.sleep(0.05)
         return {it["path"]: it["value"] for it in json.loads(base64.b64decode(response["patch"]))}
 
     def stop(self):
@@ -75,21 +88,25 @@ class Injector:
         self.process.wait()
 
 
+def patch_with(world, name, values):
+    """The changes to a pod by an injector with these values. `name` is that of its folder."""
+    injector = Injector(world.sidelock, os.path.join(world.work, name), world.helm.objects("default", HELM_CERTIFICATES | values))
+    try:
+        return injector.patch()
+    finally:
+        injector.stop()
+
+
 def check(world):
     if not world.sidelock:
         world.report.ignore("pods of a real injector", "needs --sidelock")
         return
     for number, (how, values) in enumerate(VALUES.items()):
-        injector = Injector(world.sidelock, os.path.join(world.work, f"injected-{number}"), world.helm.objects("default", values))
-        try:
-            patch = injector.patch()
-        finally:
-            injector.stop()
-        check_patch(world.report, how, patch)
+        check_patch(world.report, how, patch_with(world, f"injected-{number}", values))
 
 
 def check_patch(report, how, patch):
-    """Checks the sidecar's token and CA, and the lists of ports for meshes."""
+    """Checks the sidecar's token and CA."""
     container, volumes = patch["/spec/initContainers"][0], patch["/spec/volumes"]
     sources = [source for volume in volumes for source in volume.get("projected", {}).get("sources", [])]
     audiences = [source["serviceAccountToken"]["audience"] for source in sources if "serviceAccountToken" in source]
@@ -98,6 +115,3 @@ def check_patch(report, how, patch):
     report.ok(f"{how}: the sidecar uses a token if there is one", ("--token-file" in container["args"]) == bool(wanted), str(container["args"]))
     secured = how != "in plaintext"
     report.ok(f"{how}: the sidecar gets the CA if there is TLS", ("--tls-ca" in container["args"]) == secured == bool(sources), str(container["args"]))
-    annotations = patch["/metadata/annotations"]
-    lists = {name: value for name, value in annotations.items() if name.endswith(("excludeOutboundPorts", "skip-outbound-ports"))}
-    report.ok(f"{how}: the first call adds the cluster's port to the lists of excluded ports", list(lists.values()) == ["5626", "5626"], str(lists))

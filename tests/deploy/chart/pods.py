@@ -1,6 +1,7 @@
 """Checks every pod template in every profile against the restricted Pod Security Standard and the project's own rules."""
 
 from helm import PROFILES, pod_templates
+from schemas import VARIANTS
 
 # https://kubernetes.io/docs/concepts/security/pod-security-standards/, restricted.
 VOLUMES = {"configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "persistentVolumeClaim", "projected", "secret"}
@@ -41,9 +42,10 @@ def container_rules(container):
 
 
 def check(world):
-    uids = {profile: [] for profile in PROFILES}
-    for profile in PROFILES:
-        seen = list(pod_templates(world.helm.objects(profile)))
+    rendered = {profile: world.helm.objects(profile) for profile in PROFILES} | {"full": world.helm.objects("default", VARIANTS["full"])}
+    uids = {profile: [] for profile in rendered}
+    for profile, objects in rendered.items():
+        seen = list(pod_templates(objects))
         world.report.ok(f"{profile} has pods to check", len(seen) >= 3, str([name for name, _, _ in seen]))
         for name, spec, metadata in seen:
             broken = [rule for rule, holds in pod_rules(spec) if not holds]

@@ -15,7 +15,7 @@ kubernetes_validate.utils.schema_contents = functools.cache(kubernetes_validate.
 VERSIONS = ("1.29", "1.31", "1.33", "1.35", "1.37")
 OTHERS = {"ServiceMonitor", "PodMonitor", "PrometheusRule", "Certificate", "Issuer"}
 VARIANTS = {
-    "plain": {"tls": {"enabled": False}, "tokens": {"enabled": False}},
+    "plain": {"tls": {"enabled": False}, "tokens": {"enabled": False}, "policies": [{"prefix": "a/"}]},
     "bare": {"injector": {"enabled": False}, "keeper": {"enabled": False}, "tokens": {"enabled": False}, "networkPolicy": {"enabled": False}, "tests": {"enabled": False}},
     "full": {
         "labels": {"team": "platform"},
@@ -29,6 +29,8 @@ VARIANTS = {
         "rules": [{"identities": ["system:serviceaccount:shop:*"], "prefixes": ["shop/"], "may": ["read", "claim"]}],
         "tokens": {"source": "values", "issuer": "https://kubernetes.default.svc", "jwks": '{"keys":[]}'},
         "backup": {"enabled": True, "persistence": {"existingClaim": "backups"}}, "drill": {"enabled": True},
+        "restore": {"from": "backups/a.backup"}, "policies": [{"prefix": "a/"}], "fleet": {"name": "eu", "join": "a:5627"},
+        "mesh": {"ambient": True},
         "injector": {"failurePolicy": "Fail", "nodeSelector": {"i": "j"}, "podAnnotations": {"k": "l"}},
         "networkPolicy": {"sidecars": [{"ipBlock": {"cidr": "10.0.0.0/8"}}], "webhookCallers": [{"ipBlock": {"cidr": "192.0.2.1/32"}}]},
         "telemetry": {"otlpEndpoint": "http://collector:4318"},
@@ -109,7 +111,7 @@ def cert_manager(world, objects):
     for name, spec in certificates.items():
         ok(f"{name} has known fields only", set(spec) <= known and {"secretName", "issuerRef"} <= set(spec), str(set(spec)))
         ok(f"{name} has an existing issuer", spec["issuerRef"]["name"] in issuers, str(issuers))
-    mounted = {volume["secret"]["secretName"] for _, spec, _ in pod_templates(objects) for volume in spec["volumes"] if "secret" in volume}
+    mounted = {volume["secret"]["secretName"] for _, spec, _ in pod_templates(objects) for volume in spec.get("volumes", []) if "secret" in volume}
     made = {spec["secretName"] for spec in certificates.values()}
     ok("cert-manager creates every mounted secret", mounted <= made, f"{mounted} of {made}")
     ok("no pod mounts the CA's key", certificates["sidelock-ca"]["secretName"] not in mounted)

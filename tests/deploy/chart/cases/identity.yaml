@@ -29,6 +29,23 @@
 - {name: tls.secret.injectorCa is required, values: {tls: {source: secret, secret: {core: mine, identity: nodes, injector: mine-too}}}, refused: tls.secret.injectorCa is required}
 - {name: renewDays must be less than days, values: {tls: {selfSigned: {days: 90, renewDays: 90}}}, refused: renewDays must be less}
 
+- {name: "helm uninstall keeps Helm's CA with the data", profile: dev, values: {core: {persistence: {enabled: true}}}, of: Secret/sidelock-ca, at: &policy 'metadata.annotations."helm.sh/resource-policy"', is: keep}
+- {name: helm uninstall deletes the CA of a cluster without data, profile: dev, of: Secret/sidelock-ca, at: *policy, absent: true}
+- {name: "helm uninstall keeps cert-manager's CA", profile: ha, of: Certificate/sidelock-ca, at: *policy, is: keep}
+- {name: "the keeper issues the nodes' certificate", values: &keeper {tls: {source: keeper, selfSigned: {days: 90, renewDays: 30, caDays: 999}}}, of: Deployment/sidelock-keeper, at: &args 'spec.template.spec.containers[0].args', has: '--certificate=sidelock-core-tls=sidelock-core,sidelock-core,sidelock-core.locks,sidelock-core.locks.svc,sidelock-core.locks.svc.cluster.local,*.sidelock-nodes.locks.svc,*.sidelock-nodes.locks.svc.cluster.local,localhost,127.0.0.1,::1'}
+- {name: "the hook issues the injector's certificate", values: *keeper, of: Job/sidelock-hook-*, at: *args, has: '--certificate=sidelock-injector-tls=sidelock-injector,sidelock-injector,sidelock-injector.locks,sidelock-injector.locks.svc,sidelock-injector.locks.svc.cluster.local'}
+- {name: "the keeper's certificates have the lifetime from the values", values: *keeper, of: Deployment/sidelock-keeper, at: *args, has: --certificate-days=90}
+- {name: the keeper renews as the values say, values: *keeper, of: Deployment/sidelock-keeper, at: *args, has: --renew-days=30}
+- {name: "the keeper's CA has the lifetime from the values", values: *keeper, of: Job/sidelock-hook-*, at: *args, has: --ca-days=999}
+- {name: "without a cluster the keeper takes over Helm's CA", of: Deployment/sidelock-keeper, at: *args, has: --ca-secret=sidelock-ca}
+- {name: "the keeper fills in the webhook's CA", values: *keeper, of: Deployment/sidelock-keeper, at: *args, has: --webhook=0-sidelock-injector.locks}
+- {name: the keeper may read its own secrets only, values: *keeper, of: Role/sidelock-keeper, at: 'rules[8]', is: {apiGroups: [""], resources: [secrets], resourceNames: [sidelock-ca, sidelock-core-tls, sidelock-injector-tls], verbs: [get, patch]}}
+- {name: the keeper may change its own webhook only, values: *keeper, of: ClusterRole/sidelock-keeper.locks, at: rules, is: [{apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations], resourceNames: [0-sidelock-injector.locks], verbs: [get, list, watch, patch]}]}
+- {name: the hook may not change the webhook, values: *keeper, of: ClusterRoleBinding/sidelock-keeper.locks, at: subjects, is: [{kind: ServiceAccount, name: sidelock-keeper, namespace: locks}]}
+- {name: no cluster-wide role without the injector, values: {tls: {source: keeper}, injector: {enabled: false}}, none: ClusterRole/*}
+- {name: the keeper issues nothing without TLS and injector, profile: dev, values: {keeper: {enabled: true}, injector: {enabled: false}}, of: Deployment/sidelock-keeper, at: *args, lacks: --ca-secret=sidelock-ca}
+- {name: certificates from the keeper need the keeper, profile: dev, values: {tls: {source: keeper}}, refused: tls.source=keeper needs keeper.enabled}
+
 - {name: the nodes verify tokens, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: --token-jwks=/etc/sidelock/tokens/jwks.json}
 - {name: the nodes check the audience of tokens, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: --token-audience=sidelock}
 - {name: the nodes check the issuer of tokens, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[name=core].args', has: --token-issuer=$(TOKEN_ISSUER)}
@@ -56,5 +73,5 @@
 - {name: your access rules replace the default, values: *rules, of: ConfigMap/sidelock-rules, at: data."rules.yaml", lacks: "'*'"}
 - {name: with your access rules the nodes may still change the cluster, values: *rules, of: ConfigMap/sidelock-rules, at: data."rules.yaml", has: "- identities:\n  - sidelock-core\n  may:\n  - read\n  - admin\n"}
 - {name: "the nodes' identity from your certificate may change the cluster", values: {tls: {source: secret, secret: {core: mine, identity: 'spiffe://a/b', injector: mine-too, injectorCa: PEM}}}, of: ConfigMap/sidelock-rules, at: data."rules.yaml", has: "- identities:\n  - spiffe://a/b\n  may:\n  - read\n  - admin\n"}
-- {name: a change of the access rules restarts no pod, values: *rules, of: StatefulSet/sidelock-core, at: spec.template.metadata.annotations, is: {kubectl.kubernetes.io/default-container: core}}
+- {name: a change of the access rules restarts no pod, values: *rules, of: StatefulSet/sidelock-core, at: spec.template.metadata.annotations, is: {kubectl.kubernetes.io/default-container: core, linkerd.io/inject: disabled}}
 - {name: access rules need TLS, profile: dev, values: *rules, refused: rules need tls.enabled}

@@ -13,7 +13,7 @@
 - {name: the PodMonitor finds sidecars in all namespaces, profile: ha, of: PodMonitor/sidelock-sidecars, at: spec.namespaceSelector, is: {any: true}}
 - {name: the PodMonitor finds sidecars in some namespaces, profile: ha, values: {monitoring: {podMonitor: {namespaces: [shop]}}}, of: PodMonitor/sidelock-sidecars, at: spec.namespaceSelector, is: {matchNames: [shop]}}
 - {name: the PodMonitor scrapes port 5628 only, profile: ha, of: PodMonitor/sidelock-sidecars, at: 'spec.podMetricsEndpoints[0].relabelings[0]', is: {action: keep, sourceLabels: [__meta_kubernetes_pod_container_port_number], regex: "5628"}}
-- {name: "the test pod's sidecar has the port name that the PodMonitor selects", of: Pod/sidelock-test, at: 'spec.initContainers[0].ports', is: [{name: sidelock-admin, containerPort: 5628}]}
+- {name: "the test pod's sidecar has the port name that the PodMonitor selects", of: Pod/sidelock-test-*, at: 'spec.initContainers[0].ports', is: [{name: sidelock-admin, containerPort: 5628}]}
 - {name: the PodMonitor selects ports by name, profile: ha, of: PodMonitor/sidelock-sidecars, at: 'spec.podMetricsEndpoints[0].port', is: sidelock-admin}
 - {name: labels of the alerts, profile: ha, values: {monitoring: {prometheusRule: {labels: {role: alerts}}}}, of: PrometheusRule/sidelock, at: metadata.labels.role, is: alerts}
 - {name: Helm does not evaluate the templates of alerts, profile: ha, of: PrometheusRule/sidelock, at: 'spec.groups[name=sidelock-cluster].rules[alert=SidelockNodeDown].annotations.description', has: '{{ $labels.instance }}'}

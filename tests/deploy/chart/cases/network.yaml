@@ -1,7 +1,7 @@
 # Network policies.
 - {name: the policy selects the nodes, of: NetworkPolicy/sidelock-core, at: 'spec.podSelector.matchLabels."app.kubernetes.io/component"', is: core}
 - {name: the policy limits incoming connections, of: NetworkPolicy/sidelock-core, at: spec.policyTypes, is: [Ingress]}
-- {name: the policy allows three kinds of callers, of: NetworkPolicy/sidelock-core, at: spec.ingress, count: 3}
+- {name: the policy allows four kinds of callers, of: NetworkPolicy/sidelock-core, at: spec.ingress, count: 4}
 - {name: nodes may call each other, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[0].from[0].podSelector.matchLabels."app.kubernetes.io/component"', is: core}
 - {name: nodes call each other on 5626, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[0].ports', is: [{port: 5626, protocol: TCP}]}
 - {name: the test pod may call the nodes, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[0].from[1].podSelector.matchLabels."app.kubernetes.io/component"', is: test}
@@ -13,7 +13,7 @@
 - {name: operators may call 5627 only, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].ports', is: [{port: 5627, protocol: TCP}]}
 - {name: the monitoring namespace may call 5627 by default, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from', is: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]}
 - {name: "OpenShift's monitoring may call 5627", profile: openshift, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from', count: 2}
-- {name: with no operators nobody may call 5627, values: {networkPolicy: {operators: []}}, of: NetworkPolicy/sidelock-core, at: spec.ingress, count: 2}
+- {name: without operators and keeper nobody may call 5627, values: {networkPolicy: {operators: []}, keeper: {enabled: false}, tokens: {enabled: false}}, of: NetworkPolicy/sidelock-core, at: spec.ingress, count: 2}
 - {name: everybody may call the webhook by default, of: NetworkPolicy/sidelock-injector, at: spec.ingress, is: [{ports: [{port: 8443, protocol: TCP}]}]}
 - {name: custom callers of the webhook, values: {networkPolicy: {webhookCallers: [{ipBlock: {cidr: 192.0.2.1/32}}]}}, of: NetworkPolicy/sidelock-injector, at: 'spec.ingress[0].from', is: [{ipBlock: {cidr: 192.0.2.1/32}}]}
 - {name: nobody may call the keeper, of: NetworkPolicy/sidelock-keeper, at: spec.ingress, absent: true}

@@ -1,12 +1,12 @@
-# The job that sets the policies. scaling.py tests its script.
-- {name: no job by default, none: Job/sidelock-policies}
+# The job that sets the policies.
+- {name: no job by default, none: Job/sidelock-policies*}
 - {name: no config map by default, none: ConfigMap/sidelock-policies}
 - {name: no network policy by default, none: NetworkPolicy/sidelock-policies}
-- {name: the job runs after installs and upgrades and rollbacks, values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies, at: 'metadata.annotations."helm.sh/hook"', is: 'post-install,post-upgrade,post-rollback'}
-- {name: the job applies the file, values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies, at: 'spec.template.spec.containers[0].args', is: [sh /keeper/keeper.sh policies /keeper/policies.yaml]}
-- {name: the job has a time limit, values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies, at: spec.activeDeadlineSeconds, is: 280}
-- {name: "the job has the keeper's account", values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies, at: spec.template.spec.serviceAccountName, is: sidelock-keeper}
-- {name: the job reads its own config map, values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies, at: 'spec.template.spec.volumes[name=script].configMap.name', is: sidelock-policies}
+- {name: the job runs after installs and upgrades and rollbacks, values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies-*, at: 'metadata.annotations."helm.sh/hook"', is: 'post-install,post-upgrade,post-rollback'}
+- {name: the job applies the file, values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies-*, at: 'spec.template.spec.containers[0].args', is: [keeper, policies, /etc/sidelock/policies/policies.yaml, --timeout=270s, '--node-url=https://sidelock-core-{ordinal}.sidelock-nodes.locks.svc.cluster.local:5627', --period=5s]}
+- {name: "the deadline that deletes the job's log comes later", values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies-*, at: spec.activeDeadlineSeconds, is: 390}
+- {name: the job has no rights in Kubernetes, values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies-*, at: spec.template.spec.automountServiceAccountToken, is: false}
+- {name: the job reads its own config map, values: {policies: [{prefix: a/}]}, of: Job/sidelock-policies-*, at: 'spec.template.spec.volumes[name=input].configMap.name', is: sidelock-policies}
 - {name: the config map exists before the job, values: {policies: [{prefix: a/}]}, of: ConfigMap/sidelock-policies, at: 'metadata.annotations."helm.sh/hook-weight"', is: "-10"}
 - {name: the file has the policies, values: {policies: [{prefix: a/, ttl_ms: {max: 600000}, after: [b/]}]}, of: ConfigMap/sidelock-policies, at: 'data."policies.yaml"', is: "policies:\n- after:\n  - b/\n  prefix: a/\n  ttl_ms:\n    max: 600000\n"}
 - {name: large numbers stay integers, values: {policies: [{prefix: a/, max_hold_ms: 2592000000}]}, of: ConfigMap/sidelock-policies, at: 'data."policies.yaml"', has: 'max_hold_ms: 2592000000'}

@@ -1,4 +1,4 @@
-# Backups and drills. recovery.py runs their commands.
+# Backups and drills. documents.py checks that they may call the nodes.
 - {name: no backups by default, none: CronJob/sidelock-backup}
 - {name: no drills by default, none: CronJob/sidelock-drill}
 - {name: no volume for backups by default, none: PersistentVolumeClaim/sidelock-backups}
@@ -19,8 +19,6 @@
 - {name: no new volume with an existing one, values: {backup: {enabled: true, persistence: {existingClaim: mine}}}, none: PersistentVolumeClaim/sidelock-backups}
 - {name: an existing volume, values: {backup: {enabled: true, persistence: {existingClaim: mine}}}, of: CronJob/sidelock-backup, at: 'spec.jobTemplate.spec.template.spec.volumes[name=data].persistentVolumeClaim', is: {claimName: mine}}
 - {name: a drill stores nothing, profile: ha, of: CronJob/sidelock-drill, at: 'spec.jobTemplate.spec.template.spec.volumes[name=data].emptyDir', is: {}}
-- {name: backups and drills may call 5627, profile: ha, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].ports', is: [{port: 5627, protocol: TCP}]}
-- {name: the nodes accept both jobs, profile: ha, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from', count: 2}
 - {name: nobody may call a backup, profile: ha, of: NetworkPolicy/sidelock-backup, at: spec.ingress, absent: true}
 - {name: nobody may call a drill, profile: ha, of: NetworkPolicy/sidelock-drill, at: spec.ingress, absent: true}
 - {name: the alerts know the schedules, values: {backup: {enabled: true, overdueHours: 2}, monitoring: {prometheusRule: {enabled: true}}}, of: PrometheusRule/sidelock, at: 'spec.groups[name=sidelock-schedules].rules', is: [{record: 'sidelock:backup_overdue:seconds', expr: vector(7200), labels: {cluster: locks/sidelock}}]}

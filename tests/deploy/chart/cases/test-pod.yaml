@@ -1,14 +1,14 @@
 # The pod of `helm test`.
-- {name: the pod is a Helm test, of: Pod/sidelock-test, at: 'metadata.annotations."helm.sh/hook"', is: test}
-- {name: the test pod can be disabled, values: {tests: {enabled: false}}, none: Pod/sidelock-test}
-- {name: the test pod has a native sidecar, of: Pod/sidelock-test, at: 'spec.initContainers[0].restartPolicy', is: Always}
-- {name: the sidecar runs sidelock sidecar, of: Pod/sidelock-test, at: 'spec.initContainers[0].args[0]', is: sidecar}
-- {name: the sidecar knows all nodes, of: Pod/sidelock-test, at: 'spec.initContainers[0].args[1]', is: '--core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626'}
-- {name: the app starts after the sidecar is ready, of: Pod/sidelock-test, at: 'spec.initContainers[0].startupProbe.httpGet', is: {path: /readyz, port: sidelock-admin}}
-- {name: the app takes a lock and releases it, of: Pod/sidelock-test, at: 'spec.containers[0].args', is: [run, --wait=30, sidelock-test/helm, --, /sidelock, version]}
-- {name: the pod has a time limit, of: Pod/sidelock-test, at: spec.activeDeadlineSeconds, is: 120}
-- {name: the token has the right audience, of: Pod/sidelock-test, at: 'spec.volumes[name=token].projected.sources[0].serviceAccountToken', is: {path: token, audience: sidelock, expirationSeconds: 600}}
-- {name: "with a token the pod does not contain the nodes' key", of: Pod/sidelock-test, at: 'spec.volumes[name=tls].secret.items', is: [{key: ca.crt, path: ca.crt}]}
-- {name: the sidecar uses the token, of: Pod/sidelock-test, at: 'spec.initContainers[0].env[name=SIDELOCK_TOKEN_FILE].value', is: /etc/sidelock/token/token}
-- {name: "without tokens the sidecar uses the nodes' certificate", values: {tokens: {enabled: false}}, of: Pod/sidelock-test, at: 'spec.initContainers[0].env[name=SIDELOCK_TLS_CERT].value', is: /etc/sidelock/tls/tls.crt}
-- {name: no TLS settings in plaintext, profile: dev, of: Pod/sidelock-test, at: 'spec.initContainers[0].env', absent: true}
+- {name: the pod is a Helm test, of: Pod/sidelock-test-*, at: 'metadata.annotations."helm.sh/hook"', is: test}
+- {name: the test pod can be disabled, values: {tests: {enabled: false}}, none: Pod/*}
+- {name: the test pod has a native sidecar, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].restartPolicy', is: Always}
+- {name: the sidecar runs sidelock sidecar, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].args[0]', is: sidecar}
+- {name: the sidecar knows all nodes, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].args[1]', is: '--core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626'}
+- {name: the app starts after the sidecar is ready, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].startupProbe.httpGet', is: {path: /readyz, port: sidelock-admin}}
+- {name: the app takes a lock and releases it, of: Pod/sidelock-test-*, at: 'spec.containers[0].args', is: [run, --wait=30, sidelock-test/helm, --, /sidelock, version]}
+- {name: the pod has a time limit, of: Pod/sidelock-test-*, at: spec.activeDeadlineSeconds, is: 120}
+- {name: the token has the right audience, of: Pod/sidelock-test-*, at: 'spec.volumes[name=token].projected.sources[0].serviceAccountToken', is: {path: token, audience: sidelock, expirationSeconds: 600}}
+- {name: "with a token the pod does not contain the nodes' key", of: Pod/sidelock-test-*, at: 'spec.volumes[name=tls].secret.items', is: [{key: ca.crt, path: ca.crt}]}
+- {name: the sidecar uses the token, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].env[name=SIDELOCK_TOKEN_FILE].value', is: /etc/sidelock/token/token}
+- {name: "without tokens the sidecar uses the nodes' certificate", values: {tokens: {enabled: false}}, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].env[name=SIDELOCK_TLS_CERT].value', is: /etc/sidelock/tls/tls.crt}
+- {name: no TLS settings in plaintext, profile: dev, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].env', absent: true}

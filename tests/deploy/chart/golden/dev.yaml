@@ -230,6 +230,11 @@ spec:
         app.kubernetes.io/component: injector
         app.kubernetes.io/part-of: sidelock
         sidelock.dev/inject: "false"
+        istio.io/dataplane-mode: none
+        kuma.io/sidecar-injection: disabled
+        sidecar.istio.io/inject: "false"
+      annotations:
+        linkerd.io/inject: disabled
     spec:
       serviceAccountName: sidelock-injector
       automountServiceAccountToken: true
@@ -360,8 +365,12 @@ spec:
         app.kubernetes.io/component: core
         app.kubernetes.io/part-of: sidelock
         sidelock.dev/inject: "false"
+        istio.io/dataplane-mode: none
+        kuma.io/sidecar-injection: disabled
+        sidecar.istio.io/inject: "false"
       annotations:
         kubectl.kubernetes.io/default-container: core
+        linkerd.io/inject: disabled
     spec:
       serviceAccountName: sidelock-core
       automountServiceAccountToken: false
@@ -464,9 +473,6 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
-  # The configuration is cluster-wide, so its name contains the namespace. The API server calls webhooks in the order of
-  # these names. Ours begins with a digit, so it is called before consul-, istio-, kuma- and linkerd-. A mesh is called
-  # only once, and then reads which ports to exclude. So the injector has to list its ports before.
   name: 0-sidelock-injector.locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -575,18 +581,22 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test
+  name: sidelock-test-b5b335cd
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.3.0
     helm.sh/chart: sidelock-0.3.0
+    istio.io/dataplane-mode: none
+    kuma.io/sidecar-injection: disabled
+    sidecar.istio.io/inject: "false"
     sidelock.dev/inject: "false"
   annotations:
+    linkerd.io/inject: disabled
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:

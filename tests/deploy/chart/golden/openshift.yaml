@@ -58,6 +58,21 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
+    # From the keeper and the jobs.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: hook
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: keeper
+      ports:
+        - port: 5627
+          protocol: TCP
 
 ---
 # Source: sidelock/templates/networkpolicy.yaml
@@ -91,30 +106,6 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: sidelock-keeper
-  namespace: locks
-  labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
-    app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
-spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/name: sidelock
-      app.kubernetes.io/instance: sidelock
-      app.kubernetes.io/component: keeper
-  # Nothing calls these pods.
-  policyTypes: [Ingress]
-
----
-# Source: sidelock/templates/networkpolicy.yaml
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
   name: sidelock-hook
   namespace: locks
   labels:
@@ -131,6 +122,30 @@ spec:
       app.kubernetes.io/name: sidelock
       app.kubernetes.io/instance: sidelock
       app.kubernetes.io/component: hook
+  # Nothing calls these pods.
+  policyTypes: [Ingress]
+
+---
+# Source: sidelock/templates/networkpolicy.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: sidelock-keeper
+  namespace: locks
+  labels:
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/instance: sidelock
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: sidelock-0.3.0
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: sidelock
+      app.kubernetes.io/instance: sidelock
+      app.kubernetes.io/component: keeper
   # Nothing calls these pods.
   policyTypes: [Ingress]
 
@@ -257,74 +272,6 @@ metadata:
 automountServiceAccountToken: false
 
 ---
-# Source: sidelock/templates/certificates/selfsigned.yaml
-apiVersion: v1
-kind: Secret
-type: Opaque
-metadata:
-  name: sidelock-ca
-  namespace: locks
-  labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
-    app.kubernetes.io/component: certificates
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
-data:
-  ca.crt: <made by Helm>
-  ca.key: <made by Helm>
-
----
-# Source: sidelock/templates/certificates/selfsigned.yaml
-apiVersion: v1
-kind: Secret
-type: kubernetes.io/tls
-metadata:
-  name: sidelock-core-tls
-  namespace: locks
-  labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
-    app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
-  annotations:
-    sidelock.dev/certificate-id: "<made by Helm>"
-    sidelock.dev/valid-until: "<made by Helm>"
-data:
-  tls.crt: <made by Helm>
-  tls.key: <made by Helm>
-  ca.crt: <made by Helm>
-
----
-# Source: sidelock/templates/certificates/selfsigned.yaml
-apiVersion: v1
-kind: Secret
-type: kubernetes.io/tls
-metadata:
-  name: sidelock-injector-tls
-  namespace: locks
-  labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
-    app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
-  annotations:
-    sidelock.dev/certificate-id: "<made by Helm>"
-    sidelock.dev/valid-until: "<made by Helm>"
-data:
-  tls.crt: <made by Helm>
-  tls.key: <made by Helm>
-  ca.crt: <made by Helm>
-
----
 # Source: sidelock/templates/core/nodes.yaml
 apiVersion: v1
 kind: ConfigMap
@@ -408,12 +355,11 @@ data:
       - sidelock-test/
 
 ---
-# Source: sidelock/templates/keeper/script.yaml
-apiVersion: v1
-kind: ConfigMap
+# Source: sidelock/templates/keeper/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
 metadata:
-  name: sidelock-keeper
-  namespace: locks
+  name: sidelock-keeper.locks
   labels:
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/instance: sidelock
@@ -422,10 +368,34 @@ metadata:
     app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: sidelock-0.3.0
-data:
-  keeper.sh: |
-    <files/keeper.sh>
+rules:
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingwebhookconfigurations]
+    resourceNames: [0-sidelock-injector.locks]
+    verbs: [get, list, watch, patch]
 
+---
+# Source: sidelock/templates/keeper/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: sidelock-keeper.locks
+  labels:
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/instance: sidelock
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: sidelock-0.3.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: sidelock-keeper.locks
+subjects:
+  - kind: ServiceAccount
+    name: sidelock-keeper
+    namespace: locks
 
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
@@ -446,60 +416,40 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     resourceNames: [sidelock-core]
-    verbs: [get]
+    verbs: [get, list, watch, patch]
   - apiGroups: [""]
     resources: [pods]
-    verbs: [get, list]
+    verbs: [list, watch]
   - apiGroups: [""]
-    resources: [pods/exec]
-    resourceNames:
-      - sidelock-core-0
-      - sidelock-core-1
-      - sidelock-core-2
-      - sidelock-core-3
-      - sidelock-core-4
-      - sidelock-core-5
-      - sidelock-core-6
-      - sidelock-core-7
-      - sidelock-core-8
-    # `kubectl exec` sends a GET over WebSocket, and a POST over SPDY.
-    verbs: [get, create]
+    resources: [pods]
+    resourceNames: ["sidelock-core-0","sidelock-core-1","sidelock-core-2","sidelock-core-3","sidelock-core-4","sidelock-core-5","sidelock-core-6","sidelock-core-7","sidelock-core-8"]
+    verbs: [delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    resourceNames:
-      - data-sidelock-core-1
-      - data-sidelock-core-2
-      - data-sidelock-core-3
-      - data-sidelock-core-4
-      - data-sidelock-core-5
-      - data-sidelock-core-6
-      - data-sidelock-core-7
-      - data-sidelock-core-8
-    verbs: [get, delete]
+    resourceNames: ["data-sidelock-core-0","data-sidelock-core-1","data-sidelock-core-2","data-sidelock-core-3","data-sidelock-core-4","data-sidelock-core-5","data-sidelock-core-6","data-sidelock-core-7","data-sidelock-core-8"]
+    verbs: [get, patch]
+  # The first node is never removed.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames: ["data-sidelock-core-1","data-sidelock-core-2","data-sidelock-core-3","data-sidelock-core-4","data-sidelock-core-5","data-sidelock-core-6","data-sidelock-core-7","data-sidelock-core-8"]
+    verbs: [delete]
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create]
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [sidelock-tokens]
-    verbs: [get, patch, update]
-  - apiGroups: [apps]
-    resources: [statefulsets]
-    resourceNames: [sidelock-core]
-    verbs: [patch]
+    verbs: [get, patch]
   - apiGroups: [""]
-    resources: [pods]
+    resources: [secrets]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [secrets]
     resourceNames:
-      - sidelock-core-0
-      - sidelock-core-1
-      - sidelock-core-2
-      - sidelock-core-3
-      - sidelock-core-4
-      - sidelock-core-5
-      - sidelock-core-6
-      - sidelock-core-7
-      - sidelock-core-8
-    verbs: [delete]
+      - sidelock-ca
+      - sidelock-core-tls
+      - sidelock-injector-tls
+    verbs: [get, patch]
 
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
@@ -647,6 +597,11 @@ spec:
         app.kubernetes.io/component: injector
         app.kubernetes.io/part-of: sidelock
         sidelock.dev/inject: "false"
+        istio.io/dataplane-mode: none
+        kuma.io/sidecar-injection: disabled
+        sidecar.istio.io/inject: "false"
+      annotations:
+        linkerd.io/inject: disabled
     spec:
       serviceAccountName: sidelock-injector
       automountServiceAccountToken: true
@@ -775,46 +730,53 @@ spec:
         app.kubernetes.io/component: keeper
         app.kubernetes.io/part-of: sidelock
         sidelock.dev/inject: "false"
+        istio.io/dataplane-mode: none
+        kuma.io/sidecar-injection: disabled
+        sidecar.istio.io/inject: "false"
       annotations:
-        sidelock.dev/script: a55586fb2f141b26
+        linkerd.io/inject: disabled
     spec:
-      terminationGracePeriodSeconds: 10
+      restartPolicy: Always
       serviceAccountName: sidelock-keeper
       automountServiceAccountToken: true
       enableServiceLinks: false
+      terminationGracePeriodSeconds: 10
       securityContext:
         runAsNonRoot: true
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: docker.io/alpine/k8s:1.34.1
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
-          command: [/bin/sh, -c]
           args:
-            - "exec sh /keeper/keeper.sh reconcile"
+            - keeper
+            - "run"
+            - "--namespace=locks"
+            - "--statefulset=sidelock-core"
+            - "--selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
+            - "--guard-rollouts"
+            - "--tokens-config-map=sidelock-tokens"
+            - "--tokens-refresh=3600s"
+            - "--ca-secret=sidelock-ca"
+            - "--ca-days=3650"
+            - "--certificate-days=1095"
+            - "--renew-days=365"
+            - "--certificate=sidelock-core-tls=sidelock-core,sidelock-core,sidelock-core.locks,sidelock-core.locks.svc,sidelock-core.locks.svc.cluster.local,*.sidelock-nodes.locks.svc,*.sidelock-nodes.locks.svc.cluster.local,localhost,127.0.0.1,::1"
+            - "--certificate=sidelock-injector-tls=sidelock-injector,sidelock-injector,sidelock-injector.locks,sidelock-injector.locks.svc,sidelock-injector.locks.svc.cluster.local"
+            - "--webhook=0-sidelock-injector.locks"
+            - "--volume-size=8Gi"
+            - "--delete-removed"
+            - "--node-url=https://sidelock-core-{ordinal}.sidelock-nodes.locks.svc.cluster.local:5627"
+            - "--period=5s"
           env:
-            - name: NAMESPACE
-              value: locks
-            - name: STATEFULSET
-              value: sidelock-core
-            - name: SELECTOR
-              value: "app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
-            - name: PERIOD
-              value: "5"
-            - name: DELETE_REMOVED
-              value: "true"
-            - name: GUARD_ROLLOUTS
-              value: "true"
-            - name: TOKENS
-              value: sidelock-tokens
-            - name: TOKENS_EVERY
-              value: "3600"
-            - name: TOKENS_LABELS
-              value: "app.kubernetes.io/instance=sidelock"
-            # kubectl caches the API's resource types there.
-            - name: HOME
-              value: /tmp
+            - name: SIDELOCK_TLS_CERT
+              value: /etc/sidelock/tls/tls.crt
+            - name: SIDELOCK_TLS_KEY
+              value: /etc/sidelock/tls/tls.key
+            - name: SIDELOCK_TLS_CA
+              value: /etc/sidelock/tls/ca.crt
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
             limits:
               memory: 128Mi
@@ -827,18 +789,16 @@ spec:
             capabilities:
               drop: [ALL]
           volumeMounts:
-            - name: script
-              mountPath: /keeper
+            - name: tls
+              mountPath: /etc/sidelock/tls
               readOnly: true
-            - name: tmp
-              mountPath: /tmp
       volumes:
-        - name: script
-          configMap:
-            name: sidelock-keeper
-        - name: tmp
-          emptyDir:
-            sizeLimit: 64Mi
+        - name: tls
+          secret:
+            secretName: sidelock-core-tls
+            defaultMode: 0440
+            # At an installation, this pod starts before the secret exists.
+            optional: true
 
 ---
 # Source: sidelock/templates/core/statefulset.yaml
@@ -881,8 +841,12 @@ spec:
         app.kubernetes.io/component: core
         app.kubernetes.io/part-of: sidelock
         sidelock.dev/inject: "false"
+        istio.io/dataplane-mode: none
+        kuma.io/sidecar-injection: disabled
+        sidecar.istio.io/inject: "false"
       annotations:
         kubectl.kubernetes.io/default-container: core
+        linkerd.io/inject: disabled
     spec:
       serviceAccountName: sidelock-core
       automountServiceAccountToken: false
@@ -1039,16 +1003,13 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 8Gi
+            storage: "8Gi"
 
 ---
 # Source: sidelock/templates/injector/webhook.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
-  # The configuration is cluster-wide, so its name contains the namespace. The API server calls webhooks in the order of
-  # these names. Ours begins with a digit, so it is called before consul-, istio-, kuma- and linkerd-. A mesh is called
-  # only once, and then reads which ports to exclude. So the injector has to list its ports before.
   name: 0-sidelock-injector.locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -1067,7 +1028,6 @@ webhooks:
         name: sidelock-injector
         path: /inject
         port: 443
-      caBundle: <made by Helm>
     rules:
       - operations: [CREATE]
         apiGroups: [""]
@@ -1106,7 +1066,6 @@ webhooks:
         name: sidelock-injector
         path: /inject
         port: 443
-      caBundle: <made by Helm>
     rules:
       - operations: [CREATE]
         apiGroups: [""]
@@ -1282,6 +1241,88 @@ spec:
           replacement: locks/sidelock
 ---
 # Source: sidelock/templates/keeper/hook.yaml
+# The policy of the release before may not admit the hook. This is the whole new one: if the nodes have no policy yet, one
+# for the hook alone would cut off all other callers.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: sidelock-hook-nodes
+  namespace: locks
+  labels:
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/instance: sidelock
+    app.kubernetes.io/component: hook
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: sidelock-0.3.0
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook-weight: "-10"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: sidelock
+      app.kubernetes.io/instance: sidelock
+      app.kubernetes.io/component: core
+  policyTypes: [Ingress]
+  ingress:
+    # From the other nodes and the pod of `helm test`.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: core
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: test
+      ports:
+        - port: 5626
+          protocol: TCP
+    # From sidecars: pods with the label, and all pods of namespaces with the label.
+    - from:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              sidelock.dev/inject: "true"
+        - namespaceSelector:
+            matchLabels:
+              sidelock.dev/inject: "true"
+      ports:
+        - port: 5626
+          protocol: TCP
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: openshift-user-workload-monitoring
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: openshift-monitoring
+      ports:
+        - port: 5627
+          protocol: TCP
+    # From the keeper and the jobs.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: hook
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: keeper
+      ports:
+        - port: 5627
+          protocol: TCP
+
+---
+# Source: sidelock/templates/keeper/hook.yaml
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -1324,30 +1365,6 @@ automountServiceAccountToken: false
 
 ---
 # Source: sidelock/templates/keeper/hook.yaml
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: sidelock-hook
-  namespace: locks
-  labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
-    app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
-  annotations:
-    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
-    helm.sh/hook-weight: "-10"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-data:
-  keeper.sh: |
-    <files/keeper.sh>
-
-
----
-# Source: sidelock/templates/keeper/hook.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -1369,60 +1386,31 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     resourceNames: [sidelock-core]
-    verbs: [get]
+    verbs: [get, list, watch, patch]
   - apiGroups: [""]
     resources: [pods]
-    verbs: [get, list]
+    verbs: [list, watch]
   - apiGroups: [""]
-    resources: [pods/exec]
-    resourceNames:
-      - sidelock-core-0
-      - sidelock-core-1
-      - sidelock-core-2
-      - sidelock-core-3
-      - sidelock-core-4
-      - sidelock-core-5
-      - sidelock-core-6
-      - sidelock-core-7
-      - sidelock-core-8
-    # `kubectl exec` sends a GET over WebSocket, and a POST over SPDY.
-    verbs: [get, create]
-  - apiGroups: [""]
-    resources: [persistentvolumeclaims]
-    resourceNames:
-      - data-sidelock-core-1
-      - data-sidelock-core-2
-      - data-sidelock-core-3
-      - data-sidelock-core-4
-      - data-sidelock-core-5
-      - data-sidelock-core-6
-      - data-sidelock-core-7
-      - data-sidelock-core-8
-    verbs: [get, delete]
+    resources: [pods]
+    resourceNames: ["sidelock-core-0","sidelock-core-1","sidelock-core-2","sidelock-core-3","sidelock-core-4","sidelock-core-5","sidelock-core-6","sidelock-core-7","sidelock-core-8"]
+    verbs: [delete]
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create]
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [sidelock-tokens]
-    verbs: [get, patch, update]
-  - apiGroups: [apps]
-    resources: [statefulsets]
-    resourceNames: [sidelock-core]
-    verbs: [patch]
+    verbs: [get, patch]
   - apiGroups: [""]
-    resources: [pods]
+    resources: [secrets]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [secrets]
     resourceNames:
-      - sidelock-core-0
-      - sidelock-core-1
-      - sidelock-core-2
-      - sidelock-core-3
-      - sidelock-core-4
-      - sidelock-core-5
-      - sidelock-core-6
-      - sidelock-core-7
-      - sidelock-core-8
-    verbs: [delete]
+      - sidelock-ca
+      - sidelock-core-tls
+      - sidelock-injector-tls
+    verbs: [get, patch]
 
 ---
 # Source: sidelock/templates/keeper/hook.yaml
@@ -1457,18 +1445,22 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test
+  name: sidelock-test-6c06a64b
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.3.0
     helm.sh/chart: sidelock-0.3.0
+    istio.io/dataplane-mode: none
+    kuma.io/sidecar-injection: disabled
+    sidecar.istio.io/inject: "false"
     sidelock.dev/inject: "false"
   annotations:
+    linkerd.io/inject: disabled
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
@@ -1566,7 +1558,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook
+  name: sidelock-hook-51caf448
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -1580,9 +1572,21 @@ metadata:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
-  activeDeadlineSeconds: 180
-  backoffLimit: 3
+  # For a pod that does not start. This deadline deletes the pod and its log, so the keeper's own comes two minutes earlier.
+  activeDeadlineSeconds: 300
+  # `kubectl apply` runs a job again only after it is gone.
+  ttlSecondsAfterFinished: 600
+  # The keeper retries by itself. Its one pod stays after a failure, with the cause in the log.
+  backoffLimit: 0
+  # An eviction is not a failure.
+  podFailurePolicy:
+    rules:
+      - action: Ignore
+        onPodConditions:
+          - type: DisruptionTarget
+            status: "True"
   template:
     metadata:
       labels:
@@ -1591,44 +1595,52 @@ spec:
         app.kubernetes.io/component: hook
         app.kubernetes.io/part-of: sidelock
         sidelock.dev/inject: "false"
+        istio.io/dataplane-mode: none
+        kuma.io/sidecar-injection: disabled
+        sidecar.istio.io/inject: "false"
+      annotations:
+        linkerd.io/inject: disabled
     spec:
-      restartPolicy: OnFailure
+      restartPolicy: Never
       serviceAccountName: sidelock-hook
       automountServiceAccountToken: true
       enableServiceLinks: false
+      terminationGracePeriodSeconds: 10
       securityContext:
         runAsNonRoot: true
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: docker.io/alpine/k8s:1.34.1
+          image: ghcr.io/sidelock/sidelock:0.3.0
           imagePullPolicy: IfNotPresent
-          command: [/bin/sh, -c]
           args:
-            - "sh /keeper/keeper.sh tokens && sh /keeper/keeper.sh shrink 3 && sh /keeper/keeper.sh guard"
+            - keeper
+            - "prepare"
+            - "--namespace=locks"
+            - "--statefulset=sidelock-core"
+            - "--selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
+            - "--guard-rollouts"
+            - "--tokens-config-map=sidelock-tokens"
+            - "--tokens-refresh=3600s"
+            - "--ca-secret=sidelock-ca"
+            - "--ca-days=3650"
+            - "--certificate-days=1095"
+            - "--renew-days=365"
+            - "--certificate=sidelock-core-tls=sidelock-core,sidelock-core,sidelock-core.locks,sidelock-core.locks.svc,sidelock-core.locks.svc.cluster.local,*.sidelock-nodes.locks.svc,*.sidelock-nodes.locks.svc.cluster.local,localhost,127.0.0.1,::1"
+            - "--certificate=sidelock-injector-tls=sidelock-injector,sidelock-injector,sidelock-injector.locks,sidelock-injector.locks.svc,sidelock-injector.locks.svc.cluster.local"
+            - "--replicas=3"
+            - "--timeout=180s"
+            - "--node-url=https://sidelock-core-{ordinal}.sidelock-nodes.locks.svc.cluster.local:5627"
+            - "--period=5s"
           env:
-            - name: NAMESPACE
-              value: locks
-            - name: STATEFULSET
-              value: sidelock-core
-            - name: SELECTOR
-              value: "app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
-            - name: PERIOD
-              value: "5"
-            - name: DELETE_REMOVED
-              value: "true"
-            - name: GUARD_ROLLOUTS
-              value: "true"
-            - name: TOKENS
-              value: sidelock-tokens
-            - name: TOKENS_EVERY
-              value: "3600"
-            - name: TOKENS_LABELS
-              value: "app.kubernetes.io/instance=sidelock"
-            # kubectl caches the API's resource types there.
-            - name: HOME
-              value: /tmp
+            - name: SIDELOCK_TLS_CERT
+              value: /etc/sidelock/tls/tls.crt
+            - name: SIDELOCK_TLS_KEY
+              value: /etc/sidelock/tls/tls.key
+            - name: SIDELOCK_TLS_CA
+              value: /etc/sidelock/tls/ca.crt
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
             limits:
               memory: 128Mi
@@ -1641,16 +1653,14 @@ spec:
             capabilities:
               drop: [ALL]
           volumeMounts:
-            - name: script
-              mountPath: /keeper
+            - name: tls
+              mountPath: /etc/sidelock/tls
               readOnly: true
-            - name: tmp
-              mountPath: /tmp
       volumes:
-        - name: script
-          configMap:
-            name: sidelock-hook
-        - name: tmp
-          emptyDir:
-            sizeLimit: 64Mi
+        - name: tls
+          secret:
+            secretName: sidelock-core-tls
+            defaultMode: 0440
+            # At an installation, this pod starts before the secret exists.
+            optional: true
 

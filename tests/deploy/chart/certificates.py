@@ -1,19 +1,14 @@
-"""Checks the certificates that Helm creates, and that upgrades keep them until they have to be renewed."""
+"""Checks names, dates, keys and usages of the certificates that Helm creates."""
 
 import base64
-import os
-import time
 
-import yaml
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import padding
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID
 
-from apiserver import ApiServer
-from helm import find
+from helm import HELM_CERTIFICATES, find
 
-DAY = 86_400
 NAMES = ("sidelock-ca", "sidelock-core-tls", "sidelock-injector-tls")
 
 
@@ -35,10 +30,10 @@ def signed_by(leaf, ca):
     return leaf.issuer == ca.subject
 
 
-def contents(world):
-    """Checks names, dates, keys and usages of the certificates."""
+def check(world):
     ok = world.report.ok
-    made = secrets(world.helm.objects())
+    objects = world.helm.objects("default", HELM_CERTIFICATES)
+    made = secrets(objects)
     ca = certificate(made["sidelock-ca"], "ca.crt")
     ok("the CA certificate may sign others", ca.extensions.get_extension_for_oid(ExtensionOID.BASIC_CONSTRAINTS).value.ca)
     for name in NAMES[1:]:
@@ -65,56 +60,6 @@ def contents(world):
     injector = certificate(made["sidelock-injector-tls"]).extensions.get_extension_for_oid(ExtensionOID.SUBJECT_ALTERNATIVE_NAME).value
     names = injector.get_values_for_type(x509.DNSName)
     ok("the injector's certificate is valid for the name that API servers call", "sidelock-injector.locks.svc" in names, str(names))
-    webhook = find(world.helm.objects(), "MutatingWebhookConfiguration", "0-sidelock-injector.locks")
+    webhook = find(objects, "MutatingWebhookConfiguration", "0-sidelock-injector.locks")
     bundles = {it["clientConfig"]["caBundle"] for it in webhook["webhooks"]}
     ok("the webhook configuration contains the CA", bundles == {made["sidelock-ca"]["data"]["ca.crt"]})
-
-
-class Upgrades:
-    """Renders upgrades. The fake API server has the secrets of earlier releases."""
-
-    def __init__(self, world, server):
-        self.world, self.server = world, server
-        path = os.path.join(world.work, "kubeconfig")
-        server.kubeconfig(path)
-        self.environment = world.helm.environment | {"KUBECONFIG": path}
-
-    def render(self, values=None):
-        text = self.world.helm.text("default", values, more=("--dry-run=server", "--is-upgrade", "--disable-openapi-validation"), environment=self.environment)
-        return text, [document for document in yaml.safe_load_all(text) if document]
-
-    def upgrade(self, values=None):
-        """Renders, and stores the secrets in the fake API server."""
-        text, objects = self.render(values)
-        self.server.secrets.update({name: secret for name, secret in secrets(objects).items() if secret})
-        return text, objects
-
-
-def check(world):
-    contents(world)
-    with ApiServer() as server:
-        upgrades, ok = Upgrades(world, server), world.report.ok
-        first, _ = upgrades.upgrade()
-        ok("an installation looks for existing certificates", set(NAMES) <= set(server.requested), str(server.requested))
-        second, objects = upgrades.upgrade()
-        ok("an upgrade without changes renders the same text", first == second)
-
-        before = dict(server.secrets)
-        _, objects = upgrades.upgrade({"core": {"replicas": 5}})
-        ok("more nodes need no new certificate", secrets(objects) == before)
-
-        _, objects = upgrades.render({"clusterDomain": "other.local"})
-        after = secrets(objects)
-        ok("a new domain needs a new certificate", after["sidelock-core-tls"]["data"]["tls.crt"] != before["sidelock-core-tls"]["data"]["tls.crt"])
-        ok("the CA stays the same", after["sidelock-ca"]["data"] == before["sidelock-ca"]["data"])
-        ok("the CA signs the new certificate", signed_by(certificate(after["sidelock-core-tls"]), certificate(before["sidelock-ca"], "ca.crt")))
-
-        kept = server.secrets["sidelock-core-tls"]["metadata"]["annotations"]
-        kept["sidelock.dev/valid-until"] = str(int(time.time()) + 364 * DAY)
-        _, objects = upgrades.render()
-        after = secrets(objects)
-        ok("a certificate with 364 days left is renewed", after["sidelock-core-tls"]["data"]["tls.crt"] != before["sidelock-core-tls"]["data"]["tls.crt"])
-        ok("other certificates are kept", after["sidelock-injector-tls"] == before["sidelock-injector-tls"])
-        kept["sidelock.dev/valid-until"] = str(int(time.time()) + 366 * DAY)
-        _, objects = upgrades.render()
-        ok("a certificate with 366 days left is kept", secrets(objects)["sidelock-core-tls"]["data"] == before["sidelock-core-tls"]["data"])

@@ -1,0 +1,28 @@
+# The restore of a backup. tests/deploy/k8s runs it.
+- {name: no job by default, none: Job/sidelock-restore*}
+- {name: empty nodes form a cluster by default, of: ConfigMap/sidelock-nodes, at: &first data."sidelock-core-0.yaml", lacks: restore}
+- {name: empty nodes wait for the backup, values: &restore {restore: {from: sidelock-backups}}, of: ConfigMap/sidelock-nodes, at: *first, matches: ':5626\nawait-restore: true\n\Z'}
+- {name: nodes that join do not wait, values: *restore, of: ConfigMap/sidelock-nodes, at: data."sidelock-core-3.yaml", lacks: restore}
+- {name: the quarantine, values: &all {core: {replicas: 5}, restore: {from: mine/2026/monday.backup, quarantine: 1h30m, tokenFloor: 7999999999999999}}, of: ConfigMap/sidelock-nodes, at: data."sidelock-core-4.yaml", has: "\nquarantine: \"1h30m\"\n"}
+- {name: the token floor keeps all digits, values: *all, of: ConfigMap/sidelock-nodes, at: *first, has: "\ntoken-floor: 7999999999999999\n"}
+- {name: the token floor as a text, values: {restore: {from: mine, tokenFloor: "8000000000000000"}}, of: ConfigMap/sidelock-nodes, at: *first, has: "\ntoken-floor: 8000000000000000\n"}
+- {name: the job searches the whole volume, values: *restore, of: &job Job/sidelock-restore-*, at: &args 'spec.template.spec.containers[0].args', is: [keeper, restore, /backups, --replicas=3, --timeout=3000s, '--node-url=https://sidelock-core-{ordinal}.sidelock-nodes.locks.svc.cluster.local:5627', --period=5s]}
+- {name: a path on the volume, values: *all, of: *job, at: *args, has: /backups/2026/monday.backup}
+- {name: the job knows the number of nodes, values: *all, of: *job, at: *args, has: --replicas=5}
+- {name: the job cannot change the backups, values: *all, of: *job, at: 'spec.template.spec.volumes[name=input].persistentVolumeClaim', is: {claimName: mine, readOnly: true}}
+- {name: the job is not a hook, values: *restore, of: *job, at: metadata.annotations, absent: true}
+- {name: the job has no rights in Kubernetes, values: *restore, of: *job, at: spec.template.spec.automountServiceAccountToken, is: false}
+- {name: the job has the memory of a backup, profile: ha, values: *restore, of: *job, at: 'spec.template.spec.containers[0].resources.limits.memory', is: 2Gi}
+- {name: the job runs on the machines for nodes, values: {restore: {from: mine}, core: {nodeSelector: {disk: fast}}, keeper: {nodeSelector: {a: b}}}, of: *job, at: spec.template.spec.nodeSelector, is: {disk: fast}}
+- {name: the notes say how to watch it, values: *restore, notes: 'wait for the backup in sidelock-backups.*\n.* logs .*component=restore'}
+- {name: a path that leaves the volume, values: {restore: {from: mine/../etc}}, refused: a path inside the volume}
+- {name: a path without a claim, values: {restore: {from: /backups/a.backup}}, refused: restore/from}
+- {name: nodes without volumes, profile: dev, values: *restore, refused: restore.from needs core.persistence.enabled}
+- {name: nodes that refuse the job, profile: dev, values: {restore: {from: mine}, core: {persistence: {enabled: true}}}, refused: restore.from needs tls.enabled or keeper.enabled}
+- {name: nodes of an old release, values: {restore: {from: mine}, image: {tag: 0.2.0}}, refused: needs nodes of 0.3.0 or newer}
+- {name: a quarantine without a backup, values: {restore: {quarantine: 1m}}, refused: need restore.from}
+- {name: a token floor without a backup, values: {restore: {tokenFloor: 5}}, refused: need restore.from}
+- {name: a quarantine without a unit, values: {restore: {from: mine, quarantine: "60"}}, refused: restore/quarantine}
+- {name: a token floor that is too high, values: {restore: {from: mine, tokenFloor: 8000000000000001}}, refused: restore/tokenFloor}
+- {name: a token floor as a text that is too high, values: {restore: {from: mine, tokenFloor: "8000000000000001"}}, refused: restore/tokenFloor}
+- {name: unknown key in restore, values: {restore: {claim: mine}}, refused: claim}

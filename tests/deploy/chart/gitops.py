@@ -1,0 +1,57 @@
+"""Checks what Argo CD and `helm template | kubectl apply` need: they render without a cluster, again and again."""
+
+from helm import PROFILES
+
+BEFORE = {"policies": [{"prefix": "a/"}], "fleet": {"name": "eu", "join": "a:5627"}, "backup": {"enabled": True}, "restore": {"from": "backups"}}
+CHANGES = {
+    "another image": {"image": {"tag": "9.0.0"}},
+    "more nodes": {"core": {"replicas": 5}},
+    "more labels": {"labels": {"team": "platform"}},
+    "a longer time limit": {"keeper": {"shrinkSeconds": 200}},
+    "larger volumes": {"core": {"persistence": {"size": "16Gi", "initialSize": "8Gi"}}},
+    "other policies": {"policies": [{"prefix": "b/"}]},
+    "another backup": {"restore": {"from": "backups/monday.backup"}},
+}
+
+
+def immutable_parts(objects):
+    """What Kubernetes refuses to change, by kind and name."""
+    parts = {}
+    for it in objects:
+        key = it["kind"], it["metadata"]["name"]
+        if it["kind"] in ("Job", "Pod"):
+            parts[key] = it["spec"]
+        elif it["kind"] in ("StatefulSet", "Deployment"):
+            parts[key] = it["spec"]["selector"], it["spec"].get("volumeClaimTemplates")
+    return parts
+
+
+def jobs_of(objects, component):
+    return {it["metadata"]["name"] for it in objects if it["kind"] == "Job" and it["metadata"]["labels"]["app.kubernetes.io/component"] == component}
+
+
+def repeated_rendering(world):
+    # The dev profile has no keeper, so Helm creates the webhook's certificate.
+    variants = {profile: (profile, None) for profile in PROFILES if profile != "dev"}
+    variants["dev with the keeper"] = "dev", {"keeper": {"enabled": True}}
+    variants["tls.source=keeper, with all jobs"] = "default", BEFORE | {"tls": {"source": "keeper"}}
+    for name, (profile, values) in variants.items():
+        one, two = world.helm.text(profile, values), world.helm.text(profile, values)
+        world.report.ok(f"{name}: two renderings are equal", one == two)
+        world.report.ok(f"{name}: no secret and no CA is rendered", "\nkind: Secret\n" not in one and "caBundle:" not in one)
+
+
+def changed_values(world):
+    before = world.helm.objects("default", BEFORE)
+    old = immutable_parts(before)
+    for name, change in CHANGES.items():
+        new = immutable_parts(world.helm.objects("default", BEFORE | change))
+        refused = [key for key in old.keys() & new.keys() if old[key] != new[key]]
+        world.report.ok(f"with {name}, nothing immutable changes", len(old) == len(new) > 0 and not refused, str(refused))
+    after = world.helm.objects("default", BEFORE | CHANGES["other policies"])
+    world.report.ok("other policies are set by a new job", len(jobs_of(before, "policies") | jobs_of(after, "policies")) == 2)
+
+
+def check(world):
+    repeated_rendering(world)
+    changed_values(world)

@@ -1,4 +1,4 @@
-{{/* The pods that run `sidelock keeper`: its Deployment, the hook before an upgrade, and the jobs. */}}
+{{/* The pods that run `sidelock keeper`: its Deployment, the hooks, and the job of a restore. */}}
 
 {{/* "yes" if image.tag names a release before 0.3.0, which has neither the keeper nor a restore by a job. */}}
 {{- define "sidelock.imageLacksKeeper" -}}

@@ -113,8 +113,8 @@ chart: build ## Test the Helm chart
 	@scripts/chart bin/sidelock
 
 .PHONY: test-k8s
-test-k8s: build ## Test the chart and the injector with a real Kubernetes API server
-	@scripts/k8s bin/sidelock
+test-k8s: build ## Run the manual's procedures in a real Kubernetes, as root: make test-k8s PARTS=all|ci|PART...
+	@scripts/k8s bin/sidelock $(or $(PARTS),all)
 
 .PHONY: bench
 bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|figures|full

@@ -162,8 +162,10 @@ priorityClassName: {{ . }}
 {{/* For a switch that is on by default. It is absent after `helm upgrade --reuse-values` from a chart without it. */}}
 {{- define "sidelock.notFalse" -}}{{ if ne (toJson .) "false" }}yes{{ end }}{{- end -}}
 
-{{/* A quantity as text. A number from a file of values arrives as a float, such as 1e+10. */}}
-{{- define "sidelock.quantity" -}}{{ kindIs "string" . | ternary . (int64 .) }}{{- end -}}
+{{/* A quantity as text. The keeper knows no exponents and no suffix above Ti, so such a size is given in bytes. */}}
+{{- define "sidelock.quantity" -}}
+{{- regexMatch "[eEP]" (toString .) | ternary (include "sidelock.bytes" . | float64 | int64) . -}}
+{{- end -}}
 
 {{- define "sidelock.injectorPort" -}}{{ .Values.injector.port | default 8443 | int }}{{- end -}}
 

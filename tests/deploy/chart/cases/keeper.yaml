@@ -81,6 +81,7 @@
 - {name: the keeper raises the claims to the size, values: &grown {core: {persistence: {size: 16Gi, initialSize: 8Gi}}}, of: Deployment/sidelock-keeper, at: *args, has: --volume-size=16Gi}
 - {name: the StatefulSet keeps the first size, values: *grown, of: StatefulSet/sidelock-core, at: 'spec.volumeClaimTemplates[0].spec.resources.requests.storage', is: 8Gi}
 - {name: a size in bytes, values: {core: {persistence: {size: 10000000000}}}, of: Deployment/sidelock-keeper, at: *args, has: --volume-size=10000000000}
+- {name: a size with an exponent, values: {core: {persistence: {size: '1.5e10'}}}, of: Deployment/sidelock-keeper, at: *args, has: --volume-size=15000000000}
 - {name: nobody raises the claims without the keeper, profile: dev, values: {core: {persistence: {enabled: true, size: 16Gi, initialSize: 8Gi}}}, notes: 'WARNING: .* created with 8Gi'}
 - {name: no warning about claims of the right size, profile: dev, values: {core: {persistence: {enabled: true, size: 8192Mi, initialSize: 8Gi}}}, notes: '(?s)\A(?!.*created with)'}
 - {name: invalid first size, values: {core: {persistence: {initialSize: small}}}, refused: initialSize}

@@ -109,6 +109,10 @@ mutants! {
     LeaseExpiresWithoutCompare by "rules a_lease_expires_only_without_a_later_renewal",
     /// A durable claim that is released early frees its locks before the minimum hold is over.
     DurableMinHoldIgnored by "rules a_minimum_hold_outlives_the_claim_and_its_sidecar",
+    /// A sidecar that stops keeps the claims of apps that have ended.
+    DrainKeepsUnusedClaims by "lock_manager a_drain_keeps_an_unused_claim_for_its_safe_time_and_no_longer",
+    /// The table does not take over the minimum hold of a session claim.
+    MinHoldEndsWithSession by "rules the_minimum_hold_of_a_session_claim_outlives_its_session",
     /// A grant that nobody has learned of holds the locks for the whole lease.
     UnconfirmedGrantKept by "rules a_grant_to_a_waiter_belongs_to_its_session_until_it_is_confirmed",
     /// A new leader expires durable claims although their renewals may be on their way.

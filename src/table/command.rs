@@ -368,6 +368,9 @@ pub enum Operation {
     },
     /// Ends a claim that holds or waits.
     Release(Release),
+    /// Ends a claim for its session, and keeps its locks closed for the rest of its minimum hold. Without
+    /// [`crate::version::Feature::KeptMinHolds`], or after a request for a break, it changes nothing and finds no claim.
+    KeepMinHold(KeepMinHold),
     /// Publishes a value that others can read while the claim holds, for example the address of an elected leader.
     SetValue {
         /// The seq of the acquire.
@@ -395,6 +398,7 @@ impl Operation {
             }
             Self::RefillTokens { .. }
             | Self::Release(_)
+            | Self::KeepMinHold(_)
             | Self::SetValue { .. }
             | Self::CloseSession
             | Self::Denied(_) => Vec::new(),
@@ -412,6 +416,7 @@ impl Operation {
             | Self::RefillTokens { .. }
             | Self::ReassignWaiter { .. }
             | Self::Release(_)
+            | Self::KeepMinHold(_)
             | Self::SetValue { .. }
             | Self::CloseSession
             | Self::Denied(_) => 0,
@@ -493,6 +498,16 @@ pub struct Release {
     /// How long the claim waited, as measured by the sidecar.
     pub waited_ms: u64,
     /// How long the claim held its locks, as measured by the sidecar.
+    pub held_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeepMinHold {
+    /// The seq of the acquire.
+    pub claim: Seq,
+    /// How long the locks stay closed from now on, in milliseconds.
+    pub left_ms: u32,
+    /// How long the claim has held its locks so far, as measured by the sidecar.
     pub held_ms: u64,
 }
 

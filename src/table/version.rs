@@ -71,6 +71,8 @@ pub enum Feature {
     ClaimHoldLimits,
     /// The command [`crate::command::Command::SetQuota`], and the field [`crate::state::lock_table::ClaimRecord::identity`].
     Quota,
+    /// The operation [`crate::command::Operation::KeepMinHold`].
+    KeptMinHolds,
 }
 
 impl Feature {
@@ -94,7 +96,11 @@ impl Feature {
             | Self::BoundedReviews
             | Self::RecordDetails
             | Self::ReservedPlaces => 2,
-            Self::MovedValues | Self::UnusedReleases | Self::ClaimHoldLimits | Self::Quota => 3,
+            Self::MovedValues
+            | Self::UnusedReleases
+            | Self::ClaimHoldLimits
+            | Self::Quota
+            | Self::KeptMinHolds => 3,
         }
     }
 }

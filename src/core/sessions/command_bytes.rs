@@ -27,7 +27,10 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
             }
             Operation::ReportInUse { .. } | Operation::ReassignWaiter { .. } => 128,
             Operation::Denied(lock) => lock.as_str().len(),
-            Operation::Release(_) | Operation::RefillTokens { .. } | Operation::CloseSession => 0,
+            Operation::Release(_)
+            | Operation::KeepMinHold(_)
+            | Operation::RefillTokens { .. }
+            | Operation::CloseSession => 0,
         },
         Command::OpenSession(open) => {
             open.identity.len()

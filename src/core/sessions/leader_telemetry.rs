@@ -506,7 +506,7 @@ pub fn operation_kind(operation: &Operation) -> &'static str {
         Operation::ReportInUse { .. } => "in-use",
         Operation::RefillTokens { .. } => "refill",
         Operation::ReassignWaiter { .. } => "rename",
-        Operation::Release(_) => "release",
+        Operation::Release(_) | Operation::KeepMinHold(_) => "release",
         Operation::SetValue { .. } => "set-value",
         Operation::CloseSession => "close",
         Operation::Denied(_) => "denied",

@@ -268,6 +268,7 @@ impl SidecarStream {
             | Operation::RefillTokens { .. }
             | Operation::ReassignWaiter { .. }
             | Operation::Release(_)
+            | Operation::KeepMinHold(_)
             | Operation::SetValue { .. }
             | Operation::CloseSession
             | Operation::Denied(_) => return,

@@ -154,3 +154,42 @@ impl LockEvents {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use sidelock_table::claim::Mode;
+    use sidelock_table::id::{ClaimId, OwnerId, Seq, SessionId};
+    use sidelock_table::views::locks::WaiterView;
+
+    use super::*;
+
+    #[test]
+    fn other_permits_or_another_owner_are_a_change_but_a_revision_is_not() {
+        let hash = |permits, owner, revision| {
+            let waiter = WaiterView {
+                claim: ClaimRef {
+                    session: SessionId(1),
+                    seq: Seq(1),
+                },
+                info: ClaimInfo {
+                    owner: OwnerId::parse(owner).unwrap(),
+                    ..ClaimInfo::new(ClaimId::parse("c").unwrap())
+                },
+                identity: "pod".into(),
+                mode: Mode::Semaphore { permits, limit: 3 },
+            };
+            state_hash(&LockView {
+                name: LockName::parse("a").unwrap(),
+                holders: Vec::new(),
+                holder_count: 0,
+                queue: vec![waiter],
+                waiter_count: 1,
+                lock_delay_ms: None,
+                revision: Revision(revision),
+            })
+        };
+        assert_eq!(hash(1, "one", 1), hash(1, "one", 2));
+        assert_ne!(hash(1, "one", 1), hash(2, "one", 1));
+        assert_ne!(hash(1, "one", 1), hash(1, "two", 1));
+    }
+}

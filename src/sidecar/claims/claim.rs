@@ -59,6 +59,8 @@ pub struct Claim {
     pub waited: Option<Duration>,
     /// A claim with `queue` ends at this time, unless an app reads, renews or watches it before.
     pub attended_until: Instant,
+    /// While the sidecar stops, a claim that holds ends at this time, unless its app asks for it before.
+    pub drain_deadline: Option<Instant>,
     /// Trace of the request.
     pub trace: TraceContext,
     /// The reason why the claim had to wait, if it had to.
@@ -169,6 +171,8 @@ pub enum NextTimeout {
     Lease,
     /// The claim has held for as long as it may.
     HoldLimit,
+    /// See [`Claim::drain_deadline`].
+    DrainDeadline,
     /// The minimum hold time of a released claim is over.
     MinHold,
     /// The next request about a durable claim is due.
@@ -241,6 +245,7 @@ impl Claim {
             requested_at: now,
             waited: None,
             attended_until: now + request.ttl,
+            drain_deadline: None,
             trace,
             queue_entry: None,
             handover_time: None,
@@ -360,7 +365,11 @@ impl Claim {
             ClaimPhase::Held { until, .. } => {
                 let lease = (self.keeping_streams == 0).then_some((*until, NextTimeout::Lease));
                 let hold = self.hold_end().map(|at| (at, NextTimeout::HoldLimit));
-                lease.into_iter().chain(hold).min_by_key(|(at, _)| *at)
+                let drain = self
+                    .drain_deadline
+                    .map(|at| (at, NextTimeout::DrainDeadline));
+                let timeouts = [lease, hold, drain].into_iter().flatten();
+                timeouts.min_by_key(|(at, _)| *at)
             }
             // A claim is not forgotten before its release was sent.
             ClaimPhase::Ended(outcome) => Some(match outcome.release_at {
@@ -405,6 +414,11 @@ impl Claim {
     /// Whether the claim has waited in an earlier process, and its caller has not repeated the request yet.
     pub fn awaits_resume(&self) -> bool {
         self.request.is_resumable && self.queue && self.is_waiting()
+    }
+
+    /// Whether an app has an open stream or a long poll for the claim.
+    pub fn is_watched(&self) -> bool {
+        self.bound_streams > 0 || !self.watchers.is_empty()
     }
 
     /// Whether nobody waits for the claim any more.

@@ -22,6 +22,8 @@ pub enum ClaimTimeout {
     Expire,
     /// The claim has held for as long as it may.
     Revoke,
+    /// See [`Claim::drain_deadline`].
+    DrainDeadline,
     /// The next request about a durable claim is due.
     CallCluster,
     /// The minimum hold time is over: the release can be sent.
@@ -36,6 +38,11 @@ pub enum ClaimTimeout {
 }
 
 impl Claims {
+    /// See [`Claim::drain_deadline`].
+    pub fn set_drain_deadline(&mut self, key: ClaimKey, at: Instant) {
+        self.touch(key, |claim| claim.drain_deadline = Some(at));
+    }
+
     /// The next thing that is due for a claim. To be called until it returns `None`.
     pub fn take_due_timeout(
         &mut self,
@@ -68,10 +75,8 @@ impl Claims {
                         .lease
                         .at_cluster()
                         .is_some_and(|it| it.consents.is_some());
-                    let is_attended = awaits_consent
-                        || claim.bound_streams > 0
-                        || !claim.watchers.is_empty()
-                        || !claim.callers.is_empty();
+                    let is_attended =
+                        awaits_consent || claim.is_watched() || !claim.callers.is_empty();
                     if !is_attended {
                         return Some(ClaimTimeout::Cancel(ClaimReason::Unattended));
                     }
@@ -85,6 +90,7 @@ impl Claims {
                 }
                 NextTimeout::Lease => return Some(ClaimTimeout::Expire),
                 NextTimeout::HoldLimit => return Some(ClaimTimeout::Revoke),
+                NextTimeout::DrainDeadline => return Some(ClaimTimeout::DrainDeadline),
                 NextTimeout::MinHold => {
                     let seq = claim.seq();
                     let (waited, held) = (claim.waited.unwrap_or_default(), claim.request.min_hold);

@@ -82,7 +82,10 @@ fn show_hold(view: &mut ClaimView, claim: &Claim, lease_end: Instant, context: V
     view.state = ClaimState::Granted;
     view.expires_in = Some(lease_end.since(context.now));
     match (claim.lease.at_cluster(), context.safe_deadline) {
-        (None, Some(deadline)) => view.safe_until = Some(deadline.min(lease_end)),
+        (None, Some(deadline)) => {
+            let deadline = claim.drain_deadline.map_or(deadline, |at| at.min(deadline));
+            view.safe_until = Some(deadline.min(lease_end));
+        }
         (None, None) => {
             (view.state, view.reason) = state_past_deadline();
             return;

@@ -1,4 +1,4 @@
-//! How apps begin and end claims, and how the sidecar stops.
+//! How apps begin and end claims.
 
 use std::time::Duration;
 
@@ -16,13 +16,12 @@ use crate::service::{
     ClaimAnswer, ClaimError, ClaimReason, ClaimRequest, ClaimState, ReleaseAnswer, SidecarMode,
     TraceContext, Unavailable,
 };
-use crate::session::operation_queue::{OperationPurpose, RequestTarget};
+use crate::session::operation_queue::RequestTarget;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryUse, Priority};
 use sidelock_table::apply::policy::WAITERS_MAX;
 use sidelock_table::claim::EndCause;
-use sidelock_table::command::Operation;
 use sidelock_table::id::{ClaimId, Seq};
 
 /// Live claims of a sidecar, also without a memory budget. The limit is far above what one pod uses.
@@ -115,7 +114,10 @@ impl LockManager {
         self.respond_claim_ended(now, key);
         self.process_local_locks(now);
         if release_at.is_some() {
-            return Completion::Ready(Ok(ReleaseAnswer::Released));
+            return match self.send_min_hold(now, key) {
+                Some(operation) => self.wait_for_release(now, operation),
+                None => Completion::Ready(Ok(ReleaseAnswer::Accepted)),
+            };
         }
         match self.claims.get(key).and_then(|claim| claim.return_seq) {
             // Others can get the lock when the cluster has applied the return, not before.
@@ -186,40 +188,11 @@ impl LockManager {
         }
     }
 
-    /// Accepts no new claims from now on, and refuses those that wait.
-    pub fn start_drain(&mut self, now: Instant) {
-        self.is_draining = true;
-        let waiting = self.claims.iter();
-        let waiting = waiting.filter(|(_, claim)| claim.is_waiting());
-        let waiting: Vec<ClaimKey> = waiting.map(|(key, _)| key).collect();
-        for key in waiting {
-            self.respond_to_claim_callers(key, &Err(Unavailable::Draining.into()));
-            self.cancel_claim(now, key, ClaimReason::Draining);
-        }
-        for lock in self.delegations.start_drain() {
-            self.return_delegation(now, lock);
-        }
-        self.process_local_locks(now);
-    }
-
-    /// Closes the session, if it is open.
-    pub fn close_session(&mut self, now: Instant) -> Option<CallerId> {
-        if self.session.id().is_none() || self.recovery.is_pending() {
-            return None;
-        }
-        let caller = self.responses.new_caller();
-        self.session.push(
-            now,
-            Operation::CloseSession,
-            OperationPurpose::CloseSession(caller),
-        );
-        Some(caller)
-    }
-
     /// The claim with this id, after everything that is due for it has been done.
     pub(super) fn find_claim(&mut self, now: Instant, id: &ClaimId) -> Option<ClaimKey> {
         let key = self.claims.find(now, id)?;
         self.handle_claim_timeouts(now, key);
+        self.note_use_in_drain(now, key);
         self.process_local_locks(now);
         // The claim may have been forgotten by now.
         self.claims.key_of(id)

@@ -208,6 +208,9 @@ impl LockManager {
             OperationPurpose::Acquire(key) => self.handle_acquire_reply(now, key, seq, reply),
             OperationPurpose::Delegate(lock) => self.handle_delegate_reply(now, lock, seq, reply),
             OperationPurpose::Release(claim) => self.handle_release_reply(now, claim, reply),
+            OperationPurpose::KeepMinHold(claim) => {
+                self.handle_min_hold_reply(seq, claim, reply.as_ref());
+            }
             OperationPurpose::ReturnDelegation(retained_count) => {
                 self.handle_return_reply(now, seq, retained_count, reply.as_ref());
             }
@@ -372,6 +375,7 @@ impl LockManager {
             // The callers of claims and releases get their responses when the claims end.
             OperationPurpose::Acquire(_)
             | OperationPurpose::Release(_)
+            | OperationPurpose::KeepMinHold(_)
             | OperationPurpose::PublishInitialValue
             | OperationPurpose::Delegate(_)
             | OperationPurpose::ReturnDelegation(_)

@@ -201,9 +201,9 @@ impl LockManager {
         let Some(claim) = key.and_then(|key| self.claims.get(key)) else {
             return self.abandon_grant(now, seq);
         };
-        if let ClaimPhase::Ended(outcome) = &claim.phase
-            && !claim.is_in_min_hold()
-        {
+        if let Some(key) = key.filter(|_| claim.is_in_min_hold()) {
+            self.send_min_hold(now, key);
+        } else if let ClaimPhase::Ended(outcome) = &claim.phase {
             let cause = outcome.reason.map_or(EndCause::Released, end_cause);
             let waited = claim.waited.unwrap_or_default();
             self.send_release(now, seq, cause, waited, std::time::Duration::ZERO);

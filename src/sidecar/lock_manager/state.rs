@@ -12,6 +12,7 @@ use rand::{Rng, SeedableRng};
 use super::responses::Responses;
 pub use super::responses::{CallerResponse, Completion};
 use super::retry_estimator::RetryEstimator;
+use super::silent_drain::SilentDrain;
 use crate::claims::claim::Claim;
 use crate::claims::moving::MovingClaims;
 use crate::claims::store::Claims;
@@ -81,6 +82,7 @@ pub struct LockManager {
     pub(super) retry_estimator: RetryEstimator,
     pub(super) moving_claims: MovingClaims,
     pub(super) is_draining: bool,
+    pub(super) silent_drain: Option<SilentDrain>,
     pub(super) frames_sent: u64,
 }
 
@@ -116,6 +118,7 @@ impl LockManager {
             retry_estimator,
             moving_claims: MovingClaims::default(),
             is_draining: false,
+            silent_drain: None,
             frames_sent: 0,
             memory: config.memory,
         }
@@ -128,6 +131,10 @@ impl LockManager {
         let claims = earliest(self.claims.next_deadline(), reads);
         let claims = earliest(claims, self.moving_claims.next_deadline());
         let claims = earliest(claims, self.give_backs.next_deadline());
+        let claims = earliest(
+            claims,
+            self.silent_drain.and_then(SilentDrain::next_deadline),
+        );
         let locks = earliest(claims, self.delegations.next_deadline());
         earliest(locks, self.session.next_deadline(now))
     }
@@ -159,19 +166,6 @@ impl LockManager {
     /// but a Redis client knows only this one.
     pub fn dependent_claims(&self) -> u64 {
         self.claims.in_session_count() + self.claims.key_count() + self.pending_give_backs()
-    }
-
-    /// Claims for which a stop waits: first the dependent ones, then those in their minimum hold time.
-    pub fn unfinished_claims(&self) -> u64 {
-        match self.dependent_claims() {
-            0 => self.claims_in_min_hold(),
-            dependent => dependent,
-        }
-    }
-
-    /// Whether the end of the session would end a claim, or its minimum hold time.
-    pub fn needs_session(&self) -> bool {
-        self.claims.in_session_count() > 0 || self.claims_in_min_hold() > 0
     }
 
     /// Requests for durable claims that no app waits for, and that the cluster has not undone yet.

@@ -36,6 +36,7 @@ impl LockManager {
         self.request_moving_claims(now);
         self.handle_session_timeouts(now);
         self.send_give_backs(now);
+        self.advance_drain(now);
         self.process_local_locks(now);
     }
 
@@ -73,6 +74,7 @@ impl LockManager {
                     };
                     self.end_claim(now, key, how);
                 }
+                ClaimTimeout::DrainDeadline => self.handle_drain_deadline(now, key),
                 ClaimTimeout::SendRelease { seq, waited, held } => {
                     self.send_release(now, seq, EndCause::Released, waited, held);
                 }

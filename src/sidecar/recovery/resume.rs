@@ -34,6 +34,11 @@ impl Recovery {
         }
     }
 
+    /// Whether the sidecar has a state directory.
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     /// Takes over from an earlier process.
     pub fn inherit(&mut self, state: InheritedState) {
         self.inherited = Some(state);

@@ -289,6 +289,19 @@ impl ClusterSession {
 
     // The lease.
 
+    pub fn ttl(&self) -> Duration {
+        self.lease.config().ttl
+    }
+
+    /// Sends no regular renewal before this time, or before [`Self::resume_renewals`].
+    pub fn pause_renewals(&mut self, until: Instant) {
+        self.lease.postpone_renewal(until);
+    }
+
+    pub fn resume_renewals(&mut self, now: Instant) {
+        self.lease.renew_by(now);
+    }
+
     /// Whether the session uses this stream.
     pub fn is_attached_to(&self, stream: StreamRef) -> bool {
         self.lease.is_attached_to(stream)

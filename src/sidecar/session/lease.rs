@@ -297,6 +297,11 @@ impl SessionLease {
         }
     }
 
+    /// Sends no regular renewal before this time.
+    pub fn postpone_renewal(&mut self, until: Instant) {
+        self.renew_at = self.renew_at.map(|at| at.max(until));
+    }
+
     /// True once after the deadline has passed.
     pub fn newly_in_jeopardy(&mut self, now: Instant) -> bool {
         let falls = !self.jeopardy_reported && self.is_in_jeopardy(now);

@@ -35,6 +35,8 @@ pub enum OperationPurpose {
     Acquire(ClaimKey),
     /// Releases or cancels the claim with this number.
     Release(Seq),
+    /// Leaves the minimum hold of the claim with this number to the cluster.
+    KeepMinHold(Seq),
     /// Publishes the value of a claim for this caller.
     PublishValue(ClaimKey, CallerId),
     /// Publishes the value of a claim that was just granted.
@@ -271,6 +273,7 @@ impl OperationQueue {
                 OperationPurpose::Acquire(key) if !queued.is_answered => Some(key),
                 OperationPurpose::Acquire(_)
                 | OperationPurpose::Release(_)
+                | OperationPurpose::KeepMinHold(_)
                 | OperationPurpose::PublishValue(..)
                 | OperationPurpose::PublishInitialValue
                 | OperationPurpose::Delegate(_)
@@ -520,7 +523,10 @@ fn operation_bytes(operation: &Operation) -> usize {
         }
         Operation::ReportInUse { .. } | Operation::ReassignWaiter { .. } => CLAIM_INFO_BYTES_MAX,
         Operation::Denied(lock) => lock.as_str().len() + 32,
-        Operation::Release(_) | Operation::RefillTokens { .. } | Operation::CloseSession => 64,
+        Operation::Release(_)
+        | Operation::KeepMinHold(_)
+        | Operation::RefillTokens { .. }
+        | Operation::CloseSession => 64,
     }
 }
 

@@ -436,19 +436,24 @@ impl Table {
         for request in claim.locks.iter() {
             self.lock_or_insert(&request.name).limits.add(request.mode);
         }
+        self.add_claim(claim_ref, Box::new(claim));
+    }
+
+    /// The reverse of [`Self::remove_claim`].
+    pub(crate) fn add_claim(&mut self, claim_ref: ClaimRef, claim: Box<ClaimRecord>) {
         self.claims_by_owner.insert(owner_claim(claim_ref, &claim));
         for quota in &claim.quotas {
             *self.claim_counts.entry(quota.clone()).or_default() += 1;
         }
         let bytes = self.usage.add_claim(claim_ref, &claim);
         self.count_unstored(bytes);
-        let is_new = self.claims.insert(claim_ref, Box::new(claim)).is_none();
+        let is_new = self.claims.insert(claim_ref, claim).is_none();
         self.dirty_keys
             .record_put(StoredKey::Claim(claim_ref), is_new);
     }
 
     /// Removes a claim from all maps except the queues and holders of its locks.
-    fn remove_claim(&mut self, claim_ref: ClaimRef) -> Box<ClaimRecord> {
+    pub(crate) fn remove_claim(&mut self, claim_ref: ClaimRef) -> Box<ClaimRecord> {
         let claim = self.claims.remove(&claim_ref).expect(CLAIM_IS_LIVE);
         self.dirty_keys.record_removal(StoredKey::Claim(claim_ref));
         self.claims_by_owner.remove(&owner_claim(claim_ref, &claim));

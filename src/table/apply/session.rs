@@ -289,6 +289,9 @@ impl Table {
                 self.reassign_waiter(context, claim_ref(*claim), info)
             }
             Operation::Release(release) => self.release(context, claim_ref(release.claim), release),
+            Operation::KeepMinHold(keep) => {
+                self.keep_min_hold(context, claim_ref(keep.claim), keep)
+            }
             Operation::SetValue { claim, value } => {
                 match self.value_quota_refusal(claim_ref(*claim), value) {
                     Some(refusal) => OperationReply::Refused(refusal),

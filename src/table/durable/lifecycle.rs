@@ -328,7 +328,7 @@ impl Table {
         self.wait_changes.record(claim_ref);
     }
 
-    fn set_lease(&mut self, context: &mut ApplyContext, claim: ClaimRef, lease: Lease) {
+    pub(super) fn set_lease(&mut self, context: &mut ApplyContext, claim: ClaimRef, lease: Lease) {
         let had_lease = self.leases.insert(claim, lease);
         self.dirty_keys
             .record_put(StoredKey::Lease(claim), !had_lease);

@@ -9,6 +9,7 @@ pub mod ended_ids;
 pub mod key_view;
 pub mod lease;
 pub(crate) mod lifecycle;
+mod min_hold;
 pub mod pending_consent;
 mod reads;
 pub mod shown_id;

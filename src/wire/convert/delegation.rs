@@ -175,6 +175,7 @@ pub(super) fn encode_operation(operation: &Operation) -> Option<v1::operation::O
         Operation::Acquire(_)
         | Operation::AcquireReserved { .. }
         | Operation::Release(_)
+        | Operation::KeepMinHold(_)
         | Operation::SetValue { .. }
         | Operation::CloseSession
         | Operation::Denied(_) => return None,

@@ -8,7 +8,7 @@ use super::error::{
 };
 use crate::v1;
 use sidelock_table::command::{
-    Acquire, OpenSession, Operation, Release, Renewal, SequencedOperation,
+    Acquire, KeepMinHold, OpenSession, Operation, Release, Renewal, SequencedOperation,
 };
 use sidelock_table::id::{Generation, RenewalNumber, Seq, SessionId};
 
@@ -88,6 +88,7 @@ impl From<&SequencedOperation> for v1::Operation {
                     Some(Wire::Acquire(acquire.into()))
                 }
                 Operation::Release(release) => Some(Wire::Release(release.into())),
+                Operation::KeepMinHold(keep) => Some(Wire::Release(keep.into())),
                 Operation::SetValue { claim, value } => Some(Wire::SetValue(v1::SetValue {
                     claim: claim.0,
                     value: value.to_string(),
@@ -123,6 +124,13 @@ impl TryFrom<v1::Operation> for SequencedOperation {
                     waited_ms: operation.waited_ms,
                 },
                 Wire::Acquire(acquire) => Operation::Acquire(acquire.try_into()?),
+                Wire::Release(release) if release.min_hold_claim > 0 => {
+                    Operation::KeepMinHold(KeepMinHold {
+                        claim: Seq(release.min_hold_claim),
+                        left_ms: release.min_hold_left_ms,
+                        held_ms: release.held_ms,
+                    })
+                }
                 Wire::Release(release) => Operation::Release(release.try_into()?),
                 Wire::SetValue(set) => Operation::SetValue {
                     claim: Seq(set.claim),
@@ -180,6 +188,19 @@ impl From<&Release> for v1::Release {
             cause: v1::EndCause::from(release.cause).into(),
             waited_ms: release.waited_ms,
             held_ms: release.held_ms,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<&KeepMinHold> for v1::Release {
+    fn from(keep: &KeepMinHold) -> Self {
+        Self {
+            cause: v1::EndCause::Released.into(),
+            held_ms: keep.held_ms,
+            min_hold_claim: keep.claim.0,
+            min_hold_left_ms: keep.left_ms,
+            ..Self::default()
         }
     }
 }

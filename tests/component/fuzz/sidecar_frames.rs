@@ -125,6 +125,11 @@ pub fn operation(dice: &mut Dice, known: &KnownState) -> v1::Operation {
             cause: dice.usual_or_any32(&[1, 2, 3, 4, 5]).cast_signed(),
             waited_ms: dice.usual_or_any(&[10]),
             held_ms: dice.usual_or_any(&[10]),
+            min_hold_claim: match dice.once_in(4) {
+                true => dice.usual_or_any(&known.claims),
+                false => 0,
+            },
+            min_hold_left_ms: dice.usual_or_any32(&[1_000]),
         }),
         _ if dice.once_in(4) => Wire::CloseSession(v1::CloseSession {}),
         _ => Wire::SetValue(v1::SetValue {

@@ -389,26 +389,6 @@ fn a_repeated_put_with_queue_replaces_the_wait() {
 }
 
 #[test]
-fn min_hold_answers_at_once_and_releases_later() {
-    let mut bench = Bench::open();
-    let mut claim_request = request("a");
-    claim_request.min_hold = ms(2_000);
-    let (seq, _) = bench.claim_granted("c", claim_request, 42);
-    bench.pass(500);
-    assert_eq!(
-        bench.release("c"),
-        Completion::Ready(Ok(ReleaseAnswer::Released))
-    );
-    assert_eq!(bench.view("c").state, ClaimState::Released);
-    bench.pass_renewed(1_400);
-    assert_eq!(bench.releases(), []);
-    assert_eq!(bench.step(|manager, _| manager.claims_in_min_hold()), 1);
-    bench.pass_renewed(200);
-    assert_eq!(bench.step(|manager, _| manager.claims_in_min_hold()), 0);
-    assert_eq!(bench.releases(), [(seq, EndCause::Released)]);
-}
-
-#[test]
 fn a_released_claim_is_remembered_until_its_min_hold_is_over() {
     let mut bench = Bench::open();
     let mut claim_request = request("a");

@@ -3,10 +3,12 @@
 mod async_releases;
 mod claim_ids;
 mod delegations;
+mod drain;
 mod durable;
 mod leases;
 mod many_claims;
 mod memory;
+mod min_hold;
 mod outages;
 mod overload;
 mod restarts;

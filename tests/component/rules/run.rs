@@ -14,6 +14,7 @@ mod keys;
 use sidelock_testkit::table::large_table;
 use sidelock_testkit::table::largest_commands;
 mod lock_order;
+mod min_holds;
 mod moved_state;
 mod policies;
 mod policy_sets;

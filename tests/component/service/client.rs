@@ -309,5 +309,6 @@ pub fn release_operation(claim: u64) -> v1::operation::Operation {
         cause: v1::EndCause::Released.into(),
         waited_ms: 0,
         held_ms: 1,
+        ..v1::Release::default()
     })
 }

@@ -183,6 +183,13 @@ fn operation() -> impl Strategy<Value = Operation> {
             claim: Seq(claim),
             value,
         }),
+        (1_u64.., any::<u32>(), any::<u64>()).prop_map(|(claim, left_ms, held_ms)| {
+            Operation::KeepMinHold(sidelock::table::command::KeepMinHold {
+                claim: Seq(claim),
+                left_ms,
+                held_ms,
+            })
+        }),
         delegation_return().prop_map(Operation::ReturnDelegation),
         Just(Operation::CloseSession),
         lock_name().prop_map(Operation::Denied),

@@ -64,25 +64,89 @@ async fn after_sigterm_a_sidecar_serves_its_holders_until_they_release() {
 }
 
 #[tokio::test]
-async fn a_minimum_hold_time_is_kept_when_the_sidecar_stops() {
-    let cluster = cluster_of_one().await;
-    let mut pod = Pod::start(&cluster.grpc(1), &["--drain-timeout", "1s"]).await;
-    let other = Pod::start(&cluster.grpc(1), &[]).await;
-    for (id, least) in [("short", 600), ("long", 60_000)] {
-        let body = json!({ "lock": id, "min_hold_ms": least });
-        assert_eq!(pod.put(id, body).await.status, 201);
-        pod.release(id).await;
+async fn a_minimum_hold_outlives_its_sidecar_and_the_leader() {
+    let mut cluster = cluster_of_one().await;
+    let has_version = async || {
+        cluster.status(1).await?["table_version"]
+            .as_u64()
+            .filter(|it| *it > 0)
+    };
+    cluster.until("a table version", has_version).await;
+    let other = Pod::start(&cluster.grpc(1), &["--name-prefix", "team/"]).await;
+    let arguments = [
+        "--name-prefix",
+        "team/",
+        "--drain-timeout",
+        "1h",
+        "--session-ttl",
+        "3s",
+    ];
+    for (way, signal) in [("stop", Signal::TERM), ("kill", Signal::KILL)] {
+        let mut pod = Pod::start(&cluster.grpc(1), &arguments).await;
+        for (kind, mut body) in [
+            ("exclusive", json!({})),
+            ("shared", json!({ "mode": "shared" })),
+            ("durable", json!({ "durable": true })),
+            ("short", json!({ "min_hold_ms": 600 })),
+        ] {
+            let id = format!("{way}-{kind}-0123456789abcdef");
+            body["lock"] = json!(format!("{way}/{kind}"));
+            body["min_hold_ms"] = body.get("min_hold_ms").cloned().unwrap_or(json!(3_600_000));
+            assert_eq!(pod.put(&id, body).await.status, 201);
+            pod.release(&id).await;
+        }
+        pod.take("until-the-end", &format!("{way}/session")).await;
+        if signal == Signal::TERM {
+            pod.release("until-the-end").await;
+        }
+        pod.signal(signal);
+        assert_eq!(pod.wait_for_exit().await.success(), signal == Signal::TERM);
+        for lock in ["session", "short"] {
+            other
+                .take(&format!("{way}-{lock}"), &format!("{way}/{lock}"))
+                .await;
+        }
     }
-    pod.signal(Signal::TERM);
-    assert!(pod.wait_for_exit().await.success());
-    // The sidecar waited for the short one. The long one keeps its lock until the session expires.
-    let taken = other.put("next", json!({ "lock": "short" })).await;
-    assert_eq!(taken.status, 201, "{taken:?}");
-    let refused = other.put("early", json!({ "lock": "long" })).await;
-    assert_eq!(
-        (refused.status, &refused.body["code"]),
-        (409, &json!("lock-held"))
-    );
+    assert!(cluster.stop(1).await);
+    cluster.start_founders(1);
+    for lock in [
+        "stop/exclusive",
+        "stop/shared",
+        "stop/durable",
+        "kill/exclusive",
+        "kill/shared",
+        "kill/durable",
+    ] {
+        let decided = async || {
+            let answer = other
+                .put(&rand::random::<u64>().to_string(), json!({ "lock": lock }))
+                .await;
+            (answer.status < 500).then_some(answer)
+        };
+        let refused = other.until("a decision", decided).await;
+        assert_eq!(refused.body["code"], "lock-held", "{lock}: {refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_sidecar_does_not_wait_for_an_app_that_has_ended() {
+    let cluster = cluster_of_one().await;
+    let state = tempfile::tempdir().expect("a temporary directory");
+    let other = Pod::start(&cluster.grpc(1), &[]).await;
+    let arguments = ["--drain-timeout", "1h", "--session-ttl", "3s"];
+    let with_state = ["--state-dir", state.path().to_str().expect("UTF-8")];
+    for (lock, more) in [("a", &[][..]), ("b", &with_state)] {
+        let mut pod = Pod::start(&cluster.grpc(1), &[&arguments, more].concat()).await;
+        let asked = BootClock.now();
+        let held = pod
+            .put("left", json!({ "lock": lock, "ttl_ms": 3_600_000 }))
+            .await;
+        let safe_for = Duration::from_millis(held.body["safe_for_ms"].as_u64().expect("a grant"));
+        pod.signal(Signal::TERM);
+        other.take(lock, lock).await;
+        assert!(BootClock.now().since(asked) >= safe_for);
+        assert!(pod.wait_for_exit().await.success());
+    }
 }
 
 #[tokio::test]

@@ -55,6 +55,42 @@ async fn settled(pod: &Pod, id: &str, passing: &[&str]) -> Value {
 }
 
 #[tokio::test]
+async fn all_claims_of_a_full_memory_budget_survive_kill_9() {
+    let setup = setup().await;
+    let state = setup.dir.path().join("full");
+    let arguments = [
+        "--memory-budget",
+        "2Mi",
+        "--session-ttl",
+        "1m",
+        "--state-dir",
+        path(&state),
+    ];
+    let mut pod = Pod::start(&setup.cluster.grpc(1), &arguments).await;
+    let mut tokens = Vec::new();
+    let refused = loop {
+        let id = tokens.len().to_string();
+        let body = json!({ "lock": id, "ttl_ms": 3_600_000, "value": "v".repeat(4_000) });
+        let answer = pod.put(&id, body).await;
+        match answer.status {
+            201 => tokens.push(answer.body["token"].clone()),
+            _ => break answer,
+        }
+    };
+    assert_eq!(refused.status, 429, "{refused:?}");
+    assert!(tokens.len() > 50, "{}", tokens.len());
+    pod.kill();
+    pod.restart();
+    for (id, token) in tokens.iter().enumerate() {
+        let claim = settled(&pod, &id.to_string(), &["jeopardy"]).await;
+        assert_eq!(
+            (&claim["state"], &claim["token"]),
+            (&json!("granted"), token)
+        );
+    }
+}
+
+#[tokio::test]
 async fn all_claims_survive_kill_9() {
     let mut setup = setup().await;
     let plain = setup.pod.take("plain", "a").await;

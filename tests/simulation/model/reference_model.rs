@@ -462,6 +462,9 @@ impl ReferenceModel {
                 let found = claim.map(|claim| claim.value = Some(value.clone()));
                 OperationReply::ValueSet(found.is_some())
             }
+            Operation::KeepMinHold(_) => {
+                unreachable!("only durable claims have minimum holds in the schedules")
+            }
             Operation::Delegate { .. }
             | Operation::AcquireReserved { .. }
             | Operation::ReturnDelegation(_)

@@ -339,6 +339,7 @@ fn urgency(command: &Command) -> Urgency {
             | Operation::AcquireReserved { .. }
             | Operation::Delegate { .. } => false,
             Operation::Release(_)
+            | Operation::KeepMinHold(_)
             | Operation::ReturnDelegation(_)
             | Operation::ReportInUse { .. }
             | Operation::RefillTokens { .. }

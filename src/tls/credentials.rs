@@ -2,7 +2,7 @@
 //! keep the old ones.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -28,8 +28,8 @@ pub struct Credentials(Arc<SharedCredentials>);
 #[derive(Debug)]
 struct SharedCredentials {
     files: WatchedFile<TlsMaterial>,
-    /// Authorities that the cluster has sent since the start, PEM.
-    learned_authorities: Mutex<Bytes>,
+    /// Authorities that the cluster has sent last, PEM.
+    learned_authorities: watch::Sender<Bytes>,
 }
 
 impl Credentials {
@@ -55,7 +55,7 @@ impl Credentials {
         })?;
         Ok(Self(Arc::new(SharedCredentials {
             files,
-            learned_authorities: Mutex::default(),
+            learned_authorities: watch::Sender::default(),
         })))
     }
 
@@ -98,27 +98,29 @@ impl Credentials {
     /// # Errors
     /// If `bundle` contains invalid certificates. Nothing changes then.
     pub fn learn_authorities(&self, bundle: &Bytes) -> Result<(), TlsError> {
-        let mut learned = self.lock_learned();
+        let learned = &self.0.learned_authorities;
+        if *learned.borrow() == *bundle {
+            return Ok(());
+        }
         let current = self.0.files.current();
-        if *learned != *bundle && *bundle != current.trust_bundle {
+        if *bundle != current.trust_bundle {
             current.client_config_trusting(bundle)?;
             tracing::info!("the cluster has sent new trusted authorities");
         }
-        *learned = bundle.clone();
+        learned.send_replace(bundle.clone());
         Ok(())
     }
 
-    /// Only for short sections without `.await`.
-    fn lock_learned(&self) -> MutexGuard<'_, Bytes> {
-        let learned = self.0.learned_authorities.lock();
-        learned.unwrap_or_else(PoisonError::into_inner)
+    /// Reports what [`Self::learn_authorities`] has accepted last.
+    pub(super) fn watch_learned(&self) -> watch::Receiver<Bytes> {
+        self.0.learned_authorities.subscribe()
     }
 
     /// The configuration for connections to others.
     pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         let current = self.0.files.current();
-        let learned = self.lock_learned();
-        if learned.is_empty() || *learned == current.trust_bundle {
+        let learned = self.0.learned_authorities.borrow().clone();
+        if learned.is_empty() || learned == current.trust_bundle {
             return Ok(Arc::clone(&current.client_config));
         }
         Ok(Arc::new(current.client_config_trusting(&learned)?))

@@ -10,6 +10,7 @@ pub mod dispatcher;
 pub mod http_client;
 pub mod http_resolver;
 pub mod identity;
+pub mod learned_authorities;
 pub mod listener;
 pub mod node_mark;
 pub mod pem;

@@ -28,6 +28,7 @@ use crate::platform::memory_budget::MemoryBudget;
 use crate::platform::{file_descriptors, host, memory_limit};
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
+use crate::tls::learned_authorities;
 
 /// The memory of a sidecar without apps.
 const PROGRAM_BYTES: u64 = 8 << 20;
@@ -36,7 +37,7 @@ const BUDGET_MIN: u64 = 2 << 20;
 /// Run the sidecar that serves the API to local apps
 ///
 /// Apps in the same pod or on the same machine call it at http://localhost:5625. On SIGTERM it refuses new claims and waits
-/// until apps have released their locks, at most for `--drain-timeout`.
+/// for apps that still use their locks, at most for `--drain-timeout`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP)]
 pub struct Args {
@@ -91,7 +92,7 @@ pub struct Args {
     /// Send every claim to the cluster. By default, the sidecar may keep a released lock and grant it again itself
     #[arg(long, env = "SIDELOCK_NO_DELEGATIONS", value_parser = BoolishValueParser::new())]
     no_delegations: bool,
-    /// When the sidecar stops, how long to wait until apps release their locks, up to 24h
+    /// When the sidecar stops, how long to wait for apps that still renew or watch their locks, up to 24h
     #[arg(long, value_name = "TIME", env = "SIDELOCK_DRAIN_TIMEOUT", default_value = "20s",
           value_parser = duration::parse)]
     drain_timeout: Duration,
@@ -123,7 +124,6 @@ pub struct Args {
         long,
         value_name = "FILE",
         env = "SIDELOCK_TOKEN_FILE",
-        requires = "tls_ca",
         conflicts_with = "tls_cert"
     )]
     token_file: Option<PathBuf>,
@@ -173,8 +173,7 @@ pub async fn run(args: Args) -> CommandResult {
     }
     config.lock_manager.name_prefix = args.name_prefix.into();
     config.lock_manager.delegations_enabled = !args.no_delegations;
-    let sidecar = FleetSidecar::start(config, Arc::new(BootClock), args.state_dir);
-    let sidecar = sidecar.map_err(|error| Failure::new(FAILED, error))?;
+    let sidecar = start(config, args.state_dir)?;
     for (address, _) in &tcp {
         tracing::info!("listening on http://{address}");
     }
@@ -211,6 +210,21 @@ pub async fn run(args: Args) -> CommandResult {
     Ok(signals
         .run_shutdown(drain_and_stop(&sidecar, serving, closing))
         .await)
+}
+
+/// Continues with the claims and the trust of an earlier process.
+fn start(config: driver::Config, state_dir: Option<PathBuf>) -> Result<Arc<FleetSidecar>, Failure> {
+    let trust = config.tls.clone().zip(state_dir.clone());
+    if let Some((credentials, dir)) = &trust {
+        learned_authorities::load(credentials, dir);
+    }
+    let sidecar = FleetSidecar::start(config, Arc::new(BootClock), state_dir);
+    let sidecar = sidecar.map_err(|error| Failure::new(FAILED, error))?;
+    // Only now is the directory locked.
+    if let Some((credentials, dir)) = trust {
+        tokio::spawn(learned_authorities::keep_saved(credentials, dir));
+    }
+    Ok(sidecar)
 }
 
 /// Refuses new claims, serves until the holders have finished or `closing` is cancelled, and stops the sidecar.

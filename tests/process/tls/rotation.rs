@@ -58,6 +58,8 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
         .path("first-ca.pem")
         .display()
         .to_string();
+    let state = cluster.certificates.path("state");
+    flags.extend(["--state-dir".to_owned(), state.display().to_string()]);
     let url = cluster.sidecar(&flags).await;
     until("a session", async || cluster.session(&url).await).await;
 
@@ -109,6 +111,20 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
     .await;
     stop.store(true, Ordering::Relaxed);
     load.await.expect("no claim has failed");
+
+    // The next process finds what this one has learned in the state directory.
+    cluster.end_last();
+    let url = cluster.sidecar(&flags).await;
+    let granted = async || (cluster.claim(&url, "after", "a").await.0 == 201).then_some(());
+    until("a grant after the restart", granted).await;
+    // Another --tls-ca withdraws that trust.
+    cluster.end_last();
+    let third = CertificateAuthority::new("third", 1).expect("an authority");
+    std::fs::write(cluster.certificates.path("first-ca.pem"), third.pem).expect("written");
+    cluster.sidecar(&flags).await;
+    cluster
+        .until_logged("sidecar-0", "learned before are forgotten")
+        .await;
 }
 
 /// Claims and releases locks without a pause. Every claim must be granted.

@@ -18,13 +18,45 @@ rules:
 "#;
 
 async fn cluster() -> Cluster {
+    cluster_with(RULES, &[]).await
+}
+
+async fn cluster_with(rules_text: &str, flags: &[&str]) -> Cluster {
     let certificates = Certificates::new();
     certificates.issue(&certificates.authority, "till", SHOP);
     certificates.issue(&certificates.authority, "clerk", OTHER);
     let rules = certificates.path("rules.yaml");
-    fs::write(&rules, RULES).expect("written");
+    fs::write(&rules, rules_text).expect("written");
     let rules = rules.display().to_string();
-    Cluster::start(certificates, &["--rules", &rules]).await
+    Cluster::start(certificates, &[&["--rules", &rules], flags].concat()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sidecars_of_one_identity_share_its_part_of_the_table_quota() {
+    let rules =
+        "rules: [{identities: ['spiffe://example.org/*'], prefixes: [''], may: [read, claim]}]";
+    let mut cluster = cluster_with(rules, &["--table-quota", "1Mi"]).await;
+    let (till, second, clerk) = (
+        cluster.certified("till").await,
+        cluster.certified("till").await,
+        cluster.certified("clerk").await,
+    );
+    let claim = async |url: &str, id: &str| {
+        let body = json!({ "lock": id, "ttl_ms": 3_600_000, "value": "v".repeat(4_000) });
+        cluster
+            .request(Method::PUT, url, &format!("/v1/claims/{id}"), Some(body))
+            .await
+    };
+    let mut count = 0;
+    while claim(&till, &format!("c{count}")).await.0 == 201 {
+        count += 1;
+        assert!(count < 5_000, "the quota has no effect");
+    }
+    for url in [&till, &second] {
+        assert_eq!(claim(url, "more").await.1["code"], "table-full");
+    }
+    assert_eq!(cluster.release(&till, "c0").await, 204);
+    assert_eq!(claim(&clerk, "other").await.0, 201);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

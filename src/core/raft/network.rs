@@ -41,6 +41,9 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A stream on which a reply is due ends after this time without any reply. openraft then opens another one. The heartbeat
 /// for a read has the same time.
 const REPLY_TIMEOUT: Duration = STORE_TIMEOUT;
+/// Together they stay below the default election timeout, after which openraft gives up the call.
+const TRANSFER_ATTEMPTS_MAX: u32 = 20;
+const TRANSFER_RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// A connection without any incoming data is probed after this time, and closed if the probe gets no answer within the
 /// same time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -345,11 +348,16 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = messages::transfer_to_proto(self.route.clone(), &req);
-        let reply = self
-            .client()?
-            .transfer_leader(request)
-            .await
-            .map_err(rpc_error)?;
+        // A voter that misses this message refuses the successor, and the connections of a leader that hands over may be
+        // breaking. A repetition has no effect once the voter has a later vote.
+        let mut attempts = 1;
+        let reply = loop {
+            match self.client()?.transfer_leader(request.clone()).await {
+                Err(_) if attempts < TRANSFER_ATTEMPTS_MAX => attempts += 1,
+                reply => break reply.map_err(rpc_error)?,
+            }
+            tokio::time::sleep(TRANSFER_RETRY_PAUSE).await;
+        };
         messages::transfer_reply_from_proto(reply.get_ref(), &req).map_err(malformed_reply)
     }
 }

@@ -30,7 +30,7 @@ class World:
         self.checkout = self.new_folder()
         shutil.copytree(ROOT / "helm", self.checkout / "helm")
         self.manual, self.release = Manual(self.checkout), Release(self.checkout)
-        self.apps, self.is_usual = None, False
+        self.apps, self.is_usual, self.is_installing = None, False, False
 
     def new_folder(self):
         return Path(tempfile.mkdtemp(dir=self.work))
@@ -39,6 +39,8 @@ class World:
         """Deletes all releases with their data, and all apps."""
         cluster_wide = "mutatingwebhookconfigurations,clusterrolebindings,clusterroles"
         run("kubectl", "delete", cluster_wide, "--selector=app.kubernetes.io/instance=sidelock")
+        # Otherwise the namespaces would stay for half of their pods' grace period.
+        run("kubectl", "delete", "cronjobs,jobs,deployments,replicasets,statefulsets,pods", "--all", "--all-namespaces", "--ignore-not-found")
         run("kubectl", "delete", "namespaces", f"--selector={CREATED}")
         self.apps, self.is_usual = Apps(self.new_folder() / "notes"), False
 
@@ -52,8 +54,9 @@ class World:
     def usual_release(self):
         """Three nodes with USUAL_VALUES. Parts share this release, and leave it in working order."""
         if not self.is_usual:
+            self.is_installing = True
             self.install(USUAL_VALUES)
-            self.is_usual = True
+            self.is_usual, self.is_installing = True, False
         return self.release
 
     def is_injecting(self):

@@ -8,7 +8,7 @@ use super::operator::{
     backup, claims, cluster, consents, drain, fleet, history, locks, policies, replay,
 };
 use super::server::{core, dev, injector, sidecar};
-use super::{certs, completion, drill, durable, healthcheck, openapi, run};
+use super::{certs, completion, drill, durable, healthcheck, keeper, openapi, run};
 
 /// Distributed locks for any service, in any language, over http://localhost:5625
 #[derive(Debug, Parser)]
@@ -45,6 +45,7 @@ pub enum Command {
     Core(core::Args),
     Sidecar(sidecar::Args),
     Injector(injector::Args),
+    Keeper(keeper::Args),
     /// Agree to claims that need the consent of others, or deny them
     #[command(subcommand)]
     Consents(consents::Command),
@@ -75,7 +76,7 @@ const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
             "dev", "run", "acquire", "renew", "release", "locks", "history", "claims", "consents",
         ],
     ),
-    ("Run servers", &["core", "sidecar", "injector"]),
+    ("Run servers", &["core", "sidecar", "injector", "keeper"]),
     (
         "Operate them",
         &[

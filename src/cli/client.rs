@@ -9,7 +9,7 @@ use std::time::Duration;
 use ::http::Uri;
 use bytes::{Bytes, BytesMut};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::{HeaderMap, LOCATION};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, LOCATION};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
@@ -276,6 +276,18 @@ impl Client {
                 Ok(headers)
             }
         }
+    }
+
+    /// Sends a large file with `PUT`. The caller has to limit the time.
+    pub async fn upload(&self, path: &str, file: tokio::fs::File) -> Result<(), ClientError> {
+        let request = self.prepare(Method::PUT, format!("{}{path}", self.base_url));
+        let request = request.header(CONTENT_TYPE, "application/octet-stream");
+        let response = request.body(file).send().await;
+        let response = response.map_err(|error| self.unreachable(None, &root_cause(&error)))?;
+        let (status, headers) = (response.status(), response.headers().clone());
+        let body = read_body(response).await;
+        let body = body.map_err(|error| self.unreachable(None, &error))?;
+        self.parse_response(status, &headers, &body).map(drop)
     }
 
     /// Sends a request and returns the body of the response, `Value::Null` if it is empty.

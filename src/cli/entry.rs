@@ -15,8 +15,9 @@ use super::operator::{
     backup, claims, cluster, consents, drain, fleet, history, locks, policies, replay,
 };
 use super::server::{core, dev, dev_process, injector, sidecar};
-use super::{certs, completion, drill, durable, healthcheck, openapi, print, run};
+use super::{certs, completion, drill, durable, healthcheck, keeper, openapi, print, run};
 use crate::config::file::{self, OptionScope};
+use crate::config::needed_options;
 use crate::mutants::{self, Mutant};
 use crate::platform::{file_descriptors, runtime_thread};
 use crate::telemetry::logs::LogOptions;
@@ -51,10 +52,11 @@ fn parse(argv: Vec<OsString>) -> Result<Cli, ExitCode> {
         definition = file::apply_defaults(&definition, &given, &path, scope)
             .map_err(|error| Failure::usage(error).report())?;
     }
-    let parsed = definition
-        .try_get_matches_from_mut(&argv)
-        .and_then(|matches| Cli::from_arg_matches(&matches).map_err(|e| e.format(&mut definition)));
-    parsed.map_err(|error| report_parse_error(&error))
+    let matches = definition.try_get_matches_from_mut(&argv);
+    let matches = matches.map_err(|error| report_parse_error(&error))?;
+    needed_options::check(&definition, &matches).map_err(|text| Failure::usage(text).report())?;
+    Cli::from_arg_matches(&matches)
+        .map_err(|error| report_parse_error(&error.format(&mut definition)))
 }
 
 /// The arguments, the config file, and whose options the file may hold. Ignores errors in the arguments: the
@@ -93,6 +95,7 @@ fn dispatch(command: Command) -> CommandResult {
             run_server("sidecar", logs, Some(args.threads()), sidecar::run(args))
         }
         Command::Injector(args) => run_server("injector", logs, None, injector::run(args)),
+        Command::Keeper(args) => run_server("keeper", logs, Some(1), keeper::run(args)),
         Command::Run(args) => run_holder(run::run(args)),
         Command::Acquire(args) => run_holder(durable::run_acquire(args)),
         Command::Renew(args) => run_client(durable::run_renew(args)),

@@ -9,6 +9,7 @@ mod completion;
 mod drill;
 mod durable;
 mod healthcheck;
+mod keeper;
 mod openapi;
 mod operator;
 mod run;

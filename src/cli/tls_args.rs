@@ -9,22 +9,15 @@ use crate::config::watched_file::{WatchedFile, WatchedFileError};
 use crate::tls::credentials::{CredentialFiles, Credentials};
 
 /// The certificate of this process and the authorities that it trusts.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "TLS options")]
 pub struct TlsArgs {
     /// Certificate chain of this process, PEM. Sidecars and nodes then identify each other by certificates. All TLS files are
     /// reloaded when they change
-    #[arg(long, value_name = "FILE", env = "SIDELOCK_TLS_CERT", global = true,
-          requires_all = ["tls_key", "tls_ca"])]
+    #[arg(long, value_name = "FILE", env = "SIDELOCK_TLS_CERT", global = true)]
     tls_cert: Option<PathBuf>,
     /// Private key of the certificate, PEM
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "SIDELOCK_TLS_KEY",
-        global = true,
-        requires = "tls_cert"
-    )]
+    #[arg(long, value_name = "FILE", env = "SIDELOCK_TLS_KEY", global = true)]
     tls_key: Option<PathBuf>,
     /// Authorities whose certificates this process trusts, PEM. Turns TLS on. To replace an authority, list both for a while
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TLS_CA", global = true)]

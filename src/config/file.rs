@@ -10,17 +10,9 @@ use std::path::Path;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
-use crate::text_file;
 use crate::yaml::{Document, Node, Value};
+use crate::{needed_options, text_file};
 
-/// The first option protects nothing without the second.
-const NEEDED: [(&str, &str); 5] = [
-    ("tls-cert", "tls-key"),
-    ("tls-cert", "tls-ca"),
-    ("tls-key", "tls-cert"),
-    ("token-file", "tls-ca"),
-    ("token-jwks", "token-issuer"),
-];
 /// The value names of options that would accept a whole list as one text.
 const SINGLE_TEXTS: [&str; 8] = [
     "TEXT",
@@ -95,6 +87,7 @@ pub fn apply_defaults(
         match options.iter().rfind(|option| option.long == long) {
             Some(option) => {
                 let text = option.read(value).map_err(|problem| wrong(&problem))?;
+                let text = text.filter(|_| !options.iter().any(|it| it.overrides(option)));
                 settings.extend(text.map(|text| Setting { option, key, text }));
             }
             None if scope == OptionScope::AllCommands && is_known_option(definition, &long) => {}
@@ -149,6 +142,20 @@ impl KnownOption<'_> {
     fn source(&self) -> Option<ValueSource> {
         let source = self.given.value_source(self.arg.get_id().as_str());
         source.filter(|source| *source != ValueSource::DefaultValue)
+    }
+
+    /// Whether a flag or a variable sets this option, or turns this switch on.
+    fn is_given(&self) -> bool {
+        self.source().is_some() && needed_options::source(self.arg, self.given).is_some()
+    }
+
+    /// Whether this option is given, and excludes the other one. The file's value for that one then does not count.
+    fn overrides(&self, other: &Self) -> bool {
+        let excludes = |one: &Self, two: &Self| {
+            let excluded = one.command.get_arg_conflicts_with(one.arg);
+            excluded.iter().any(|arg| arg.get_long() == Some(two.long))
+        };
+        self.is_given() && (excludes(self, other) || excludes(other, self))
     }
 
     /// The text that a flag would have. `None` if a flag or a variable overrides it.
@@ -214,11 +221,13 @@ impl Setting<'_> {
     fn check_with(&self, settings: &[Self], options: &[KnownOption<'_>]) -> Result<(), String> {
         let long = self.option.long;
         let find = |long: &str| settings.iter().find(|it| it.option.long == long);
-        let mut needed = options
-            .iter()
-            .filter(|it| NEEDED.contains(&(long, it.long)));
-        if let Some(other) = needed.find(|it| it.source().is_none() && find(it.long).is_none()) {
-            return Err(format!("`{}` is missing for `{long}`", other.long));
+        let is_set = |long: &str| {
+            let same = options.iter().filter(|it| it.long == long);
+            let is_given = same.map(KnownOption::is_given).max()?;
+            Some(is_given || find(long).is_some_and(Self::is_on))
+        };
+        if let Some(other) = needed_options::missing_in_file(long, is_set) {
+            return Err(format!("`{other}` is missing for `{long}`"));
         }
         let excluded = self.option.command.get_arg_conflicts_with(self.option.arg);
         let mut excluded = excluded.into_iter().filter_map(|arg| find(arg.get_long()?));

@@ -8,6 +8,7 @@ pub mod file;
 mod file_reader;
 pub mod limits;
 pub mod list;
+pub mod needed_options;
 pub mod prefix;
 pub mod text_file;
 pub mod token_file;

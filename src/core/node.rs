@@ -15,6 +15,7 @@ use super::admin::context::AdminContext;
 use super::admin::metrics::MetricsCollector;
 use super::admin::router;
 use super::auth::stored_keys;
+use super::backup::first_state::FirstState;
 use super::backup::restore::RestoreSource;
 use super::lifecycle::{self, NodeLifecycle};
 use super::listeners::{self, GrpcServices, ListenerLimits, NodeListeners};
@@ -74,9 +75,9 @@ impl CoreNode {
         let limits = ListenerLimits::new(config.single_node);
         let listeners = NodeListeners::open(&config, limits, &runtimes, &edge_delay).await?;
         let (grpc_address, http_address) = (listeners.grpc_address, listeners.http_address);
-        let restore = open_backup(&config, &storage).await?;
+        let first_state = open_backup(&config, &storage).await?;
         let addresses = (grpc_address, http_address);
-        let node_config = local_node_config(&config, &storage, addresses, restore)?;
+        let node_config = local_node_config(&config, &storage, addresses, first_state)?;
 
         let access_control = config.access_control.clone();
         if let Some(keys) = access_control.issuer_keys() {
@@ -109,6 +110,7 @@ impl CoreNode {
             access_control: access_control.clone(),
             local_node: local_node.clone(),
             fleet_name: config.fleet_name.clone(),
+            allow_remote_admin: config.allow_remote_admin,
             metrics_collector: MetricsCollector::new(
                 &metrics,
                 &storage,
@@ -224,21 +226,20 @@ async fn open_storage(dir: PathBuf, runtime: &Handle) -> Result<Storage, StartEr
 }
 
 /// Checks the backup from which a new cluster is to start.
-async fn open_backup(
-    config: &Config,
-    storage: &Storage,
-) -> Result<Option<RestoreSource>, StartError> {
+async fn open_backup(config: &Config, storage: &Storage) -> Result<FirstState, StartError> {
     let Some(options) = config.restore.clone() else {
-        return Ok(None);
+        return Ok(FirstState::Empty);
     };
     if storage.identity().cluster_id.is_some() {
-        tracing::info!(
-            "the data directory belongs to a cluster already, so --restore has no effect"
-        );
-        return Ok(None);
+        tracing::warn!("the data directory belongs to a cluster already, so no backup is restored");
+        return Ok(FirstState::Empty);
+    }
+    if config.awaits_restore {
+        return Ok(FirstState::awaited(options));
     }
     let opened = tokio::task::spawn_blocking(move || RestoreSource::open(options)).await;
-    Ok(Some(opened.expect("reading a backup does not panic")?))
+    let source = opened.expect("reading a backup does not panic")?;
+    Ok(FirstState::Backup(source))
 }
 
 fn spawn_tasks(

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use super::auth::access::AccessControl;
 use super::backup::error::BackupError;
-use super::backup::restore::{RestoreOptions, RestoreSource};
+use super::backup::first_state::FirstState;
+use super::backup::restore::RestoreOptions;
 use super::membership::bootstrap_plan::ConfiguredPeer;
 use super::membership::local_node::LocalNodeConfig;
 use super::raft::group::{LogRetention, RaftTimings};
@@ -42,8 +43,12 @@ pub struct Config {
     pub access_control: AccessControl,
     /// Permits listening beyond this machine without certificates.
     pub allow_plaintext: bool,
+    /// Without certificates, gives other machines the right `admin` too.
+    pub allow_remote_admin: bool,
     /// The backup from which `peers` form their cluster. Used only with an empty data directory.
     pub restore: Option<RestoreOptions>,
+    /// Whether the file of `restore` has yet to be sent to this node.
+    pub awaits_restore: bool,
     pub timings: RaftTimings,
     pub log_retention: LogRetention,
     pub history: HistoryRetention,
@@ -70,7 +75,9 @@ impl Config {
             breaks_allowed: true,
             access_control: AccessControl::default(),
             allow_plaintext: false,
+            allow_remote_admin: false,
             restore: None,
+            awaits_restore: false,
             timings: RaftTimings::default(),
             log_retention: LogRetention::default(),
             history: HistoryRetention::default(),
@@ -147,7 +154,7 @@ pub(super) fn local_node_config(
     config: &Config,
     storage: &Storage,
     (grpc, http): (SocketAddr, SocketAddr),
-    restore: Option<RestoreSource>,
+    first_state: FirstState,
 ) -> Result<LocalNodeConfig, StartError> {
     let node_id = config.node_id;
     let identity = storage.identity();
@@ -205,6 +212,6 @@ pub(super) fn local_node_config(
         region: config.region.clone(),
         prefers_leading: config.prefers_leading,
         updates_address,
-        restore,
+        first_state,
     })
 }

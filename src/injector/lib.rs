@@ -7,7 +7,7 @@ pub mod kubernetes_version;
 mod mesh;
 mod pod;
 mod pod_changes;
-mod quantity;
+pub mod quantity;
 pub mod settings;
 mod sidecar_spec;
 pub mod telemetry;

@@ -8,6 +8,11 @@ pub(super) struct Quantity {
     pub(super) nanos: u128,
 }
 
+/// An amount of storage in bytes, rounded up. `None` if the text is not supported.
+pub fn bytes(text: &str) -> Option<u128> {
+    Quantity::parse(text).map(|quantity| quantity.nanos.div_ceil(NANOS_PER_UNIT))
+}
+
 const NANOS_PER_UNIT: u128 = 1_000_000_000;
 /// With this many digits and the greatest suffix, the amount still fits into 128 bits.
 const DIGITS_MAX: usize = 15;

@@ -1,11 +1,18 @@
-//! Creates certificates for tests and try-outs. In production an authority's key must not lie in a file next to them.
+//! Creates certificates, for `sidelock certs` and for the keeper.
+
+use std::net::IpAddr;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
 use time::{Duration, OffsetDateTime};
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::FromDer;
 
+use super::pem;
 use sidelock_platform::clock;
 
 /// How far the clocks of other machines may be behind.
@@ -53,6 +60,23 @@ impl CertificateAuthority {
         })
     }
 
+    /// An authority that exists. All that it issues is valid for this many days from now.
+    ///
+    /// # Errors
+    /// A description of the problem.
+    pub fn load(pem: &str, key_pem: &str, days: u16) -> Result<Self, String> {
+        let key = match pem::parse_key(key_pem.as_bytes())? {
+            PrivateKeyDer::Pkcs1(key) => KeyPair::try_from(rsa_to_pkcs8(key.secret_pkcs1_der())?),
+            key => KeyPair::try_from(&key),
+        };
+        let issuer = key.and_then(|key| Issuer::from_ca_cert_pem(pem, key));
+        Ok(Self {
+            issuer: issuer.map_err(|error| error.to_string())?,
+            pem: pem.to_owned(),
+            valid_days: days,
+        })
+    }
+
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
@@ -88,14 +112,76 @@ impl CertificateAuthority {
     }
 }
 
+impl Subject {
+    /// Whether the first certificate in `pem` has exactly this common name and these hosts.
+    pub fn matches(&self, pem: &str) -> bool {
+        let normalized = |host: &String| match host.parse::<IpAddr>() {
+            Ok(address) => address.to_string(),
+            Err(_name) => host.clone(),
+        };
+        let mut wanted: Vec<String> = self.hosts.iter().map(normalized).collect();
+        wanted.sort();
+        let matches = inspect(pem, |certificate| {
+            let name = certificate.subject().iter_common_name().next()?;
+            let names = certificate.subject_alternative_name().ok()?;
+            let names = names.iter().flat_map(|names| &names.value.general_names);
+            let mut hosts: Vec<String> = names.filter_map(host_of).collect();
+            hosts.sort();
+            Some(name.as_str().ok()? == self.common_name && hosts == wanted)
+        });
+        matches == Some(true)
+    }
+}
+
+/// Whole days until the first certificate in `pem` expires. `None` if there is none.
+pub fn days_left(pem: &str) -> Option<i64> {
+    let expires_at = inspect(pem, |it| Some(it.validity().not_after.timestamp()))?;
+    Some(Duration::seconds(expires_at - unix_seconds()).whole_days())
+}
+
+fn inspect<T>(pem: &str, read: impl FnOnce(&X509Certificate<'_>) -> Option<T>) -> Option<T> {
+    let chain = pem::parse_certificates(pem.as_bytes()).ok()?;
+    read(&X509Certificate::from_der(chain.first()?).ok()?.1)
+}
+
+fn host_of(name: &GeneralName<'_>) -> Option<String> {
+    match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            Some(address.ok()?.to_string())
+        }
+        _ => None,
+    }
+}
+
+/// Helm writes RSA keys as PKCS #1, and rcgen reads only PKCS #8 (RFC 5208, section 5).
+fn rsa_to_pkcs8(key: &[u8]) -> Result<Vec<u8>, String> {
+    const SEQUENCE: u8 = 0x30;
+    const OCTET_STRING: u8 = 0x04;
+    /// Version 0, and the algorithm rsaEncryption without parameters.
+    const HEAD: &[u8] = b"\x02\x01\x00\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
+    // The length of every usable key takes two bytes.
+    let element = |tag: u8, content: &[u8]| {
+        let length = u16::try_from(content.len()).map_err(|_| "the key is too long")?;
+        Ok::<_, String>([&[tag, 0x82], &length.to_be_bytes(), content].concat())
+    };
+    element(SEQUENCE, &[HEAD, &element(OCTET_STRING, key)?].concat())
+}
+
+fn unix_seconds() -> i64 {
+    i64::try_from(clock::unix_nanos() / 1_000_000_000).unwrap_or(0)
+}
+
 fn certificate_params(common_name: &str, days: u16) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name = DistinguishedName::new();
     params
         .distinguished_name
         .push(DnType::CommonName, common_name);
-    let now = i64::try_from(clock::unix_nanos() / 1_000_000_000).unwrap_or(0);
-    let now = OffsetDateTime::from_unix_timestamp(now).map_err(|_| rcgen::Error::Time)?;
+    let now =
+        OffsetDateTime::from_unix_timestamp(unix_seconds()).map_err(|_| rcgen::Error::Time)?;
     params.not_before = now - CLOCK_SKEW_MAX;
     params.not_after = now + Duration::days(i64::from(days));
     Ok(params)

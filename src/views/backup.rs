@@ -4,6 +4,9 @@ use std::str::FromStr;
 
 use axum::http::{HeaderMap, HeaderValue};
 
+/// Where a node with `--await-restore` takes its backup.
+pub const RESTORE_PATH: &str = "/v1/backup/restore";
+
 const INDEX: &str = "sidelock-index";
 const REVISION: &str = "sidelock-revision";
 const LOCKS: &str = "sidelock-locks";

@@ -19,6 +19,10 @@ pub struct ClusterStatusBody {
     pub applicants: Vec<ApplicantBody>,
     /// Open enum: forming, formed.
     pub state: String,
+    /// True while the node has `--await-restore`, an empty data directory, and no backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub awaits_backup: Option<bool>,
     /// The id of the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -80,7 +80,7 @@ impl<'a> BackupDirectory<'a> {
     }
 
     /// The confirmed backups, oldest first.
-    fn backups(&self) -> io::Result<Vec<PathBuf>> {
+    pub fn backups(&self) -> io::Result<Vec<PathBuf>> {
         let mut backups = self.files()?;
         backups.retain(|path| !is_unconfirmed(path));
         Ok(backups)

@@ -11,6 +11,7 @@ use super::core_endpoint::CoreEndpoint;
 use super::routing::targets::note_other_clusters;
 use super::table_usage::print_usage;
 use crate::cli::answers;
+use crate::cli::client::{Client, ClientError};
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::print;
@@ -97,12 +98,7 @@ pub async fn run(args: Args) -> CommandResult {
         Command::Transfer { node } => ("transfer", node),
         Command::Finalize => ("finalize", None),
     };
-    let body = node.map_or_else(|| json!({}), |node| json!({ "node": node }));
-    let path = format!("/v1/cluster/{verb}");
-    let answer = client
-        .request(Method::POST, &path, Some(&body), CHANGE_TIMEOUT)
-        .await?;
-    print_status(&answer, args.json)?;
+    print_status(&change(&client, verb, node).await?, args.json)?;
     let advice = match verb {
         "add" | "remove" | "replace" => {
             "to tell them of new addresses, repeat `sidelock fleet add` for this cluster"
@@ -112,6 +108,15 @@ pub async fn run(args: Args) -> CommandResult {
     };
     note_other_clusters(&client, advice).await;
     Ok(exit::OK)
+}
+
+/// Changes the nodes, and returns the status of the cluster afterwards.
+pub async fn change(client: &Client, verb: &str, node: Option<u16>) -> Result<Value, ClientError> {
+    let body = node.map_or_else(|| json!({}), |node| json!({ "node": node }));
+    let path = format!("/v1/cluster/{verb}");
+    client
+        .request(Method::POST, &path, Some(&body), CHANGE_TIMEOUT)
+        .await
 }
 
 /// Prints the cluster. Fails if the node knows no members, because then it belongs to no cluster.
@@ -133,7 +138,7 @@ fn print_status(answer: &Value, as_json: bool) -> CommandResult {
     Ok(exit::OK)
 }
 
-/// Scripts read this: the keeper of the Helm chart parses the first line, and the first two columns.
+/// Scripts read this: the keeper of earlier Helm charts parses the first line, and the first two columns.
 fn print_table(status: &ClusterStatusBody) -> CommandResult {
     let (members, applicants) = (&status.members, &status.applicants);
     let head = match status.leader {

@@ -20,6 +20,10 @@ pub struct CoreEndpoint {
 }
 
 impl CoreEndpoint {
+    pub fn new(core_url: String, tls: TlsArgs) -> Self {
+        Self { core_url, tls }
+    }
+
     /// A client for a node of another cluster, with the same credentials.
     pub fn client_for(&self, address: &str) -> Result<Client, Failure> {
         let credentials = self.tls.load_credentials()?;

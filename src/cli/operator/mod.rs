@@ -1,7 +1,7 @@
 //! Commands that call a running sidecar or node, or read a backup.
 
 pub mod backup;
-mod backup_directory;
+pub mod backup_directory;
 pub mod backup_download;
 pub mod claims;
 mod closures;

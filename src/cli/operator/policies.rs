@@ -133,7 +133,7 @@ fn policy_row(mut policy: PolicyBody) -> Vec<String> {
     vec![format!("{prefix:?}"), owner, rules.join(" ")]
 }
 
-async fn apply(node: &Client, only: Option<&str>, file: &Path, dry_run: bool) -> CommandResult {
+pub async fn apply(node: &Client, only: Option<&str>, file: &Path, dry_run: bool) -> CommandResult {
     let items = policy_file::read(file)?;
     warn_of_prefixes(&items);
     let wanted = PolicyList { items }.to_set();

@@ -36,6 +36,8 @@ use crate::views::fleet::body::parse_cluster_name;
 /// How long the metrics stay available after a failed write: longer than a minute, the time between two scrapes in
 /// Prometheus's default configuration.
 const FINAL_SCRAPE_PERIOD: Duration = Duration::from_secs(90);
+/// Where a node with `--await-restore` keeps the backup in its data directory, until the cluster is formed.
+const SENT_BACKUP_FILE: &str = "restore.backup";
 
 /// Run a node of the cluster that stores the locks
 ///
@@ -63,21 +65,20 @@ pub struct Args {
           value_parser = address::parse_peers)]
     peers: Vec<List<(u16, String)>>,
     /// Backup from which the --peers form their cluster. Pass the same file to all of them
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "SIDELOCK_RESTORE",
-        requires = "peers"
-    )]
+    #[arg(long, value_name = "FILE", env = "SIDELOCK_RESTORE")]
     restore: Option<PathBuf>,
+    /// Form no new cluster with the --peers, but wait until `sidelock keeper restore` sends a backup. A node that has data, or
+    /// finds a running cluster, ignores this
+    #[arg(long, env = "SIDELOCK_AWAIT_RESTORE", value_parser = BoolishValueParser::new())]
+    await_restore: bool,
     /// How long the restored cluster grants no locks, because sidecars may still rely on the old one. Default: the longest
     /// session TTL in the backup. Durable claims that were taken after the backup can last for up to 31d
-    #[arg(long, value_name = "TIME", env = "SIDELOCK_QUARANTINE", requires = "restore",
+    #[arg(long, value_name = "TIME", env = "SIDELOCK_QUARANTINE",
           value_parser = duration::parse_min_hold)]
     quarantine: Option<Duration>,
     /// All tokens of the restored cluster are greater than this number. Without it, they depend on the clock. Pass the same
     /// number to all nodes
-    #[arg(long, value_name = "TOKEN", env = "SIDELOCK_TOKEN_FLOOR", requires = "restore",
+    #[arg(long, value_name = "TOKEN", env = "SIDELOCK_TOKEN_FLOOR",
           value_parser = clap::value_parser!(u64).range(..=OPERATOR_FLOOR_MAX))]
     token_floor: Option<u64>,
     /// Any node of the cluster that this node joins
@@ -115,12 +116,7 @@ pub struct Args {
     rules: Option<PathBuf>,
     /// Public keys for sidecar tokens, a JSON Web Key Set, reloaded when the file changes. Sidecars can then identify
     /// themselves with a Kubernetes service account token instead of a certificate
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "SIDELOCK_TOKEN_JWKS",
-        requires = "token_issuer"
-    )]
+    #[arg(long, value_name = "FILE", env = "SIDELOCK_TOKEN_JWKS")]
     token_jwks: Option<PathBuf>,
     /// Issuer (`iss`) that the tokens must have. Without --token-jwks, the node gets the keys from this URL by OIDC discovery
     #[arg(long, value_name = "URL", env = "SIDELOCK_TOKEN_ISSUER")]
@@ -156,6 +152,9 @@ pub struct Args {
     /// Accept connections from other machines without TLS. Every client that reaches the node can then take and release every lock
     #[arg(long, env = "SIDELOCK_INSECURE_PLAINTEXT", value_parser = BoolishValueParser::new())]
     insecure_plaintext: bool,
+    /// Without TLS, accept changes of nodes, policies and the fleet, and requests for backups, from other machines too
+    #[arg(long, env = "SIDELOCK_INSECURE_ADMIN", value_parser = BoolishValueParser::new())]
+    insecure_admin: bool,
     #[command(flatten)]
     page: PageArgs,
 }
@@ -173,6 +172,9 @@ pub async fn run(args: Args) -> CommandResult {
     private_files::restrict_umask();
     let access = load_access(&args)?;
     let timings = raft_timings(args.heartbeat_interval, args.election_timeout)?;
+    // A backup that is named wins, because the Helm chart sets the switch in a file that its users do not change.
+    let awaits_restore = args.await_restore && args.restore.is_none();
+    let sent_backup = awaits_restore.then(|| args.data_dir.join(SENT_BACKUP_FILE));
     let config = Config {
         node_id: args.node_id.resolve()?,
         data_dir: args.data_dir,
@@ -189,7 +191,9 @@ pub async fn run(args: Args) -> CommandResult {
         breaks_allowed: true,
         access_control: access,
         allow_plaintext: args.insecure_plaintext,
-        restore: args.restore.map(|path| RestoreOptions {
+        allow_remote_admin: args.insecure_admin,
+        awaits_restore,
+        restore: args.restore.or(sent_backup).map(|path| RestoreOptions {
             path,
             quarantine: args.quarantine,
             token_floor: args.token_floor,
@@ -241,6 +245,11 @@ fn load_access(args: &Args) -> Result<AccessControl, Failure> {
     // Clap's `conflicts_with` would also refuse SIDELOCK_INSECURE_PLAINTEXT=false.
     if credentials.is_some() && args.insecure_plaintext {
         let text = "--insecure-plaintext and --tls-cert exclude each other: remove one of them";
+        return Err(Failure::usage(text));
+    }
+    if credentials.is_some() && args.insecure_admin {
+        let text =
+            "--insecure-admin and --tls-cert exclude each other: with TLS, the access rules decide";
         return Err(Failure::usage(text));
     }
     if credentials.is_none() && (args.rules.is_some() || args.token_jwks.is_some()) {

@@ -12,11 +12,11 @@ use crate::cli::exit::{FAILED, Failure};
 #[derive(Debug, clap::Args)]
 pub struct SocketPermissions {
     /// Permissions of the Unix socket, octal, such as 0660. Every process that can write to it can use the API
-    #[arg(long, value_name = "MODE", env = "SIDELOCK_SOCKET_MODE", requires = "socket",
+    #[arg(long, value_name = "MODE", env = "SIDELOCK_SOCKET_MODE",
           value_parser = parse_mode)]
     socket_mode: Option<u32>,
     /// Owner of the Unix socket, as numbers
-    #[arg(long, value_name = "UID[:GID]", env = "SIDELOCK_SOCKET_OWNER", requires = "socket",
+    #[arg(long, value_name = "UID[:GID]", env = "SIDELOCK_SOCKET_OWNER",
           value_parser = parse_owner)]
     socket_owner: Option<FileOwner>,
 }

@@ -21,6 +21,7 @@ use sidelock_http::json_object::parse_document;
 use sidelock_http::server::{ClientConnection, check_admitted};
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_ui as ui;
+use sidelock_views::backup::RESTORE_PATH;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_views::request_body::{check_content_type, collect_body};
 
@@ -52,22 +53,29 @@ async fn admit(admin: &AdminContext, mut request: Request) -> Result<Request, Pr
     if let Some(caller) = ClientConnection::of(&request).peer() {
         request.extensions_mut().insert(caller.clone());
     }
-    let bytes_max = body_bytes_max(admin, &request);
-    let request = receive_body(request, bytes_max).await?;
+    // A backup does not fit into memory, so its handler writes it to a file as it arrives.
+    if request.uri().path() != RESTORE_PATH || !is_admin(admin, &request) {
+        let bytes_max = body_bytes_max(admin, &request);
+        request = receive_body(request, bytes_max).await?;
+    }
     check_request(admin, &request)?;
     Ok(request)
 }
 
 /// Only callers with the right `admin` can make the node keep a large body.
 fn body_bytes_max(admin: &AdminContext, request: &Request) -> usize {
-    let caller = request.extensions().get::<ConnectionInfo>();
-    let is_admin = || authorize_change(admin, caller, (Right::Admin, "")).is_ok();
+    let is_admin = || is_admin(admin, request);
     let opens_slot = |path: &str| path.starts_with("/v1/fleet/slots/") && path.ends_with("/open");
     match request.uri().path() {
         "/v1/policies" if is_admin() => limits::POLICY_SET_BODY_BYTES_MAX,
         path if opens_slot(path) && is_admin() => limits::OPEN_SLOT_BODY_BYTES_MAX,
         _ => limits::BODY_BYTES_MAX,
     }
+}
+
+fn is_admin(admin: &AdminContext, request: &Request) -> bool {
+    let caller = request.extensions().get::<ConnectionInfo>();
+    authorize_change(admin, caller, (Right::Admin, "")).is_ok()
 }
 
 /// Receives the whole body. If a response is sent before that, the connection cannot be used for another request.
@@ -216,7 +224,8 @@ pub(super) fn authorize_change(
     if !rights.allows(right, name) {
         return Err(forbidden(caller, "change this"));
     }
-    if rights.identity().is_none() && !caller.is_some_and(is_local) {
+    let is_open = admin.allow_remote_admin && right == Right::Admin;
+    if rights.identity().is_none() && !caller.is_some_and(is_local) && !is_open {
         let text = "without certificates, changes are accepted only from the node's own machine: run the command there";
         return Err(Problem::new(ProblemCode::Forbidden, text));
     }

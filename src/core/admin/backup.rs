@@ -1,13 +1,15 @@
-//! `GET /v1/backup`: a copy of the lock table, written while the node works.
+//! Backups: copies of the lock table that a node writes while it works, or from which it forms a cluster.
 
+use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use utoipa::OpenApi;
@@ -17,12 +19,17 @@ use super::context::{AdminContext, AdminState};
 use super::problem::unavailable;
 use crate::auth::rules::Right;
 use crate::backup::export::{BackupStream, start_backup};
+use crate::backup::first_state::ReceiveError;
 use crate::backup::last_success::RecoveryTask;
+use sidelock_config::limits;
 use sidelock_http::json::NO_CONTENT;
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_tls::connection::ConnectionInfo;
-use sidelock_views::backup::BackupHeaders;
+use sidelock_views::backup::{BackupHeaders, RESTORE_PATH};
 use sidelock_views::problem::{Problem, ProblemCode};
+
+/// How long a request waits for another backup to end. The command line waits 30 s for the first byte.
+const TURN_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn routes() -> Vec<Route<AdminContext>> {
     vec![
@@ -32,11 +39,12 @@ pub(super) fn routes() -> Vec<Route<AdminContext>> {
             ResponseFormat::Json,
             post(record_drill),
         ),
+        (RESTORE_PATH, ResponseFormat::Json, put(put_backup)),
     ]
 }
 
 #[derive(OpenApi)]
-#[openapi(paths(get_backup, record_drill))]
+#[openapi(paths(get_backup, record_drill, put_backup))]
 pub(super) struct Operations;
 
 /// Record a successful drill
@@ -66,9 +74,48 @@ async fn record_drill(
     Ok(NO_CONTENT.into_response())
 }
 
+/// Send the backup from which a new cluster forms
+///
+/// For a node with `--await-restore` and an empty data directory. The cluster forms when all its nodes have the same backup.
+/// Needs the right `admin`.
+#[utoipa::path(
+    put, path = "/v1/backup/restore", operation_id = "restoreBackup", tag = "backup",
+    request_body(description = "The backup file", content_type = "application/octet-stream"),
+    responses(
+        (status = 204, description = "The backup is complete, and the node keeps it"),
+        (status = 409, description = "membership-conflict"),
+    ),
+)]
+async fn put_backup(
+    State(admin): AdminState,
+    caller: Option<Extension<ConnectionInfo>>,
+    body: Body,
+) -> Result<Response, Problem> {
+    authorize_change(&admin, caller.as_deref(), (Right::Admin, ""))?;
+    let node = &admin.local_node;
+    let chunks = body.into_data_stream().timeout(limits::BODY_READ_TIMEOUT);
+    let chunks = chunks.map(|chunk| chunk?.map_err(io::Error::other));
+    let received = match node.awaits_backup() {
+        true => node.config().first_state.receive(chunks).await,
+        false => Err(ReceiveError::NotAwaited),
+    };
+    let Err(error) = received else {
+        return Ok(NO_CONTENT.into_response());
+    };
+    let problem = match error {
+        ReceiveError::NotAwaited => {
+            Problem::new(ProblemCode::MembershipConflict, error.to_string())
+        }
+        ReceiveError::Busy | ReceiveError::Io(_) => unavailable(ProblemCode::NotReady, error),
+        ReceiveError::Unusable(_) => Problem::invalid(error.to_string()),
+    };
+    // The rest of the body may be unread.
+    Err(problem.with_header(header::CONNECTION, HeaderValue::from_static("close")))
+}
+
 /// Download a backup
 ///
-/// A node writes one backup at a time. A backup contains the ids and values of all claims, so reading it needs the
+/// A node writes one backup at a time, and lets the next request wait for up to 20 s. A backup contains the ids and values of all claims, so reading it needs the
 /// right `admin`, and `read` on all locks.
 #[utoipa::path(
     get, path = "/v1/backup", operation_id = "getBackup", tag = "backup",
@@ -88,8 +135,9 @@ async fn get_backup(
 ) -> Result<Response, Problem> {
     authorize_change(&admin, caller.as_deref(), (Right::Admin, ""))?;
     let table = admin.table()?;
-    let permit = Arc::clone(&admin.backup_permit).try_acquire_owned();
-    let permit = permit.map_err(|_taken| {
+    let permit = Arc::clone(&admin.backup_permit).acquire_owned();
+    let permit = tokio::time::timeout(TURN_TIMEOUT, permit).await;
+    let permit = permit.map_err(|_elapsed| {
         let text = "this node is writing another backup: try again when it is complete";
         unavailable(ProblemCode::NotReady, text)
     })?;

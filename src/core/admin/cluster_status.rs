@@ -35,6 +35,7 @@ pub async fn cluster_status(local_node: &LocalNode) -> ClusterStatusBody {
         notice: local_node.inactive_reason(),
         applicants: applicants.collect(),
         state: "forming".to_owned(),
+        awaits_backup: local_node.awaits_backup().then_some(true),
         ..ClusterStatusBody::default()
     };
     if let Some(group) = local_node.group() {

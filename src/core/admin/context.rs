@@ -27,6 +27,8 @@ pub struct AdminContext {
     pub local_node: LocalNode,
     /// The name that the cluster gets if it becomes the first of a fleet.
     pub fleet_name: Option<String>,
+    /// Without certificates, gives other machines the right `admin` too.
+    pub allow_remote_admin: bool,
     pub metrics_collector: MetricsCollector,
     /// Cancelled when the node stops, so that streams end.
     pub shutdown_token: CancellationToken,

@@ -3,6 +3,7 @@
 
 pub mod error;
 pub mod export;
+pub mod first_state;
 pub mod last_success;
 pub mod reader;
 pub mod replay;

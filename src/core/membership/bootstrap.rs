@@ -31,6 +31,7 @@ pub async fn join_or_form(node: &LocalNode) -> ClusterBinding {
         let binding = identity.borrow_and_update().cluster_binding();
         if let Some(binding) = binding {
             node.clear_inactive_reason();
+            node.config().first_state.remove_sent_file().await;
             return binding;
         }
         // The identity changes when another node forms the cluster or admits this one.
@@ -163,7 +164,7 @@ async fn form_cluster(
     };
     let own_error =
         |error: &dyn Display| PeerCallError::new(&config.grpc_address, &error.to_string());
-    let initial = match &config.restore {
+    let initial = match config.first_state.backup() {
         Some(source) => {
             let state = load_initial_state(source.clone()).await;
             let state = state.map_err(|error| own_error(&error))?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::backup::first_state::AWAITED_CHECKSUM;
 use crate::raft_types::{DiskId, Member};
 
 /// One entry of `--peers`.
@@ -63,6 +64,13 @@ pub fn plan_bootstrap(
     }
     if let Some(answer) = answers.values().find(|answer| answer.is_formed) {
         return BootstrapPlan::Join(format!("node {} is in an existing cluster", answer.node_id));
+    }
+    let mut nodes = [own].into_iter().chain(answers.values());
+    if let Some(node) = nodes.find(|node| node.backup_checksum == AWAITED_CHECKSUM) {
+        return BootstrapPlan::Wait(format!(
+            "node {} has --await-restore, and was not sent a backup yet",
+            node.node_id
+        ));
     }
     if let Some(problem) = find_misconfiguration(peers, answers) {
         return BootstrapPlan::Misconfigured(problem);

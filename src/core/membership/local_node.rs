@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::bootstrap_plan::{ConfiguredPeer, NodeInfo};
 use super::join_requests::JoinRequests;
 use super::peer_client::PeerClient;
-use crate::backup::restore::RestoreSource;
+use crate::backup::first_state::FirstState;
 use crate::raft::group::{CurrentGroup, RaftGroup};
 use crate::raft::peer_addresses::PeerAddresses;
 use crate::raft::status::{LogProgress, MemberStatus};
@@ -36,16 +36,8 @@ pub struct LocalNodeConfig {
     pub prefers_leading: bool,
     /// Whether the membership has to take over these addresses if it has others.
     pub updates_address: bool,
-    /// The backup from which `peers` form their cluster.
-    pub restore: Option<RestoreSource>,
-}
-
-impl LocalNodeConfig {
-    /// Identifies the backup; empty if there is none.
-    pub fn backup_checksum(&self) -> &str {
-        let restore = self.restore.as_ref();
-        restore.map_or("", |source| &source.checksum)
-    }
+    /// The state with which `peers` form their cluster.
+    pub first_state: FirstState,
 }
 
 /// Clones share the node.
@@ -131,6 +123,11 @@ impl LocalNode {
         &self.0.tunnels
     }
 
+    /// Whether this node belongs to no cluster, and forms none until it is sent a backup.
+    pub fn awaits_backup(&self) -> bool {
+        self.0.config.first_state.is_awaited() && self.0.storage.identity().cluster_id.is_none()
+    }
+
     /// Nodes that have recently asked to join.
     pub(super) fn join_requests(&self) -> &JoinRequests {
         &self.0.join_requests
@@ -158,7 +155,7 @@ impl LocalNode {
             is_formed: self.group().is_some_and(has_voters),
             peers: self.0.config.peers.clone(),
             http_address: self.0.config.http_address.clone(),
-            backup_checksum: self.0.config.backup_checksum().to_owned(),
+            backup_checksum: self.0.config.first_state.checksum().to_owned(),
         }
     }
 

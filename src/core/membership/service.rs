@@ -133,7 +133,7 @@ impl Membership for MembershipService {
             .filter(|own| own.disk_id == disk_id && own.incarnation == 1);
         let own =
             own.ok_or_else(|| Status::failed_precondition("this node has got another disk"))?;
-        let backup_checksum = config.backup_checksum();
+        let backup_checksum = config.first_state.checksum();
         if compute_cluster_id(&members, backup_checksum) != request.cluster_id {
             return Err(Status::invalid_argument(
                 "the cluster id does not match the members and the backup of this node",

@@ -1,12 +1,15 @@
-//! Asks the Kubernetes API server for its version, which determines whether pods can have sidecars.
+//! Calls the Kubernetes API server. The injector asks for its version, which determines whether pods can have sidecars. The
+//! keeper reads, changes and watches objects.
 
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use reqwest::{Body, Response, redirect};
+use reqwest::{Body, Method, Response, StatusCode, redirect};
+use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::kubernetes_version::KubernetesVersion;
@@ -16,7 +19,9 @@ use sidelock_tls::credentials::{CredentialFiles, Credentials};
 use sidelock_tls::http_client;
 
 /// A version takes about 400 bytes.
-const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+const VERSION_BYTES_MAX: usize = 64 * 1024;
+/// A pod takes about 15 KB.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// From the connection to the end of the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay doubles after each failure, up to the maximum.
@@ -30,7 +35,7 @@ pub struct ApiServer {
     pub port: u16,
     /// The certificate authorities of the API server, PEM.
     pub ca_file: PathBuf,
-    /// The service account token of the injector.
+    /// The service account token of this pod.
     pub token_file: PathBuf,
 }
 
@@ -42,6 +47,9 @@ pub enum ApiServerError {
     /// A file or the response has unexpected content.
     #[error("{0}")]
     Invalid(String),
+    /// The API server has refused the request, with this explanation.
+    #[error("API server: status {0}{1}")]
+    Status(StatusCode, String),
     #[error("the API server did not respond within {REQUEST_TIMEOUT:?}")]
     Timeout,
 }
@@ -85,13 +93,76 @@ impl ApiServer {
     /// # Errors
     /// See [`ApiServerError`].
     pub async fn fetch_version(&self) -> Result<KubernetesVersion, ApiServerError> {
+        let version = self
+            .call(Method::GET, "/version", None, VERSION_BYTES_MAX)
+            .await?;
+        KubernetesVersion::from_json(&version)
+            .map_err(|error| invalid("response of the API server", error))
+    }
+
+    /// Reads a path. `None` if there is no such object.
+    ///
+    /// # Errors
+    /// See [`ApiServerError`].
+    pub async fn get(&self, path: &str) -> Result<Option<Bytes>, ApiServerError> {
+        match self.call(Method::GET, path, None, RESPONSE_BYTES_MAX).await {
+            Err(ApiServerError::Status(StatusCode::NOT_FOUND, _)) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Creates, changes or deletes an object. The body has a media type, which for a patch selects its kind.
+    ///
+    /// # Errors
+    /// See [`ApiServerError`].
+    pub async fn change(
+        &self,
+        method: Method,
+        path: &str,
+        body: (&str, &Value),
+    ) -> Result<(), ApiServerError> {
+        self.call(method, path, Some(body), RESPONSE_BYTES_MAX)
+            .await?;
+        Ok(())
+    }
+
+    /// Waits until a list has changed since it had this resource version, or until the server ends the watch. `list` is a
+    /// path with a query. Does not notice a connection that has died, so the caller must limit the time.
+    ///
+    /// # Errors
+    /// See [`ApiServerError`].
+    pub async fn wait_for_change(&self, list: &str, version: &str) -> Result<(), ApiServerError> {
+        let path = format!("{list}&watch=true&resourceVersion={version}");
+        let response = self
+            .send(&self.files().await?, Method::GET, &path, None)
+            .await?;
+        let event = check_status(response).await?.chunk().await;
+        event
+            .map(drop)
+            .map_err(|error| invalid("watch of the API server", error))
+    }
+
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, &Value)>,
+        bytes_max: usize,
+    ) -> Result<Bytes, ApiServerError> {
+        let files = self.files().await?;
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, async {
+            let response = self.send(&files, method, path, body).await?;
+            read_body(check_status(response).await?, bytes_max).await
+        });
+        response.await.unwrap_or(Err(ApiServerError::Timeout))
+    }
+
+    /// Read for each request, because Kubernetes renews the token.
+    async fn files(&self) -> Result<(Credentials, String), ApiServerError> {
         // Without a timeout: each further attempt on a volume that hangs would only keep another thread.
         let server = self.clone();
         let files = detached::run(move || server.read_files()).await;
-        let (credentials, token) = files.map_err(|error| io_error("thread", error))??;
-        let version = self.request_version(&credentials, &token);
-        let version = tokio::time::timeout(REQUEST_TIMEOUT, version);
-        version.await.unwrap_or(Err(ApiServerError::Timeout))
+        files.map_err(|error| io_error("thread", error))?
     }
 
     /// Returns the trusted authorities and the token.
@@ -107,11 +178,13 @@ impl ApiServer {
         Ok((credentials, token))
     }
 
-    async fn request_version(
+    async fn send(
         &self,
-        credentials: &Credentials,
-        token: &str,
-    ) -> Result<KubernetesVersion, ApiServerError> {
+        (credentials, token): &(Credentials, String),
+        method: Method,
+        path: &str,
+        body: Option<(&str, &Value)>,
+    ) -> Result<Response, ApiServerError> {
         let address = match self.host.contains(':') {
             true => format!("[{}]:{}", self.host, self.port),
             false => format!("{}:{}", self.host, self.port),
@@ -121,25 +194,40 @@ impl ApiServer {
             .redirect(redirect::Policy::none())
             .build()
             .map_err(|error| invalid(&address, error))?;
-        let request = client
-            .get(format!("https://{address}/version"))
-            .header("accept", "application/json");
+        let mut request = client
+            .request(method, format!("https://{address}{path}"))
+            .header("accept", "application/json, */*");
+        if let Some((media_type, body)) = body {
+            request = request
+                .header("content-type", media_type)
+                .body(body.to_string());
+        }
         let response = request.bearer_auth(token.trim()).send().await;
         let response = response.map_err(|error| io::Error::other(http_client::root_cause(&error)));
-        parse_response(response.map_err(|error| io_error(address, error))?).await
+        response.map_err(|error| io_error(address, error))
     }
 }
 
-async fn parse_response(response: Response) -> Result<KubernetesVersion, ApiServerError> {
+/// A refusal is a `Status` object, whose message names the right or the field that is the cause.
+async fn check_status(response: Response) -> Result<Response, ApiServerError> {
     let status = response.status();
-    if !status.is_success() {
-        return Err(invalid("API server", format_args!("status {status}")));
+    if status.is_success() {
+        return Ok(response);
     }
-    let body = Limited::new(Body::from(response), RESPONSE_BYTES_MAX);
-    let body = body.collect().await;
+    let body = read_body(response, VERSION_BYTES_MAX)
+        .await
+        .unwrap_or_default();
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let message = body["message"].as_str().map(|text| format!(": {text}"));
+    Err(ApiServerError::Status(status, message.unwrap_or_default()))
+}
+
+async fn read_body(response: Response, bytes_max: usize) -> Result<Bytes, ApiServerError> {
+    let body = Limited::new(Body::from(response), bytes_max)
+        .collect()
+        .await;
     let body = body.map_err(|error| invalid("response of the API server", error))?;
-    KubernetesVersion::from_json(&body.to_bytes())
-        .map_err(|error| invalid("response of the API server", error))
+    Ok(body.to_bytes())
 }
 
 fn invalid(source: impl Display, error: impl Display) -> ApiServerError {

@@ -128,6 +128,79 @@ fn doubtful_options_are_refused_with_file_and_line() {
 }
 
 #[test]
+fn options_that_need_each_other_can_come_from_different_places() {
+    let check = |command: &str, file: &str| {
+        let words = || ["sidelock"].into_iter().chain(command.split(' '));
+        let given = sidelock::cli::clap_command()
+            .ignore_errors(true)
+            .get_matches_from(words());
+        let mut definition = apply_defaults(
+            &sidelock::cli::clap_command(),
+            &given,
+            saved(file).path(),
+            OptionScope::OneCommand,
+        )
+        .unwrap();
+        let matches = definition.try_get_matches_from_mut(words()).unwrap();
+        sidelock::config::needed_options::check(&definition, &matches)
+    };
+    let core = |flags: &str| format!("core --node-id 1 --data-dir d {flags}");
+    for (command, file, needed) in [
+        (core("--restore b"), "peers: 1=a:1", "--peers"),
+        (
+            core("--quarantine 1s --peers 1=a:1"),
+            "restore: b",
+            "--restore",
+        ),
+        (
+            core("--token-floor 1 --peers 1=a:1"),
+            "await-restore: true",
+            "--restore",
+        ),
+        (core("--token-jwks k"), "token-issuer: i", "--token-issuer"),
+        (
+            "sidecar --core a:1 --token-file t".to_owned(),
+            "tls-ca: c",
+            "--tls-ca",
+        ),
+        (
+            "sidecar --core a:1 --socket-mode 600".to_owned(),
+            "socket: s",
+            "--socket",
+        ),
+        (
+            "cluster status --tls-cert a --tls-ca c".to_owned(),
+            "tls-key: b",
+            "--tls-key",
+        ),
+        (
+            "cluster --tls-cert a --tls-key b status".to_owned(),
+            "tls-ca: c",
+            "--tls-ca",
+        ),
+    ] {
+        assert_eq!(check(&command, file), Ok(()), "{command}");
+        let error = check(&command, "{}").unwrap_err();
+        assert!(error.contains(&format!("needs {needed}:")), "{error}");
+    }
+    // The injector has no --tls-ca.
+    let injector = "injector --image i --core a:1 --namespace n";
+    check(&format!("{injector} --tls-cert a --tls-key b"), "{}").unwrap();
+    check(injector, "tls-cert: a\ntls-key: b").unwrap();
+    check(
+        &core("--token-floor 1 --peers 1=a:1"),
+        "await-restore: false",
+    )
+    .unwrap_err();
+}
+
+#[test]
+fn a_flag_sets_aside_the_options_of_the_file_that_it_excludes() {
+    let found = options("core --node-id 1 --data-dir d --peers 1=a:1", "join: b:1").unwrap();
+    assert_eq!(found.get_one::<String>("join"), None);
+}
+
+#[test]
 fn blank_variables_switch_nothing_off() {
     let file = saved("name-prefix: a/");
     for (variable, named) in [

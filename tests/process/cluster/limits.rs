@@ -239,3 +239,31 @@ async fn the_usage_command_shows_the_quota_of_the_leader() {
     let waited = tokio::time::timeout(Duration::from_secs(30), shown).await;
     assert!(waited.is_ok(), "{}", usage());
 }
+
+#[tokio::test]
+async fn a_full_cluster_of_a_fleet_refuses_only_its_own_locks() {
+    let (main, mut eu) = super::operator::fleet().await;
+    assert!(eu.stop(1).await);
+    eu.start(1, &["--peers", &eu.peers(1), "--table-quota", "1Mi"]);
+    let has_quota =
+        async || (eu.status(1).await?["table_usage"]["quota_bytes"] == 1 << 20).then_some(());
+    eu.until("the quota", has_quota).await;
+    let pod = sidelock_testkit::cluster::pod::Pod::start(&main.cores(), &[]).await;
+    let claim = async |id: &str, lock: &str| {
+        let body =
+            serde_json::json!({ "lock": lock, "ttl_ms": 3_600_000, "value": "v".repeat(4_000) });
+        pod.put(id, body).await
+    };
+    let mut count = 0;
+    while claim(&format!("c{count}"), &format!("{{eu}}/{count}"))
+        .await
+        .status
+        == 201
+    {
+        count += 1;
+        assert!(count < 300, "the quota has no effect");
+    }
+    assert_eq!(claim("more", "{eu}/more").await.body["code"], "table-full");
+    assert_eq!(claim("elsewhere", "{us}/a").await.status, 201);
+    pod.release("c0").await;
+}

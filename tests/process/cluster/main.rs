@@ -16,6 +16,7 @@ mod prefixes;
 mod presence;
 mod relay;
 mod restores;
+mod sent_backups;
 use sidelock_testkit::cluster::processor;
 mod rolling;
 mod routes;

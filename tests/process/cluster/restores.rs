@@ -7,7 +7,7 @@ use tempfile::NamedTempFile;
 use super::operator::{fleet, single_node, succeed};
 use super::test_cluster::TestCluster;
 
-fn backup(cluster: &TestCluster) -> NamedTempFile {
+pub fn backup(cluster: &TestCluster) -> NamedTempFile {
     let file = NamedTempFile::new().expect("a valid value");
     succeed(
         cluster,

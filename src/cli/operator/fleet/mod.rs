@@ -1,11 +1,11 @@
 //! `sidelock fleet`: several clusters that share one namespace. The command talks to the leader of each cluster. It has no state
 //! of its own: if it is interrupted, running it again finishes what it has begun.
 
-mod add;
+pub mod add;
 mod clusters;
 mod command;
 mod moves;
-mod options;
+pub mod options;
 mod plan;
 mod progress;
 mod rules;

@@ -59,6 +59,8 @@ mutants! {
     TunnelWithoutRights by "tls a_tunnel_needs_rights_and_leads_only_to_other_members",
     /// A sidecar ignores the addresses at which the nodes reach each other.
     LearnedAddressIgnored by "tls a_sidecar_finds_a_moved_node_despite_its_name_server",
+    /// A node ignores the addresses at which the other nodes reach each other.
+    ReportedAddressIgnored by "tls two_moved_nodes_find_each_other_through_the_third",
     // Restores from a backup.
     /// The sessions of a backup go on in the restored cluster.
     OldSessionRestored by "rules a_restore_ends_all_sessions_and_their_claims",

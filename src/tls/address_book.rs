@@ -7,9 +7,6 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::watch;
 
-/// Learned addresses of one name. Nodes disagree for a while after a restart.
-const LEARNED_MAX: usize = 3;
-
 /// The socket address at which each `HOST:PORT` was last reached or reported.
 pub type KnownAddresses = BTreeMap<String, SocketAddr>;
 
@@ -34,11 +31,12 @@ struct Entry {
 }
 
 impl AddressBook {
-    pub fn learn(&self, name: &str, address: SocketAddr) {
+    /// Keeps the newest `learned_max` addresses of the name.
+    pub fn learn(&self, name: &str, address: SocketAddr, learned_max: usize) {
         self.with_entry(name, |entry| {
             entry.learned.retain(|known| *known != address);
             entry.learned.insert(0, address);
-            entry.learned.truncate(LEARNED_MAX);
+            entry.learned.truncate(learned_max);
             entry.is_learned_outdated = false;
         });
         self.publish(name, address);
@@ -112,7 +110,7 @@ mod tests {
     #[test]
     fn learned_addresses_come_after_the_name_until_the_name_has_worked() {
         let book = AddressBook::default();
-        (2..=6).for_each(|last| book.learn(NAME, at(last)));
+        (2..=6).for_each(|last| book.learn(NAME, at(last), 3));
         assert_eq!(book.candidates(NAME, vec![at(1)]), [1, 6, 5, 4].map(at));
         book.record_use(NAME, at(1));
         assert_eq!(book.candidates(NAME, vec![at(1)]), [at(1)]);
@@ -122,7 +120,7 @@ mod tests {
     #[test]
     fn the_address_of_a_wrong_server_comes_last() {
         let book = AddressBook::default();
-        book.learn(NAME, at(2));
+        book.learn(NAME, at(2), 3);
         book.record_use(NAME, at(1));
         assert!(book.avoid_last_used(NAME));
         assert_eq!(book.candidates(NAME, vec![at(1)]), [2, 1].map(at));

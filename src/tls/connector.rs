@@ -36,6 +36,10 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(200);
 /// How long to wait for the name server if an address was learned.
 const LOOKUP_TIMEOUT_WITH_FALLBACK: Duration = Duration::from_millis(150);
+/// Learned addresses of one name. Nodes tell a sidecar different ones for a while after a restart.
+const LEARNED_MAX: usize = 3;
+/// A node learns only addresses that work. An older one would delay it in finding that a leader refuses connections.
+const LEARNED_MAX_OF_NODES: usize = 1;
 /// Part of every error that the other side reports through TLS.
 pub const ALERT_TEXT: &str = "received fatal alert";
 /// The first byte of a TLS alert.
@@ -77,7 +81,12 @@ impl Connector {
 
     /// Another node reports where `HOST:PORT` is. TLS still verifies the name.
     pub fn learn_address(&self, address: &str, socket_address: SocketAddr) {
-        self.address_book.learn(address, socket_address);
+        let learned_max = match self.is_node {
+            true => LEARNED_MAX_OF_NODES,
+            false => LEARNED_MAX,
+        };
+        self.address_book
+            .learn(address, socket_address, learned_max);
     }
 
     /// The last connection to `HOST:PORT` has led to the wrong server. True if the next one tries another address first.

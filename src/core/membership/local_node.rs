@@ -5,6 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::address_exchange::AddressExchange;
 use super::bootstrap_plan::{ConfiguredPeer, NodeInfo};
 use super::join_requests::JoinRequests;
 use super::peer_client::PeerClient;
@@ -54,6 +55,7 @@ struct LocalNodeInner {
     clock: SharedClock,
     peer_client: PeerClient,
     peer_addresses: PeerAddresses,
+    address_exchange: AddressExchange,
     tunnels: TunnelRegistry,
     join_requests: JoinRequests,
     inactive_reason: Mutex<Option<String>>,
@@ -81,6 +83,7 @@ impl LocalNode {
             clock,
             peer_client,
             peer_addresses: PeerAddresses::default(),
+            address_exchange: AddressExchange::default(),
             tunnels: TunnelRegistry::default(),
             join_requests: JoinRequests::default(),
             inactive_reason: Mutex::default(),
@@ -190,6 +193,7 @@ impl LocalNode {
             tunnels: self.0.tunnels.list(),
             settings: Some(self.0.settings.own()),
             cannot_lead: obstacle.map(|it| it.to_string()).unwrap_or_default(),
+            socket_addresses: self.0.address_exchange.report(),
         }
     }
 
@@ -210,8 +214,14 @@ impl LocalNode {
     ) -> Option<v1::IdentifyReply> {
         let moved = self.0.peer_addresses.get(raft_id);
         let address = moved.as_deref().unwrap_or(&member.grpc_address);
-        let reply = self.0.peer_client.identify(address).await.ok();
-        reply.filter(|reply| reply.raft_id == raft_id)
+        let (client, exchange) = (&self.0.peer_client, &self.0.address_exchange);
+        let reply = client.identify(address).await.ok();
+        let reply = reply.filter(|reply| reply.raft_id == raft_id);
+        match &reply {
+            Some(reply) => exchange.record_answer(client, address, &reply.socket_addresses),
+            None => exchange.record_failure(address),
+        }
+        reply
     }
 
     /// This node as a member of its cluster. The incarnation is 0 before the node belongs to one.

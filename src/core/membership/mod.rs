@@ -1,5 +1,6 @@
 //! How a node joins or forms a cluster, and how the members of a cluster change.
 
+mod address_exchange;
 pub mod bootstrap;
 pub mod bootstrap_plan;
 pub mod change;

@@ -141,6 +141,15 @@ impl PeerClient {
         self.0.reconnect(address);
     }
 
+    /// Another member reaches `address` there. If this node has been there last too, its connection stays: it may only be slow.
+    pub fn try_also(&self, address: &str, socket_address: SocketAddr) {
+        if self.socket_address(address) == Some(socket_address) {
+            return self.0.connector().learn_address(address, socket_address);
+        }
+        tracing::info!(address, %socket_address, "a member does not answer; also trying the address at which another reaches it");
+        self.redirect(address, socket_address);
+    }
+
     fn client(&self, address: &str) -> Result<MembershipClient<Channel>, PeerCallError> {
         let channel = self.0.channel(address);
         let channel = channel.map_err(|error| PeerCallError::new(address, &error.to_string()))?;

@@ -85,3 +85,28 @@ async fn nodes_find_a_moved_node_despite_their_name_servers() {
         until_connected(&cluster, &url, true).await;
     }
 }
+
+/// As in a rollout, node 1 is the last to stop.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_moved_nodes_find_each_other_through_the_third() {
+    let (mut cluster, _) = start().await;
+    cluster.stop_node(2);
+    cluster.stop_node(3);
+    // Nobody listens at node 3's old address, and node 1 has got that of node 2.
+    cluster.set_network("node-3", "node2.test", "127.0.0.11");
+    move_node(&mut cluster, 2, "127.0.0.42", &["node-1", "node-2"]);
+    move_node(&mut cluster, 3, NEW_IP, &["node-1", "node-3"]);
+    cluster.start_node(2, &[]);
+    cluster.start_node(3, &[]);
+    let operator = cluster.certificates.credentials(Some("core"));
+    for node in [2, 3] {
+        let url = cluster.operator(node, "/v1/cluster");
+        until("answers of all members", async || {
+            let (_, status) = send_to_node(&operator, Method::GET, &url, None).await?;
+            (status.matches(r#""reachable":true"#).count() == 3).then_some(())
+        })
+        .await;
+    }
+    cluster.stop_node(1);
+    assert_ne!(cluster.leader().await, 1);
+}

@@ -1,0 +1,63 @@
+//! Members tell each other at which IP addresses they reach the others.
+//!
+//! Two nodes that restart one after the other may each get the other's old address from their name servers. Neither can then
+//! check in with the other, and they would have no quorum when a rollout stops the third.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::peer_client::PeerClient;
+use sidelock_mutants::{self as mutants, Mutant};
+
+/// The outcome of the last call to each member, by its `HOST:PORT`. Members with an IP address there need no help.
+#[derive(Default)]
+pub(super) struct AddressExchange(Mutex<BTreeMap<String, LastCall>>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LastCall {
+    AnsweredAt(SocketAddr),
+    Failed,
+}
+
+impl AddressExchange {
+    /// `IP:PORT` of the members that answer this node.
+    pub fn report(&self) -> BTreeMap<String, String> {
+        let calls = self.calls();
+        let answered = calls.iter().filter_map(|(address, call)| match call {
+            LastCall::AnsweredAt(found) => Some((address.clone(), found.to_string())),
+            LastCall::Failed => None,
+        });
+        answered.collect()
+    }
+
+    pub fn record_failure(&self, address: &str) {
+        self.calls().insert(address.to_owned(), LastCall::Failed);
+    }
+
+    /// Uses the member's report only for members that do not answer: other nodes may be in another network.
+    pub fn record_answer(
+        &self,
+        client: &PeerClient,
+        address: &str,
+        report: &BTreeMap<String, String>,
+    ) {
+        let mut calls = self.calls();
+        match client.socket_address(address) {
+            Some(found) => calls.insert(address.to_owned(), LastCall::AnsweredAt(found)),
+            None => calls.remove(address),
+        };
+        for (address, reported) in report {
+            if calls.get(address) == Some(&LastCall::Failed)
+                && let Ok(socket_address) = reported.parse()
+                && !mutants::is_active(Mutant::ReportedAddressIgnored)
+            {
+                client.try_also(address, socket_address);
+            }
+        }
+    }
+
+    fn calls(&self) -> MutexGuard<'_, BTreeMap<String, LastCall>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

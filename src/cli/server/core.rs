@@ -348,9 +348,9 @@ mod tests {
     #[test]
     fn each_flag_is_compared_between_nodes_or_belongs_to_one() {
         let of_one_node = "node-id data-dir grpc http join advertise region prefer-leader tls-cert tls-key \
-                           token-issuer-ca allow-no-tokens insecure-plaintext trace-url \
+                           token-issuer-ca allow-no-tokens insecure-plaintext insecure-admin trace-url \
                            heartbeat-interval election-timeout";
-        let of_a_new_cluster = "peers restore quarantine token-floor";
+        let of_a_new_cluster = "peers restore await-restore quarantine token-floor";
         let known = [of_one_node, of_a_new_cluster].map(str::split_whitespace);
         let mut known: Vec<&str> = known.into_iter().flatten().collect();
         known.extend(Setting::ALL.map(Setting::name));

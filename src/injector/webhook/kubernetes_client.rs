@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use reqwest::{Body, Method, Response, StatusCode, redirect};
+use reqwest::{Body, Method, Response, redirect};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -49,7 +49,7 @@ pub enum ApiServerError {
     Invalid(String),
     /// The API server has refused the request, with this explanation.
     #[error("API server: status {0}{1}")]
-    Status(StatusCode, String),
+    Status(u16, String),
     #[error("the API server did not respond within {REQUEST_TIMEOUT:?}")]
     Timeout,
 }
@@ -106,7 +106,7 @@ impl ApiServer {
     /// See [`ApiServerError`].
     pub async fn get(&self, path: &str) -> Result<Option<Bytes>, ApiServerError> {
         match self.call(Method::GET, path, None, RESPONSE_BYTES_MAX).await {
-            Err(ApiServerError::Status(StatusCode::NOT_FOUND, _)) => Ok(None),
+            Err(ApiServerError::Status(404, _)) => Ok(None),
             result => result.map(Some),
         }
     }
@@ -219,7 +219,10 @@ async fn check_status(response: Response) -> Result<Response, ApiServerError> {
         .unwrap_or_default();
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let message = body["message"].as_str().map(|text| format!(": {text}"));
-    Err(ApiServerError::Status(status, message.unwrap_or_default()))
+    Err(ApiServerError::Status(
+        status.as_u16(),
+        message.unwrap_or_default(),
+    ))
 }
 
 async fn read_body(response: Response, bytes_max: usize) -> Result<Bytes, ApiServerError> {

@@ -151,7 +151,8 @@ async fn the_keeper_restores_the_newest_confirmed_backup_once() {
         code == Some(0) && text.contains("nothing is restored"),
         "{text}"
     );
-    assert_eq!(cluster.status(1).await.unwrap()["cluster_id"], restored);
+    let status = cluster.until("a status", async || cluster.status(1).await);
+    assert_eq!(status.await["cluster_id"], restored);
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ fn hold(bench: &mut Bench) -> Seq {
 /// Checks the last operation, and replies to it.
 fn reply(bench: &mut Bench, claim: Seq, previous_state: PreviousState) {
     bench.send();
-    let (seq, operation) = bench.operations.last().unwrap().clone();
+    let (seq, operation) = bench.operations.last().expect("an operation").clone();
     let expected = KeepMinHold {
         claim,
         left_ms: 1_500,

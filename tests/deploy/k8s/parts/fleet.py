@@ -7,6 +7,8 @@ from harness.release import CORE, Release
 FIRST, SECOND = "us-1", "eu-1"
 # With so many locks, each cluster certainly has some.
 LOCKS = 20
+# Half of all slots, and the locks of the contenders.
+SHARE, BUSY_MAX = 512, 5
 
 
 def check(world):
@@ -20,7 +22,8 @@ def check(world):
         status = first.sidelock("fleet", "status", "--json")
         world.ok("when Helm returns, the first cluster knows the second one", SECOND in status.stdout, status.stdout + status.stderr)
         done = second.sidelock("fleet", "rebalance")
-        world.ok("the second cluster gets its share of the locks", done.returncode == 0, done.stdout + done.stderr)
+        moved = done.stdout.count(f"moved from {FIRST} to {SECOND}")
+        world.ok("the second cluster gets its share, except slots with held locks", moved >= SHARE - BUSY_MAX, done.stdout[-500:] + done.stderr)
     pod = apps.contenders()[0]["metadata"]["name"]
     results = {claim(apps, pod, f"orders/{number}") for number in range(LOCKS)}
     world.ok("one sidecar takes locks of both clusters", results == {(201, "granted")}, str(results))

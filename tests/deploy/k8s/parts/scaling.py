@@ -78,5 +78,5 @@ def plaintext(world):
 
 def check_policies(world, when, policy):
     done = world.release.sidelock("policies", "list", "--json")
-    stored = json.loads(done.stdout)["policies"]
+    stored = json.loads(done.stdout)["items"]
     world.ok(f"{when}, the cluster has the policy of the values", len(stored) == 1 and policy.items() <= stored[0].items(), done.stdout)

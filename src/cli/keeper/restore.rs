@@ -39,7 +39,10 @@ pub async fn run(
             let file = sent.clone().map_or_else(|| choose_backup(path), Ok)?;
             send(node, sent.insert(file)).await?;
         }
+        // The notices are from before this attempt has sent anything.
+        let is_outdated = nodes.iter().any(|it| it.status.awaits_backup == Some(true));
         let notice = nodes.iter().find_map(|node| node.status.notice.as_deref());
+        let notice = notice.filter(|_| !is_outdated);
         Err(Failure::unavailable(notice.unwrap_or("no node leads yet")))
     };
     deadline

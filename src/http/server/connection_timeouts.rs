@@ -40,11 +40,13 @@ pub(super) struct ConnectionTimeouts {
 }
 
 impl ConnectionTimeouts {
+    /// hyper has taken bytes. A client that uploads faster than they are taken keeps the buffer full, but is not blocked.
     pub(super) fn on_bytes_received(&mut self, activity: Activity) {
         if self.last_request_count != activity.request_count {
             self.begin_request(activity.request_count);
         }
         self.idle = 0;
+        self.read_ahead_full = 0;
         if !activity.request_active {
             self.headers_begun = true;
         }
@@ -154,6 +156,21 @@ mod tests {
             ..active
         };
         assert!(lasts(&mut timeouts, stalled).0 > STALL_TIMEOUT);
+    }
+
+    #[test]
+    fn a_fast_upload_lasts_while_it_makes_progress() {
+        let ahead = Activity {
+            request_active: true,
+            read_ahead_full: true,
+            ..Activity::default()
+        };
+        let mut timeouts = ConnectionTimeouts::default();
+        for _ in 0..1_000 {
+            timeouts.on_bytes_received(ahead);
+            assert_eq!(timeouts.check(&LIMITS, ahead), Ok(()));
+        }
+        assert_eq!(lasts(&mut timeouts, ahead).0, LIMITS.check_interval);
     }
 
     #[test]

@@ -9,19 +9,21 @@ const MAJORITIES: [[Role; 2]; 3] = [
     [Role::Follower, Role::OtherFollower],
 ];
 const SYNC_MAX_MS: u64 = 2_000;
-/// An election needs several syncs in a row, which together must fit into a lease.
-const SYNC_MAX_WITH_ELECTION_MS: u64 = 1_000;
+/// An election needs several syncs in a row, which together must fit into a lease. These are the limits of docs/safety.md
+/// for the slower and the faster disk of a quorum.
+const SYNC_MAX_WITH_ELECTION_MS: (u64, u64) = (1_000, 600);
 
 pub fn holds(causes: &[Cause], has_leader_changed: bool) -> bool {
-    let sync_max_ms = match has_leader_changed {
+    let (slower_max_ms, faster_max_ms) = match has_leader_changed {
         true => SYNC_MAX_WITH_ELECTION_MS,
-        false => SYNC_MAX_MS,
+        false => (SYNC_MAX_MS, SYNC_MAX_MS),
     };
-    let works = |node| is_running(causes, node) && disk_ms(causes, node) <= sync_max_ms;
+    let works = |node| is_running(causes, node) && disk_ms(causes, node) <= slower_max_ms;
     MAJORITIES.into_iter().any(|[one, other]| {
         let is_in_reach = |node| reach_each_other(causes, Role::Clients, node);
         works(one)
             && works(other)
+            && disk_ms(causes, one).min(disk_ms(causes, other)) <= faster_max_ms
             && reach_each_other(causes, one, other)
             && (is_in_reach(one) || is_in_reach(other))
     })

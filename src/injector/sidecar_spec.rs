@@ -251,7 +251,7 @@ impl SidecarSpec<'_> {
                 ("livenessProbe", every(30, 3, healthcheck)),
             ];
         }
-        // The port is a number, not a name: only then do versions of Istio that spare the probes of an excluded port find it.
+        // Some versions of Istio leave the probes of an excluded port alone, but only if the port is a number, not a name.
         let get =
             |path: &str| json!({"httpGet": {"path": path, "port": ADMIN_PORT, "scheme": "HTTP"}});
         vec![

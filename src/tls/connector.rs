@@ -38,7 +38,7 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(200);
 const LOOKUP_TIMEOUT_WITH_FALLBACK: Duration = Duration::from_millis(150);
 /// Learned addresses of one name. Nodes tell a sidecar different ones for a while after a restart.
 const LEARNED_MAX: usize = 3;
-/// A node learns only addresses that work. An older one would delay it in finding that a leader refuses connections.
+/// A node keeps only the newest. Trying an older address would delay the failover after a leader refuses connections.
 const LEARNED_MAX_OF_NODES: usize = 1;
 /// Part of every error that the other side reports through TLS.
 pub const ALERT_TEXT: &str = "received fatal alert";

@@ -48,16 +48,16 @@ enum Command {
     /// Add and remove nodes, guard rollouts, and renew token keys and certificates, until a signal stops it
     Run {
         #[command(flatten)]
-        release: Release,
+        objects: KubernetesArgs,
         #[command(flatten)]
         volumes: VolumeArgs,
     },
     /// Before an upgrade: get certificates and token keys, remove the nodes that will stop, and pause an unsafe rollout
     Prepare {
         #[command(flatten)]
-        release: Release,
+        objects: KubernetesArgs,
         #[command(flatten)]
-        size: Size,
+        size: SizeArgs,
     },
     /// Make the policies equal to those in a file, as soon as a node leads
     Policies {
@@ -77,12 +77,12 @@ enum Command {
         /// A backup, or a directory of `sidelock backup --keep`, whose newest confirmed backup is used
         path: PathBuf,
         #[command(flatten)]
-        size: Size,
+        size: SizeArgs,
     },
 }
 
 #[derive(Debug, clap::Args)]
-struct Size {
+struct SizeArgs {
     /// Number of nodes that the cluster is to have
     #[arg(long, value_name = "N", env = "SIDELOCK_KEEPER_REPLICAS",
           value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
@@ -91,7 +91,7 @@ struct Size {
 
 /// The objects in Kubernetes.
 #[derive(Debug, clap::Args)]
-struct Release {
+struct KubernetesArgs {
     /// Namespace of all objects
     #[arg(long, value_name = "NAMESPACE", env = "SIDELOCK_KEEPER_NAMESPACE")]
     namespace: String,
@@ -123,8 +123,8 @@ async fn execute(args: Args) -> CommandResult {
     nodes.template()?;
     let deadline = Deadline::new(args.timeout, period);
     match &args.command {
-        Command::Run { release, volumes } => keep(nodes, release, volumes, period).await?,
-        Command::Prepare { release, size } => prepare(nodes, release, size, &deadline).await?,
+        Command::Run { objects, volumes } => keep(nodes, objects, volumes, period).await?,
+        Command::Prepare { objects, size } => prepare(nodes, objects, size, &deadline).await?,
         Command::Policies { file } => {
             let apply = async || {
                 let leader = nodes.find_leader(1..=NODES_MAX).await?;
@@ -146,45 +146,45 @@ async fn execute(args: Args) -> CommandResult {
 /// Returns only if the options are wrong.
 async fn keep(
     nodes: &Nodes,
-    release: &Release,
+    objects: &KubernetesArgs,
     volumes: &VolumeArgs,
     period: Duration,
 ) -> Result<(), Failure> {
-    release.certificates.check()?;
-    let kubernetes = &Kubernetes::in_cluster(&release.namespace);
+    objects.certificates.check()?;
+    let kubernetes = &Kubernetes::in_cluster(&objects.namespace);
     let reconciler = Reconciler {
         kubernetes,
         nodes,
-        workload: &release.workload,
+        workload: &objects.workload,
         volumes,
-        guards_rollouts: release.guard_rollouts,
+        guards_rollouts: objects.guard_rollouts,
     };
-    tracing::info!(namespace = release.namespace, "keeper started");
+    tracing::info!(namespace = objects.namespace, "keeper started");
     tokio::join!(
         reconciler.run(period),
-        release.tokens.keep_current(kubernetes, period),
-        release.certificates.keep_current(kubernetes, period),
+        objects.tokens.keep_current(kubernetes, period),
+        objects.certificates.keep_current(kubernetes, period),
     );
     Ok(())
 }
 
 async fn prepare(
     nodes: &Nodes,
-    release: &Release,
-    size: &Size,
+    objects: &KubernetesArgs,
+    size: &SizeArgs,
     deadline: &Deadline,
 ) -> Result<(), Failure> {
-    release.certificates.check()?;
-    let kubernetes = &Kubernetes::in_cluster(&release.namespace);
-    let issue = async || release.certificates.issue(kubernetes).await;
+    objects.certificates.check()?;
+    let kubernetes = &Kubernetes::in_cluster(&objects.namespace);
+    let issue = async || objects.certificates.issue(kubernetes).await;
     deadline
         .retry("cannot create the certificates", issue)
         .await?;
-    let fetch = async || release.tokens.fetch(kubernetes).await;
+    let fetch = async || objects.tokens.fetch(kubernetes).await;
     deadline.retry(TokenArgs::PROBLEM, fetch).await?;
     // While the surplus nodes still run, the cluster has a quorum for each removal. Afterwards it may have none.
     let shrink = async || {
-        let workload = release.workload.read(kubernetes).await?.0;
+        let workload = objects.workload.read(kubernetes).await?.0;
         match workload.filter(|it| it.replicas > size.replicas) {
             Some(workload) => membership::shrink(nodes, &workload, size.replicas).await,
             None => Ok(()),
@@ -193,7 +193,7 @@ async fn prepare(
     let problem = format!("cannot remove the nodes above {}", size.replicas);
     deadline.retry(&problem, shrink).await?;
     let guard = async || {
-        let Some(workload) = release.workload.read(kubernetes).await?.0 else {
+        let Some(workload) = objects.workload.read(kubernetes).await?.0 else {
             return Ok(());
         };
         match RolloutGuard::default().next(&workload, Occasion::Upgrade, BootClock.now()) {
@@ -201,7 +201,7 @@ async fn prepare(
             None => Ok(()),
         }
     };
-    match release.guard_rollouts {
+    match objects.guard_rollouts {
         true => deadline.retry("cannot guard the rollout", guard).await,
         false => Ok(()),
     }

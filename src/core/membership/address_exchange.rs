@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::peer_client::PeerClient;
 use sidelock_mutants::{self as mutants, Mutant};
 
-/// The outcome of the last call to each member, by its `HOST:PORT`. Members with an IP address there need no help.
+/// The outcome of the last call to each member, by its `HOST:PORT`. A member whose host is an IP address is never reported.
 #[derive(Default)]
 pub(super) struct AddressExchange(Mutex<BTreeMap<String, LastCall>>);
 

@@ -141,7 +141,7 @@ impl PeerClient {
         self.0.reconnect(address);
     }
 
-    /// Another member reaches `address` there. If this node has been there last too, its connection stays: it may only be slow.
+    /// Adds a socket address that another member has reported. Keeps a connection to that same address: the peer may only be slow.
     pub fn try_also(&self, address: &str, socket_address: SocketAddr) {
         if self.socket_address(address) == Some(socket_address) {
             return self.0.connector().learn_address(address, socket_address);

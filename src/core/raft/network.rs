@@ -41,7 +41,7 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A stream on which a reply is due ends after this time without any reply. openraft then opens another one. The heartbeat
 /// for a read has the same time.
 const REPLY_TIMEOUT: Duration = STORE_TIMEOUT;
-/// Together they stay below the default election timeout, after which openraft gives up the call.
+/// All attempts to send a leadership transfer fit into the default election timeout, after which openraft gives up the call.
 const TRANSFER_ATTEMPTS_MAX: u32 = 20;
 const TRANSFER_RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// A connection without any incoming data is probed after this time, and closed if the probe gets no answer within the

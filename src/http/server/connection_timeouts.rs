@@ -40,7 +40,7 @@ pub(super) struct ConnectionTimeouts {
 }
 
 impl ConnectionTimeouts {
-    /// hyper has taken bytes. A client that uploads faster than they are taken keeps the buffer full, but is not blocked.
+    /// Called when hyper reads bytes. A fast upload keeps the read-ahead buffer full, but makes progress.
     pub(super) fn on_bytes_received(&mut self, activity: Activity) {
         if self.last_request_count != activity.request_count {
             self.begin_request(activity.request_count);

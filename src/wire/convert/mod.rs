@@ -13,7 +13,9 @@ pub mod disk;
 pub mod durable;
 mod error;
 mod event;
+mod field;
 pub mod fleet;
+mod macros;
 pub mod policy;
 mod read;
 mod reply;
@@ -22,6 +24,7 @@ mod transaction;
 
 pub use error::{ConvertError, FieldProblem};
 pub use event::{decode_event, encode_event};
+pub use field::{Field, micros, zero_if_none};
 pub use read::{decode_list_query, encode_lock_state};
 pub use reply::{
     NodeAnswer, decode_operation_reply, decode_renewal_reply, encode_applied_reply,

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::error::{
     ConvertError, ConvertResult, FieldProblem, encode_tokens, invalid, parse_claim_id,
-    parse_lock_name, parse_owner_id, parse_priority, parse_tokens, require,
+    parse_owner_id, parse_priority, parse_tokens,
 };
-use crate::v1;
+use super::field::Field;
+use crate::{convert_enum, convert_struct, message_field, v1};
 use sidelock_table::claim::{AppInfo, ClaimInfo, ClaimSummary, EndCause, LockRequest, Mode};
 use sidelock_table::id::{ClaimRef, OwnerId, Revision, Seq, SessionId};
 use sidelock_table::reply::Grant;
@@ -23,7 +24,7 @@ impl From<&ClaimInfo> for v1::ClaimInfo {
             },
             priority: info.priority.into(),
             trace_id: info.trace_id.to_string(),
-            app: info.app.as_deref().map(|app| Box::new(encode_app(app))),
+            app: info.app.as_deref().map(|app| Box::new(app.into())),
         }
     }
 }
@@ -44,28 +45,33 @@ impl TryFrom<v1::ClaimInfo> for ClaimInfo {
             claim_id,
             priority: parse_priority("ClaimInfo.priority", info.priority)?,
             trace_id: info.trace_id.into(),
-            app: info.app.map(|app| Arc::new(decode_app(&app))),
+            app: match info.app {
+                Some(app) => Some(Arc::new(AppInfo::try_from(*app)?)),
+                None => None,
+            },
         })
     }
 }
 
-fn encode_app(app: &AppInfo) -> v1::AppInfo {
-    v1::AppInfo {
-        service: app.service.to_string(),
-        program: app.program.to_string(),
-        pid: app.pid,
-        thread: app.thread.to_string(),
-        call_site: app.call_site.to_string(),
-    }
-}
+message_field!(ClaimInfo <=> v1::ClaimInfo);
 
-fn decode_app(app: &v1::AppInfo) -> AppInfo {
-    AppInfo {
-        service: AppInfo::text(&app.service),
-        program: AppInfo::text(&app.program),
-        pid: app.pid,
-        thread: AppInfo::text(&app.thread),
-        call_site: AppInfo::text(&app.call_site),
+convert_struct!(AppInfo <=> v1::AppInfo {
+    service as app_text,
+    program as app_text,
+    pid,
+    thread as app_text,
+    call_site as app_text,
+});
+
+mod app_text {
+    use super::{AppInfo, ConvertResult};
+
+    pub fn encode(text: &str) -> String {
+        text.to_owned()
+    }
+
+    pub fn decode(_: &'static str, text: String) -> ConvertResult<Box<str>> {
+        Ok(AppInfo::text(&text))
     }
 }
 
@@ -83,23 +89,7 @@ pub(super) fn encode_claim_summary(
     }
 }
 
-impl From<&ClaimSummary> for v1::ClaimSummary {
-    fn from(summary: &ClaimSummary) -> Self {
-        encode_claim_summary(summary.claim, &summary.info, &summary.identity)
-    }
-}
-
-impl TryFrom<v1::ClaimSummary> for ClaimSummary {
-    type Error = ConvertError;
-
-    fn try_from(summary: v1::ClaimSummary) -> ConvertResult<Self> {
-        Ok(Self {
-            claim: claim_ref(SessionId(summary.session), summary.seq),
-            info: require("ClaimSummary.info", summary.info)?.try_into()?,
-            identity: summary.identity.into(),
-        })
-    }
-}
+convert_struct!(ClaimSummary <=> v1::ClaimSummary { claim: session + seq, info, identity });
 
 impl From<&Grant> for v1::Granted {
     fn from(grant: &Grant) -> Self {
@@ -126,88 +116,42 @@ pub(super) fn claim_ref(session: SessionId, seq: u64) -> ClaimRef {
     }
 }
 
-impl From<&LockRequest> for v1::LockRequest {
-    fn from(request: &LockRequest) -> Self {
-        let (mode, permits, limit) = encode_mode(request.mode);
-        Self {
-            name: request.name.to_string(),
-            mode: mode.into(),
-            permits,
-            limit,
-        }
-    }
-}
-
-impl TryFrom<v1::LockRequest> for LockRequest {
-    type Error = ConvertError;
-
-    fn try_from(request: v1::LockRequest) -> ConvertResult<Self> {
-        Ok(Self {
-            name: parse_lock_name("LockRequest.name", &request.name)?,
-            mode: decode_mode(
-                "LockRequest.mode",
-                request.mode,
-                request.permits,
-                request.limit,
-            )?,
-        })
-    }
-}
+convert_struct!(LockRequest <=> v1::LockRequest { name, mode: mode + permits + limit });
 
 /// A mode with its permits and limit, which only a semaphore has.
-pub(super) fn encode_mode(mode: Mode) -> (v1::Mode, u32, u32) {
-    match mode {
-        Mode::Exclusive => (v1::Mode::Exclusive, 0, 0),
-        Mode::Shared => (v1::Mode::Shared, 0, 0),
-        Mode::Semaphore { permits, limit } => (v1::Mode::Semaphore, permits, limit),
+impl Field<(i32, u32, u32)> for Mode {
+    fn encode(&self) -> (i32, u32, u32) {
+        match *self {
+            Mode::Exclusive => (v1::Mode::Exclusive.into(), 0, 0),
+            Mode::Shared => (v1::Mode::Shared.into(), 0, 0),
+            Mode::Semaphore { permits, limit } => (v1::Mode::Semaphore.into(), permits, limit),
+        }
     }
-}
 
-pub(super) fn decode_mode(
-    field: &'static str,
-    raw: i32,
-    permits: u32,
-    limit: u32,
-) -> ConvertResult<Mode> {
-    match v1::Mode::try_from(raw) {
-        Ok(v1::Mode::Exclusive) => Ok(Mode::Exclusive),
-        Ok(v1::Mode::Shared) => Ok(Mode::Shared),
-        Ok(v1::Mode::Semaphore) => Ok(Mode::Semaphore { permits, limit }),
-        Ok(v1::Mode::Unspecified) | Err(_) => invalid(field, FieldProblem::Missing),
-    }
-}
-
-impl From<EndCause> for v1::EndCause {
-    fn from(cause: EndCause) -> Self {
-        match cause {
-            EndCause::Released => Self::Released,
-            EndCause::Cancelled => Self::Cancelled,
-            EndCause::LeaseExpired => Self::LeaseExpired,
-            EndCause::StreamClosed => Self::StreamClosed,
-            EndCause::GrantTooLate => Self::GrantTooLate,
-            EndCause::SessionExpired => Self::SessionExpired,
-            EndCause::SessionClosed => Self::SessionClosed,
-            EndCause::Broken => Self::Broken,
-            EndCause::MaxHold => Self::MaxHold,
-            EndCause::ClusterRestored => Self::ClusterRestored,
-            EndCause::Deadlock => Self::Deadlock,
+    fn decode(field: &'static str, (raw, permits, limit): (i32, u32, u32)) -> ConvertResult<Self> {
+        match v1::Mode::try_from(raw) {
+            Ok(v1::Mode::Exclusive) => Ok(Mode::Exclusive),
+            Ok(v1::Mode::Shared) => Ok(Mode::Shared),
+            Ok(v1::Mode::Semaphore) => Ok(Mode::Semaphore { permits, limit }),
+            Ok(v1::Mode::Unspecified) | Err(_) => invalid(field, FieldProblem::Missing),
         }
     }
 }
 
+convert_enum!(EndCause <=> v1::EndCause, else Missing {
+    Released,
+    Cancelled,
+    LeaseExpired,
+    StreamClosed,
+    GrantTooLate,
+    SessionExpired,
+    SessionClosed,
+    Broken,
+    MaxHold,
+    ClusterRestored,
+    Deadlock,
+});
+
 pub(super) fn decode_end_cause(field: &'static str, raw: i32) -> ConvertResult<EndCause> {
-    Ok(match v1::EndCause::try_from(raw) {
-        Ok(v1::EndCause::Released) => EndCause::Released,
-        Ok(v1::EndCause::Cancelled) => EndCause::Cancelled,
-        Ok(v1::EndCause::LeaseExpired) => EndCause::LeaseExpired,
-        Ok(v1::EndCause::StreamClosed) => EndCause::StreamClosed,
-        Ok(v1::EndCause::GrantTooLate) => EndCause::GrantTooLate,
-        Ok(v1::EndCause::SessionExpired) => EndCause::SessionExpired,
-        Ok(v1::EndCause::SessionClosed) => EndCause::SessionClosed,
-        Ok(v1::EndCause::Broken) => EndCause::Broken,
-        Ok(v1::EndCause::MaxHold) => EndCause::MaxHold,
-        Ok(v1::EndCause::ClusterRestored) => EndCause::ClusterRestored,
-        Ok(v1::EndCause::Deadlock) => EndCause::Deadlock,
-        Ok(v1::EndCause::Unspecified) | Err(_) => return invalid(field, FieldProblem::Missing),
-    })
+    EndCause::decode(field, raw)
 }

@@ -1,25 +1,23 @@
 //! Data that a node stores: the commands of log entries, and the objects of the lock table.
 
-use std::sync::Arc;
+use std::ops::Range;
 
 use prost::Message;
 
-use super::claim::{claim_ref, decode_end_cause};
+use super::claim::claim_ref;
 use super::diagnostics;
 use super::error::{
-    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, encode_tokens, invalid,
-    parse_lock_name, parse_session_key, parse_token, parse_tokens, require,
+    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
 };
+use super::field::{Field, fields, zero_if_none};
 use super::fleet::{decode_fleet, encode_fleet};
 use super::policy::{decode_policies, encode_policies};
 use super::read::encode_history_record;
 use super::reply::{NodeAnswer, decode_operation_reply, encode_applied_reply};
-use crate::{disk, v1};
+use crate::{convert_oneof, convert_struct, convert_wrapper, disk, v1};
 use sidelock_table::collections::lock_queue::QueuePosition;
 use sidelock_table::command::{BreakLock, Command};
-use sidelock_table::id::{
-    ClaimRef, DelayNumber, Generation, RenewalNumber, Revision, Seq, SessionId, Token,
-};
+use sidelock_table::id::{DelayNumber, Revision, Seq, SessionId, Token};
 use sidelock_table::reply::{OperationReply, SequencedReply};
 use sidelock_table::state::deferred_queues::DeferredQueue;
 use sidelock_table::state::lock_table::{
@@ -122,7 +120,7 @@ pub fn encode_object(key: &StoredKey, object: &StoredObject) -> Vec<u8> {
 /// The object that [`encode_object`] has encoded under the same key.
 pub fn decode_object(key: &StoredKey, bytes: &[u8]) -> Result<StoredObject, StoredDataError> {
     Ok(match key {
-        StoredKey::Counters => StoredObject::Counters(disk::Counters::decode(bytes)?.into()),
+        StoredKey::Counters => StoredObject::Counters(disk::Counters::decode(bytes)?.try_into()?),
         StoredKey::Session(_) => StoredObject::Session(disk::Session::decode(bytes)?.try_into()?),
         StoredKey::Reply(session, _) => {
             let reply = v1::OperationReply::decode(bytes)?;
@@ -133,7 +131,7 @@ pub fn decode_object(key: &StoredKey, bytes: &[u8]) -> Result<StoredObject, Stor
             StoredObject::Delegation(disk::DelegationState::decode(bytes)?.try_into()?)
         }
         StoredKey::Lock(_) => decode_lock(&disk::Lock::decode(bytes)?)?,
-        StoredKey::Policy(_) => StoredObject::Policy(v1::Policy::decode(bytes)?.into()),
+        StoredKey::Policy(_) => StoredObject::Policy(v1::Policy::decode(bytes)?.try_into()?),
         StoredKey::History(_) => {
             let view = HistoryView::try_from(v1::HistoryRecord::decode(bytes)?)?;
             StoredObject::History(view.record)
@@ -147,8 +145,8 @@ pub fn decode_object(key: &StoredKey, bytes: &[u8]) -> Result<StoredObject, Stor
             let pending = v1::PendingConsent::decode(bytes)?.try_into()?;
             StoredObject::PendingConsent(Box::new(pending))
         }
-        StoredKey::Closure(_) => StoredObject::Closure(disk::Closure::decode(bytes)?.into()),
-        StoredKey::Origin => StoredObject::Origin(disk::Origin::decode(bytes)?.into()),
+        StoredKey::Closure(_) => StoredObject::Closure(disk::Closure::decode(bytes)?.try_into()?),
+        StoredKey::Origin => StoredObject::Origin(disk::Origin::decode(bytes)?.try_into()?),
         StoredKey::Fleet => StoredObject::Fleet(decode_fleet(v1::Fleet::decode(bytes)?)),
         StoredKey::Slot(_) => StoredObject::Slot(disk::Slot::decode(bytes)?.try_into()?),
         StoredKey::JointClaim(_) => {
@@ -254,378 +252,133 @@ fn decode_stored_reply(
     }
 }
 
-impl From<&Command> for disk::Command {
-    fn from(command: &Command) -> Self {
-        use disk::command::Command as Wire;
-        let command = match command {
-            Command::FirstFormat(command) => Wire::FirstFormat(Box::new(command.as_ref().into())),
-            Command::OpenSession(open) => Wire::OpenSession(open.into()),
-            Command::Renew(renewals) => Wire::Renew(disk::Renewals {
-                renewals: encode_all(renewals),
-            }),
-            Command::Expire {
-                session,
-                renewal: number,
-            } => Wire::Expire(disk::Expire {
-                session: session.0,
-                renewal: number.0,
-            }),
-            Command::Operate(operate) => Wire::Operate(operate.into()),
-            Command::EndLockDelay {
-                lock,
-                number: delay,
-            } => Wire::EndLockDelay(disk::EndLockDelay {
-                lock: lock.to_string(),
-                number: delay.0,
-            }),
-            Command::Break(order) => Wire::BreakLock(disk::BreakLock {
-                lock: order.lock.to_string(),
-                reason: order.reason.to_string(),
-                force: order.force,
-                operator: order.operator.to_string(),
-            }),
-            Command::SetPolicy { prefix, policy } => Wire::SetPolicy(disk::SetPolicy {
-                prefix: prefix.to_string(),
-                policy: policy.as_ref().map(Into::into),
-            }),
-            Command::ReplacePolicies(policies) => {
-                Wire::ReplacePolicies(encode_policies(policies.iter()))
-            }
-            Command::Vote(vote) => Wire::Vote(vote.into()),
-            Command::Transact(transaction) => Wire::Transact(transaction.as_ref().into()),
-            Command::EndConsent { claim } => Wire::EndConsent(disk::EndConsent {
-                session: claim.session.0,
-                seq: claim.seq.0,
-            }),
-            Command::SetClosure { prefix, closure } => Wire::SetClosure(disk::SetClosure {
-                prefix: prefix.to_string(),
-                closure: closure.as_ref().map(Into::into),
-            }),
-            Command::EndClosureGrace { prefix, since } => {
-                Wire::EndClosureGrace(disk::EndClosureGrace {
-                    prefix: prefix.to_string(),
-                    since: since.0,
-                })
-            }
-            Command::TrimHistory { up_to } => Wire::TrimHistoryUpTo(up_to.0),
-            Command::LimitHistory { records, up_to } => Wire::LimitHistory(disk::LimitHistory {
-                records: *records,
-                up_to: up_to.0,
-            }),
-            Command::SetQuota { bytes } => Wire::SetQuotaBytes(*bytes),
-            Command::ServeQueues => Wire::ServeQueues(disk::ServeQueues {}),
-            Command::EndDeadlock(command) => Wire::EndDeadlock(command.into()),
-            Command::ResolveDeadlock { claims } => {
-                let claims = claims.iter().map(|claim| (claim.session.0, claim.seq.0));
-                let (sessions, seqs) = claims.unzip();
-                Wire::ResolveDeadlock(disk::ResolveDeadlock { sessions, seqs })
-            }
-            Command::Take(take) => Wire::Take(take.as_ref().into()),
-            Command::RenewLeases(renewals) => Wire::RenewLeases(disk::RenewLeases {
-                renewals: encode_all(renewals),
-            }),
-            Command::ReleaseDurable(release) => Wire::ReleaseDurable(release.into()),
-            Command::ExpireLeases(expiries) => Wire::ExpireLeases(disk::ExpireLeases {
-                expiries: encode_all(expiries),
-            }),
-            Command::AdvanceClock { since, ms } => Wire::AdvanceClock(disk::AdvanceClock {
-                since: since.0,
-                ms: *ms,
-            }),
-            Command::SetTableVersion(version) => Wire::SetTableVersion(*version),
-            Command::Fleet(command) => Wire::Fleet(command.as_ref().into()),
+convert_wrapper!(Command <=> disk::Command.command, else Newer);
+
+convert_oneof!(Command <=> disk::command::Command, in Command {
+    OpenSession(open_session) <=> OpenSession,
+    Expire { session, renewal } <=> Expire(disk::Expire),
+    Operate(operate) <=> Operate,
+    EndLockDelay { lock, number } <=> EndLockDelay(disk::EndLockDelay),
+    Break(break_lock) <=> BreakLock,
+    SetPolicy { prefix, policy } <=> SetPolicy(disk::SetPolicy),
+    Vote(vote) <=> Vote,
+    Transact(transact) <=> Transact,
+    EndConsent { claim: session + seq } <=> EndConsent(disk::EndConsent),
+    SetClosure { prefix, closure } <=> SetClosure(disk::SetClosure),
+    EndClosureGrace { prefix, since } <=> EndClosureGrace(disk::EndClosureGrace),
+    LimitHistory { records, up_to } <=> LimitHistory(disk::LimitHistory),
+    ServeQueues {} <=> ServeQueues(disk::ServeQueues),
+    EndDeadlock(end_deadlock) <=> EndDeadlock,
+    Take(take) <=> Take,
+    ReleaseDurable(release_durable) <=> ReleaseDurable,
+    AdvanceClock { since, ms } <=> AdvanceClock(disk::AdvanceClock),
+    SetTableVersion(set_table_version) <=> SetTableVersion,
+    Fleet(fleet) <=> Fleet,
+} encode {
+    Command::FirstFormat(command) => Wire::FirstFormat(Box::new(command.as_ref().into())),
+    Command::Renew(renewals) => Wire::Renew(disk::Renewals { renewals: encode_all(renewals) }),
+    Command::ReplacePolicies(policies) => Wire::ReplacePolicies(encode_policies(policies.iter())),
+    Command::TrimHistory { up_to } => Wire::TrimHistoryUpTo(up_to.0),
+    Command::SetQuota { bytes } => Wire::SetQuotaBytes(*bytes),
+    Command::ResolveDeadlock { claims } => {
+        let (sessions, seqs) = claims.iter().map(|claim| (claim.session.0, claim.seq.0)).unzip();
+        Wire::ResolveDeadlock(disk::ResolveDeadlock { sessions, seqs })
+    }
+    Command::RenewLeases(renewals) => {
+        Wire::RenewLeases(disk::RenewLeases { renewals: encode_all(renewals) })
+    }
+    Command::ExpireLeases(expiries) => {
+        Wire::ExpireLeases(disk::ExpireLeases { expiries: encode_all(expiries) })
+    }
+} decode {
+    Wire::FirstFormat(command) => Command::FirstFormat(Box::new((*command).try_into()?)),
+    Wire::Renew(renew) => Command::Renew(renew.renewals.into_iter().map(Into::into).collect()),
+    Wire::ReplacePolicies(policies) => Command::ReplacePolicies(decode_policies(policies)?),
+    Wire::TrimHistoryUpTo(up_to) => Command::TrimHistory { up_to: Revision(up_to) },
+    Wire::SetQuotaBytes(bytes) => Command::SetQuota { bytes },
+    Wire::ResolveDeadlock(disk::ResolveDeadlock { sessions, seqs }) => {
+        if sessions.len() != seqs.len() {
+            return invalid("ResolveDeadlock.seqs", FieldProblem::Missing);
+        }
+        let claims = sessions.into_iter().zip(seqs);
+        let claims = claims.map(|(session, seq)| claim_ref(SessionId(session), seq));
+        Command::ResolveDeadlock { claims: claims.collect() }
+    }
+    Wire::RenewLeases(renew) => Command::RenewLeases(decode_all(renew.renewals)?),
+    Wire::ExpireLeases(expire) => {
+        Command::ExpireLeases(expire.expiries.into_iter().map(Into::into).collect())
+    }
+    Wire::SetTableVersion(version) if version > version::NEWEST => {
+        return invalid("Command.set_table_version", FieldProblem::Newer);
+    }
+});
+
+convert_struct!(BreakLock <=> disk::BreakLock { lock, reason, force, operator });
+
+convert_struct!(Origin <=> disk::Origin { predecessors, restored_at, clock_lead });
+
+convert_struct!(Counters <=> disk::Counters, before_decode = complete_counters {
+    table_version,
+    last_token,
+    revision,
+    last_delay,
+    last_arrival,
+    missed_order_edges,
+    newest_forgotten_token,
+    clock_ms,
+    clock_revision,
+    history_limit,
+    quota_bytes,
+});
+
+fn complete_counters(counters: &mut disk::Counters) -> ConvertResult<()> {
+    let last_token = counters.last_token;
+    counters.newest_forgotten_token.get_or_insert(last_token);
+    Ok(())
+}
+
+convert_struct!(Session <=> disk::Session {
+    key,
+    identity,
+    principal as zero_if_none,
+    ttl_ms,
+    generation,
+    last_renewal,
+    last_seq,
+    acked_seq,
+    recalls_unacked_since as zero_if_none,
+    end_cause as zero_if_none,
+});
+
+convert_struct!(ClaimRecord <=> disk::Claim {
+    info,
+    locks,
+    metadata,
+    value,
+    stage,
+    identity,
+    quotas,
+    reserved_arrivals: reserved_arrivals_start + reserved_arrivals_end,
+});
+
+convert_oneof!(ClaimStage <=> disk::claim::Stage, in Claim {
+    Waiting { position: rank + arrival, overtakes } <=> Waiting(disk::Waiting),
+    Holding { tokens, granted_at, held_before_ms, break_requested } <=> Holding(disk::Holding),
+});
+
+convert_struct!(DeferredQueue <=> disk::DeferredQueue { since, resume_at: rank + arrival });
+
+fields! {
+    Range<u64> as (u64, u64): |range| (range.start, range.end), |_, (start, end)| Ok(start..end);
+    QuotaKey as disk::Quota:
+        |(identity, prefix)| disk::Quota { identity: identity.encode(), prefix: prefix.encode() },
+        |_, quota| Ok((quota.identity.into(), quota.prefix.into()));
+    QueuePosition as (u32, u64):
+        |position| (position.rank.into(), position.arrival),
+        |field, (rank, arrival)| match u8::try_from(rank) {
+            Ok(rank) => Ok(Self { rank, arrival }),
+            Err(_) => invalid(field, FieldProblem::Range),
         };
-        Self {
-            command: Some(command),
-        }
-    }
-}
-
-impl TryFrom<disk::Command> for Command {
-    type Error = ConvertError;
-
-    fn try_from(command: disk::Command) -> ConvertResult<Self> {
-        use disk::command::Command as Wire;
-        let Some(command) = command.command else {
-            return invalid("Command.command", FieldProblem::Newer);
-        };
-        Ok(match command {
-            Wire::FirstFormat(command) => Self::FirstFormat(Box::new((*command).try_into()?)),
-            Wire::OpenSession(open) => Self::OpenSession(open.try_into()?),
-            Wire::Renew(renewals) => {
-                Self::Renew(renewals.renewals.into_iter().map(Into::into).collect())
-            }
-            Wire::Expire(expire) => Self::Expire {
-                session: SessionId(expire.session),
-                renewal: RenewalNumber(expire.renewal),
-            },
-            Wire::Operate(operation) => Self::Operate(operation.try_into()?),
-            Wire::EndLockDelay(end) => Self::EndLockDelay {
-                lock: parse_lock_name("EndLockDelay.lock", &end.lock)?,
-                number: DelayNumber(end.number),
-            },
-            Wire::BreakLock(order) => Self::Break(BreakLock {
-                lock: parse_lock_name("BreakLock.lock", &order.lock)?,
-                reason: order.reason.into(),
-                force: order.force,
-                operator: order.operator.into(),
-            }),
-            Wire::SetPolicy(set) => Self::SetPolicy {
-                prefix: set.prefix.into(),
-                policy: set.policy.map(Into::into),
-            },
-            Wire::ReplacePolicies(policies) => Self::ReplacePolicies(decode_policies(policies)?),
-            Wire::Vote(vote) => Self::Vote(vote.try_into()?),
-            Wire::Transact(transaction) => Self::Transact(Box::new(transaction.try_into()?)),
-            Wire::EndConsent(end) => Self::EndConsent {
-                claim: claim_ref(SessionId(end.session), end.seq),
-            },
-            Wire::SetClosure(set) => Self::SetClosure {
-                prefix: set.prefix.into(),
-                closure: set.closure.map(Into::into),
-            },
-            Wire::EndClosureGrace(revoke) => Self::EndClosureGrace {
-                prefix: revoke.prefix.into(),
-                since: Revision(revoke.since),
-            },
-            Wire::TrimHistoryUpTo(up_to) => Self::TrimHistory {
-                up_to: Revision(up_to),
-            },
-            Wire::LimitHistory(limit) => Self::LimitHistory {
-                records: limit.records,
-                up_to: Revision(limit.up_to),
-            },
-            Wire::SetQuotaBytes(bytes) => Self::SetQuota { bytes },
-            Wire::ServeQueues(disk::ServeQueues {}) => Self::ServeQueues,
-            Wire::EndDeadlock(command) => Self::EndDeadlock(command.try_into()?),
-            Wire::ResolveDeadlock(disk::ResolveDeadlock { sessions, seqs }) => {
-                if sessions.len() != seqs.len() {
-                    return invalid("ResolveDeadlock.seqs", FieldProblem::Missing);
-                }
-                let claims = sessions.into_iter().zip(seqs);
-                let claims = claims.map(|(session, seq)| ClaimRef {
-                    session: SessionId(session),
-                    seq: Seq(seq),
-                });
-                Self::ResolveDeadlock {
-                    claims: claims.collect(),
-                }
-            }
-            Wire::Take(take) => Self::Take(Box::new(take.try_into()?)),
-            Wire::RenewLeases(renew) => {
-                Self::RenewLeases(renew.renewals.into_iter().map(Into::into).collect())
-            }
-            Wire::ReleaseDurable(release) => Self::ReleaseDurable(release.try_into()?),
-            Wire::ExpireLeases(expire) => {
-                Self::ExpireLeases(expire.expiries.into_iter().map(Into::into).collect())
-            }
-            Wire::AdvanceClock(advance) => Self::AdvanceClock {
-                since: Revision(advance.since),
-                ms: advance.ms,
-            },
-            Wire::Fleet(command) => Self::Fleet(Box::new(command.try_into()?)),
-            Wire::SetTableVersion(version) if version <= version::NEWEST => {
-                Self::SetTableVersion(version)
-            }
-            Wire::SetTableVersion(_) => {
-                return invalid("Command.set_table_version", FieldProblem::Newer);
-            }
-        })
-    }
-}
-
-impl From<&Origin> for disk::Origin {
-    fn from(origin: &Origin) -> Self {
-        Self {
-            predecessors: origin
-                .predecessors
-                .iter()
-                .map(ToString::to_string)
-                .collect(),
-            restored_at: origin.restored_at.0,
-            clock_lead: origin.clock_lead,
-        }
-    }
-}
-
-impl From<disk::Origin> for Origin {
-    fn from(origin: disk::Origin) -> Self {
-        Self {
-            predecessors: origin.predecessors.into_iter().map(Into::into).collect(),
-            restored_at: Revision(origin.restored_at),
-            clock_lead: origin.clock_lead,
-        }
-    }
-}
-
-impl From<&Counters> for disk::Counters {
-    fn from(counters: &Counters) -> Self {
-        Self {
-            table_version: counters.table_version,
-            last_token: counters.last_token,
-            revision: counters.revision.0,
-            last_delay: counters.last_delay.0,
-            last_arrival: counters.last_arrival,
-            missed_order_edges: counters.missed_order_edges,
-            newest_forgotten_token: Some(counters.newest_forgotten_token),
-            clock_ms: counters.clock_ms,
-            clock_revision: counters.clock_revision.0,
-            history_limit: counters.history_limit,
-            quota_bytes: counters.quota_bytes,
-        }
-    }
-}
-
-impl From<disk::Counters> for Counters {
-    fn from(counters: disk::Counters) -> Self {
-        Self {
-            table_version: counters.table_version,
-            last_token: counters.last_token,
-            revision: Revision(counters.revision),
-            last_delay: DelayNumber(counters.last_delay),
-            last_arrival: counters.last_arrival,
-            missed_order_edges: counters.missed_order_edges,
-            newest_forgotten_token: counters
-                .newest_forgotten_token
-                .unwrap_or(counters.last_token),
-            clock_ms: counters.clock_ms,
-            clock_revision: Revision(counters.clock_revision),
-            history_limit: counters.history_limit,
-            quota_bytes: counters.quota_bytes,
-        }
-    }
-}
-
-impl From<&Session> for disk::Session {
-    fn from(session: &Session) -> Self {
-        Self {
-            key: session.key.0.to_be_bytes().to_vec(),
-            identity: session.identity.to_string(),
-            principal: session.principal.as_deref().unwrap_or_default().to_owned(),
-            ttl_ms: session.ttl_ms,
-            generation: session.generation.0,
-            last_renewal: session.last_renewal.0,
-            last_seq: session.last_seq.0,
-            acked_seq: session.acked_seq.0,
-            recalls_unacked_since: session.recalls_unacked_since.map_or(0, |listed| listed.0),
-            end_cause: session
-                .end_cause
-                .map_or(v1::EndCause::Unspecified, v1::EndCause::from)
-                .into(),
-        }
-    }
-}
-
-impl TryFrom<disk::Session> for Session {
-    type Error = ConvertError;
-
-    fn try_from(session: disk::Session) -> ConvertResult<Self> {
-        Ok(Self {
-            key: parse_session_key("Session.key", &session.key)?,
-            identity: session.identity.into(),
-            principal: (!session.principal.is_empty()).then(|| session.principal.into()),
-            ttl_ms: session.ttl_ms,
-            generation: Generation(session.generation),
-            last_renewal: RenewalNumber(session.last_renewal),
-            last_seq: Seq(session.last_seq),
-            acked_seq: Seq(session.acked_seq),
-            recalls_unacked_since: (session.recalls_unacked_since > 0)
-                .then_some(RenewalNumber(session.recalls_unacked_since)),
-            end_cause: match session.end_cause {
-                0 => None,
-                cause => Some(decode_end_cause("Session.end_cause", cause)?),
-            },
-        })
-    }
-}
-
-impl From<&ClaimRecord> for disk::Claim {
-    fn from(claim: &ClaimRecord) -> Self {
-        Self {
-            info: Some((&claim.info).into()),
-            locks: encode_all(&claim.locks),
-            metadata: claim.metadata.clone(),
-            value: claim.value.as_deref().map(str::to_owned),
-            stage: Some((&claim.stage).into()),
-            identity: claim.identity.to_string(),
-            quotas: claim.quotas.iter().map(encode_quota).collect(),
-            reserved_arrivals_start: claim.reserved_arrivals.start,
-            reserved_arrivals_end: claim.reserved_arrivals.end,
-        }
-    }
-}
-
-fn encode_quota((identity, prefix): &QuotaKey) -> disk::Quota {
-    disk::Quota {
-        identity: identity.to_string(),
-        prefix: prefix.to_string(),
-    }
-}
-
-fn decode_quota(quota: disk::Quota) -> QuotaKey {
-    (quota.identity.into(), quota.prefix.into())
-}
-
-impl TryFrom<disk::Claim> for ClaimRecord {
-    type Error = ConvertError;
-
-    fn try_from(claim: disk::Claim) -> ConvertResult<Self> {
-        Ok(Self {
-            info: require("Claim.info", claim.info)?.try_into()?,
-            locks: decode_all(claim.locks)?,
-            metadata: claim.metadata,
-            value: claim.value.map(Arc::from),
-            stage: require("Claim.stage", claim.stage)?.try_into()?,
-            identity: claim.identity.into(),
-            quotas: claim.quotas.into_iter().map(decode_quota).collect(),
-            reserved_arrivals: claim.reserved_arrivals_start..claim.reserved_arrivals_end,
-        })
-    }
-}
-
-impl From<&ClaimStage> for disk::claim::Stage {
-    fn from(stage: &ClaimStage) -> Self {
-        match stage {
-            ClaimStage::Waiting {
-                position,
-                overtakes,
-            } => Self::Waiting(disk::Waiting {
-                rank: position.rank.into(),
-                arrival: position.arrival,
-                overtakes: *overtakes,
-            }),
-            ClaimStage::Holding {
-                tokens,
-                granted_at,
-                held_before_ms,
-                break_requested,
-            } => Self::Holding(disk::Holding {
-                tokens: encode_tokens(tokens),
-                granted_at: granted_at.0,
-                held_before_ms: *held_before_ms,
-                break_requested: *break_requested,
-            }),
-        }
-    }
-}
-
-impl TryFrom<disk::claim::Stage> for ClaimStage {
-    type Error = ConvertError;
-
-    fn try_from(stage: disk::claim::Stage) -> ConvertResult<Self> {
-        Ok(match stage {
-            disk::claim::Stage::Waiting(waiting) => Self::Waiting {
-                position: decode_queue_position("Waiting.rank", waiting.rank, waiting.arrival)?,
-                overtakes: waiting.overtakes,
-            },
-            disk::claim::Stage::Holding(holding) => Self::Holding {
-                tokens: parse_tokens("Holding.tokens", holding.tokens)?,
-                granted_at: Revision(holding.granted_at),
-                held_before_ms: holding.held_before_ms,
-                break_requested: holding.break_requested,
-            },
-        })
-    }
 }
 
 fn encode_lock(
@@ -644,48 +397,23 @@ fn encode_lock(
         revision: revision.0,
         newest_value,
         value_before,
-        deferred: deferred.map(|queue| disk::DeferredQueue {
-            since: queue.since.0,
-            rank: queue.resume_at.rank.into(),
-            arrival: queue.resume_at.arrival,
-        }),
+        deferred: deferred.encode(),
     }
 }
 
 fn decode_lock(lock: &disk::Lock) -> ConvertResult<StoredObject> {
-    let newest = |field, raw| match raw {
-        0 => Ok(None),
-        raw => parse_token(field, raw).map(Some),
-    };
     Ok(StoredObject::Lock {
         delay: lock.delay_number.map(|delay| LockDelay {
             number: DelayNumber(delay),
             duration_ms: lock.delay_ms,
         }),
         newest_tokens: NewestTokens {
-            any: newest("Lock.newest_any", lock.newest_any)?,
-            exclusive: newest("Lock.newest_exclusive", lock.newest_exclusive)?,
-            semaphore: newest("Lock.newest_semaphore", lock.newest_semaphore)?,
+            any: zero_if_none::decode("Lock.newest_any", lock.newest_any)?,
+            exclusive: zero_if_none::decode("Lock.newest_exclusive", lock.newest_exclusive)?,
+            semaphore: zero_if_none::decode("Lock.newest_semaphore", lock.newest_semaphore)?,
         },
         revision: Revision(lock.revision),
         value_checksums: [lock.newest_value, lock.value_before],
-        deferred: match &lock.deferred {
-            None => None,
-            Some(queue) => Some(DeferredQueue {
-                since: Revision(queue.since),
-                resume_at: decode_queue_position("DeferredQueue.rank", queue.rank, queue.arrival)?,
-            }),
-        },
+        deferred: Field::decode("Lock.deferred", lock.deferred)?,
     })
-}
-
-fn decode_queue_position(
-    field: &'static str,
-    rank: u32,
-    arrival: u64,
-) -> ConvertResult<QueuePosition> {
-    match u8::try_from(rank) {
-        Ok(rank) => Ok(QueuePosition { rank, arrival }),
-        Err(_) => invalid(field, FieldProblem::Range),
-    }
 }

@@ -1,8 +1,6 @@
 //! Conversion errors, and the checks that all conversions share.
 
-use sidelock_table::id::{
-    ClaimId, IdError, LockName, OwnerId, PRIORITY_MAX, SessionId, SessionKey, Token,
-};
+use sidelock_table::id::{ClaimId, IdError, LockName, OwnerId, PRIORITY_MAX, SessionId, Token};
 
 /// A message that is not valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -104,13 +102,6 @@ pub(super) fn parse_tokens<C: FromIterator<Token>>(
 
 pub(super) fn encode_tokens(tokens: &[Token]) -> Vec<u64> {
     tokens.iter().map(|token| token.get()).collect()
-}
-
-pub(super) fn parse_session_key(field: &'static str, bytes: &[u8]) -> ConvertResult<SessionKey> {
-    match <[u8; 16]>::try_from(bytes) {
-        Ok(bytes) => Ok(SessionKey(u128::from_be_bytes(bytes))),
-        Err(_) => invalid(field, FieldProblem::Length),
-    }
 }
 
 /// Converts each element, and stops at the first error.

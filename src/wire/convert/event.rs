@@ -224,7 +224,7 @@ impl From<&ClaimSnapshot> for v1::AttachedClaim {
             claim_id: claim.claim_id.to_string(),
             tokens: encode_tokens(&claim.tokens),
             break_requested: claim.break_requested,
-            block: claim.delegation.as_ref().map(|held| held.block.into()),
+            block: claim.delegation.as_ref().map(|held| (&held.block).into()),
             recalled: claim.delegation.as_ref().is_some_and(|held| held.recalled),
             usage_requested: claim
                 .delegation

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::error::{
     ConvertError, ConvertResult, FieldProblem, invalid, parse_claim_id, parse_lock_name,
-    parse_owner_id, parse_token,
+    parse_owner_id, parse_token, require,
 };
 use sidelock_table::id::{
     ClaimId, ClaimRef, DelayNumber, Generation, LockName, OwnerId, RenewalNumber, Revision, Seq,
@@ -44,6 +44,7 @@ fields! {
     bool as bool: |flag| *flag, |_, flag| Ok(flag);
     u32 as u32: |number| *number, |_, number| Ok(number);
     u64 as u64: |number| *number, |_, number| Ok(number);
+    u64 as Option<u64>: |number| Some(*number), |field, number| require(field, number);
     String as String: |text| text.clone(), |_, text| Ok(text);
     Arc<str> as String: |text| String::from(&**text), |_, text| Ok(text.into());
     BTreeMap<String, String> as Self: |pairs| pairs.clone(), |_, pairs| Ok(pairs);

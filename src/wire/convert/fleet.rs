@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::error::{ConvertError, ConvertResult, FieldProblem, invalid, parse_lock_name, require};
-use crate::{disk, v1};
+use super::field::{Field, fields, zero_if_none};
+use crate::{convert_oneof, convert_struct, convert_wrapper, disk, message_field, v1};
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_table::fleet::command::{FleetCommand, FleetUpdate, OpenSlot, SlotOwner};
 use sidelock_table::fleet::hash_slot::HashSlot;
@@ -115,32 +116,15 @@ fn decode_slot(number: u32) -> ConvertResult<HashSlot> {
     })
 }
 
-impl From<&MovedSlot> for v1::Moved {
-    fn from(moved: &MovedSlot) -> Self {
-        Self {
-            slot: moved.slot.number().into(),
-            epoch: moved.epoch,
-            to: moved
-                .to
-                .as_ref()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
-        }
-    }
+fields! {
+    HashSlot as u32: |slot| slot.number().into(), |_, number| decode_slot(number);
+    LastValue as u64: |value| value.0, |_, raw| Ok(Self(raw));
+    SlotOwner as (u32, String, u64):
+        |owner| (owner.slot.encode(), owner.cluster.encode(), owner.epoch),
+        |_, (slot, name, epoch)| Ok(Self { slot: decode_slot(slot)?, cluster: name.into(), epoch });
 }
 
-impl TryFrom<v1::Moved> for MovedSlot {
-    type Error = ConvertError;
-
-    fn try_from(moved: v1::Moved) -> ConvertResult<Self> {
-        let to = Some(moved.to).filter(|to| !to.is_empty());
-        Ok(Self {
-            slot: decode_slot(moved.slot)?,
-            epoch: moved.epoch,
-            to: to.map(Into::into),
-        })
-    }
-}
+convert_struct!(MovedSlot <=> v1::Moved { slot, epoch, to as zero_if_none });
 
 /// The fleet that a node has sent to a sidecar.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,81 +152,29 @@ impl TryFrom<v1::Fleet> for FleetView {
     }
 }
 
-impl From<&FleetCommand> for disk::FleetCommand {
-    fn from(command: &FleetCommand) -> Self {
-        use disk::fleet_command::Command as Wire;
-        let command = match command {
-            FleetCommand::Update(update) => Wire::Update(update.into()),
-            FleetCommand::Retire => Wire::Retire(true),
-            FleetCommand::Close {
-                slot,
-                to,
-                max_closed_ms,
-            } => Wire::Close(disk::CloseSlot {
-                slot: slot.number().into(),
-                to: to.to_string(),
-                max_closed_ms: *max_closed_ms,
-            }),
-            FleetCommand::Reopen { slot, since } => Wire::Reopen(disk::ReopenSlot {
-                slot: slot.number().into(),
-                since: since.0,
-            }),
-            FleetCommand::GiveAway { slot } => Wire::GiveAway(slot.number().into()),
-            FleetCommand::Open(open) => Wire::Open(disk::OpenSlot {
-                slot: open.owner.slot.number().into(),
-                cluster: open.owner.cluster.to_string(),
-                epoch: open.owner.epoch,
-                last_token: open.last_token,
-                revision: open.revision.0,
-                pinned: open.is_pinned,
-                cluster_id: open.cluster_id.to_string(),
-                last_values: open.last_values.iter().map(|it| it.0).collect(),
-            }),
-        };
-        Self {
-            command: Some(command),
-        }
-    }
-}
+convert_wrapper!(FleetCommand <=> disk::FleetCommand.command, else Newer);
 
-impl TryFrom<disk::FleetCommand> for FleetCommand {
-    type Error = ConvertError;
+convert_oneof!(FleetCommand <=> disk::fleet_command::Command, in FleetCommand {
+    Update(update) <=> Update,
+    Close { slot, to, max_closed_ms } <=> Close(disk::CloseSlot),
+    Reopen { slot, since } <=> Reopen(disk::ReopenSlot),
+    Open(open) <=> Open,
+} encode {
+    FleetCommand::Retire => Wire::Retire(true),
+    FleetCommand::GiveAway { slot } => Wire::GiveAway(slot.encode()),
+} decode {
+    Wire::Retire(_) => FleetCommand::Retire,
+    Wire::GiveAway(slot) => FleetCommand::GiveAway { slot: decode_slot(slot)? },
+});
 
-    fn try_from(command: disk::FleetCommand) -> ConvertResult<Self> {
-        use disk::fleet_command::Command as Wire;
-        let Some(command) = command.command else {
-            return invalid("FleetCommand.command", FieldProblem::Newer);
-        };
-        Ok(match command {
-            Wire::Update(update) => Self::Update(update.try_into()?),
-            Wire::Retire(_) => Self::Retire,
-            Wire::Close(close) => Self::Close {
-                slot: decode_slot(close.slot)?,
-                to: close.to.into(),
-                max_closed_ms: close.max_closed_ms,
-            },
-            Wire::Reopen(reopen) => Self::Reopen {
-                slot: decode_slot(reopen.slot)?,
-                since: Revision(reopen.since),
-            },
-            Wire::GiveAway(slot) => Self::GiveAway {
-                slot: decode_slot(slot)?,
-            },
-            Wire::Open(open) => Self::Open(OpenSlot {
-                owner: SlotOwner {
-                    slot: decode_slot(open.slot)?,
-                    cluster: open.cluster.into(),
-                    epoch: open.epoch,
-                },
-                cluster_id: open.cluster_id.into(),
-                last_token: open.last_token,
-                revision: Revision(open.revision),
-                is_pinned: open.pinned,
-                last_values: open.last_values.into_iter().map(LastValue).collect(),
-            }),
-        })
-    }
-}
+convert_struct!(OpenSlot <=> disk::OpenSlot {
+    owner: slot + cluster + epoch,
+    cluster_id,
+    last_token,
+    revision,
+    is_pinned: pinned,
+    last_values,
+});
 
 impl From<&FleetUpdate> for disk::FleetUpdate {
     fn from(update: &FleetUpdate) -> Self {
@@ -274,6 +206,10 @@ impl TryFrom<disk::FleetUpdate> for FleetUpdate {
     }
 }
 
+message_field!(FleetUpdate <=> disk::FleetUpdate);
+
+convert_struct!(GivenAway <=> disk::GivenAway { last_token, revision, refused_claims });
+
 impl From<&Slot> for disk::Slot {
     fn from(slot: &Slot) -> Self {
         use disk::slot::State as Wire;
@@ -299,11 +235,7 @@ impl From<&Slot> for disk::Slot {
             })),
             SlotState::Away { to, given_away } => Some(Wire::Away(disk::AwaySlot {
                 to: to.to_string(),
-                given_away: given_away.as_ref().map(|it| disk::GivenAway {
-                    last_token: it.last_token,
-                    revision: it.revision.0,
-                    refused_claims: it.refused_claims,
-                }),
+                given_away: given_away.encode(),
             })),
         };
         Self {
@@ -339,11 +271,7 @@ impl TryFrom<disk::Slot> for Slot {
             },
             Some(Wire::Away(away)) => SlotState::Away {
                 to: away.to.into(),
-                given_away: away.given_away.map(|it| GivenAway {
-                    last_token: it.last_token,
-                    revision: Revision(it.revision),
-                    refused_claims: it.refused_claims,
-                }),
+                given_away: Field::decode("AwaySlot.given_away", away.given_away)?,
             },
         };
         Ok(Self {

@@ -11,7 +11,8 @@
 ///     is_closed: closed,                // has another name
 ///     claim: session + seq,             // is spread over several fields
 ///     wait_time: waited_us as micros;   // is converted by `micros::encode` and `micros::decode`
-///     unset more, unknown               // only the message has these
+///     unset more, unknown;              // only the message has these
+///     unsent renewed_at                 // only the type has this
 /// });
 /// ```
 ///
@@ -187,7 +188,10 @@ macro_rules! message_field {
                 }
 
                 #[inline]
-                fn decode(field: &'static str, message: Option<$message>) -> Result<Self, ConvertError> {
+                fn decode(
+                    field: &'static str,
+                    message: Option<$message>,
+                ) -> Result<Self, ConvertError> {
                     let problem = FieldProblem::Missing;
                     match message {
                         Some(message) => Self::try_from(message),
@@ -208,17 +212,17 @@ macro_rules! convert_fields {
     (
         $rule:ident $arguments:tt
         $($field:ident $(: $name:ident $(+ $more:ident)*)? $(as $converter:ident)?),* $(,)?
-        $(; unset $($unset:ident),+)?
+        $(; unset $($unset:ident),+)? $(; unsent $($unsent:ident),+)?
     ) => {
-        $crate::convert_fields!(@$rule $arguments [$($($unset)+)?] $(
+        $crate::convert_fields!(@$rule $arguments [$($($unset)+)?] [$($($unsent)+)?] $(
             $field [$(($name $($more)*))? ($field)] [$(($converter))? ($crate::convert::Field)]
         )*)
     };
-    (@pattern ($($type:tt)+) $unset:tt $($field:ident $names:tt $converters:tt)*) => {
-        $($type)+ { $($field),* }
+    (@pattern ($($type:tt)+) $unset:tt [$($unsent:ident)*] $($field:ident $names:tt $converters:tt)*) => {
+        $($type)+ { $($field,)* $($unsent: _,)* }
     };
     (
-        @encode ($($message:tt)+) [$($unset:ident)*]
+        @encode ($($message:tt)+) [$($unset:ident)*] $unsent:tt
         $($field:ident [($($name:ident)+) $($_name:tt)?] [($($converter:tt)+) $($_converter:tt)?])*
     ) => {{
         #[allow(unused_parens, reason = "most fields have one name")]
@@ -226,14 +230,15 @@ macro_rules! convert_fields {
         $($message)+ { $($($name,)+)* $($unset: Default::default(),)* }
     }};
     (
-        @decode ($value:ident: $message:ident => $($type:tt)+) $unset:tt
+        @decode ($value:ident: $message:ident => $($type:tt)+) $unset:tt [$($unsent:ident)*]
         $($field:ident [($name:ident $($more:ident)*) $($_name:tt)?] [($($converter:tt)+) $($_converter:tt)?])*
     ) => {
-        $($type)+ {$(
-            $field: $($converter)+::decode(
+        $($type)+ {
+            $($field: $($converter)+::decode(
                 concat!(stringify!($message), ".", stringify!($name)),
                 ($value.$name $(, $value.$more)*),
-            )?,
-        )*}
+            )?,)*
+            $($unsent: Default::default(),)*
+        }
     };
 }

@@ -2,6 +2,8 @@
 //!
 //! Encoding borrows and cannot fail (`From<&T>`). Decoding consumes and can fail (`TryFrom`). Replies and events do
 //! not contain the session, so the functions for them take it as an argument.
+//!
+//! A conversion that copies fields lists them once, with [`crate::convert_struct!`] or [`crate::convert_oneof!`].
 
 mod claim;
 mod consent;

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use super::error::{ConvertResult, require};
-use crate::{disk, v1};
+use crate::{convert_struct, disk, v1};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, Policy, PolicySet};
-use sidelock_table::id::Revision;
 
 pub fn encode_policies<'a>(
     policies: impl Iterator<Item = (&'a Arc<str>, &'a Policy)>,
@@ -25,82 +24,38 @@ pub fn encode_policies<'a>(
 pub fn decode_policies(policies: v1::Policies) -> ConvertResult<PolicySet> {
     let items = policies.items.into_iter().map(|item| {
         let policy = require("PolicyOfPrefix.policy", item.policy)?;
-        Ok((item.prefix.into(), policy.into()))
+        Ok((item.prefix.into(), policy.try_into()?))
     });
     items.collect()
 }
 
-impl From<&Policy> for v1::Policy {
-    fn from(policy: &Policy) -> Self {
-        Self {
-            lock_delay_ms: policy.lock_delay_ms,
-            semaphore_limit: policy.semaphore_limit,
-            waiters_max: policy.waiters_max,
-            description: policy.description.to_string(),
-            owner: policy.owner.to_string(),
-            ttl_default_ms: policy.ttl_default_ms,
-            ttl_max_ms: policy.ttl_max_ms,
-            hold_max_ms: policy.hold_max_ms,
-            wait_max_ms: policy.wait_max_ms,
-            claims_max: policy.claims_max,
-            wait_budget_ms: policy.wait_budget_ms,
-            delegation_disabled: policy.delegation_disabled,
-            after: policy.after.iter().map(ToString::to_string).collect(),
-            order_enforced: policy.order_enforced,
-            consent: policy.consent.as_ref().map(Into::into),
-        }
-    }
-}
+convert_struct!(Policy <=> v1::Policy {
+    lock_delay_ms,
+    semaphore_limit,
+    waiters_max,
+    description,
+    owner,
+    ttl_default_ms,
+    ttl_max_ms,
+    hold_max_ms,
+    wait_max_ms,
+    claims_max,
+    wait_budget_ms,
+    delegation_disabled,
+    after,
+    order_enforced,
+    consent,
+});
 
-impl From<v1::Policy> for Policy {
-    fn from(policy: v1::Policy) -> Self {
-        Self {
-            lock_delay_ms: policy.lock_delay_ms,
-            semaphore_limit: policy.semaphore_limit,
-            waiters_max: policy.waiters_max,
-            description: policy.description.into(),
-            owner: policy.owner.into(),
-            ttl_default_ms: policy.ttl_default_ms,
-            ttl_max_ms: policy.ttl_max_ms,
-            hold_max_ms: policy.hold_max_ms,
-            wait_max_ms: policy.wait_max_ms,
-            claims_max: policy.claims_max,
-            wait_budget_ms: policy.wait_budget_ms,
-            delegation_disabled: policy.delegation_disabled,
-            after: policy.after.into_iter().map(Into::into).collect(),
-            order_enforced: policy.order_enforced,
-            consent: policy.consent.map(Into::into),
-        }
-    }
-}
-
-impl From<&Closure> for disk::Closure {
-    fn from(closure: &Closure) -> Self {
-        Self {
-            reason: closure.reason.to_string(),
-            operator: closure.operator.to_string(),
-            grace_ms: closure.grace_ms,
-            revokes: closure.revokes,
-            reopens: closure.reopens,
-            since: closure.since.0,
-            is_revoking: closure.is_revoking,
-        }
-    }
-}
-
-impl From<disk::Closure> for Closure {
-    fn from(closure: disk::Closure) -> Self {
-        Self {
-            reason: closure.reason.into(),
-            operator: closure.operator.into(),
-            grace_ms: closure.grace_ms,
-            revokes: closure.revokes,
-            reopens: closure.reopens,
-            since: Revision(closure.since),
-            is_revoking: closure.is_revoking,
-        }
-    }
-}
+convert_struct!(Closure <=> disk::Closure {
+    reason,
+    operator,
+    grace_ms,
+    revokes,
+    reopens,
+    since,
+    is_revoking,
+});
 
 /// The locks whose holders are asked to leave.
 pub fn encode_closed_locks(table: &Table) -> v1::ClosedLocks {

@@ -2,11 +2,9 @@
 
 use super::claim::decode_grant;
 use super::delegation;
-use super::error::{
-    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
-    require,
-};
-use crate::v1;
+use super::error::{ConvertError, ConvertResult, decode_all, encode_all, parse_lock_name, require};
+use super::field::Field;
+use crate::{convert_enum, convert_oneof, convert_struct, convert_wrapper, v1};
 use sidelock_table::claim::{ClaimSummary, WaitEdge};
 use sidelock_table::id::{RenewalNumber, Revision, Seq, SessionId};
 use sidelock_table::reply::{OperationReply, PreviousState, Refusal, RenewalReply, SequencedReply};
@@ -106,24 +104,22 @@ pub fn encode_applied_reply(seq: Seq, reply: &OperationReply) -> v1::OperationRe
             previous_state,
         } => Wire::Ended(v1::Ended {
             revision: revision.0,
-            previous_state: match previous_state {
-                PreviousState::Held => v1::PreviousState::Held,
-                PreviousState::Waiting => v1::PreviousState::Waiting,
-                PreviousState::Gone => v1::PreviousState::Gone,
-            }
-            .into(),
+            previous_state: previous_state.encode(),
         }),
         OperationReply::ValueSet(set) => Wire::ValueSet(*set),
         OperationReply::SessionClosed => Wire::Closed(v1::Closed {}),
-        of_delegation @ (OperationReply::Delegated(_)
-        | OperationReply::Returned { .. }
-        | OperationReply::Refilled(_)
-        | OperationReply::Acknowledged) => {
-            return v1::OperationReply {
-                seq: seq.0,
-                outcome: delegation::encode_reply(of_delegation),
-            };
-        }
+        OperationReply::Delegated(delegated) => Wire::Delegated(delegated.into()),
+        OperationReply::Returned {
+            revision,
+            is_retained,
+        } => Wire::Returned(v1::Returned {
+            revision: revision.0,
+            is_retained: *is_retained,
+        }),
+        OperationReply::Refilled(block) => Wire::Refilled(v1::Refilled {
+            block: block.encode(),
+        }),
+        OperationReply::Acknowledged => Wire::Acknowledged(v1::Acknowledged {}),
     };
     v1::OperationReply {
         seq: seq.0,
@@ -155,15 +151,20 @@ pub fn decode_operation_reply(
         Wire::Refused(refusal) => OperationReply::Refused(refusal.try_into()?),
         Wire::Ended(ended) => OperationReply::Ended {
             revision: Revision(ended.revision),
-            previous_state: decode_previous_state(ended.previous_state)?,
+            previous_state: Field::decode("Ended.previous_state", ended.previous_state)?,
         },
         Wire::ValueSet(set) => OperationReply::ValueSet(set),
         Wire::Closed(v1::Closed {}) => OperationReply::SessionClosed,
         Wire::Delegated(delegated) => {
             OperationReply::Delegated(delegation::decode_delegated(session, delegated)?)
         }
-        Wire::Returned(returned) => returned.into(),
-        Wire::Refilled(refilled) => refilled.try_into()?,
+        Wire::Returned(returned) => OperationReply::Returned {
+            revision: Revision(returned.revision),
+            is_retained: returned.is_retained,
+        },
+        Wire::Refilled(refilled) => {
+            OperationReply::Refilled(Field::decode("Refilled.block", refilled.block)?)
+        }
         Wire::Acknowledged(v1::Acknowledged {}) => OperationReply::Acknowledged,
         Wire::Forgotten(v1::Forgotten {}) => return decided(reply.seq, SequencedReply::Forgotten),
         Wire::GapExpected(expected) => {
@@ -181,216 +182,65 @@ fn decided(seq: u64, reply: SequencedReply) -> ConvertResult<(Seq, NodeAnswer<Se
     Ok((Seq(seq), NodeAnswer::Decided(reply)))
 }
 
-fn decode_previous_state(raw: i32) -> ConvertResult<PreviousState> {
-    Ok(match v1::PreviousState::try_from(raw) {
-        Ok(v1::PreviousState::Held) => PreviousState::Held,
-        Ok(v1::PreviousState::Waiting) => PreviousState::Waiting,
-        Ok(v1::PreviousState::Gone) => PreviousState::Gone,
-        Ok(v1::PreviousState::Unspecified) | Err(_) => {
-            return invalid("Ended.previous_state", FieldProblem::Missing);
-        }
-    })
-}
+convert_enum!(PreviousState <=> v1::PreviousState, else Missing { Held, Waiting, Gone });
 
-impl From<&Refusal> for v1::Refusal {
-    fn from(refusal: &Refusal) -> Self {
-        use v1::refusal::Refusal as Wire;
-        let refusal = match refusal {
-            Refusal::Held {
-                lock,
-                holder,
-                holder_count: holders,
-                waiter_count: waiters,
-            } => Wire::Held(v1::Held {
-                lock: lock.to_string(),
-                holder: Some(holder.into()),
-                holders: *holders,
-                waiters: *waiters,
-            }),
-            Refusal::LockDelay { lock, delay_ms } => Wire::LockDelay(v1::LockDelay {
-                lock: lock.to_string(),
-                delay_ms: *delay_ms,
-            }),
-            Refusal::Deadlock(edges) => Wire::Deadlock(v1::Deadlock {
-                edges: encode_all(edges),
-            }),
-            Refusal::SemaphoreLimit { lock, limit } => Wire::SemaphoreLimit(v1::SemaphoreLimit {
-                lock: lock.to_string(),
-                limit: *limit,
-            }),
-            Refusal::QueueFull {
-                lock,
-                waiters_max,
-                policy_prefix: policy,
-            } => Wire::QueueFull(v1::QueueFull {
-                lock: lock.to_string(),
-                waiters_max: *waiters_max,
-                policy: policy.to_string(),
-                consents: false,
-            }),
-            // Older sidecars know this message, too.
-            Refusal::TooManyConsents { lock, consents_max } => Wire::QueueFull(v1::QueueFull {
-                lock: lock.to_string(),
-                waiters_max: *consents_max,
-                policy: String::new(),
-                consents: true,
-            }),
-            Refusal::Invalid(text) => Wire::Invalid(text.to_string()),
-            Refusal::Denied { lock } => Wire::Denied(v1::Denied {
-                lock: lock.to_string(),
-            }),
-            Refusal::ConsentDenied { by, reason } => Wire::ConsentDenied(v1::ConsentDenied {
-                by: by.to_string(),
-                reason: reason.to_string(),
-            }),
-            Refusal::ConsentTimeout => Wire::ConsentTimeout(true),
-            Refusal::Closed {
-                lock,
-                prefix,
-                reason,
-            } => Wire::Closed(v1::ClosedLock {
-                lock: lock.to_string(),
-                prefix: prefix.to_string(),
-                reason: reason.to_string(),
-                moved: None,
-            }),
-            Refusal::Moved { lock, slot } => Wire::Closed(v1::ClosedLock {
-                lock: lock.to_string(),
-                prefix: lock.to_string(),
-                reason: "another cluster serves this lock: upgrade the sidecar".to_owned(),
-                moved: Some(slot.into()),
-            }),
-            Refusal::TooManyClaims {
-                claims_max,
-                policy_prefix,
-            } => Wire::TooManyClaims(v1::TooManyClaims {
-                claims_max: *claims_max,
-                policy: policy_prefix.to_string(),
-                table_full: None,
-            }),
-            // Older sidecars know this message, too.
-            Refusal::TableFull {
-                quota_bytes,
-                own_bytes,
-                own_claims,
-            } => Wire::TooManyClaims(v1::TooManyClaims {
-                claims_max: *own_claims,
-                policy: "the quota of the lock table".to_owned(),
-                table_full: Some(v1::TableFull {
-                    quota_bytes: *quota_bytes,
-                    own_bytes: *own_bytes,
-                }),
-            }),
-            Refusal::LockOrder {
-                lock,
-                held,
-                policy_prefix,
-            } => Wire::LockOrder(v1::LockOrderViolation {
-                lock: lock.to_string(),
-                held: held.to_string(),
-                policy: policy_prefix.to_string(),
-            }),
-        };
-        Self {
-            refusal: Some(refusal),
-        }
-    }
-}
+convert_wrapper!(Refusal <=> v1::Refusal.refusal, else Missing);
 
-impl TryFrom<v1::Refusal> for Refusal {
-    type Error = ConvertError;
-
-    fn try_from(refusal: v1::Refusal) -> ConvertResult<Self> {
-        use v1::refusal::Refusal as Wire;
-        Ok(match require("Refusal.refusal", refusal.refusal)? {
-            Wire::Held(held) => Self::Held {
-                lock: parse_lock_name("Held.lock", &held.lock)?,
-                holder: require("Held.holder", held.holder)?.try_into()?,
-                holder_count: held.holders,
-                waiter_count: held.waiters,
-            },
-            Wire::LockDelay(closed) => Self::LockDelay {
-                lock: parse_lock_name("LockDelay.lock", &closed.lock)?,
-                delay_ms: closed.delay_ms,
-            },
-            Wire::Deadlock(deadlock) => Self::Deadlock(decode_all(deadlock.edges)?),
-            Wire::SemaphoreLimit(other) => Self::SemaphoreLimit {
-                lock: parse_lock_name("SemaphoreLimit.lock", &other.lock)?,
-                limit: other.limit,
-            },
-            Wire::QueueFull(full) if full.consents => Self::TooManyConsents {
-                lock: parse_lock_name("QueueFull.lock", &full.lock)?,
-                consents_max: full.waiters_max,
-            },
-            Wire::QueueFull(full) => Self::QueueFull {
-                lock: parse_lock_name("QueueFull.lock", &full.lock)?,
-                waiters_max: full.waiters_max,
-                policy_prefix: full.policy.into(),
-            },
-            Wire::Invalid(text) => Self::Invalid(text.into()),
-            Wire::Denied(denied) => Self::Denied {
-                lock: parse_lock_name("Denied.lock", &denied.lock)?,
-            },
-            Wire::ConsentDenied(denied) => Self::ConsentDenied {
-                by: denied.by.into(),
-                reason: denied.reason.into(),
-            },
-            Wire::ConsentTimeout(_) => Self::ConsentTimeout,
-            Wire::Closed(v1::ClosedLock {
-                lock,
-                moved: Some(moved),
-                ..
-            }) => Self::Moved {
-                lock: parse_lock_name("ClosedLock.lock", &lock)?,
-                slot: moved.try_into()?,
-            },
-            Wire::Closed(closed) => Self::Closed {
-                lock: parse_lock_name("ClosedLock.lock", &closed.lock)?,
-                prefix: closed.prefix.into(),
-                reason: closed.reason.into(),
-            },
-            Wire::TooManyClaims(v1::TooManyClaims {
-                claims_max,
-                table_full: Some(full),
-                ..
-            }) => Self::TableFull {
-                quota_bytes: full.quota_bytes,
-                own_bytes: full.own_bytes,
-                own_claims: claims_max,
-            },
-            Wire::TooManyClaims(full) => Self::TooManyClaims {
-                claims_max: full.claims_max,
-                policy_prefix: full.policy.into(),
-            },
-            Wire::LockOrder(order) => Self::LockOrder {
-                lock: parse_lock_name("LockOrderViolation.lock", &order.lock)?,
-                held: parse_lock_name("LockOrderViolation.held", &order.held)?,
-                policy_prefix: order.policy.into(),
-            },
+convert_oneof!(Refusal <=> v1::refusal::Refusal, in Refusal {
+    Held { lock, holder, holder_count: holders, waiter_count: waiters } <=> Held(v1::Held),
+    LockDelay { lock, delay_ms } <=> LockDelay(v1::LockDelay),
+    SemaphoreLimit { lock, limit } <=> SemaphoreLimit(v1::SemaphoreLimit),
+    QueueFull { lock, waiters_max, policy_prefix: policy; unset consents }
+        <=> QueueFull(v1::QueueFull),
+    Invalid(invalid) <=> Invalid,
+    Denied { lock } <=> Denied(v1::Denied),
+    ConsentDenied { by, reason } <=> ConsentDenied(v1::ConsentDenied),
+    Closed { lock, prefix, reason; unset moved } <=> Closed(v1::ClosedLock),
+    TooManyClaims { claims_max, policy_prefix: policy; unset table_full }
+        <=> TooManyClaims(v1::TooManyClaims),
+    LockOrder { lock, held, policy_prefix: policy } <=> LockOrder(v1::LockOrderViolation),
+} encode {
+    Refusal::Deadlock(edges) => Wire::Deadlock(v1::Deadlock { edges: encode_all(edges) }),
+    Refusal::ConsentTimeout => Wire::ConsentTimeout(true),
+    // Older sidecars know this message, too.
+    Refusal::TooManyConsents { lock, consents_max } => Wire::QueueFull(v1::QueueFull {
+        lock: lock.to_string(),
+        waiters_max: *consents_max,
+        policy: String::new(),
+        consents: true,
+    }),
+    Refusal::Moved { lock, slot } => Wire::Closed(v1::ClosedLock {
+        lock: lock.to_string(),
+        prefix: lock.to_string(),
+        reason: "another cluster serves this lock: upgrade the sidecar".to_owned(),
+        moved: Some(slot.into()),
+    }),
+    // Older sidecars know this message, too.
+    Refusal::TableFull { quota_bytes, own_bytes, own_claims } => {
+        Wire::TooManyClaims(v1::TooManyClaims {
+            claims_max: *own_claims,
+            policy: "the quota of the lock table".to_owned(),
+            table_full: Some(v1::TableFull { quota_bytes: *quota_bytes, own_bytes: *own_bytes }),
         })
     }
-}
-
-impl From<&WaitEdge> for v1::WaitEdge {
-    fn from(edge: &WaitEdge) -> Self {
-        Self {
-            lock: edge.lock.to_string(),
-            waiter: Some((&edge.waiter).into()),
-            blocker: Some((&edge.blocker).into()),
-            blocker_holds: edge.blocker_holds,
+} decode {
+    Wire::Deadlock(deadlock) => Refusal::Deadlock(decode_all(deadlock.edges)?),
+    Wire::ConsentTimeout(_) => Refusal::ConsentTimeout,
+    Wire::QueueFull(full) if full.consents => Refusal::TooManyConsents {
+        lock: parse_lock_name("QueueFull.lock", &full.lock)?,
+        consents_max: full.waiters_max,
+    },
+    Wire::Closed(v1::ClosedLock { lock, moved: Some(moved), .. }) => Refusal::Moved {
+        lock: parse_lock_name("ClosedLock.lock", &lock)?,
+        slot: moved.try_into()?,
+    },
+    Wire::TooManyClaims(v1::TooManyClaims { claims_max, table_full: Some(full), .. }) => {
+        Refusal::TableFull {
+            quota_bytes: full.quota_bytes,
+            own_bytes: full.own_bytes,
+            own_claims: claims_max,
         }
     }
-}
+});
 
-impl TryFrom<v1::WaitEdge> for WaitEdge {
-    type Error = ConvertError;
-
-    fn try_from(edge: v1::WaitEdge) -> ConvertResult<Self> {
-        Ok(Self {
-            lock: parse_lock_name("WaitEdge.lock", &edge.lock)?,
-            waiter: require("WaitEdge.waiter", edge.waiter)?.try_into()?,
-            blocker: require("WaitEdge.blocker", edge.blocker)?.try_into()?,
-            blocker_holds: edge.blocker_holds,
-        })
-    }
-}
+convert_struct!(WaitEdge <=> v1::WaitEdge { lock, waiter, blocker, blocker_holds });

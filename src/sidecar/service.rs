@@ -105,26 +105,52 @@ impl ClaimRequest {
 
     /// The part of a request that is in [`Self::claim_info`]. The rest is empty.
     pub fn from_claim_info(info: ClaimInfo, is_owner_named: bool) -> Self {
+        let ClaimInfo {
+            claim_id: _,
+            owner,
+            priority,
+            trace_id: _,
+            app,
+        } = info;
         Self {
-            owner: is_owner_named.then_some(info.owner),
-            priority: info.priority,
-            app: info.app,
+            owner: is_owner_named.then_some(owner),
+            priority,
+            app,
             ..Self::default()
         }
     }
 
     /// Whether a repeated request means the same claim. How long to wait is not part of what is claimed.
     pub fn is_same_claim(&self, other: &Self) -> bool {
-        let has_same_ttl = self.ttl == other.ttl || self.is_default_ttl && other.is_default_ttl;
-        self.locks == other.locks
+        let Self {
+            locks,
+            ttl,
+            is_default_ttl,
+            hold_max: _,
+            stated_hold_max,
+            waiters_max: _,
+            wait: _,
+            queue: _,
+            owner: _,
+            metadata,
+            value,
+            priority,
+            min_hold,
+            is_durable,
+            is_resumable: _,
+            has_new_id: _,
+            app: _,
+        } = self;
+        let has_same_ttl = *ttl == other.ttl || *is_default_ttl && other.is_default_ttl;
+        *locks == other.locks
             && has_same_ttl
             && self.stated_owner() == other.stated_owner()
-            && self.metadata == other.metadata
-            && self.value == other.value
-            && self.priority == other.priority
-            && self.min_hold == other.min_hold
-            && self.stated_hold_max == other.stated_hold_max
-            && self.is_durable == other.is_durable
+            && *metadata == other.metadata
+            && *value == other.value
+            && *priority == other.priority
+            && *min_hold == other.min_hold
+            && *stated_hold_max == other.stated_hold_max
+            && *is_durable == other.is_durable
     }
 }
 

@@ -9,7 +9,8 @@ use crate::id::{ClaimId, ClaimRef, LockName, OwnerId};
 pub const CLAIM_LOCKS_MAX: usize = 64;
 
 /// The data that describes a claim in requests, in the lock table, in history and in the messages between processes. A
-/// field that is added here reaches all of them.
+/// field that is added here reaches all of them. Code that must decide about a new field takes this struct apart without
+/// `..`, so the compiler lists the steps.
 ///
 /// The app's metadata is not part of it. One claim may have 5 KiB of metadata, and a history record of a deadlock
 /// names up to 64 claims: ten thousand such records would need 3 GiB.
@@ -37,6 +38,23 @@ impl ClaimInfo {
             app: None,
         }
     }
+
+    /// The greatest result of [`Self::detail_bytes`].
+    pub const DETAIL_BYTES_MAX: usize = 4 * APP_TEXT_BYTES_MAX;
+
+    /// Bytes of all texts but the three ids. The quota and the limits of entries and frames count them.
+    pub fn detail_bytes(&self) -> usize {
+        let Self {
+            claim_id: _,
+            owner: _,
+            priority: _,
+            trace_id: _,
+            app,
+        } = self;
+        let bytes = app.as_deref().map_or(0, AppInfo::text_bytes);
+        debug_assert!(bytes <= Self::DETAIL_BYTES_MAX);
+        bytes
+    }
 }
 
 /// Bytes of each text in an [`AppInfo`]. Every record of the history has them.
@@ -61,7 +79,14 @@ impl AppInfo {
     }
 
     pub fn text_bytes(&self) -> usize {
-        self.service.len() + self.program.len() + self.thread.len() + self.call_site.len()
+        let Self {
+            service,
+            program,
+            pid: _,
+            thread,
+            call_site,
+        } = self;
+        service.len() + program.len() + thread.len() + call_site.len()
     }
 }
 

@@ -109,27 +109,6 @@ pub enum Command {
     SetTableVersion(u32),
 }
 
-impl Command {
-    /// The descriptions of all claims that a new command brings into the table.
-    pub fn claim_infos_mut(&mut self) -> Vec<&mut ClaimInfo> {
-        match self {
-            Self::Operate(sequenced) => sequenced.operation.claim_infos_mut(),
-            Self::Take(take) => vec![&mut take.acquire.info],
-            Self::Transact(transaction) => {
-                let infos = transaction
-                    .changes
-                    .iter_mut()
-                    .filter_map(|change| match change {
-                        Change::Take(take) => Some(&mut take.acquire.info),
-                        _ => None,
-                    });
-                infos.collect()
-            }
-            _ => Vec::new(),
-        }
-    }
-}
-
 /// The end of a deadlock that the leader has checked; see [`crate::deadlock::found_deadlock`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndDeadlock {
@@ -385,26 +364,6 @@ pub enum Operation {
 }
 
 impl Operation {
-    fn claim_infos_mut(&mut self) -> Vec<&mut ClaimInfo> {
-        match self {
-            Self::Acquire(acquire)
-            | Self::AcquireReserved { acquire, .. }
-            | Self::Delegate { acquire, .. } => vec![&mut acquire.info],
-            Self::ReportInUse { info, .. } | Self::ReassignWaiter { info, .. } => vec![info],
-            Self::ReturnDelegation(returned) => {
-                let retained = returned.retained.iter_mut().map(|claim| &mut claim.info);
-                let ended = returned.ended.iter_mut().map(|claim| &mut claim.info);
-                retained.chain(ended).collect()
-            }
-            Self::RefillTokens { .. }
-            | Self::Release(_)
-            | Self::KeepMinHold(_)
-            | Self::SetValue { .. }
-            | Self::CloseSession
-            | Self::Denied(_) => Vec::new(),
-        }
-    }
-
     /// How many numbers the operation uses up beyond its own.
     pub fn extra_seqs(&self) -> u64 {
         match self {

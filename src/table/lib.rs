@@ -16,6 +16,8 @@ pub mod fleet;
 pub mod id;
 pub mod invariants;
 pub mod lock_class;
+mod message_bytes;
+mod newer_fields;
 pub mod refusal;
 pub mod reply;
 mod rules;

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use sidelock_table::claim::ClaimInfo;
+use sidelock_table::claim::AppInfo;
 
 /// The code that has made a claim, as it describes itself.
 #[derive(Debug, Serialize, ToSchema)]
@@ -32,14 +32,20 @@ pub struct AppBody<'a> {
 }
 
 impl<'a> AppBody<'a> {
-    pub fn of(info: &'a ClaimInfo) -> Option<Self> {
-        let app = info.app.as_deref()?;
+    pub fn of(app: Option<&'a AppInfo>) -> Option<Self> {
+        let AppInfo {
+            service,
+            program,
+            pid,
+            thread,
+            call_site,
+        } = app?;
         Some(Self {
-            service: &app.service,
-            program: &app.program,
-            pid: (app.pid > 0).then_some(app.pid.into()),
-            thread: &app.thread,
-            call_site: &app.call_site,
+            service,
+            program,
+            pid: (*pid > 0).then_some(u64::from(*pid)),
+            thread,
+            call_site,
         })
     }
 }

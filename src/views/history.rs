@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use super::app::AppBody;
 use super::json_values::end_cause_name;
+use sidelock_table::claim::ClaimInfo;
 use sidelock_table::id::Token;
 use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::locks::HistoryView;
@@ -104,6 +105,13 @@ impl<'a> From<&'a HistoryView> for HistoryItemBody<'a> {
     fn from(view: &'a HistoryView) -> Self {
         let record = &view.record;
         let positive = |number: u32| (number > 0).then_some(number);
+        let ClaimInfo {
+            claim_id,
+            owner,
+            priority: _,
+            trace_id,
+            app,
+        } = &record.info;
         let mut body = Self {
             revision: view.revision.0,
             log_index: record.log_index,
@@ -112,11 +120,11 @@ impl<'a> From<&'a HistoryView> for HistoryItemBody<'a> {
             cause: None,
             locks: Vec::new(),
             locks_hidden: (view.hidden_lock_count > 0).then_some(view.hidden_lock_count),
-            claim_id: record.info.claim_id.as_str(),
-            owner: record.info.owner.as_str(),
-            app: AppBody::of(&record.info),
+            claim_id: claim_id.as_str(),
+            owner: owner.as_str(),
+            app: AppBody::of(app.as_deref()),
             identity: &record.identity,
-            trace_id: &record.info.trace_id,
+            trace_id,
             waited_ms: positive(record.details.waited_ms).map(u64::from),
             delegated: record.details.is_delegation,
             unlisted_grants: positive(record.details.unlisted_grants),

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use super::app::AppBody;
 use super::freshness::Freshness;
 use super::json_values::{lock_state_name, ms};
-use sidelock_table::claim::Mode;
+use sidelock_table::claim::{ClaimInfo, Mode};
 use sidelock_table::views::locks::{HolderView, LockView, WaiterView};
 
 /// `permits` and `limit`.
@@ -179,10 +179,17 @@ impl<'a> LockBody<'a> {
 impl<'a> From<&'a HolderView> for HolderBody<'a> {
     fn from(view: &'a HolderView) -> Self {
         let (permits, limit) = semaphore_fields(view.mode);
+        let ClaimInfo {
+            claim_id,
+            owner,
+            priority: _,
+            trace_id: _,
+            app,
+        } = &view.info;
         Self {
-            claim_id: view.info.claim_id.as_str(),
-            owner: view.info.owner.as_str(),
-            app: AppBody::of(&view.info),
+            claim_id: claim_id.as_str(),
+            owner: owner.as_str(),
+            app: AppBody::of(app.as_deref()),
             identity: &view.identity,
             mode: view.mode.as_str(),
             permits,
@@ -197,14 +204,21 @@ impl<'a> From<&'a HolderView> for HolderBody<'a> {
 
 impl<'a> From<&'a WaiterView> for WaiterBody<'a> {
     fn from(view: &'a WaiterView) -> Self {
+        let ClaimInfo {
+            claim_id,
+            owner,
+            priority,
+            trace_id: _,
+            app,
+        } = &view.info;
         Self {
-            claim_id: view.info.claim_id.as_str(),
-            owner: view.info.owner.as_str(),
-            app: AppBody::of(&view.info),
+            claim_id: claim_id.as_str(),
+            owner: owner.as_str(),
+            app: AppBody::of(app.as_deref()),
             identity: &view.identity,
             mode: view.mode.as_str(),
             permits: semaphore_fields(view.mode).0,
-            priority: view.info.priority,
+            priority: *priority,
         }
     }
 }

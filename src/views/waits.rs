@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use super::app::AppBody;
 use super::freshness::{Freshness, FreshnessBody};
-use sidelock_table::claim::{ClaimSummary, WaitEdge};
+use sidelock_table::claim::{ClaimInfo, ClaimSummary, WaitEdge};
 pub use sidelock_table::views::diagnostics::is_complete_cycle;
 use sidelock_table::views::diagnostics::{DeadlockView, WaitGraphView};
 
@@ -34,12 +34,19 @@ pub struct ClaimSummaryBody<'a> {
 
 impl<'a> From<&'a ClaimSummary> for ClaimSummaryBody<'a> {
     fn from(claim: &'a ClaimSummary) -> Self {
+        let ClaimInfo {
+            claim_id,
+            owner,
+            priority: _,
+            trace_id,
+            app,
+        } = &claim.info;
         Self {
-            claim_id: claim.info.claim_id.as_str(),
-            owner: claim.info.owner.as_str(),
-            app: AppBody::of(&claim.info),
+            claim_id: claim_id.as_str(),
+            owner: owner.as_str(),
+            app: AppBody::of(app.as_deref()),
             identity: &claim.identity,
-            trace_id: &claim.info.trace_id,
+            trace_id,
         }
     }
 }

@@ -342,7 +342,7 @@ impl RaftGroup {
     /// See [`RaftGroup::propose`].
     pub async fn propose_traced(
         &self,
-        commands: Vec<Command>,
+        mut commands: Vec<Command>,
         unix_ms: u64,
         span: &Arc<SpanHandle>,
     ) -> Result<Vec<Reply>, ProposeError> {
@@ -351,6 +351,11 @@ impl RaftGroup {
         }
         if self.leads_without_permit() {
             return Err(ProposeError::NotLeader);
+        }
+        let table = self.applied_table();
+        let version = table.read(|table, _| table.counters().table_version);
+        for command in &mut commands {
+            command.remove_newer_fields(version);
         }
         let count = commands.len();
         let _commit_span = span.child("raft.commit", None);

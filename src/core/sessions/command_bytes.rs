@@ -18,10 +18,7 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
             Operation::SetValue { value, .. } => value.len(),
             Operation::ReturnDelegation(returned) => {
                 let claims = returned.retained.iter().map(|claim| {
-                    let metadata = &claim.metadata;
-                    let pairs = metadata.iter().map(|(k, v)| k.len() + v.len() + 8);
-                    let app = claim.info.app.as_ref().map_or(0, |app| app.text_bytes());
-                    pairs.sum::<usize>() + app + 128
+                    claim.message_bytes_without_info() + claim.info.detail_bytes() + 128
                 });
                 claims.sum()
             }
@@ -90,11 +87,6 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
 }
 
 fn estimate_acquire_bytes(acquire: &Acquire) -> usize {
-    let locks = acquire.locks.iter();
-    let locks: usize = locks.map(|lock| lock.name.as_str().len() + 16).sum();
-    let metadata = acquire.metadata.iter();
-    let metadata: usize = metadata.map(|(key, text)| key.len() + text.len() + 8).sum();
-    let value = acquire.value.as_ref().map_or(0, |value| value.len());
-    let app = acquire.info.app.as_ref().map_or(0, |app| app.text_bytes());
-    locks + metadata + value + app + acquire.info.claim_id.as_str().len() + 64
+    let info = &acquire.info;
+    acquire.message_bytes_without_info() + info.detail_bytes() + info.claim_id.as_str().len() + 64
 }

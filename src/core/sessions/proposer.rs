@@ -22,7 +22,6 @@ use sidelock_table::command::{Command, LeaseRenewal, Renewal, SequencedOperation
 use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::ClaimRef;
 use sidelock_table::reply::{RenewedLease, Reply};
-use sidelock_table::version::Feature;
 use sidelock_telemetry::traces::SpanHandle;
 
 /// Entries that are being written at the same time. With two, entries are smaller. Measured, this costs the nodes a tenth
@@ -245,10 +244,9 @@ impl Proposer {
                 self.reject_all();
             }
             while serving && in_flight.len() < IN_FLIGHT_MAX {
-                let Some(mut entry) = self.next_entry(&group) else {
+                let Some(entry) = self.next_entry(&group) else {
                     break;
                 };
-                remove_newer_fields(&group, &mut entry.commands);
                 in_flight.push_back(propose_entry(&group, entry));
                 // Polled before the next entry is created, so that entries reach the log in this order.
                 if let Poll::Ready(Some(finished)) = futures::poll!(in_flight.next()) {
@@ -344,16 +342,4 @@ async fn propose_entry(
         .propose_traced(commands, entry.unix_ms, &entry.span)
         .await;
     (entry, result)
-}
-
-/// Nodes of an earlier release drop the fields that they do not know, and would get another table.
-fn remove_newer_fields(group: &RaftGroup, commands: &mut [Command]) {
-    if !group
-        .applied_table()
-        .read(|table, _| table.has(Feature::AppInfo))
-    {
-        for info in commands.iter_mut().flat_map(Command::claim_infos_mut) {
-            info.app = None;
-        }
-    }
 }

@@ -25,20 +25,39 @@ pub fn claim_bytes(
     trace: &TraceContext,
     is_saved: bool,
 ) -> usize {
-    let names = request.locks.iter().map(|it| it.name.as_str().len() + 16);
-    let pairs = request.metadata.iter().map(|(k, v)| k.len() + v.len() + 8);
-    let owner = request.owner.as_ref().map_or(0, |it| it.stored().len());
-    let value = request.value.as_deref().map_or(0, str::len);
-    let app = request.app.as_ref().map_or(0, |app| app.text_bytes());
+    let ClaimRequest {
+        locks,
+        ttl: _,
+        is_default_ttl: _,
+        hold_max: _,
+        stated_hold_max: _,
+        waiters_max: _,
+        wait: _,
+        queue,
+        owner,
+        metadata,
+        value,
+        priority: _,
+        min_hold: _,
+        is_durable,
+        is_resumable,
+        has_new_id: _,
+        app,
+    } = request;
+    let names = locks.iter().map(|it| it.name.as_str().len() + 16);
+    let pairs = metadata.iter().map(|(k, v)| k.len() + v.len() + 8);
+    let owner = owner.as_ref().map_or(0, |it| it.stored().len());
+    let value = value.as_deref().map_or(0, str::len);
+    let app = app.as_ref().map_or(0, |app| app.text_bytes());
     let single = 2 * id.as_str().len() + owner + value + app + trace.trace_id.len();
     let record = RECORD_BYTES + single + names.chain(pairs).sum::<usize>();
     // A durable claim has a record only while it keeps a place in a queue.
-    let has_record = is_saved && (!request.is_durable || request.queue || request.is_resumable);
+    let has_record = is_saved && (!is_durable || *queue || *is_resumable);
     CLAIM_BYTES
         + text_bytes(record, has_record)
-        + request.locks.len() * LOCK_BYTES
-        + request.metadata.len() * METADATA_ENTRY_BYTES
-        + usize::from(request.is_durable) * DURABLE_BYTES
+        + locks.len() * LOCK_BYTES
+        + metadata.len() * METADATA_ENTRY_BYTES
+        + usize::from(*is_durable) * DURABLE_BYTES
         + usize::from(trace.traceparent.is_some()) * SPAN_BYTES
 }
 

@@ -9,6 +9,7 @@ use crate::claims::claim::ClaimOutcome;
 use crate::cluster_client::cluster_identity::ClusterLineage;
 use crate::service::{ClaimReason, ClaimRequest, ClaimState};
 use sidelock_platform::clock::Instant;
+use sidelock_table::claim::ClaimInfo;
 use sidelock_table::command::Acquire;
 use sidelock_table::id::{ClaimId, Generation, Seq, SessionId, SessionKey, Token};
 use sidelock_wire::state::record::Newer;
@@ -228,9 +229,16 @@ fn decode_claim(claim: state::Claim) -> Option<SavedClaim> {
             forget_at: decode_instant(ended.forget_at_us),
         }),
     };
+    let ClaimInfo {
+        claim_id,
+        owner,
+        priority,
+        trace_id,
+        app,
+    } = acquire.info;
     Some(SavedClaim {
-        id: acquire.info.claim_id.clone(),
-        trace_id: acquire.info.trace_id.clone(),
+        id: claim_id,
+        trace_id,
         request: ClaimRequest {
             locks: acquire.locks,
             ttl: Duration::from_millis(claim.requested_ttl_ms),
@@ -243,7 +251,13 @@ fn decode_claim(claim: state::Claim) -> Option<SavedClaim> {
             stated_hold_max: claim.stated_hold_max_ms.map(Duration::from_millis),
             is_default_ttl: claim.is_default_ttl,
             is_resumable: claim.is_resumable,
-            ..ClaimRequest::from_claim_info(acquire.info, claim.has_owner)
+            owner: claim.has_owner.then_some(owner),
+            priority,
+            app,
+            // The kind of the record decides this.
+            is_durable: false,
+            waiters_max: None,
+            has_new_id: false,
         },
         ttl: Duration::from_millis(claim.ttl_ms),
         queue: claim.queue,

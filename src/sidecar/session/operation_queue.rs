@@ -12,7 +12,7 @@ use super::concurrency_limit::ConcurrencyLimit;
 use crate::ids::{CallerId, ClaimKey, LocalLockId};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::claim::APP_TEXT_BYTES_MAX;
+use sidelock_table::claim::ClaimInfo;
 use sidelock_table::command::{DelegationReturn, Operation, RetainedClaim, SequencedOperation};
 use sidelock_table::id::{CLAIM_ID_BYTES_MAX, Generation, Seq, SessionId};
 use sidelock_wire::FRAME_FULL_BYTES;
@@ -26,7 +26,7 @@ const RETURNED_CLAIMS_MAX: usize = 256;
 const RETURNED_CLAIMS_BYTES_MAX: usize = 256 << 10;
 
 /// Size of a claim id, an owner, a trace id, an app and some numbers.
-const CLAIM_INFO_BYTES_MAX: usize = 2 * CLAIM_ID_BYTES_MAX + 4 * APP_TEXT_BYTES_MAX + 160;
+const CLAIM_INFO_BYTES_MAX: usize = 2 * CLAIM_ID_BYTES_MAX + ClaimInfo::DETAIL_BYTES_MAX + 160;
 
 /// The purpose of an operation. It decides how the reply is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -504,17 +504,7 @@ fn operation_bytes(operation: &Operation) -> usize {
         Operation::Acquire(acquire)
         | Operation::AcquireReserved { acquire, .. }
         | Operation::Delegate { acquire, .. } => {
-            let names: usize = acquire
-                .locks
-                .iter()
-                .map(|request| request.name.as_str().len() + 16)
-                .sum();
-            let metadata = &acquire.metadata;
-            let pairs: usize = metadata.iter().map(|(k, v)| k.len() + v.len() + 8).sum();
-            names
-                + pairs
-                + acquire.value.as_ref().map_or(0, |value| value.len())
-                + CLAIM_INFO_BYTES_MAX
+            acquire.message_bytes_without_info() + CLAIM_INFO_BYTES_MAX
         }
         Operation::SetValue { value, .. } => value.len() + 32,
         Operation::ReturnDelegation(back) => {
@@ -531,6 +521,5 @@ fn operation_bytes(operation: &Operation) -> usize {
 }
 
 fn retained_claim_bytes(retained: &RetainedClaim) -> usize {
-    let pairs = retained.metadata.iter().map(|(k, v)| k.len() + v.len() + 8);
-    pairs.sum::<usize>() + CLAIM_INFO_BYTES_MAX
+    retained.message_bytes_without_info() + CLAIM_INFO_BYTES_MAX
 }

@@ -25,23 +25,38 @@ const EDGE_BYTES: usize = 384;
 
 impl ClaimInfo {
     pub fn text_bytes(&self) -> usize {
-        let app = self.app.as_ref().map_or(0, |app| app.text_bytes());
-        self.claim_id.as_str().len() + self.owner.stored().len() + self.trace_id.len() + app
+        let ids = self.claim_id.as_str().len() + self.owner.stored().len() + self.trace_id.len();
+        ids + self.detail_bytes()
     }
 }
 
 impl ClaimRecord {
     pub fn footprint(&self, is_durable: bool) -> u64 {
-        let value = self.value.as_deref();
-        claim_bytes(&self.info, &self.locks, &self.metadata, value, is_durable)
+        let Self {
+            info,
+            locks,
+            metadata,
+            value,
+            stage: _,
+            identity: _,
+            quotas: _,
+            reserved_arrivals: _,
+        } = self;
+        claim_bytes(info, locks, metadata, value.as_deref(), is_durable)
     }
 }
 
 impl Acquire {
     /// That of the claim, if it is accepted.
     pub fn footprint(&self, is_durable: bool) -> u64 {
-        let value = self.value.as_deref();
-        claim_bytes(&self.info, &self.locks, &self.metadata, value, is_durable)
+        let Self {
+            info,
+            locks,
+            wait: _,
+            metadata,
+            value,
+        } = self;
+        claim_bytes(info, locks, metadata, value.as_deref(), is_durable)
     }
 }
 

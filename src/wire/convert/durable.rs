@@ -62,16 +62,27 @@ convert_oneof!(DurableRequest <=> v1::durable_request::Request, in DurableReques
 });
 
 /// A checksum by which the cluster recognises a repeated request. The trace, the app, and whether the claim waits, are not
-/// part of what is claimed.
+/// part of what is claimed. A new field counts unless it is cleared here.
 pub fn fingerprint(take: &Take) -> u64 {
     let mut take = v1::TakeDurable::from(take);
-    if let Some(acquire) = &mut take.acquire {
-        acquire.wait = false;
-        acquire.info = acquire.info.take().map(|info| v1::ClaimInfo {
-            trace_id: Default::default(),
-            app: None,
-            ..info
-        });
+    if let Some(v1::Acquire {
+        info: Some(info),
+        wait,
+        locks: _,
+        metadata: _,
+        value: _,
+    }) = &mut take.acquire
+    {
+        let v1::ClaimInfo {
+            claim_id: _,
+            owner: _,
+            priority: _,
+            trace_id,
+            app,
+        } = info;
+        *wait = false;
+        trace_id.clear();
+        *app = None;
     }
     crc32c::crc32c(&take.encode_to_vec()).into()
 }

@@ -1,0 +1,191 @@
+//! Removes the fields of claims and policies that a version of the table does not have yet.
+//!
+//! A node of an earlier release drops the fields that it does not know, and would get another table. The patterns here name
+//! every field, so that a new one does not compile until it is handled: give it a [`Feature`], and clear it like `app`.
+//! If a caller must not lose it silently, also refuse the request before it is proposed.
+
+use crate::claim::{AppInfo, ClaimInfo, LockRequest};
+use crate::command::{
+    Acquire, Change, Command, ConsentRule, EndedClaim, Operation, Policy, RetainedClaim, Take,
+};
+use crate::version::{Feature, NEWEST};
+
+impl Command {
+    /// Makes a new command mean the same to all nodes that can apply this version of the table.
+    pub fn remove_newer_fields(&mut self, version: u32) {
+        if version >= NEWEST {
+            return;
+        }
+        match self {
+            Self::Operate(sequenced) => sequenced.operation.remove_newer_fields(version),
+            Self::Take(take) => take.remove_newer_fields(version),
+            Self::Transact(transaction) => {
+                for change in &mut transaction.changes {
+                    match change {
+                        Change::Take(take) => take.remove_newer_fields(version),
+                        Change::Renew { .. } | Change::Replace { .. } | Change::Release { .. } => {}
+                    }
+                }
+            }
+            Self::SetPolicy {
+                prefix: _,
+                policy: Some(policy),
+            } => policy.remove_newer_fields(version),
+            Self::ReplacePolicies(policies) => {
+                for policy in policies.values_mut() {
+                    policy.remove_newer_fields(version);
+                }
+            }
+            Self::SetPolicy { policy: None, .. }
+            | Self::OpenSession(_)
+            | Self::Renew(_)
+            | Self::Expire { .. }
+            | Self::EndLockDelay { .. }
+            | Self::Break(_)
+            | Self::SetClosure { .. }
+            | Self::EndClosureGrace { .. }
+            | Self::TrimHistory { .. }
+            | Self::LimitHistory { .. }
+            | Self::SetQuota { .. }
+            | Self::ServeQueues
+            | Self::EndDeadlock(_)
+            | Self::ResolveDeadlock { .. }
+            | Self::RenewLeases(_)
+            | Self::ReleaseDurable(_)
+            | Self::ExpireLeases(_)
+            | Self::Vote(_)
+            | Self::EndConsent { .. }
+            | Self::AdvanceClock { .. }
+            | Self::FirstFormat(_)
+            | Self::Fleet(_)
+            | Self::SetTableVersion(_) => {}
+        }
+    }
+}
+
+impl Operation {
+    fn remove_newer_fields(&mut self, version: u32) {
+        match self {
+            Self::Acquire(acquire)
+            | Self::AcquireReserved { acquire, .. }
+            | Self::Delegate { acquire, .. } => acquire.remove_newer_fields(version),
+            Self::ReportInUse { info, .. } | Self::ReassignWaiter { info, .. } => {
+                info.remove_newer_fields(version);
+            }
+            Self::ReturnDelegation(returned) => {
+                for claim in &mut returned.retained {
+                    let RetainedClaim {
+                        info,
+                        mode: _,
+                        token: _,
+                        metadata: _,
+                        waited_ms: _,
+                        granted_at_ms: _,
+                        held_ms: _,
+                    } = claim;
+                    info.remove_newer_fields(version);
+                }
+                for claim in &mut returned.ended {
+                    let EndedClaim {
+                        info,
+                        mode: _,
+                        token: _,
+                        cause: _,
+                        waited_ms: _,
+                        granted_at_ms: _,
+                        held_ms: _,
+                    } = claim;
+                    info.remove_newer_fields(version);
+                }
+            }
+            Self::RefillTokens { .. }
+            | Self::Release(_)
+            | Self::KeepMinHold(_)
+            | Self::SetValue { .. }
+            | Self::CloseSession
+            | Self::Denied(_) => {}
+        }
+    }
+}
+
+impl Take {
+    fn remove_newer_fields(&mut self, version: u32) {
+        let Self {
+            acquire,
+            session: _,
+            attempt: _,
+            fingerprint: _,
+            ttl_ms: _,
+            min_hold_ms: _,
+            // Without `Feature::ClaimHoldLimits`, the leader refuses it and the table ignores it.
+            hold_max_ms: _,
+        } = self;
+        acquire.remove_newer_fields(version);
+    }
+}
+
+impl Acquire {
+    fn remove_newer_fields(&mut self, version: u32) {
+        let Self {
+            info,
+            locks,
+            wait: _,
+            metadata: _,
+            value: _,
+        } = self;
+        for LockRequest { name: _, mode: _ } in locks {}
+        info.remove_newer_fields(version);
+    }
+}
+
+impl ClaimInfo {
+    fn remove_newer_fields(&mut self, version: u32) {
+        let Self {
+            claim_id: _,
+            owner: _,
+            priority: _,
+            trace_id: _,
+            app,
+        } = self;
+        if let Some(AppInfo {
+            service: _,
+            program: _,
+            pid: _,
+            thread: _,
+            call_site: _,
+        }) = app.as_deref()
+            && version < Feature::AppInfo.since()
+        {
+            *app = None;
+        }
+    }
+}
+
+impl Policy {
+    /// Every version has all of these fields.
+    fn remove_newer_fields(&mut self, _version: u32) {
+        let Self {
+            description: _,
+            owner: _,
+            ttl_default_ms: _,
+            ttl_max_ms: _,
+            hold_max_ms: _,
+            wait_max_ms: _,
+            claims_max: _,
+            wait_budget_ms: _,
+            delegation_disabled: _,
+            after: _,
+            order_enforced: _,
+            lock_delay_ms: _,
+            semaphore_limit: _,
+            waiters_max: _,
+            consent:
+                None
+                | Some(ConsentRule {
+                    validators: _,
+                    needed: _,
+                    within_ms: _,
+                }),
+        } = self;
+    }
+}

@@ -16,12 +16,12 @@ use sidelock_table::id::LOCK_NAME_BYTES_MAX;
 const DESCRIPTION_BYTES_MAX: usize = 512;
 const OWNER_BYTES_MAX: usize = 128;
 const AFTER_MAX: usize = 16;
-const HOUR_MS: u32 = 3_600_000;
-const WEEK_MS: u32 = 7 * 24 * HOUR_MS;
+const HOUR_MS: u64 = 3_600_000;
+const WEEK_MS: u64 = 7 * 24 * HOUR_MS;
 const VALIDATORS_MAX: usize = 64;
 const IDENTITY_BYTES_MAX: usize = 1_024;
-const WAITERS_MAX: u32 = 100_000;
-const CLAIMS_MAX: u32 = 2_000_000;
+const WAITERS_MAX: u64 = 100_000;
+const CLAIMS_MAX: u64 = 2_000_000;
 
 /// The rules for all locks whose names start with a prefix. The longest matching prefix applies, as a whole. Absent fields set
 /// no rule. In a request, a number of milliseconds can also be a text with a unit, such as `"1h"`.
@@ -205,36 +205,72 @@ impl PolicyList {
     }
 }
 
-impl PolicyBody {
-    pub fn new(prefix: &str, policy: &Policy) -> Self {
-        let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        let ttl = TtlRule {
-            default: policy.ttl_default_ms,
-            max: policy.ttl_max_ms,
-        };
-        Self {
-            prefix: Some(prefix.to_owned()),
-            description: text(&policy.description),
-            owner: text(&policy.owner),
-            ttl_ms: (ttl != TtlRule::default()).then_some(ttl),
-            max_hold_ms: policy.hold_max_ms,
-            max_wait_ms: policy.wait_max_ms,
-            max_waiters: policy.waiters_max,
-            max_claims: policy.claims_max,
-            wait_budget_ms: policy.wait_budget_ms,
-            lock_delay_ms: (policy.lock_delay_ms > 0).then_some(policy.lock_delay_ms),
-            limit: policy.semaphore_limit,
-            delegate: policy.delegation_disabled.then_some(false),
-            after: policy.after.iter().map(ToString::to_string).collect(),
-            order: policy.order_enforced.then_some(OrderRule::Enforce),
-            consent: policy.consent.as_ref().map(|rule| ConsentRuleBody {
-                validators: rule.validators.iter().map(ToString::to_string).collect(),
-                needed: rule.needed,
-                within_ms: rule.within_ms,
-            }),
-        }
-    }
+/// Makes both conversions and the checks from one list, which does not compile if it lacks a field of either struct.
+///
+/// A row has a field of [`PolicyBody`] and its fields in [`Policy`]. If their types differ, `show` converts to the body and
+/// `store` to the policy. `check` gets the name of the field, its value and the further arguments.
+macro_rules! policy_fields {
+    ($(
+        $field:ident <=> $stored:ident $(+ $more:ident)*
+        $(, show: $show:expr, store: $store:expr)?
+        $(, check: $check:ident($($argument:expr),*))?;
+    )+) => {
+        impl PolicyBody {
+            pub fn new(prefix: &str, policy: &Policy) -> Self {
+                let policy = policy.clone();
+                $(
+                    let $field = (policy.$stored $(, policy.$more)*);
+                    $(let $field = $show($field);)?
+                )+
+                Self { prefix: Some(prefix.to_owned()), $($field),+ }
+            }
 
+            #[allow(unused_parens, reason = "most rows have one field of the policy")]
+            fn to_unchecked_policy(&self) -> Policy {
+                let body = self.clone();
+                $(
+                    let value = body.$field;
+                    $(let value = $store(value);)?
+                    let ($stored $(, $more)*) = value;
+                )+
+                Policy { $($stored, $($more,)*)+ }
+            }
+
+            fn check_fields(&self) -> Result<(), String> {
+                $($($check(stringify!($field), &self.$field, $($argument),*)?;)?)+
+                Ok(())
+            }
+        }
+    };
+}
+
+policy_fields! {
+    description <=> description, show: show_text, store: store_text,
+        check: check_text(DESCRIPTION_BYTES_MAX);
+    owner <=> owner, show: show_text, store: store_text, check: check_text(OWNER_BYTES_MAX);
+    ttl_ms <=> ttl_default_ms + ttl_max_ms,
+        show: |(default, max)| unless_default(TtlRule { default, max }),
+        store: |ttl: Option<TtlRule>| ttl.map_or((None, None), |ttl| (ttl.default, ttl.max)),
+        check: check_ttl();
+    max_hold_ms <=> hold_max_ms, check: check_number(limits::TTL_MS_MIN, limits::MAX_HOLD_MS_MAX);
+    max_wait_ms <=> wait_max_ms, check: check_number(0, HOUR_MS);
+    max_waiters <=> waiters_max, check: check_number(0, WAITERS_MAX);
+    max_claims <=> claims_max, check: check_number(1, CLAIMS_MAX);
+    wait_budget_ms <=> wait_budget_ms, check: check_number(1, HOUR_MS);
+    lock_delay_ms <=> lock_delay_ms, show: unless_default, store: Option::unwrap_or_default,
+        check: check_number(0, HOUR_MS);
+    limit <=> semaphore_limit, check: check_number(1, limits::PERMITS_MAX);
+    delegate <=> delegation_disabled,
+        show: |is_disabled: bool| is_disabled.then_some(false),
+        store: |delegate| delegate == Some(false);
+    consent <=> consent, show: show_consent, store: store_consent, check: check_consent();
+    after <=> after, show: show_texts, store: store_texts, check: check_after();
+    order <=> order_enforced,
+        show: |is_enforced: bool| is_enforced.then_some(OrderRule::Enforce),
+        store: |order| order == Some(OrderRule::Enforce);
+}
+
+impl PolicyBody {
     /// Checks each field. `prefix` is that of the policy.
     ///
     /// # Errors
@@ -258,119 +294,101 @@ impl PolicyBody {
         warnings.collect()
     }
 
-    fn to_unchecked_policy(&self) -> Policy {
-        let text = |text: &Option<String>| text.as_deref().unwrap_or_default().into();
-        let ttl = self.ttl_ms.unwrap_or_default();
-        Policy {
-            description: text(&self.description),
-            owner: text(&self.owner),
-            ttl_default_ms: ttl.default,
-            ttl_max_ms: ttl.max,
-            hold_max_ms: self.max_hold_ms,
-            wait_max_ms: self.max_wait_ms,
-            waiters_max: self.max_waiters,
-            claims_max: self.max_claims,
-            wait_budget_ms: self.wait_budget_ms,
-            lock_delay_ms: self.lock_delay_ms.unwrap_or(0),
-            semaphore_limit: self.limit,
-            delegation_disabled: self.delegate == Some(false),
-            after: self
-                .after
-                .iter()
-                .map(|prefix| prefix.as_str().into())
-                .collect(),
-            order_enforced: self.order == Some(OrderRule::Enforce),
-            consent: self.consent.as_ref().map(|rule| ConsentRule {
-                validators: rule
-                    .validators
-                    .iter()
-                    .map(|it| it.as_str().into())
-                    .collect(),
-                needed: rule.needed,
-                within_ms: rule.within_ms,
-            }),
-        }
-    }
-
     fn check(&self, prefix: &str) -> Result<(), String> {
         if self.prefix.as_deref().is_some_and(|it| it != prefix) {
             return Err("`prefix` differs from the prefix in the path".to_owned());
         }
         check_prefix("prefix", prefix)?;
-        check_text(
-            "description",
-            self.description.as_deref(),
-            DESCRIPTION_BYTES_MAX,
-        )?;
-        check_text("owner", self.owner.as_deref(), OWNER_BYTES_MAX)?;
-        let ttl = self.ttl_ms.unwrap_or_default();
-        let bound = |ms: u64| u32::try_from(ms).unwrap_or(u32::MAX);
-        let ttl_bounds = (bound(limits::TTL_MS_MIN), bound(limits::TTL_MS_MAX));
-        for (field, value, (min, max)) in [
-            ("ttl_ms.default", ttl.default, ttl_bounds),
-            ("ttl_ms.max", ttl.max, ttl_bounds),
-            (
-                "max_hold_ms",
-                self.max_hold_ms,
-                (ttl_bounds.0, bound(limits::MAX_HOLD_MS_MAX)),
-            ),
-            ("max_wait_ms", self.max_wait_ms, (0, HOUR_MS)),
-            ("max_waiters", self.max_waiters, (0, WAITERS_MAX)),
-            ("max_claims", self.max_claims, (1, CLAIMS_MAX)),
-            ("wait_budget_ms", self.wait_budget_ms, (1, HOUR_MS)),
-            ("lock_delay_ms", self.lock_delay_ms, (0, HOUR_MS)),
-            ("limit", self.limit, (1, bound(limits::PERMITS_MAX))),
-        ] {
-            if let Some(value) = value
-                && !(min..=max).contains(&value)
-            {
-                return Err(format!(
-                    "`{field}` must be between {min} and {max}, not {value}"
-                ));
-            }
-        }
-        if let (Some(default), Some(max)) = (ttl.default, ttl.max)
-            && default > max
-        {
-            return Err(format!(
-                "`ttl_ms.default` must be at most `ttl_ms.max`, which is {max}"
-            ));
-        }
-        if let Some(rule) = &self.consent {
-            check_consent(rule)?;
-        }
-        if self.after.len() > AFTER_MAX {
-            return Err(format!("`after` must have at most {AFTER_MAX} prefixes"));
-        }
-        for earlier in &self.after {
-            if earlier.is_empty() {
-                return Err("`after` must not contain the empty prefix".to_owned());
-            }
-            check_prefix("after", earlier)?;
-        }
-        Ok(())
+        self.check_fields()
     }
 }
 
-fn check_consent(rule: &ConsentRuleBody) -> Result<(), String> {
+fn unless_default<T: Default + PartialEq>(value: T) -> Option<T> {
+    (value != T::default()).then_some(value)
+}
+
+fn show_text(text: Arc<str>) -> Option<String> {
+    unless_default(text.to_string())
+}
+
+fn store_text(text: Option<String>) -> Arc<str> {
+    text.unwrap_or_default().into()
+}
+
+fn show_texts(texts: Vec<Arc<str>>) -> Vec<String> {
+    texts.iter().map(ToString::to_string).collect()
+}
+
+fn store_texts(texts: Vec<String>) -> Vec<Arc<str>> {
+    texts.into_iter().map(Into::into).collect()
+}
+
+fn show_consent(rule: Option<ConsentRule>) -> Option<ConsentRuleBody> {
+    rule.map(|rule| ConsentRuleBody {
+        validators: show_texts(rule.validators),
+        needed: rule.needed,
+        within_ms: rule.within_ms,
+    })
+}
+
+fn store_consent(rule: Option<ConsentRuleBody>) -> Option<ConsentRule> {
+    rule.map(|rule| ConsentRule {
+        validators: store_texts(rule.validators),
+        needed: rule.needed,
+        within_ms: rule.within_ms,
+    })
+}
+
+fn check_number(field: &str, value: &Option<u32>, min: u64, max: u64) -> Result<(), String> {
+    match value.map(u64::from) {
+        Some(value) if !(min..=max).contains(&value) => Err(format!(
+            "`{field}` must be between {min} and {max}, not {value}"
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn check_ttl(field: &str, ttl: &Option<TtlRule>) -> Result<(), String> {
+    let TtlRule { default, max } = ttl.unwrap_or_default();
+    for (part, value) in [("default", default), ("max", max)] {
+        let field = format!("{field}.{part}");
+        check_number(&field, &value, limits::TTL_MS_MIN, limits::TTL_MS_MAX)?;
+    }
+    match default.zip(max) {
+        Some((default, max)) if default > max => Err(format!(
+            "`{field}.default` must be at most `{field}.max`, which is {max}"
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn check_after(field: &str, prefixes: &[String]) -> Result<(), String> {
+    if prefixes.len() > AFTER_MAX {
+        return Err(format!("`{field}` must have at most {AFTER_MAX} prefixes"));
+    }
+    for earlier in prefixes {
+        if earlier.is_empty() {
+            return Err(format!("`{field}` must not contain the empty prefix"));
+        }
+        check_prefix(field, earlier)?;
+    }
+    Ok(())
+}
+
+fn check_consent(field: &str, rule: &Option<ConsentRuleBody>) -> Result<(), String> {
+    let Some(rule) = rule else {
+        return Ok(());
+    };
     let validators = &rule.validators;
     let is_valid = |it: &String| (1..=IDENTITY_BYTES_MAX).contains(&it.len());
     if !(1..=VALIDATORS_MAX).contains(&validators.len()) || !validators.iter().all(is_valid) {
         return Err(format!(
-            "`consent.validators` must have 1 to {VALIDATORS_MAX} identities of 1 to {IDENTITY_BYTES_MAX} bytes"
+            "`{field}.validators` must have 1 to {VALIDATORS_MAX} identities of 1 to {IDENTITY_BYTES_MAX} bytes"
         ));
     }
-    for (field, value, (min, max)) in [
-        ("needed", rule.needed, (1, 64)),
-        ("within_ms", rule.within_ms, (1_000, WEEK_MS)),
-    ] {
-        if !(min..=max).contains(&value) {
-            return Err(format!(
-                "`consent.{field}` must be between {min} and {max}, not {value}"
-            ));
-        }
-    }
-    Ok(())
+    check_number(&format!("{field}.needed"), &Some(rule.needed), 1, 64)?;
+    let within_ms = Some(rule.within_ms);
+    check_number(&format!("{field}.within_ms"), &within_ms, 1_000, WEEK_MS)
 }
 
 fn check_prefix(field: &str, prefix: &str) -> Result<(), String> {
@@ -382,7 +400,7 @@ fn check_prefix(field: &str, prefix: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn check_text(field: &str, text: Option<&str>, bytes_max: usize) -> Result<(), String> {
+fn check_text(field: &str, text: &Option<String>, bytes_max: usize) -> Result<(), String> {
     match text {
         Some(text) if text.len() > bytes_max => {
             Err(format!("`{field}` must have at most {bytes_max} bytes"))
@@ -393,7 +411,52 @@ fn check_text(field: &str, text: Option<&str>, bytes_max: usize) -> Result<(), S
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+    use utoipa::PartialSchema;
+
     use super::*;
+
+    /// The fields of an object's schema, each with its bounds.
+    fn bounds(schema: &Value) -> BTreeMap<String, [Option<f64>; 5]> {
+        let keywords = ["minimum", "maximum", "maxLength", "minItems", "maxItems"];
+        let fields = schema["properties"].as_object().expect("an object");
+        let bounds = |field: &Value| keywords.map(|keyword| field[keyword].as_f64());
+        fields
+            .iter()
+            .map(|(name, field)| (name.clone(), bounds(field)))
+            .collect()
+    }
+
+    #[test]
+    fn the_chart_accepts_the_same_fields_and_bounds() {
+        let chart = include_str!("../../helm/sidelock/values.schema.json");
+        let chart: Value = serde_json::from_str(chart).expect("valid JSON");
+        let policy = &chart["properties"]["policies"]["items"];
+        for (in_chart, in_api) in [
+            (policy, PolicyBody::schema()),
+            (&policy["properties"]["ttl_ms"], TtlRule::schema()),
+            (&policy["properties"]["consent"], ConsentRuleBody::schema()),
+        ] {
+            assert_eq!(bounds(in_chart), bounds(&json!(in_api)));
+        }
+    }
+
+    #[test]
+    fn each_number_is_checked_against_the_bounds_of_its_schema() {
+        let mut checked = 0;
+        for (field, bounds) in bounds(&json!(PolicyBody::schema())) {
+            let [Some(min), Some(max), ..] = bounds else {
+                continue;
+            };
+            let above = max as u64 + 1;
+            let body: PolicyBody = serde_json::from_value(json!({ &field: above })).unwrap();
+            let error = body.to_policy("a/").expect_err(&field);
+            let expected = format!("`{field}` must be between {min} and {max}, not {above}");
+            assert!(error.ends_with(&expected), "{error}");
+            checked += 1;
+        }
+        assert!(checked > 0);
+    }
 
     #[test]
     fn each_field_survives_the_way_into_the_cluster_and_back() {

@@ -17,6 +17,75 @@ pub struct Command {
     pub name: &'static str,
     arguments: (usize, usize),
     pub place: Place,
+    pub action: Action,
+}
+
+/// What a command does. Each of these enums has a `match` that names all its variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    OnKeys(OnKeys),
+    Keyless(Keyless),
+    Alone(Alone),
+    Watch,
+    Multi,
+    Exec,
+    Discard,
+    Quit,
+    Eval,
+    EvalSha,
+}
+
+/// A command that runs on the copy of the keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnKeys {
+    Set,
+    SetNx,
+    MSet,
+    MSetNx,
+    /// With the option of `SET` that has the same unit.
+    Expire(&'static [u8]),
+    Del,
+    DelIfEq,
+    DelEx,
+    Get,
+    MGet,
+    GetRange,
+    Exists,
+    Type,
+    Ttl,
+    PTtl,
+    Token,
+    Ping,
+    Echo,
+    Time,
+    Hash,
+    CounterOrList,
+    SortedSet,
+    Publish,
+    Select,
+}
+
+/// A command about the connection or the server. In a transaction, it runs after those on keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keyless {
+    Auth,
+    Hello,
+    Select,
+    Client,
+    Command,
+    Info,
+    Script,
+    Unwatch,
+}
+
+/// A command that cannot be part of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Alone {
+    Subscribe,
+    Unsubscribe,
+    BlPop,
+    Scan,
+    Keys,
 }
 
 /// Where a command can be used.
@@ -30,85 +99,92 @@ pub enum Place {
 
 const MANY: usize = usize::MAX;
 
-const fn command(name: &'static str, min: usize, max: usize, place: Place) -> Command {
+const fn command(
+    name: &'static str,
+    min: usize,
+    max: usize,
+    place: Place,
+    action: Action,
+) -> Command {
     Command {
         name,
         arguments: (min, max),
         place,
+        action,
     }
 }
 
-const fn key(name: &'static str, min: usize, max: usize) -> Command {
-    command(name, min, max, Place::Anywhere)
+const fn key(name: &'static str, min: usize, max: usize, action: OnKeys) -> Command {
+    command(name, min, max, Place::Anywhere, Action::OnKeys(action))
 }
 
-const fn other(name: &'static str, min: usize, max: usize) -> Command {
-    command(name, min, max, Place::Connections)
+const fn other(name: &'static str, min: usize, max: usize, action: Action) -> Command {
+    command(name, min, max, Place::Connections, action)
 }
 
-const fn scripted(name: &'static str, min: usize, max: usize) -> Command {
-    command(name, min, max, Place::Scripts)
+const fn scripted(name: &'static str, min: usize, max: usize, action: OnKeys) -> Command {
+    command(name, min, max, Place::Scripts, Action::OnKeys(action))
 }
 
 const COMMANDS: &[Command] = &[
-    key("SET", 2, MANY),
-    key("SETNX", 2, 2),
-    key("MSET", 2, MANY),
-    key("MSETNX", 2, MANY),
-    key("EXPIRE", 2, MANY),
-    key("PEXPIRE", 2, MANY),
-    key("EXPIREAT", 2, MANY),
-    key("PEXPIREAT", 2, MANY),
-    key("DEL", 1, MANY),
-    key("UNLINK", 1, MANY),
-    key("DELIFEQ", 2, 2),
-    key("DELEX", 1, 3),
-    key("GET", 1, 1),
-    key("MGET", 1, MANY),
-    key("GETRANGE", 3, 3),
-    key("EXISTS", 1, MANY),
-    key("TYPE", 1, 1),
-    key("TTL", 1, 1),
-    key("PTTL", 1, 1),
-    key("SIDELOCK.TOKEN", 2, 2),
-    key("PING", 0, 1),
-    key("ECHO", 1, 1),
-    key("TIME", 0, 0),
-    key("HEXISTS", 2, 2),
-    key("HGET", 2, 2),
-    scripted("HINCRBY", 3, 3),
-    scripted("INCR", 1, 1),
-    scripted("LPUSH", 2, 2),
-    scripted("ZADD", 3, MANY),
-    scripted("ZREM", 2, MANY),
-    scripted("ZSCORE", 2, 2),
-    scripted("ZCOUNT", 3, 3),
-    scripted("ZREVRANGE", 3, 4),
-    scripted("ZREMRANGEBYSCORE", 3, 3),
-    scripted("PUBLISH", 2, 2),
-    scripted("SELECT", 1, 1),
-    other("EVAL", 2, MANY),
-    other("EVALSHA", 2, MANY),
-    other("SCRIPT", 1, MANY),
-    other("WATCH", 1, MANY),
-    other("UNWATCH", 0, 0),
-    other("MULTI", 0, 0),
-    other("EXEC", 0, 0),
-    other("DISCARD", 0, 0),
-    other("HELLO", 0, MANY),
-    other("AUTH", 1, 2),
-    other("SELECT", 1, 1),
-    other("CLIENT", 1, MANY),
-    other("COMMAND", 0, MANY),
-    other("INFO", 0, MANY),
-    other("QUIT", 0, MANY),
-    other("SUBSCRIBE", 1, MANY),
-    other("PSUBSCRIBE", 1, MANY),
-    other("UNSUBSCRIBE", 0, MANY),
-    other("PUNSUBSCRIBE", 0, MANY),
-    other("BLPOP", 2, MANY),
-    other("SCAN", 1, MANY),
-    other("KEYS", 1, 1),
+    key("SET", 2, MANY, OnKeys::Set),
+    key("SETNX", 2, 2, OnKeys::SetNx),
+    key("MSET", 2, MANY, OnKeys::MSet),
+    key("MSETNX", 2, MANY, OnKeys::MSetNx),
+    key("EXPIRE", 2, MANY, OnKeys::Expire(b"EX")),
+    key("PEXPIRE", 2, MANY, OnKeys::Expire(b"PX")),
+    key("EXPIREAT", 2, MANY, OnKeys::Expire(b"EXAT")),
+    key("PEXPIREAT", 2, MANY, OnKeys::Expire(b"PXAT")),
+    key("DEL", 1, MANY, OnKeys::Del),
+    key("UNLINK", 1, MANY, OnKeys::Del),
+    key("DELIFEQ", 2, 2, OnKeys::DelIfEq),
+    key("DELEX", 1, 3, OnKeys::DelEx),
+    key("GET", 1, 1, OnKeys::Get),
+    key("MGET", 1, MANY, OnKeys::MGet),
+    key("GETRANGE", 3, 3, OnKeys::GetRange),
+    key("EXISTS", 1, MANY, OnKeys::Exists),
+    key("TYPE", 1, 1, OnKeys::Type),
+    key("TTL", 1, 1, OnKeys::Ttl),
+    key("PTTL", 1, 1, OnKeys::PTtl),
+    key("SIDELOCK.TOKEN", 2, 2, OnKeys::Token),
+    key("PING", 0, 1, OnKeys::Ping),
+    key("ECHO", 1, 1, OnKeys::Echo),
+    key("TIME", 0, 0, OnKeys::Time),
+    key("HEXISTS", 2, 2, OnKeys::Hash),
+    key("HGET", 2, 2, OnKeys::Hash),
+    scripted("HINCRBY", 3, 3, OnKeys::Hash),
+    scripted("INCR", 1, 1, OnKeys::CounterOrList),
+    scripted("LPUSH", 2, 2, OnKeys::CounterOrList),
+    scripted("ZADD", 3, MANY, OnKeys::SortedSet),
+    scripted("ZREM", 2, MANY, OnKeys::SortedSet),
+    scripted("ZSCORE", 2, 2, OnKeys::SortedSet),
+    scripted("ZCOUNT", 3, 3, OnKeys::SortedSet),
+    scripted("ZREVRANGE", 3, 4, OnKeys::SortedSet),
+    scripted("ZREMRANGEBYSCORE", 3, 3, OnKeys::SortedSet),
+    scripted("PUBLISH", 2, 2, OnKeys::Publish),
+    scripted("SELECT", 1, 1, OnKeys::Select),
+    other("EVAL", 2, MANY, Action::Eval),
+    other("EVALSHA", 2, MANY, Action::EvalSha),
+    other("SCRIPT", 1, MANY, Action::Keyless(Keyless::Script)),
+    other("WATCH", 1, MANY, Action::Watch),
+    other("UNWATCH", 0, 0, Action::Keyless(Keyless::Unwatch)),
+    other("MULTI", 0, 0, Action::Multi),
+    other("EXEC", 0, 0, Action::Exec),
+    other("DISCARD", 0, 0, Action::Discard),
+    other("HELLO", 0, MANY, Action::Keyless(Keyless::Hello)),
+    other("AUTH", 1, 2, Action::Keyless(Keyless::Auth)),
+    other("SELECT", 1, 1, Action::Keyless(Keyless::Select)),
+    other("CLIENT", 1, MANY, Action::Keyless(Keyless::Client)),
+    other("COMMAND", 0, MANY, Action::Keyless(Keyless::Command)),
+    other("INFO", 0, MANY, Action::Keyless(Keyless::Info)),
+    other("QUIT", 0, MANY, Action::Quit),
+    other("SUBSCRIBE", 1, MANY, Action::Alone(Alone::Subscribe)),
+    other("PSUBSCRIBE", 1, MANY, Action::Alone(Alone::Subscribe)),
+    other("UNSUBSCRIBE", 0, MANY, Action::Alone(Alone::Unsubscribe)),
+    other("PUNSUBSCRIBE", 0, MANY, Action::Alone(Alone::Unsubscribe)),
+    other("BLPOP", 2, MANY, Action::Alone(Alone::BlPop)),
+    other("SCAN", 1, MANY, Action::Alone(Alone::Scan)),
+    other("KEYS", 1, 1, Action::Alone(Alone::Keys)),
 ];
 
 /// Finds the command of a request that a script or a connection has sent.
@@ -145,6 +221,9 @@ pub fn find(request: &Request, from: Place) -> Result<&'static Command, Reply> {
 
 /// Runs a command on the copy of the keys.
 pub fn run(keyspace: &mut Keyspace, command: &Command, request: &Request) -> Reply {
+    let Action::OnKeys(action) = command.action else {
+        unreachable!("{} needs a connection", command.name);
+    };
     let arguments = &request[1..];
     // Libraries have keys beside their locks, which must not become locks.
     let emulated = redisson::emulate(keyspace, command.name, arguments)
@@ -153,44 +232,41 @@ pub fn run(keyspace: &mut Keyspace, command: &Command, request: &Request) -> Rep
     if let Some(result) = emulated {
         return result.unwrap_or_else(|error| error);
     }
-    let result = match command.name {
+    let result = match action {
         // These can fail at a later key.
-        "MSET" | "MSETNX" | "DEL" | "UNLINK" => {
-            keyspace.all_or_nothing(|keyspace| run_checked(keyspace, command, arguments))
-        }
-        _ => run_checked(keyspace, command, arguments),
+        OnKeys::MSet | OnKeys::MSetNx | OnKeys::Del => keyspace
+            .all_or_nothing(|keyspace| run_checked(keyspace, action, command.name, arguments)),
+        _ => run_checked(keyspace, action, command.name, arguments),
     };
     result.unwrap_or_else(|error| error)
 }
 
 fn run_checked(
     keyspace: &mut Keyspace,
-    command: &Command,
+    action: OnKeys,
+    name: &str,
     arguments: &[Bytes],
 ) -> Result<Reply, Reply> {
     let first = arguments.first().cloned().unwrap_or_default();
-    Ok(match command.name {
-        "SET" => set(keyspace, arguments)?,
-        "SETNX" => {
+    Ok(match action {
+        OnKeys::Set => set(keyspace, arguments)?,
+        OnKeys::SetNx => {
             let is_set = keyspace.set(&first, &arguments[1], &Condition::Absent, LONGEST_TTL_MS)?;
             Reply::Integer(is_set.into())
         }
-        "MSET" | "MSETNX" => set_many(keyspace, command.name == "MSETNX", arguments)?,
-        "EXPIRE" => expire(keyspace, b"EX", arguments)?,
-        "PEXPIRE" => expire(keyspace, b"PX", arguments)?,
-        "EXPIREAT" => expire(keyspace, b"EXAT", arguments)?,
-        "PEXPIREAT" => expire(keyspace, b"PXAT", arguments)?,
-        "DEL" | "UNLINK" => count(arguments, |key| keyspace.delete(key))?,
-        "DELIFEQ" => delete_if_equal(keyspace, &first, &arguments[1])?,
-        "DELEX" => match arguments {
+        OnKeys::MSet | OnKeys::MSetNx => set_many(keyspace, action == OnKeys::MSetNx, arguments)?,
+        OnKeys::Expire(unit) => expire(keyspace, unit, arguments)?,
+        OnKeys::Del => count(arguments, |key| keyspace.delete(key))?,
+        OnKeys::DelIfEq => delete_if_equal(keyspace, &first, &arguments[1])?,
+        OnKeys::DelEx => match arguments {
             [key] => Reply::Integer(keyspace.delete(key)?.into()),
             [key, condition, value] if condition.eq_ignore_ascii_case(b"IFEQ") => {
                 delete_if_equal(keyspace, key, value)?
             }
             _ => return Err(syntax_error()),
         },
-        "GET" => keyspace.get(&first)?.map_or(Reply::Null, Reply::Bulk),
-        "MGET" => {
+        OnKeys::Get => keyspace.get(&first)?.map_or(Reply::Null, Reply::Bulk),
+        OnKeys::MGet => {
             let values = arguments.iter().map(|key| keyspace.get(key));
             let values = values.map(|value| match value {
                 Err(error) if error == Reply::wrong_type() => Ok(Reply::Null),
@@ -198,32 +274,32 @@ fn run_checked(
             });
             Reply::Array(values.collect::<Result<_, Reply>>()?)
         }
-        "GETRANGE" => {
+        OnKeys::GetRange => {
             let value = keyspace.get(&first)?.unwrap_or_default();
             let (start, end) = (parse_integer(&arguments[1])?, parse_integer(&arguments[2])?);
             Reply::Bulk(range(&value, start, end))
         }
-        "EXISTS" => count(arguments, |key| keyspace.exists(key))?,
-        "TYPE" => Reply::status(
+        OnKeys::Exists => count(arguments, |key| keyspace.exists(key))?,
+        OnKeys::Type => Reply::status(
             keyspace
                 .read(&first)?
                 .value
                 .as_ref()
                 .map_or("none", Value::type_name),
         ),
-        "PTTL" => Reply::Integer(keyspace.ttl_ms(&first)?),
-        "TTL" => match keyspace.ttl_ms(&first)? {
+        OnKeys::PTtl => Reply::Integer(keyspace.ttl_ms(&first)?),
+        OnKeys::Ttl => match keyspace.ttl_ms(&first)? {
             ms @ ..0 => Reply::Integer(ms),
             // Rounded, as in Redis.
             ms => Reply::Integer((ms + 500) / 1_000),
         },
-        "SIDELOCK.TOKEN" => {
+        OnKeys::Token => {
             let token = keyspace.token(&first, &arguments[1])?;
             Reply::count(token)
         }
-        "PING" if arguments.is_empty() => Reply::status("PONG"),
-        "PING" | "ECHO" => Reply::Bulk(first),
-        "TIME" => {
+        OnKeys::Ping if arguments.is_empty() => Reply::status("PONG"),
+        OnKeys::Ping | OnKeys::Echo => Reply::Bulk(first),
+        OnKeys::Time => {
             let ms = keyspace.unix_ms();
             Reply::Array(
                 [ms / 1_000, ms % 1_000 * 1_000]
@@ -231,16 +307,15 @@ fn run_checked(
                     .into(),
             )
         }
-        "SELECT" => {
+        OnKeys::Select => {
             keyspace.select(parse_database(&first)?);
             Reply::OK
         }
-        "HEXISTS" | "HGET" | "HINCRBY" => redisson::run_on_hash(keyspace, command.name, arguments)?,
-        name if name.starts_with('Z') => symfony::run_on_sorted_set(keyspace, name, arguments)?,
-        "INCR" | "LPUSH" => Reply::unsupported("a key cannot be a counter or a list"),
+        OnKeys::Hash => redisson::run_on_hash(keyspace, name, arguments)?,
+        OnKeys::SortedSet => symfony::run_on_sorted_set(keyspace, name, arguments)?,
+        OnKeys::CounterOrList => Reply::unsupported("a key cannot be a counter or a list"),
         // Subscribers get their messages from the state of the lock.
-        "PUBLISH" => Reply::Integer(0),
-        name => unreachable!("{name} needs a connection"),
+        OnKeys::Publish => Reply::Integer(0),
     })
 }
 

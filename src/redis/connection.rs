@@ -8,7 +8,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::arguments::unknown_subcommand;
-use super::commands::{self, Command, Place, parse_integer, syntax_error};
+use super::commands::{
+    self, Action, Alone, Command, Keyless, OnKeys, Place, parse_integer, syntax_error,
+};
 use super::executor::{Abort, Executor, KnownKeys, Step};
 use super::interpreter;
 use super::keyspace::Caller;
@@ -62,8 +64,8 @@ impl Queue {
     /// A script that an earlier command of the transaction will load.
     fn loaded_script(&self, sha1: &[u8]) -> Option<Arc<Script>> {
         self.steps.iter().find_map(|step| match step {
-            Step::Deferred(command, request)
-                if command.name == "SCRIPT" && request[1].eq_ignore_ascii_case(b"LOAD") =>
+            Step::Deferred(Keyless::Script, request)
+                if request[1].eq_ignore_ascii_case(b"LOAD") =>
             {
                 let script = Script::new(request.get(2)?.clone());
                 sha1.eq_ignore_ascii_case(script.sha1.as_bytes())
@@ -177,43 +179,56 @@ impl Connection {
         span: &SpanHandle,
     ) -> Result<Reply, Reply> {
         let arguments = &request[1..];
-        if !self.is_authenticated && !matches!(command.name, "AUTH" | "HELLO" | "QUIT") {
+        if !self.is_authenticated
+            && !matches!(
+                command.action,
+                Action::Keyless(Keyless::Auth | Keyless::Hello) | Action::Quit
+            )
+        {
             return Err(Reply::Error("NOAUTH Authentication required.".to_owned()));
         }
         // In RESP2, a client could not tell other replies from messages.
         let is_subscriber = self.version == Version::Resp2 && !self.subscriptions.is_empty();
-        match command.name {
-            "QUIT" => self.is_closing = true,
-            "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE" => {
-                return self.run_alone(command.name, arguments).await;
+        let name = command.name;
+        match command.action {
+            Action::Quit => self.is_closing = true,
+            Action::Alone(action @ (Alone::Subscribe | Alone::Unsubscribe)) => {
+                return self.run_alone(action, name, arguments).await;
             }
-            "PING" if is_subscriber => {
+            Action::OnKeys(OnKeys::Ping) if is_subscriber => {
                 let text = arguments.first().cloned().unwrap_or_default();
                 return Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text)]));
             }
-            name if is_subscriber => {
+            _ if is_subscriber => {
                 return Err(Reply::error(format_args!(
                     "Can't execute '{name}': a subscriber can only send (P)SUBSCRIBE, (P)UNSUBSCRIBE, PING and QUIT"
                 )));
             }
-            "BLPOP" | "SCAN" | "KEYS" => return self.run_alone(command.name, arguments).await,
-            "WATCH" => self.watch(arguments).await?,
-            "MULTI" if self.queued.is_some() => {
+            Action::Alone(action) => return self.run_alone(action, name, arguments).await,
+            Action::Watch => self.watch(arguments).await?,
+            Action::Multi if self.queued.is_some() => {
                 return Err(Reply::error("MULTI calls can not be nested"));
             }
-            "MULTI" => self.queued = Some(Queue::default()),
-            "DISCARD" => {
+            Action::Multi => self.queued = Some(Queue::default()),
+            Action::Discard => {
                 self.take_queue("DISCARD")?;
                 self.watched.clear();
             }
-            "EXEC" => return self.execute_queue().await,
-            _ => return self.run_step(command, request, span).await,
+            Action::Exec => return self.execute_queue().await,
+            Action::OnKeys(_) | Action::Keyless(_) | Action::Eval | Action::EvalSha => {
+                return self.run_step(command, request, span).await;
+            }
         }
         Ok(Reply::OK)
     }
 
     /// Runs a command that cannot be part of a transaction.
-    async fn run_alone(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
+    async fn run_alone(
+        &mut self,
+        action: Alone,
+        name: &str,
+        arguments: &[Bytes],
+    ) -> Result<Reply, Reply> {
         if let Some(queue) = &mut self.queued {
             queue.has_failed = true;
             return Err(Reply::unsupported(format_args!(
@@ -221,10 +236,10 @@ impl Connection {
             )));
         }
         let (caller, executor) = (&self.caller, &self.executor);
-        match name {
-            "SCAN" => self.listing.scan(&caller.prefix, arguments).await,
-            "KEYS" => self.listing.keys(&caller.prefix, &arguments[0]).await,
-            "BLPOP" => {
+        match action {
+            Alone::Scan => self.listing.scan(&caller.prefix, arguments).await,
+            Alone::Keys => self.listing.keys(&caller.prefix, &arguments[0]).await,
+            Alone::BlPop => {
                 let places = &executor.blocked_clients;
                 self.blocked = Some(blocking::block(
                     &executor.watchers,
@@ -234,23 +249,22 @@ impl Connection {
                 )?);
                 Ok(Reply::Several(Vec::new()))
             }
-            "SUBSCRIBE" | "PSUBSCRIBE" => self.subscriptions.subscribe(caller, name, arguments),
-            _ => Ok(self.subscriptions.unsubscribe(name, arguments)),
+            Alone::Subscribe => self.subscriptions.subscribe(caller, name, arguments),
+            Alone::Unsubscribe => Ok(self.subscriptions.unsubscribe(name, arguments)),
         }
     }
 
     /// Runs a command without keys.
-    fn run_keyless(&mut self, command: &Command, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        match command.name {
-            "AUTH" => self.authenticate(&arguments[arguments.len() - 1])?,
-            "HELLO" => return self.greet(arguments),
-            "SELECT" => self.caller.prefix = commands::parse_database(&arguments[0])?,
-            "CLIENT" => return self.describe_client(arguments),
-            "COMMAND" => return Ok(server_info::describe_commands(arguments)),
-            "INFO" => return Ok(server_info::info(arguments)),
-            "SCRIPT" => return self.manage_scripts(arguments),
-            "UNWATCH" => self.watched.clear(),
-            name => unreachable!("{name} is never deferred"),
+    fn run_keyless(&mut self, command: Keyless, arguments: &[Bytes]) -> Result<Reply, Reply> {
+        match command {
+            Keyless::Auth => self.authenticate(&arguments[arguments.len() - 1])?,
+            Keyless::Hello => return self.greet(arguments),
+            Keyless::Select => self.caller.prefix = commands::parse_database(&arguments[0])?,
+            Keyless::Client => return self.describe_client(arguments),
+            Keyless::Command => return Ok(server_info::describe_commands(arguments)),
+            Keyless::Info => return Ok(server_info::info(arguments)),
+            Keyless::Script => return self.manage_scripts(arguments),
+            Keyless::Unwatch => self.watched.clear(),
         }
         Ok(Reply::OK)
     }
@@ -289,7 +303,7 @@ impl Connection {
         }
         let step = step?;
         if let Step::Deferred(command, request) = &step {
-            return self.run_keyless(command, &request[1..]);
+            return self.run_keyless(*command, &request[1..]);
         }
         if span.is_recording()
             && let Some(key) = step.first_key()
@@ -316,19 +330,23 @@ impl Connection {
     }
 
     fn step(&self, command: &'static Command, request: Request) -> Result<Step, Reply> {
-        let script = match command.name {
-            "EVAL" => self.load_script(&request[1])?,
-            "EVALSHA" => {
+        let script = match command.action {
+            Action::Eval => self.load_script(&request[1])?,
+            Action::EvalSha => {
                 let script = self.executor.scripts().get(&request[1]);
                 let script = script.or_else(|| self.queued.as_ref()?.loaded_script(&request[1]));
                 script.ok_or_else(|| {
                     Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned())
                 })?
             }
-            _ if command.place == Place::Connections => {
-                return Ok(Step::Deferred(command, request));
-            }
-            _ => return Ok(Step::Command(command, request)),
+            Action::Keyless(action) => return Ok(Step::Deferred(action, request)),
+            Action::OnKeys(_) => return Ok(Step::Command(command, request)),
+            Action::Alone(_)
+            | Action::Watch
+            | Action::Multi
+            | Action::Exec
+            | Action::Discard
+            | Action::Quit => unreachable!("{} runs at once", command.name),
         };
         let count = usize::try_from(parse_integer(&request[2])?);
         let count = count.map_err(|_| Reply::error("Number of keys can't be negative"))?;
@@ -356,7 +374,7 @@ impl Connection {
             Ok(mut replies) => {
                 for (step, reply) in steps.iter().zip(&mut replies) {
                     if let Step::Deferred(command, request) = step {
-                        let result = self.run_keyless(command, &request[1..]);
+                        let result = self.run_keyless(*command, &request[1..]);
                         *reply = result.unwrap_or_else(|error| error);
                     }
                 }
@@ -496,7 +514,11 @@ impl Connection {
 impl Step {
     fn first_key(&self) -> Option<&Bytes> {
         match self {
-            Self::Command(command, _) if matches!(command.name, "PING" | "ECHO") => None,
+            Self::Command(command, _)
+                if matches!(command.action, Action::OnKeys(OnKeys::Ping | OnKeys::Echo)) =>
+            {
+                None
+            }
             Self::Command(_, request) => request.get(1),
             Self::Deferred(..) | Self::Failed(_) => None,
             Self::Script { keys, .. } => keys.first(),

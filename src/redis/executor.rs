@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::caller::FinishedUnlocks;
-use super::commands::{self, Command};
+use super::commands::{self, Command, Keyless};
 use super::interpreter::{self, Budget, BudgetExceeded};
 use super::keyspace::{Caller, Keyspace, KnownKey, claim_id};
 use super::libraries::redisson;
@@ -53,7 +53,7 @@ const GIVE_BACK_PAUSE: Duration = Duration::from_millis(20);
 pub enum Step {
     Command(&'static Command, Request),
     /// A command without keys. The connection runs it after the transaction, and fills in its reply.
-    Deferred(&'static Command, Request),
+    Deferred(Keyless, Request),
     /// A script that cannot run, with its error.
     Failed(Reply),
     Script {
@@ -525,7 +525,7 @@ fn run_steps(
             Step::Failed(error) => error.clone(),
             Step::Command(command, request) => commands::run(&mut keyspace, command, request),
             Step::Deferred(command, request) => {
-                if command.name == "SELECT"
+                if *command == Keyless::Select
                     && let Ok(prefix) = commands::parse_database(&request[1])
                 {
                     keyspace.select(prefix);

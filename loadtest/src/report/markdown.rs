@@ -2,7 +2,6 @@
 
 use std::fmt::Write;
 
-use super::performance_targets::targets;
 use super::raw::Raw;
 use super::table::{Case, Spread, Table};
 
@@ -234,26 +233,6 @@ pub fn report(raw: &Raw, plots: &[String]) -> String {
 }
 
 const TO_STRING: &str = "writing to a String cannot fail";
-
-/// The comparison with the project's targets. It is for those who work on speed, and not part of the report.
-pub fn targets_table(raw: &Raw) -> String {
-    let mut text = "| figure | target | measured | reached |\n|---|---|---|---|\n".to_owned();
-    for target in targets(&Table::new(&raw.runs)) {
-        let measured = target.measured.map_or_else(|| "-".to_owned(), digits);
-        let reached = match target.reached {
-            Some(true) => "yes",
-            Some(false) => "**no**",
-            None => "not in this run",
-        };
-        writeln!(
-            text,
-            "| {} | {} | {measured} | {reached} |",
-            target.name, target.target
-        )
-        .expect(TO_STRING);
-    }
-    text
-}
 
 fn scenario_table(table: &Table, scenario: &str) -> String {
     let columns = columns(table, scenario);
@@ -510,13 +489,6 @@ mod tests {
         assert!(
             text.contains("| 64 workers | sidelock | 450 (400–600) |  | 5 |  |"),
             "{text}"
-        );
-        let targets = targets_table(&raw);
-        assert!(
-            targets.contains(
-                "| pairs through the cluster, 64 workers, times etcd's gRPC lock | ≥ 4 | 5 | yes |"
-            ),
-            "{targets}"
         );
         assert!(text.contains("- dapr: not built"), "{text}");
         assert!(

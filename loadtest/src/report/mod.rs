@@ -1,8 +1,7 @@
-//! Makes the report from raw data: tables, ratios, targets and plots.
+//! Makes the report from raw data: tables, ratios and plots.
 
 pub mod machine;
 pub mod markdown;
-pub mod performance_targets;
 pub mod plots;
 mod ratios;
 pub mod raw;
@@ -12,12 +11,11 @@ use std::path::Path;
 
 use anyhow::Context;
 
-/// Writes the report for a folder with raw data, and the short table into a page of the docs. Prints the targets and ratios.
+/// Writes the report for a folder with raw data, and the short table into a page of the docs. Prints the ratios.
 pub fn write(folder: &Path, readme: Option<&Path>) -> anyhow::Result<()> {
     let raw = raw::Raw::read(folder)?;
     let plots = plots::write(folder, &raw)?;
     std::fs::write(folder.join("report.md"), markdown::report(&raw, &plots))?;
-    println!("{}", markdown::targets_table(&raw));
     if let Some(ratios) = ratios::markdown(&table::Table::new(&raw.runs)) {
         println!("{ratios}");
     }

@@ -57,7 +57,7 @@ fn packages_depend_only_on_the_layers_below_them() {
 #[test]
 fn files_do_not_import_each_other_in_a_cycle() {
     let packages = packages().into_iter().map(|name| format!("src/{name}"));
-    for package in packages.chain(["src".to_owned()]) {
+    for package in packages.chain(["src", "loadtest/src"].map(str::to_owned)) {
         let graph = ImportGraph::new(&package_files(&package));
         let cycle = graph.shortest_cycle("").map(|files| files.join(" -> "));
         assert_eq!(cycle, None, "an import cycle in {package}");

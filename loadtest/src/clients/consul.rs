@@ -5,8 +5,9 @@ use async_trait::async_trait;
 use hyper::Method;
 use serde_json::{Value, json};
 
+use super::client::{AcquireRequest, Client, Failure, HeldLock};
 use super::http::Http;
-use super::{AcquireRequest, Client, Failure, HeldLock, RetryDelay};
+use super::retry_delay::RetryDelay;
 
 pub struct Consul {
     http: Http,

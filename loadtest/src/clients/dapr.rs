@@ -3,8 +3,9 @@
 use async_trait::async_trait;
 use serde_json::json;
 
+use super::client::{AcquireRequest, Client, Failure, HeldLock, LEASE, unique};
 use super::http::Http;
-use super::{AcquireRequest, Client, Failure, HeldLock, LEASE, RetryDelay, unique};
+use super::retry_delay::RetryDelay;
 
 pub struct Dapr {
     http: Http,

@@ -3,8 +3,9 @@
 use async_trait::async_trait;
 use serde_json::json;
 
+use super::client::{AcquireRequest, Client, Failure, HeldLock};
 use super::http::Http;
-use super::{AcquireRequest, Client, Failure, HeldLock, body};
+use super::sidelock::body;
 
 pub struct Echo {
     http: Http,

@@ -6,8 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
+use super::client::{AcquireRequest, Client, Failure, HeldLock, LEASE};
 use super::http::Http;
-use super::{AcquireRequest, Client, Failure, HeldLock, LEASE};
 
 pub struct EtcdGateway {
     http: Http,

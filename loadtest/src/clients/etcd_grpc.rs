@@ -6,7 +6,7 @@ use std::path::Path;
 use async_trait::async_trait;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
-use super::{AcquireRequest, Client, Failure, HeldLock, LEASE};
+use super::client::{AcquireRequest, Client, Failure, HeldLock, LEASE};
 use crate::peers::certificates::Subject;
 use etcdserverpb::LeaseGrantRequest;
 use etcdserverpb::lease_client::LeaseClient;

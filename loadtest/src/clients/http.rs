@@ -10,7 +10,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::{TcpStream, UnixStream};
 
-use super::Failure;
+use super::client::Failure;
 
 pub struct Http {
     sender: http1::SendRequest<Full<Bytes>>,

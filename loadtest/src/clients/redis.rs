@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use redis::aio::MultiplexedConnection;
 
-use super::{AcquireRequest, Client, Failure, HeldLock, LEASE, RetryDelay, unique};
+use super::client::{AcquireRequest, Client, Failure, HeldLock, LEASE, unique};
+use super::retry_delay::RetryDelay;
 
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 

@@ -5,8 +5,8 @@ use async_trait::async_trait;
 use hyper::Request;
 use serde_json::{Value, json};
 
+use super::client::{AcquireRequest, Client, Failure, HeldLock, LEASE, Protocol, Shape, WAIT};
 use super::http::Http;
-use super::{AcquireRequest, Client, Failure, HeldLock, LEASE, Protocol, Shape, WAIT};
 
 pub struct Sidelock {
     http: Http,

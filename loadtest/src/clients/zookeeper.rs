@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use zookeeper_client::{Acls, Client as Session, CreateMode, LockOptions, LockPrefix};
 
-use super::{AcquireRequest, Client, Failure, HeldLock};
+use super::client::{AcquireRequest, Client, Failure, HeldLock};
 
 pub struct Zookeeper {
     session: Session,

@@ -12,7 +12,8 @@ use inferno::collapse::Collapse;
 use inferno::collapse::perf::Folder;
 use inferno::flamegraph;
 
-use crate::measure::load::{self, Locks, Plan};
+use crate::measure::load;
+use crate::measure::plan::{Locks, Plan};
 use crate::peers::scratch;
 use crate::peers::sidelock::{Cluster, ClusterUse, WITH_DELEGATIONS, WITHOUT_DELEGATIONS};
 

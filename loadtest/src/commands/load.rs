@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::clients::http::Http;
 use crate::clients::{AcquireRequest, Protocol, Shape, body};
-use crate::measure::load::{self, Locks, Pace, Plan, Target};
+use crate::measure::load::{self, Target};
+use crate::measure::plan::{Locks, Pace, Plan};
 use crate::measure::{fairness, usage};
 
 #[derive(Debug, clap::Args)]

@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::ensure;
 
 use crate::clients::{Protocol, Shape};
-use crate::measure::load::{self, Locks, Plan, Target};
+use crate::measure::load::{self, Target};
+use crate::measure::plan::{Locks, Plan};
 use crate::peers::sidelock::{Cluster, WITH_DELEGATIONS, WITHOUT_DELEGATIONS};
 
 const EACH_LOAD: Duration = Duration::from_secs(2);

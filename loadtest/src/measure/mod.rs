@@ -3,6 +3,8 @@
 pub mod fairness;
 pub mod histogram;
 pub mod load;
+pub mod outcome;
+pub mod plan;
 pub mod probe;
 pub mod schedule;
 pub mod scrape;

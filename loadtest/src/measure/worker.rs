@@ -7,7 +7,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 
-use super::load::{Locks, Outcome, Pace, Plan, Window};
+use super::outcome::{Grant, Outcome};
+use super::plan::{Locks, Pace, Plan, Window};
 use super::schedule::Schedule;
 use crate::clients::{AcquireRequest, Client, Failure, Shape};
 
@@ -17,13 +18,6 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// Timers of an idle worker can be late by their granularity. That is not the fault of the measured system, so it does
 /// not count. A longer delay affects all systems on the machine and counts.
 const TIMER_LATE_MAX: Duration = Duration::from_millis(2);
-
-/// A grant. Times are in nanoseconds since the start of the run.
-#[derive(Debug, Clone)]
-pub struct Grant {
-    pub worker: usize,
-    pub granted_ns: u64,
-}
 
 /// Records the results of several workers. With one histogram for each of thousands of workers, the memory of the
 /// benchmark would affect the result.

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use sidelock::tls::credentials::{CredentialFiles, Credentials};
 use sidelock::tls::http_client;
 
-use super::scratch;
+use super::paths::scratch;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
+use super::paths::{program, scratch};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::servers::Servers;
-use super::{program, scratch};
 use crate::clients::http;
 
 struct Ports {

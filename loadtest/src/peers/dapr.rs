@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use super::paths::{program, scratch};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::redis::Redis;
-use super::{Access, RunningSystem, program, scratch};
+use super::running_system::{Access, RunningSystem};
 use crate::clients::http;
 
 pub struct Dapr {

@@ -4,8 +4,9 @@ use std::process::Command;
 
 use serde_json::json;
 
+use super::paths::scratch;
 use super::process::{Process, free_port, wait_for};
-use super::{Access, RunningSystem, scratch};
+use super::running_system::{Access, RunningSystem};
 use crate::clients::http;
 
 pub struct Echo {

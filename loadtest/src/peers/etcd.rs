@@ -7,9 +7,9 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::certificates::{Certificates, Subject};
+use super::paths::{program, scratch};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::servers::Servers;
-use super::{program, scratch};
 use crate::clients::http;
 
 const STATUS_PATH: &str = "/v3/maintenance/status";

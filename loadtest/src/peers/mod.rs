@@ -7,19 +7,22 @@ mod dapr;
 pub mod delay_proxy;
 mod echo;
 pub mod etcd;
+mod paths;
 pub mod process;
 mod redis;
+mod running_system;
 mod servers;
 pub mod sidelock;
 mod zookeeper;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context;
-use async_trait::async_trait;
 
 use self::certificates::Certificates;
+pub use self::paths::{program, scratch, scratch_in_memory};
+pub use self::running_system::{Access, RunningSystem};
 use self::sidelock::ClusterWithPods;
 use crate::clients::Protocol;
 use crate::measure::load::Target;
@@ -57,21 +60,6 @@ enum System {
     Consul,
     Dapr,
     Echo,
-}
-
-/// How to reach a system. Only Sidelock has several ways: a sidecar with or without delegations, over TCP or a Unix socket, and for Redis
-/// clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
-    Delegated,
-    DelegatedSocket,
-    /// A sidecar without a state directory.
-    DelegatedStateless,
-    Direct,
-    DirectSocket,
-    /// The sidecar's address for Redis clients.
-    Redis,
-    Only,
 }
 
 const fn contestant(
@@ -267,22 +255,6 @@ pub fn named(name: &str) -> Option<Contestant> {
     CONTESTANTS.iter().copied().find(|one| one.name == name)
 }
 
-/// A running system.
-#[async_trait]
-pub trait RunningSystem: Send + Sync {
-    fn url(&self, access: Access) -> String;
-
-    /// The process ids by role.
-    fn processes(&self) -> Vec<(&'static str, u32)>;
-
-    fn version(&self) -> String;
-
-    /// The metrics of each process. Only Sidelock has any.
-    async fn counters(&self) -> Vec<(&'static str, BTreeMap<String, f64>)> {
-        Vec::new()
-    }
-}
-
 /// The running systems. They are stopped when this value is dropped.
 pub struct Systems {
     binaries: Binaries,
@@ -364,38 +336,4 @@ async fn start(system: System, binaries: &Binaries) -> anyhow::Result<Box<dyn Ru
         System::Dapr => Box::new(dapr::Dapr::start(built).await?),
         System::Echo => Box::new(echo::Echo::start().await?),
     })
-}
-
-/// A temporary folder.
-pub fn scratch(name: &str) -> anyhow::Result<tempfile::TempDir> {
-    let prefix = format!("lockbench-{name}-");
-    Ok(tempfile::Builder::new().prefix(&prefix).tempdir()?)
-}
-
-/// A temporary folder in memory, like an `emptyDir` with the medium `Memory`.
-pub fn scratch_in_memory(name: &str) -> anyhow::Result<tempfile::TempDir> {
-    let prefix = format!("lockbench-{name}-");
-    let folder = tempfile::Builder::new()
-        .prefix(&prefix)
-        .tempdir_in("/dev/shm");
-    folder.context("creating a folder in /dev/shm")
-}
-
-/// The path of a program from Debian or from `peers/install`. The error says what is missing.
-pub fn program(built: Option<&Path>, name: &str) -> anyhow::Result<PathBuf> {
-    let Some(built) = built else {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let found = std::env::split_paths(&path).map(|folder| folder.join(name));
-        let found = found.into_iter().find(|path| path.is_file());
-        return found.ok_or_else(|| anyhow::anyhow!("{name} is not installed"));
-    };
-    let path = built.join(name);
-    if path.is_file() {
-        return Ok(path);
-    }
-    let reason = std::fs::read_to_string(built.join(format!("{name}.absent")));
-    Err(anyhow::anyhow!(match reason {
-        Ok(reason) => reason.trim().to_owned(),
-        Err(_) => format!("{name} is not installed"),
-    }))
 }

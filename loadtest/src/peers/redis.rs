@@ -3,8 +3,9 @@
 
 use std::process::Command;
 
+use super::paths::{program, scratch};
 use super::process::{Process, first_line, free_port, wait_for};
-use super::{Access, RunningSystem, program, scratch};
+use super::running_system::{Access, RunningSystem};
 
 pub struct Redis {
     process: Process,

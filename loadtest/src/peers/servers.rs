@@ -2,7 +2,7 @@
 
 use super::certificates::Certificates;
 use super::process::Process;
-use super::{Access, RunningSystem};
+use super::running_system::{Access, RunningSystem};
 
 pub struct Servers {
     pub processes: Vec<Process>,

@@ -13,8 +13,10 @@ use serde_json::{Value, json};
 
 use super::certificates::{Certificates, Subject};
 use super::cgroup::Cgroup;
+use super::delay_proxy;
+use super::paths::{scratch, scratch_in_memory};
 use super::process::{Process, first_line, free_port, wait_for};
-use super::{Access, RunningSystem, delay_proxy, scratch, scratch_in_memory};
+use super::running_system::{Access, RunningSystem};
 use crate::clients::{Protocol, http};
 use crate::measure::load::Target;
 use crate::measure::scrape::{Counters, parse, scrape};

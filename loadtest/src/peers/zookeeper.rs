@@ -8,9 +8,9 @@ use anyhow::bail;
 use tokio::net::TcpStream;
 use zookeeper_client::Client;
 
+use super::paths::{program, scratch};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::servers::Servers;
-use super::{program, scratch};
 
 const JAR: &str = "/usr/share/java/zookeeper.jar";
 

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::form::Form;
+use super::options::ScenarioOptions;
 use super::used::Sample;
-use super::{Form, ScenarioOptions};
-use crate::measure::load::{self, Outcome, Plan, Target};
+use crate::measure::load::{self, Target};
+use crate::measure::outcome::Outcome;
+use crate::measure::plan::Plan;
 use crate::measure::probe;
 use crate::peers::{CONTESTANTS, Contestant, RunningSystem, Systems};
 use crate::report::raw::{Absent, Line, Run, Version, Writer};

@@ -9,9 +9,11 @@ use async_trait::async_trait;
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
 
+use super::bench::{Bench, Case};
 use super::bench::{loaded, loaded_by, number};
-use super::{Bench, Case};
-use crate::measure::load::{self, Outcome, Plan, Target};
+use crate::measure::load::{self, Target};
+use crate::measure::outcome::Outcome;
+use crate::measure::plan::Plan;
 use crate::measure::scrape::Counters;
 use crate::peers::sidelock::{Cluster, ClusterUse, Pod, WITHOUT_DELEGATIONS};
 use crate::peers::{Access, RunningSystem};

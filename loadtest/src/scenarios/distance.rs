@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::clients::Protocol;
-use crate::measure::load::{self, Pace, Plan, Target};
+use crate::measure::load::{self, Target};
+use crate::measure::plan::{Pace, Plan};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
 use crate::peers::{delay_proxy, named};
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::bench::loaded;
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::clients::http;
 use crate::commands::load::claim_many;
-use crate::measure::load::{Locks, Pace, Plan};
+use crate::measure::plan::{Locks, Pace, Plan};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
 
 const PER_SECOND: f64 = 300.0;

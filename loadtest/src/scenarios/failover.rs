@@ -8,9 +8,10 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
 
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::clients::{self, AcquireRequest, Protocol, Shape};
-use crate::measure::load::{self, Pace, Plan};
+use crate::measure::load;
+use crate::measure::plan::{Pace, Plan};
 use crate::peers::etcd;
 use crate::peers::process::READY_WITHIN;
 use crate::peers::sidelock::{Cluster, ClusterUse, Pod, WITHOUT_DELEGATIONS};

@@ -5,8 +5,8 @@ use hyper::Method;
 use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
 
+use super::bench::{Bench, Case};
 use super::bench::{RunLabel, number};
-use super::{Bench, Case};
 use crate::clients::http::Http;
 use crate::measure::fairness::overtaken;
 use crate::peers::sidelock::{Cluster, Pod, WITH_DELEGATIONS, WITHOUT_DELEGATIONS};

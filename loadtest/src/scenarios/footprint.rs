@@ -8,7 +8,8 @@ use sidelock::platform::clock::{BootClock, Clock, Instant};
 use tokio::time::timeout;
 
 use super::bench::number;
-use super::{Bench, Case, Form};
+use super::bench::{Bench, Case};
+use super::form::Form;
 use crate::footprint::deployment::Deployment;
 use crate::footprint::flood::{self, Extent, Tally};
 use crate::footprint::kinds::{KINDS, Kind, Size};

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use futures::future::join_all;
 use sidelock_testkit::faults::namespace;
 
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::peers::{program, scratch};
 
 /// Rows of the tests' table. The others are variants of these, or shift clocks, which works only for Sidelock.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::bench::loaded;
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::measure::fairness::jain;
-use crate::measure::load::{Locks, Plan, Target};
+use crate::measure::load::Target;
+use crate::measure::plan::{Locks, Plan};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITH_DELEGATIONS};
 
 const PODS: usize = 8;

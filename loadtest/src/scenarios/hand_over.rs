@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
 
-use super::{Bench, Case};
-use crate::measure::load::Outcome;
+use super::bench::{Bench, Case};
+use crate::measure::outcome::Outcome;
 use crate::peers::sidelock::{Cluster, Pod, WITH_DELEGATIONS, WITHOUT_DELEGATIONS};
 
 /// After this many uses, a lock is delegated to the sidecar.

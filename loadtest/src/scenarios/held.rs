@@ -4,7 +4,7 @@ use anyhow::Context;
 use sidelock::platform::clock::{BootClock, Clock};
 
 use super::bench::number;
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::commands::load::claim_many;
 use crate::measure::usage;
 use crate::peers::sidelock::{Cluster, WITHOUT_DELEGATIONS};

@@ -4,11 +4,13 @@
 
 use std::time::Duration;
 
+use super::bench::{Bench, Case};
 use super::bench::{RunLabel, loaded, number};
-use super::{Bench, Case};
 use crate::measure::fairness::{gaps, jain};
 use crate::measure::histogram::Latencies;
-use crate::measure::load::{Locks, Outcome, Plan, Target};
+use crate::measure::load::Target;
+use crate::measure::outcome::Outcome;
+use crate::measure::plan::{Locks, Plan};
 use crate::peers::RunningSystem;
 use crate::peers::sidelock::{Cluster, ClusterUse, WITH_DELEGATIONS, WITHOUT_DELEGATIONS};
 use crate::report::raw::Run;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::bench::number;
+use super::bench::{Bench, Case};
 use super::fleet::{Fleet, Seen};
-use super::{Bench, Case};
 use crate::clients::session::TTL;
 use crate::measure::scrape::TERM;
 use crate::measure::usage;

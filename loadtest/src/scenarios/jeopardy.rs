@@ -6,8 +6,8 @@ use sidelock::platform::clock::{BootClock, Clock, Instant};
 use sidelock::tls::connector::Connector;
 
 use super::bench::number;
+use super::bench::{Bench, Case};
 use super::fleet::{Fleet, Seen};
-use super::{Bench, Case};
 use crate::clients::session::{PING_EVERY, TTL, Way, serving};
 use crate::measure::scrape::{Counters, SESSIONS_EXPIRED, STALLS, TERM};
 use crate::measure::usage;

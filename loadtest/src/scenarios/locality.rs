@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::bench::loaded;
-use super::{Bench, Case};
-use crate::measure::load::{Locks, Plan};
+use super::bench::{Bench, Case};
+use crate::measure::plan::{Locks, Plan};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITH_DELEGATIONS, WITHOUT_DELEGATIONS};
 
 const WORKERS: usize = 64;

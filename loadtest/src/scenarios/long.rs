@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use sidelock::platform::clock::{BootClock, Clock};
 
+use super::bench::{Bench, Case};
 use super::bench::{loaded, number};
-use super::{Bench, Case, LONG_SECONDS};
-use crate::measure::load::{self, Locks, Outcome, Pace, Plan};
+use super::options::LONG_SECONDS;
+use crate::measure::load;
+use crate::measure::outcome::Outcome;
+use crate::measure::plan::{Locks, Pace, Plan};
 use crate::measure::{probe, usage};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
 

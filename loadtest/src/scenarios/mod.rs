@@ -8,6 +8,7 @@ mod failover;
 mod fifo;
 mod fleet;
 mod footprint;
+mod form;
 mod gray;
 mod greedy;
 mod hand_over;
@@ -31,35 +32,11 @@ mod tracing;
 mod used;
 mod weight;
 
-use std::time::Duration;
-
-use clap::ValueEnum;
 use futures::future::LocalBoxFuture;
 
-pub use bench::{Bench, Case};
-use options::LONG_SECONDS;
+pub use bench::Bench;
+pub use form::Form;
 pub use options::ScenarioOptions;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum Form {
-    /// Half a minute, to see whether everything works.
-    Smoke,
-    /// About 10 minutes, for a comparison with the other services.
-    Quick,
-    /// About 105 minutes with all scenarios, including the long run of 20 minutes.
-    Full,
-}
-
-impl Form {
-    /// Scenarios that have not started after this time are skipped.
-    pub fn bound(self) -> Duration {
-        Duration::from_secs(match self {
-            Self::Smoke => 3 * 60,
-            Self::Quick => 15 * 60,
-            Self::Full => 170 * 60,
-        })
-    }
-}
 
 pub struct Scenario {
     pub name: &'static str,

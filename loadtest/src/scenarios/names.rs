@@ -4,7 +4,7 @@ use anyhow::{Context, anyhow};
 use futures::future::try_join_all;
 
 use super::bench::number;
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::clients::{self, AcquireRequest, Client, Protocol, Shape};
 use crate::measure::scrape::{PURGED_INDEX, scrape};
 use crate::measure::usage;

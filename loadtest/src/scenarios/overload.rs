@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::bench::loaded;
-use super::{Bench, Case};
-use crate::measure::load::{Pace, Plan};
+use super::bench::{Bench, Case};
+use crate::measure::plan::{Pace, Plan};
 use crate::measure::usage;
 use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
 

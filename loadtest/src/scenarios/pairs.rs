@@ -1,7 +1,7 @@
 //! Uncontended pairs of acquire and release at full speed. Each worker has its own lock.
 
-use super::{Bench, Case};
-use crate::measure::load::{Locks, Plan};
+use super::bench::{Bench, Case};
+use crate::measure::plan::{Locks, Plan};
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let measured = bench.options.measured_or(bench.by_form(500, 1_000, 2_000));

@@ -8,8 +8,8 @@ use futures::StreamExt;
 use sidelock::platform::clock::{BootClock, Clock};
 use tokio::time::{sleep, timeout};
 
-use super::{Bench, Case};
-use crate::measure::load::Outcome;
+use super::bench::{Bench, Case};
+use crate::measure::outcome::Outcome;
 use crate::peers::sidelock::{Cluster, WITH_DELEGATIONS};
 
 /// Before each measurement, so that both kinds start on an idle cluster.

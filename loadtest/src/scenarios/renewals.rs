@@ -7,13 +7,13 @@ use hyper::Method;
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 
+use super::bench::{Bench, Case};
 use super::bench::{loaded_by, number};
-use super::{Bench, Case};
 use crate::clients::Failure;
 use crate::clients::http::Http;
 use crate::commands::load::claim_many;
 use crate::measure::histogram::Latencies;
-use crate::measure::load::Outcome;
+use crate::measure::outcome::Outcome;
 use crate::measure::schedule::Schedule;
 use crate::measure::usage;
 use crate::peers::sidelock::{Cluster, ClusterUse, WITH_DELEGATIONS};

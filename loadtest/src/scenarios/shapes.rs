@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::bench::loaded;
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::clients::Shape;
-use crate::measure::load::{Locks, Plan};
+use crate::measure::plan::{Locks, Plan};
 use crate::peers::sidelock::{Cluster, ClusterUse, Pod, WITH_DELEGATIONS, WITHOUT_DELEGATIONS};
 
 const WORKERS: usize = 64;

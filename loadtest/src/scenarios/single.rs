@@ -1,7 +1,7 @@
 //! The latency of one uncontended acquire on an idle system.
 
-use super::{Bench, Case};
-use crate::measure::load::{Locks, Pace, Plan};
+use super::bench::{Bench, Case};
+use crate::measure::plan::{Locks, Pace, Plan};
 
 /// Far below the maximum of every peer.
 const PER_SECOND: f64 = 40.0;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sidelock::platform::clock::{BootClock, Clock};
 
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::measure::usage;
 use crate::peers::process::{Process, free_port, wait_for};
 use crate::peers::sidelock::{Cluster, WITH_DELEGATIONS, ready};

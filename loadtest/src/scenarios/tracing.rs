@@ -7,8 +7,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::bench::loaded;
-use super::{Bench, Case};
-use crate::measure::load::{Locks, Plan};
+use super::bench::{Bench, Case};
+use crate::measure::plan::{Locks, Plan};
 use crate::peers::sidelock::{Cluster, ClusterUse, Pod, PodOptions, WITH_DELEGATIONS};
 
 const WORKERS: usize = 64;

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::bench::number;
-use super::{Bench, Case};
+use super::bench::{Bench, Case};
 use crate::commands::load::claim_many;
-use crate::measure::load::{self, Locks, Pace, Plan};
+use crate::measure::load;
+use crate::measure::plan::{Locks, Pace, Plan};
 use crate::measure::scrape::{FRAMES_SENT, grown, scrape};
 use crate::measure::usage;
 use crate::peers::sidelock::{Cluster, ClusterUse, WITH_DELEGATIONS};

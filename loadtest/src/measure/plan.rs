@@ -1,0 +1,66 @@
+//! The load of one run: its workers, pace, locks and times.
+
+use std::time::Duration;
+
+use sidelock::platform::clock::Instant;
+
+use crate::clients::Shape;
+
+#[derive(Debug, Clone)]
+pub struct Plan {
+    pub workers: usize,
+    /// The warm-up, which does not count.
+    pub warm_up: Duration,
+    pub measured: Duration,
+    pub pace: Pace,
+    pub locks: Locks,
+    pub shape: Shape,
+    /// The percentage of claims that are exclusive instead of `shape`.
+    pub writers_percent: u8,
+    pub hold: Duration,
+    /// Whether each grant is recorded.
+    pub log_grants: bool,
+}
+
+/// When a worker starts the next pair.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Pace {
+    /// After the previous one has ended.
+    Closed,
+    /// At a constant rate per second, for all workers together.
+    Open { per_second: f64 },
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Locks {
+    /// Each worker has its own lock, with this prefix.
+    Own(String),
+    /// One of these locks, depending on the number of the worker.
+    Named(Vec<String>),
+    /// Mostly the own lock, sometimes that of another worker.
+    Local { folder: String, percent: u8 },
+}
+
+impl Plan {
+    /// A closed loop in which each worker has its own lock. The warm-up takes another third of `measured`.
+    pub fn closed(workers: usize, measured: Duration) -> Self {
+        Self {
+            workers,
+            warm_up: measured / 3,
+            measured,
+            pace: Pace::Closed,
+            locks: Locks::Own("bench".to_owned()),
+            shape: Shape::Exclusive,
+            writers_percent: 0,
+            hold: Duration::ZERO,
+            log_grants: false,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Window {
+    pub start: Instant,
+    pub from: Instant,
+    pub until: Instant,
+}

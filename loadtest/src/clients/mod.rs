@@ -1,5 +1,6 @@
 //! The clients of the compared systems. Each of them retries and waits as the official client of its system does.
 
+pub mod bulk_claims;
 mod client;
 mod consul;
 mod dapr;
@@ -15,7 +16,6 @@ mod zookeeper;
 
 pub(crate) use self::client::unique;
 pub use self::client::{AcquireRequest, Client, Failure, LEASE, Protocol, Shape};
-pub use self::sidelock::body;
 
 pub async fn connect(protocol: Protocol, url: &str) -> anyhow::Result<Box<dyn Client>> {
     Ok(match protocol {

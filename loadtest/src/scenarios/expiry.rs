@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::bench::loaded;
 use super::bench::{Bench, Case};
+use crate::clients::bulk_claims::claim_many;
 use crate::clients::http;
-use crate::commands::load::claim_many;
 use crate::measure::plan::{Locks, Pace, Plan};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
 

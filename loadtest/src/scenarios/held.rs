@@ -5,7 +5,7 @@ use sidelock::platform::clock::{BootClock, Clock};
 
 use super::bench::number;
 use super::bench::{Bench, Case};
-use crate::commands::load::claim_many;
+use crate::clients::bulk_claims::claim_many;
 use crate::measure::usage;
 use crate::peers::sidelock::{Cluster, WITHOUT_DELEGATIONS};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::bench::number;
 use super::bench::{Bench, Case};
-use crate::commands::load::claim_many;
+use crate::clients::bulk_claims::claim_many;
 use crate::measure::load;
 use crate::measure::plan::{Locks, Pace, Plan};
 use crate::measure::scrape::{FRAMES_SENT, grown, scrape};

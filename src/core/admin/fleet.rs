@@ -1,7 +1,6 @@
 //! Hash slots and the other clusters of the fleet. `sidelock fleet` calls these routes at each cluster.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -11,10 +10,10 @@ use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use utoipa::{OpenApi, ToSchema};
+use utoipa::OpenApi;
 
 use super::authorization::{AdminRequest, authorize_and_parse};
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
@@ -24,17 +23,14 @@ use crate::auth::rules::Right;
 use crate::sessions::table_reader::SlotHolder;
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_table::command::{Command, FleetCommand};
-use sidelock_table::fleet::command::{
-    FleetError, FleetReply, FleetUpdate, Handover, OpenSlot, SlotOwner,
-};
+use sidelock_table::fleet::command::{FleetError, FleetReply};
 use sidelock_table::fleet::hash_slot::{HASH_SLOTS, HashSlot};
-use sidelock_table::fleet::last_values::{LastValue, SLOT_VALUES_MAX};
-use sidelock_table::id::Revision;
 use sidelock_table::reply::Reply;
 use sidelock_table::views::locks::Consistency;
 use sidelock_tls::connection::ConnectionInfo;
-use sidelock_views::fleet::body::{ClusterBody, FleetBody, SlotRange, parse_cluster_name};
+use sidelock_views::fleet::body::FleetBody;
 use sidelock_views::fleet::moves::{GiveAwayResult, HandoverBody, SlotHolderBody};
+use sidelock_views::fleet::requests::{GiveAwayBody, OpenBody, UpdateBody, parse_slot};
 use sidelock_views::problem::{Problem, ProblemCode};
 
 /// A slot that is closed for longer should not move at this time.
@@ -71,59 +67,6 @@ pub(super) fn routes() -> Vec<Route<AdminContext>> {
 #[derive(OpenApi)]
 #[openapi(paths(get_fleet, update_fleet, retire, give_slot_away, open_slot))]
 pub(super) struct Operations;
-
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(
-    deny_unknown_fields,
-    expecting = "an object such as {\"name\": \"eu-1\", \"version\": 2, \"clusters\": {}, \"slots\": []}"
-)]
-#[schema(as = FleetRequest)]
-struct UpdateBody {
-    /// The name of this cluster.
-    name: String,
-    /// Whether this cluster is new in the fleet.
-    #[serde(default)]
-    joins: bool,
-    /// Version of `clusters`.
-    version: u64,
-    clusters: BTreeMap<String, ClusterBody>,
-    #[serde(default)]
-    slots: Vec<SlotRange>,
-}
-
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(
-    deny_unknown_fields,
-    expecting = "an object such as {\"to\": \"eu-1\", \"max_closed_ms\": 2000}"
-)]
-#[schema(as = GiveAwayRequest)]
-struct GiveAwayBody {
-    /// The name of the next cluster.
-    to: String,
-    /// How long the slot may stay closed.
-    #[schema(maximum = 60000)]
-    max_closed_ms: u32,
-}
-
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(
-    deny_unknown_fields,
-    expecting = "the answer of give-away at the old cluster, and the `cluster_id` of this one"
-)]
-#[schema(as = OpenSlotRequest)]
-struct OpenBody {
-    cluster: String,
-    cluster_id: String,
-    epoch: u64,
-    last_token: u64,
-    revision: u64,
-    #[serde(default)]
-    pinned: bool,
-    /// Ignored below table version 3.
-    #[serde(default)]
-    #[schema(max_items = 10000)]
-    last_values: Vec<String>,
-}
 
 /// Show the fleet
 ///
@@ -168,31 +111,7 @@ async fn update_fleet(
     let body: UpdateBody = parse(&admin, &caller, &headers, &body)?;
     let epochs = body.slots.iter().map(|range| range.epoch);
     check_numbers(epochs.chain([body.version]))?;
-    for name in body.clusters.keys() {
-        parse_cluster_name(name).map_err(Problem::invalid)?;
-    }
-    let mut slots = Vec::new();
-    for range in body.slots {
-        let cluster: Arc<str> = range.cluster.into();
-        for number in range.first..range.first.saturating_add(range.count) {
-            slots.push(SlotOwner {
-                slot: parse_slot(number)?,
-                cluster: cluster.clone(),
-                epoch: range.epoch,
-            });
-        }
-    }
-    let clusters = body.clusters.into_iter();
-    let update = FleetUpdate {
-        name: body.name.into(),
-        joins: body.joins,
-        version: body.version,
-        clusters: clusters
-            .map(|(name, it)| (name.into(), it.into()))
-            .collect(),
-        slots,
-    };
-    propose(&admin, FleetCommand::Update(update))
+    propose(&admin, body.into_command()?)
         .await?
         .map_err(fleet_problem)?;
     Ok(axum::Json(json!({})).into_response())
@@ -248,12 +167,9 @@ async fn give_slot_away(
         let text = format!("`max_closed_ms` must be at most {CLOSED_MS_MAX}");
         return Err(Problem::invalid(text));
     }
-    let close = FleetCommand::Close {
-        slot,
-        to: body.to.into(),
-        max_closed_ms: body.max_closed_ms,
-    };
-    propose(&admin, close).await?.map_err(fleet_problem)?;
+    propose(&admin, body.into_close(slot))
+        .await?
+        .map_err(fleet_problem)?;
     let mut holders = Vec::new();
     loop {
         let table = admin.table()?;
@@ -261,7 +177,7 @@ async fn give_slot_away(
         let change = table.reader().watch_slot(slot);
         match propose(&admin, FleetCommand::GiveAway { slot }).await? {
             Ok(FleetReply::GivenAway(handover)) => {
-                let body = GiveAwayResult::GivenAway(handover_body(&handover));
+                let body = GiveAwayResult::GivenAway(HandoverBody::from(&handover));
                 return Ok(axum::Json(body).into_response());
             }
             Err(FleetError::InUse(_)) => {}
@@ -282,21 +198,6 @@ async fn give_slot_away(
         {
             tracing::debug!(%slot, "slot still in use");
         }
-    }
-}
-
-fn handover_body(handover: &Handover) -> HandoverBody {
-    HandoverBody {
-        cluster: handover.owner.cluster.to_string(),
-        epoch: handover.owner.epoch,
-        last_token: handover.last_token,
-        revision: handover.revision.0,
-        refused_claims: handover.refused_claims,
-        last_values: handover
-            .last_values
-            .iter()
-            .map(|it| format!("{:016x}", it.0))
-            .collect(),
     }
 }
 
@@ -338,19 +239,7 @@ async fn open_slot(
     if is_restored && body.cluster_id != table.group().cluster_id() {
         return Err(fleet_problem(FleetError::Restored));
     }
-    let open = OpenSlot {
-        owner: SlotOwner {
-            slot: slot_in_path(slot)?,
-            cluster: body.cluster.into(),
-            epoch: body.epoch,
-        },
-        cluster_id: body.cluster_id.into(),
-        last_token: body.last_token,
-        revision: Revision(body.revision),
-        is_pinned: body.pinned,
-        last_values: parse_last_values(&body.last_values)?,
-    };
-    propose(&admin, FleetCommand::Open(open))
+    propose(&admin, body.into_command(slot_in_path(slot)?)?)
         .await?
         .map_err(fleet_problem)?;
     Ok(axum::Json(json!({})).into_response())
@@ -381,14 +270,6 @@ fn slot_in_path(path: SlotPath) -> Result<HashSlot, Problem> {
     parse_slot(number)
 }
 
-fn parse_slot(number: u16) -> Result<HashSlot, Problem> {
-    let slot = HashSlot::new(number);
-    slot.ok_or_else(|| {
-        let last = HASH_SLOTS - 1;
-        Problem::invalid(format!("slot {number} does not exist: use 0 to {last}"))
-    })
-}
-
 fn check_numbers(numbers: impl IntoIterator<Item = u64>) -> Result<(), Problem> {
     match numbers.into_iter().find(|number| *number > NUMBER_MAX) {
         None => Ok(()),
@@ -396,22 +277,6 @@ fn check_numbers(numbers: impl IntoIterator<Item = u64>) -> Result<(), Problem> 
             "{number} is too large: versions, epochs, tokens and revisions are at most {NUMBER_MAX}"
         ))),
     }
-}
-
-fn parse_last_values(texts: &[String]) -> Result<Vec<LastValue>, Problem> {
-    let parse = |text: &String| {
-        let is_valid = text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());
-        let number = u64::from_str_radix(text, 16).ok().filter(|_| is_valid);
-        number.map(LastValue)
-    };
-    let values: Option<Vec<LastValue>> = texts.iter().map(parse).collect();
-    values
-        .filter(|it| it.len() <= SLOT_VALUES_MAX)
-        .ok_or_else(|| {
-            Problem::invalid(format!(
-                "`last_values` must have at most {SLOT_VALUES_MAX} texts of 16 hexadecimal digits"
-            ))
-        })
 }
 
 fn fleet_problem(error: FleetError) -> Problem {

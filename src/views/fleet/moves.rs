@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use sidelock_table::fleet::command::Handover;
+
 /// The result of an attempt to give a slot away.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "outcome", rename_all = "kebab-case")]
@@ -33,6 +35,23 @@ pub struct HandoverBody {
     /// Checksums of the values that Redis clients last had in the locks of the slot, each as 16 hexadecimal digits.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_values: Vec<String>,
+}
+
+impl From<&Handover> for HandoverBody {
+    fn from(handover: &Handover) -> Self {
+        Self {
+            cluster: handover.owner.cluster.to_string(),
+            epoch: handover.owner.epoch,
+            last_token: handover.last_token,
+            revision: handover.revision.0,
+            refused_claims: handover.refused_claims,
+            last_values: handover
+                .last_values
+                .iter()
+                .map(|it| format!("{:016x}", it.0))
+                .collect(),
+        }
+    }
 }
 
 /// A claim because of which a slot cannot move.

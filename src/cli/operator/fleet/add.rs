@@ -1,9 +1,5 @@
 //! `sidelock fleet add`: a new cluster joins, or a restored one comes back. Repeating it renews what the clusters know of each other.
 
-use std::collections::BTreeMap;
-
-use serde_json::json;
-
 use super::clusters::{Cluster, ClusterClient, Clusters, ONLY_CLUSTER};
 use super::options::NamedCluster;
 use super::rules;
@@ -12,9 +8,10 @@ use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
 use crate::platform::clock::unix_nanos;
 use crate::table::fleet::placement::FIRST_CLUSTER;
-use crate::table::token_floor::{UsedNumbers, rejoin_floor};
-use crate::views::fleet::body::{ClusterBody, FleetBody};
-use crate::views::fleet::owners::restored_slots;
+use crate::views::fleet::body::FleetBody;
+use crate::views::fleet::membership::{Rejoin, join, token_floor};
+use crate::views::fleet::requests::FleetChange;
+use crate::views::fleet::survey::ClusterList;
 
 pub async fn run(
     core: &CoreEndpoint,
@@ -24,28 +21,15 @@ pub async fn run(
     let client = ClusterClient::new(core, &new.addresses)?;
     let body: FleetBody = client.get("/v1/fleet").await?;
     let added = Cluster { client, body };
-    let is_restored = added.body.restored && added.body.name.as_ref() == Some(&new.name);
-    let mut others = load_others(core, &new.name, &added.body, is_restored).await?;
-    if let Some(mut first) = others.reached.remove(ONLY_CLUSTER) {
-        let own_name = own_name.or_else(|| first.body.configured_name.clone());
-        let own_name = own_name.unwrap_or_else(|| FIRST_CLUSTER.to_owned());
-        if new.name == own_name {
-            let text = format!(
-                "the present cluster gets the name {own_name}: use another name for the new one"
-            );
-            return Err(Failure::usage(text));
-        }
-        // A cluster without a fleet does not know its name yet.
-        let unnamed = first.body.slots.iter_mut();
-        unnamed.for_each(|range| range.cluster.clone_from(&own_name));
-        others.reached.insert(own_name, first);
-    }
-    let (version, mut list) = others.newest_list();
+    let is_restored = is_restored_as(&added.body, &new.name);
+    let mut others = load_others(core, &new.name, &added.body).await?;
+    name_first_cluster(&mut others, own_name, &new.name)?;
+    let mut list = others.survey().newest_list();
     for (name, cluster) in others.reached.iter().chain([(&new.name, &added)]) {
         let described = cluster.client.describe(&cluster.body).await?;
-        list.insert(name.clone(), described);
+        list.clusters.insert(name.clone(), described);
     }
-    let version = version.max(added.body.version) + 1;
+    list.version = list.version.max(added.body.version) + 1;
     let is_member = added.body.name.is_some();
     let own_entry = added.body.clusters.get(&new.name);
     let has_old_rules = is_restored && own_entry.is_some_and(|it| it.id != added.body.cluster_id);
@@ -54,15 +38,11 @@ pub async fn run(
         rules::copy(&others, &new.name, &added.client).await?;
     }
     if is_restored {
-        return bring_back(core, &new.name, &added, &others, (version, &list)).await;
+        return bring_back(core, &new.name, added, &others, &list).await;
     }
-    // The new cluster first, so that it never takes locks that others serve.
-    let owners = others.owners();
-    let client = &added.client;
-    client
-        .put_fleet(&new.name, (version, &list), &owners, true)
-        .await?;
-    others.publish(version, &list, &owners).await?;
+    let changes = join(&others.survey(), &new.name, &list);
+    others.reached.insert(new.name.clone(), added);
+    others.send(&changes).await?;
     if is_member {
         return print::line(&format!("{} belongs to the fleet", new.name));
     }
@@ -74,19 +54,46 @@ pub async fn run(
     Ok(exit::OK)
 }
 
+/// Whether the cluster was restored from a backup of the member `name`.
+fn is_restored_as(cluster: &FleetBody, name: &str) -> bool {
+    cluster.restored && cluster.name.as_deref() == Some(name)
+}
+
+/// Names the present cluster, if it belongs to no fleet yet.
+fn name_first_cluster(
+    others: &mut Clusters,
+    own_name: Option<String>,
+    new_name: &str,
+) -> Result<(), Failure> {
+    if let Some(mut first) = others.reached.remove(ONLY_CLUSTER) {
+        let own_name = own_name.or_else(|| first.body.configured_name.clone());
+        let own_name = own_name.unwrap_or_else(|| FIRST_CLUSTER.to_owned());
+        if new_name == own_name {
+            let text = format!(
+                "the present cluster gets the name {own_name}: use another name for the new one"
+            );
+            return Err(Failure::usage(text));
+        }
+        // A cluster without a fleet does not know its name yet.
+        let unnamed = first.body.slots.iter_mut();
+        unnamed.for_each(|range| range.cluster.clone_from(&own_name));
+        others.reached.insert(own_name, first);
+    }
+    Ok(())
+}
+
 /// All clusters of the fleet but the one that is added. All must answer.
 async fn load_others(
     core: &CoreEndpoint,
     name: &str,
     added: &FleetBody,
-    is_restored: bool,
 ) -> Result<Clusters, Failure> {
     let mut clusters = Clusters::load(core).await?;
     // A cluster that was lost cannot answer, and its successor has its name.
     clusters.silent.remove(name);
     let known = clusters.reached.remove(name);
     let known_id = known.map(|known| known.body.cluster_id);
-    if known_id.is_some_and(|id| id != added.cluster_id) && !is_restored {
+    if known_id.is_some_and(|id| id != added.cluster_id) && !is_restored_as(added, name) {
         let text = format!("the fleet has another cluster {name}: use a new name");
         return Err(Failure::new(exit::FAILED, text));
     }
@@ -106,58 +113,26 @@ async fn load_others(
 async fn bring_back(
     core: &CoreEndpoint,
     name: &str,
-    restored: &Cluster,
+    restored: Cluster,
     others: &Clusters,
-    (version, list): (u64, &BTreeMap<String, ClusterBody>),
+    list: &ClusterList,
 ) -> CommandResult {
     if others.reached.is_empty() {
         return Err(Failure::usage(
             "--core-url must name a node of another cluster of the fleet",
         ));
     }
-    let next = restored_slots(&restored.body, &others.owners());
-    let mut owners = others.owners();
-    owners.extend(next.clone());
-    // The lost cluster may have given a slot away shortly before its end. From here on, the others refuse to open it.
-    others.publish(version, list, &owners).await?;
-    let others = load_others(core, name, &restored.body, true).await?;
-    let owners = others.owners();
-    let client = &restored.client;
-    client
-        .put_fleet(name, (version, list), &owners, false)
-        .await?;
-    let last_token = token_floor(&restored.body, &others);
-    let mut opened = 0;
-    for (slot, owner) in next {
-        if owners.get(&slot).is_some_and(|it| it.cluster != name) {
-            continue;
-        }
-        let open = json!({
-            "cluster": name,
-            "cluster_id": restored.body.cluster_id,
-            "epoch": owner.epoch,
-            "last_token": last_token,
-            "revision": restored.body.revision,
-        });
-        let path = format!("/v1/fleet/slots/{slot}/open");
-        restored.client.post(&path, &open).await?;
-        opened += 1;
-    }
-    // Some slots may have been opened elsewhere before the others refused it.
-    others.publish(version, list, &owners).await?;
+    let (fence, rejoin) = Rejoin::fence(&others.survey(), name, &restored.body, list);
+    others.send(&fence).await?;
+    let mut clusters = load_others(core, name, &restored.body).await?;
+    let others = clusters.survey();
+    let last_token = token_floor(&restored.body, &others, unix_nanos() / 1_000_000);
+    let changes = rejoin.reopen(&others, last_token);
+    clusters.reached.insert(name.to_owned(), restored);
+    clusters.send(&changes).await?;
+    let is_open = |change: &&FleetChange| matches!(change, FleetChange::Open { .. });
+    let opened = changes.iter().filter(is_open).count();
     print::line(&format!(
         "{name} is back, with {opened} slots that no other cluster has"
     ))
-}
-
-/// A number above all tokens that the lost cluster has granted.
-fn token_floor(restored: &FleetBody, others: &Clusters) -> u64 {
-    let unix_ms = unix_nanos() / 1_000_000;
-    let numbers = |body: &FleetBody| UsedNumbers {
-        greatest: body.last_token,
-        clock_lead: body.clock_lead.unwrap_or(0),
-        unix_ms,
-    };
-    let others = others.reached.values().map(|other| numbers(&other.body));
-    rejoin_floor(numbers(restored), &others.collect::<Vec<_>>())
 }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use reqwest::Method;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 
+use crate::cli::answers;
 use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT};
 use crate::cli::exit::{self, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
@@ -15,14 +17,15 @@ use crate::cli::operator::routing::nodes::best_node;
 use crate::platform::clock::{BootClock, Clock};
 use crate::views::cluster::ClusterStatusBody;
 use crate::views::fleet::body::{ClusterBody, FleetBody};
-use crate::views::fleet::owners::{Owner, owners, slot_ranges};
+use crate::views::fleet::moves::GiveAwayResult;
+use crate::views::fleet::requests::{FleetChange, GiveAwayBody};
+use crate::views::fleet::slot_move::MoveError;
+use crate::views::fleet::survey::FleetSurvey;
 
 /// How long a request is repeated while a cluster elects a leader.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a read waits until the nodes of a cluster have a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many ranges of slots are sent at once.
-const RANGES_MAX: usize = 200;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The nodes of one cluster.
@@ -66,9 +69,35 @@ impl ClusterClient {
         }
     }
 
-    pub async fn post(&self, path: &str, body: &Value) -> Result<Value, Failure> {
-        let answer = self.request(Method::POST, path, Some(body), OUTAGE_TIMEOUT);
+    async fn write(&self, method: Method, path: &str, body: Value) -> Result<Value, Failure> {
+        let answer = self.request(method, path, Some(&body), OUTAGE_TIMEOUT);
         Ok(answer.await?)
+    }
+
+    pub async fn send(&self, change: &FleetChange) -> Result<(), Failure> {
+        let (method, path, body) = match change {
+            FleetChange::Update(body) => (Method::PUT, "/v1/fleet".to_owned(), to_json(body)),
+            FleetChange::Open { slot, body } => {
+                let path = format!("/v1/fleet/slots/{slot}/open");
+                (Method::POST, path, to_json(body))
+            }
+        };
+        self.write(method, &path, body).await.map(drop)
+    }
+
+    pub async fn give_away(
+        &self,
+        slot: u16,
+        body: &GiveAwayBody,
+    ) -> Result<GiveAwayResult, Failure> {
+        let path = format!("/v1/fleet/slots/{slot}/give-away");
+        let answer = self.write(Method::POST, &path, to_json(body)).await?;
+        Ok(answers::parse(&answer)?)
+    }
+
+    pub async fn retire(&self) -> Result<(), Failure> {
+        let answer = self.write(Method::POST, "/v1/fleet/retire", Map::new().into());
+        answer.await.map(drop)
     }
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
@@ -100,6 +129,10 @@ impl ClusterClient {
     }
 }
 
+fn to_json(body: &impl Serialize) -> Value {
+    serde_json::to_value(body).expect("all keys of a body are strings")
+}
+
 /// A cluster that has answered.
 pub struct Cluster {
     pub client: ClusterClient,
@@ -128,21 +161,10 @@ impl Clusters {
             let text = "there is no fleet: run `sidelock fleet add`";
             return Err(Failure::usage(text));
         }
-        match clusters.restored().first() {
+        match clusters.survey().restored().first() {
             Some(name) => Err(Failure::new(exit::FAILED, restored_hint(name))),
             None => Ok(clusters),
         }
-    }
-
-    /// Clusters that were restored from a backup, so that the others know them by their former ids.
-    pub fn restored(&self) -> Vec<&str> {
-        let (_, list) = self.newest_list();
-        let reached = self.reached.iter();
-        let restored = reached.filter(|(name, cluster)| {
-            let listed = list.get(*name);
-            listed.is_some_and(|listed| listed.id != cluster.body.cluster_id)
-        });
-        restored.map(|(name, _)| name.as_str()).collect()
     }
 
     /// Asks all clusters that the one at --core-url knows.
@@ -199,60 +221,43 @@ impl Clusters {
     }
 
     pub fn get(&self, name: &str) -> Result<&Cluster, Failure> {
-        if let Some(cluster) = self.reached.get(name) {
-            return Ok(cluster);
-        }
+        self.reached.get(name).ok_or_else(|| self.not_reached(name))
+    }
+
+    fn not_reached(&self, name: &str) -> Failure {
         match self.silent.get(name) {
-            Some(failure) => Err(Failure::unavailable(format_args!(
+            Some(failure) => Failure::unavailable(format_args!(
                 "cluster {name} does not answer: {}",
                 failure.message
-            ))),
+            )),
             None => {
                 let known: Vec<&str> = self.reached.keys().map(String::as_str).collect();
-                Err(Failure::usage(format_args!(
+                Failure::usage(format_args!(
                     "the fleet has no cluster {name:?}, only {}",
                     known.join(", ")
-                )))
+                ))
             }
         }
     }
 
-    /// Where the slots are, as far as the clusters know that have answered.
-    pub fn owners(&self) -> BTreeMap<u16, Owner> {
-        let bodies = self.reached.iter();
-        owners(&bodies.map(|(name, it)| (name.clone(), &it.body)).collect())
+    pub fn move_failure(&self, error: MoveError) -> Failure {
+        match error {
+            MoveError::UnknownSlot(slot) => {
+                Failure::new(exit::FAILED, format_args!("no cluster knows slot {slot}"))
+            }
+            MoveError::NotReached(name) => self.not_reached(&name),
+            MoveError::Restored(name) => Failure::new(exit::FAILED, restored_hint(&name)),
+        }
     }
 
-    /// Whether a cluster can serve slots. Otherwise it was removed.
-    pub fn is_member(&self, name: &str) -> bool {
-        let reached = self.reached.get(name);
-        reached.map_or_else(
-            || self.newest_list().1.contains_key(name),
-            |cluster| !cluster.body.removed,
-        )
+    pub fn survey(&self) -> FleetSurvey<'_> {
+        FleetSurvey::new(self.reached.iter().map(|(name, it)| (name, &it.body)))
     }
 
-    /// The list of clusters with the greatest version.
-    pub fn newest_list(&self) -> (u64, BTreeMap<String, ClusterBody>) {
-        let bodies = self.reached.values().map(|cluster| &cluster.body);
-        let newest = bodies.max_by_key(|body| body.version);
-        newest.map_or_else(Default::default, |body| {
-            (body.version, body.clusters.clone())
-        })
-    }
-
-    /// Sends the list of clusters and the places of all slots to each cluster that answers.
-    pub async fn publish(
-        &self,
-        version: u64,
-        list: &BTreeMap<String, ClusterBody>,
-        owners: &BTreeMap<u16, Owner>,
-    ) -> Result<(), Failure> {
-        for (name, cluster) in &self.reached {
-            let client = &cluster.client;
-            client
-                .put_fleet(name, (version, list), owners, false)
-                .await?;
+    /// Sends each change to its cluster, in order. Stops at the first failure.
+    pub async fn send(&self, changes: &[FleetChange]) -> Result<(), Failure> {
+        for change in changes {
+            self.get(change.cluster())?.client.send(change).await?;
         }
         Ok(())
     }
@@ -262,67 +267,4 @@ pub fn restored_hint(name: &str) -> String {
     format!(
         "cluster {name} was restored from a backup: run `sidelock fleet add {name}=HOST:PORT` before anything else"
     )
-}
-
-impl ClusterClient {
-    /// Tells the cluster `name` of its fleet.
-    pub async fn put_fleet(
-        &self,
-        name: &str,
-        (version, list): (u64, &BTreeMap<String, ClusterBody>),
-        owners: &BTreeMap<u16, Owner>,
-        joins: bool,
-    ) -> Result<(), Failure> {
-        // A body must not be too large, and the order of the parts does not matter.
-        for slots in slot_ranges(owners).chunks(RANGES_MAX) {
-            let update = json!({
-                "name": name,
-                "joins": joins,
-                "version": version,
-                "clusters": list,
-                "slots": slots,
-            });
-            let sent = self.request(Method::PUT, "/v1/fleet", Some(&update), OUTAGE_TIMEOUT);
-            sent.await?;
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cluster_with_another_id_than_the_others_know_was_restored() {
-        let listed = |id: &str| ClusterBody {
-            id: id.to_owned(),
-            region: String::new(),
-            grpc: Vec::new(),
-            http: Vec::new(),
-        };
-        let list = BTreeMap::from([
-            ("main".to_owned(), listed("1")),
-            ("eu-1".to_owned(), listed("2")),
-        ]);
-        let cluster = |id: &str| Cluster {
-            client: ClusterClient { nodes: Vec::new() },
-            body: FleetBody {
-                cluster_id: id.to_owned(),
-                version: 1,
-                clusters: list.clone(),
-                ..FleetBody::default()
-            },
-        };
-        let mut clusters = Clusters {
-            reached: BTreeMap::from([
-                ("main".to_owned(), cluster("1")),
-                ("eu-1".to_owned(), cluster("2")),
-            ]),
-            silent: BTreeMap::new(),
-        };
-        assert!(clusters.restored().is_empty());
-        clusters.reached.insert("eu-1".to_owned(), cluster("3"));
-        assert_eq!(clusters.restored(), ["eu-1"]);
-    }
 }

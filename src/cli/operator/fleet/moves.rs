@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use serde_json::json;
 
-use super::clusters::{Clusters, restored_hint};
+use super::clusters::Clusters;
 use super::options::MoveOptions;
-use super::plan::{Move, parse_slot, rebalance as plan_moves, split_claims};
+use super::plan::{parse_slot, rebalance as plan_moves, split_claims};
 use super::progress::MoveProgress;
 use super::rules;
-use crate::cli::answers;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
 use crate::platform::clock::{BootClock, Clock};
 use crate::table::version::Feature;
 use crate::views::fleet::body::JointClaimBody;
-use crate::views::fleet::moves::{GiveAwayResult, SlotHolderBody};
-use crate::views::fleet::owners::{Owner, refuses_slot};
+use crate::views::fleet::membership::{self, Standing};
+use crate::views::fleet::moves::SlotHolderBody;
+use crate::views::fleet::owners::Owner;
+use crate::views::fleet::slot_move::{Move, MoveOutcome, Pinning, SlotAction, SlotMove};
 
 /// How many claims are named that kept a slot from moving.
 const HOLDERS_SHOWN_MAX: usize = 3;
@@ -32,33 +32,22 @@ pub async fn move_slot(
 ) -> CommandResult {
     let slot = parse_slot(slot).map_err(Failure::usage)?;
     let mut clusters = Clusters::load_to_move(core).await?;
-    clusters.get(to)?;
-    let mut owner = owner_of(&clusters, slot)?;
-    if !owner.is_open {
-        finish_move(&clusters, slot, &owner, options).await?;
-        clusters = Clusters::load(core).await?;
-        owner = owner_of(&clusters, slot)?;
+    loop {
+        let action = SlotAction::next(&clusters.survey(), slot, to);
+        match action.map_err(|error| clusters.move_failure(error))? {
+            SlotAction::Resume(interrupted) => {
+                finish_move(&clusters, &interrupted, options).await?;
+                clusters = Clusters::load(core).await?;
+            }
+            SlotAction::Start(planned) => {
+                return run_moves(&clusters, &[planned], options, Pinning::Pinned).await;
+            }
+            SlotAction::Pin(pin) => {
+                clusters.send(&[pin]).await?;
+                return print::line(&format!("slot {slot} is at {to}, and will stay there"));
+            }
+        }
     }
-    let present = clusters.get(&owner.cluster)?;
-    if owner.cluster == to && owner.is_open {
-        let pin = json!({
-            "cluster": to,
-            "cluster_id": present.body.cluster_id,
-            "epoch": owner.epoch,
-            "last_token": 0,
-            "revision": 0,
-            "pinned": true,
-        });
-        let path = format!("/v1/fleet/slots/{slot}/open");
-        present.client.post(&path, &pin).await?;
-        return print::line(&format!("slot {slot} is at {to}, and will stay there"));
-    }
-    let planned = [Move {
-        slot,
-        from: owner.cluster,
-        to: to.to_owned(),
-    }];
-    run_moves(&clusters, &clusters.owners(), &planned, options, true).await
 }
 
 /// Evens out the number of slots.
@@ -69,7 +58,7 @@ pub async fn rebalance(
     options: &MoveOptions,
 ) -> CommandResult {
     let clusters = load_after_interrupted_moves(core, options, dry_run).await?;
-    let owners = clusters.owners();
+    let owners = clusters.survey().owners();
     let bodies = || clusters.reached.values().map(|cluster| &cluster.body);
     let mut fixed: BTreeSet<u16> = match all {
         true => BTreeSet::new(),
@@ -95,7 +84,7 @@ pub async fn rebalance(
     if dry_run || planned.is_empty() {
         return print::line(&format!("{} slots to move", planned.len()));
     }
-    run_moves(&clusters, &owners, &planned, options, false).await
+    run_moves(&clusters, &planned, options, Pinning::Unpinned).await
 }
 
 /// Moves all slots away from a cluster, and removes it.
@@ -107,23 +96,19 @@ pub async fn remove(core: &CoreEndpoint, name: &str, options: &MoveOptions) -> C
             "the last cluster of a fleet cannot be removed",
         ));
     }
-    let owners = clusters.owners();
+    let owners = clusters.survey().owners();
     let others = clusters.reached.iter();
     let others = others.filter(|(other, it)| *other != name && !it.body.removed);
     let targets = others.map(|(other, _)| other.clone()).collect();
     let planned = plan_moves(&owners, &targets, &BTreeSet::new());
     let planned: Vec<Move> = planned.into_iter().filter(|it| it.from == name).collect();
     if !planned.is_empty() {
-        run_moves(&clusters, &owners, &planned, options, false).await?;
+        run_moves(&clusters, &planned, options, Pinning::Unpinned).await?;
     }
-    removed.client.post("/v1/fleet/retire", &json!({})).await?;
+    removed.client.retire().await?;
     let clusters = Clusters::load(core).await?;
-    let (version, mut list) = clusters.newest_list();
-    list.remove(name);
-    let owners = clusters.owners();
-    let mut others = clusters;
-    others.reached.remove(name);
-    others.publish(version + 1, &list, &owners).await?;
+    let changes = membership::remove(&clusters.survey(), name);
+    clusters.send(&changes).await?;
     print::line(&format!(
         "removed {name} for good: stop its nodes when all sidecars use others in --core"
     ))
@@ -137,7 +122,7 @@ async fn load_after_interrupted_moves(
 ) -> Result<Clusters, Failure> {
     let clusters = Clusters::load_to_move(core).await?;
     clusters.require_all()?;
-    let owners = clusters.owners();
+    let owners = clusters.survey().owners();
     let interrupted = owners.iter().filter(|(_, owner)| !owner.is_open);
     let interrupted: Vec<(&u16, &Owner)> = interrupted.collect();
     if interrupted.is_empty() || dry_run {
@@ -145,55 +130,37 @@ async fn load_after_interrupted_moves(
     }
     print::note("finishing moves that were interrupted");
     for (slot, owner) in interrupted {
-        finish_move(&clusters, *slot, owner, options).await?;
+        let planned = Move::interrupted(&clusters.survey(), *slot, owner);
+        let planned = planned.map_err(|error| clusters.move_failure(error))?;
+        finish_move(&clusters, &planned, options).await?;
     }
     Clusters::load(core).await
-}
-
-fn owner_of(clusters: &Clusters, slot: u16) -> Result<Owner, Failure> {
-    let owner = clusters.owners().remove(&slot);
-    owner.ok_or_else(|| Failure::new(exit::FAILED, format_args!("no cluster knows slot {slot}")))
 }
 
 /// Finishes the move of a slot that no cluster serves.
 async fn finish_move(
     clusters: &Clusters,
-    slot: u16,
-    owner: &Owner,
+    planned: &Move,
     options: &MoveOptions,
 ) -> Result<(), Failure> {
-    if clusters.is_member(&owner.cluster) {
-        // Only a cluster that answers can say that it does not serve the slot.
-        clusters.get(&owner.cluster)?;
-    }
-    let mut reached = clusters.reached.iter();
-    let source = reached.find(|(_, it)| owner.has_slot_from(&it.body, slot));
-    let Some((source, _)) = source else {
-        return Err(Failure::new(exit::FAILED, restored_hint(&owner.cluster)));
-    };
-    let interrupted = Move {
-        slot,
-        from: source.clone(),
-        to: owner.cluster.clone(),
-    };
-    warn_of_forgotten_values(clusters, std::slice::from_ref(&interrupted));
+    warn_of_forgotten_values(clusters, std::slice::from_ref(planned));
     let mut progress = MoveProgress::new(1);
-    if let Some(owner) = run_move(clusters, &interrupted, options, false, &mut progress).await? {
-        announce(clusters, &BTreeMap::from([(slot, owner)])).await;
+    let opened = run_move(clusters, planned, options, Pinning::Unpinned, &mut progress).await?;
+    if let Some(owner) = opened {
+        announce(clusters, &BTreeMap::from([(planned.slot, owner)])).await;
     }
     Ok(())
 }
 
 async fn run_moves(
     clusters: &Clusters,
-    owners: &BTreeMap<u16, Owner>,
     planned: &[Move],
     options: &MoveOptions,
-    is_pinned: bool,
+    pinning: Pinning,
 ) -> CommandResult {
     let joint = clusters.reached.values();
     let joint = joint.flat_map(|cluster| &cluster.body.joint_claims);
-    let split = split_claims(planned, owners, joint);
+    let split = split_claims(planned, &clusters.survey().owners(), joint);
     if !split.is_empty() && !options.split_claims {
         return Err(split_failure(&split));
     }
@@ -204,7 +171,7 @@ async fn run_moves(
     let mut progress = MoveProgress::new(planned.len());
     let (mut opened, mut failure) = (BTreeMap::new(), None);
     for it in planned {
-        match run_move(clusters, it, options, is_pinned, &mut progress).await {
+        match run_move(clusters, it, options, pinning, &mut progress).await {
             Ok(owner) => opened.extend(owner.map(|owner| (it.slot, owner))),
             Err(error) => {
                 failure = Some(error);
@@ -232,11 +199,11 @@ fn warn_of_forgotten_values(clusters: &Clusters, planned: &[Move]) {
 /// Tells all clusters, and so their sidecars, where slots have opened. Otherwise they would ask the old cluster first, and
 /// depend on it. The moves are complete without this.
 async fn announce(clusters: &Clusters, opened: &BTreeMap<u16, Owner>) {
-    let (version, list) = clusters.newest_list();
-    let list = (version, &list);
+    let list = &clusters.survey().newest_list();
     let members = clusters.reached.iter().filter(|(_, it)| !it.body.removed);
-    let updates = members.map(|(name, it)| async move {
-        if let Err(failure) = it.client.put_fleet(name, list, opened, false).await {
+    let updates = members.map(|(name, _)| async move {
+        let changes = membership::updates(name, Standing::Member, list, opened);
+        if let Err(failure) = clusters.send(&changes).await {
             print::note(&format!(
                 "cluster {name} was not told of the moves: {}",
                 failure.message
@@ -246,61 +213,55 @@ async fn announce(clusters: &Clusters, opened: &BTreeMap<u16, Owner>) {
     join_all(updates).await;
 }
 
-/// The three steps of a move. Each can be repeated. Returns the new owner, unless the slot was busy.
+/// Moves a slot, and reports the outcome. Returns the new owner, unless the slot was busy.
 async fn run_move(
     clusters: &Clusters,
     planned: &Move,
     options: &MoveOptions,
-    is_pinned: bool,
+    pinning: Pinning,
     progress: &mut MoveProgress,
 ) -> Result<Option<Owner>, Failure> {
-    let Move { slot, from, to } = planned;
-    let max_closed_ms = u64::try_from(options.max_closed.as_millis()).unwrap_or(u64::MAX);
+    let max_closed_ms = u32::try_from(options.max_closed.as_millis()).unwrap_or(u32::MAX);
+    let state = SlotMove::new(planned.clone(), max_closed_ms, pinning);
     let started = BootClock.now();
-    let request = json!({ "to": to, "max_closed_ms": max_closed_ms });
-    let path = format!("/v1/fleet/slots/{slot}/give-away");
-    let answer = clusters.get(from)?.client.post(&path, &request).await?;
-    let handover = match answers::parse(&answer)? {
-        GiveAwayResult::GivenAway(handover) => handover,
-        GiveAwayResult::InUse { holders } => {
-            let closed = BootClock.now().since(started);
-            progress.record_busy(planned, closed, &describe_holders(&holders))?;
-            return Ok(None);
-        }
-    };
-    let epoch = handover.epoch;
-    // If the other cluster will never open the slot, it comes back.
-    let next = clusters.reached.get(to);
-    let is_refused = next.is_some_and(|next| refuses_slot(&next.body, *slot, epoch));
-    let is_returned = is_refused || !clusters.is_member(to);
-    let destination = if is_returned { from } else { to };
-    let epoch = epoch + u64::from(is_returned);
-    let next = clusters.get(destination)?;
-    let mut open = json!({
-        "cluster": destination,
-        "cluster_id": next.body.cluster_id,
-        "epoch": epoch,
-        "last_token": handover.last_token,
-        "revision": handover.revision,
-        "pinned": is_pinned,
-    });
-    // Nodes of earlier releases refuse the field.
-    if next.body.has(Feature::MovedValues) {
-        open["last_values"] = json!(handover.last_values);
-    }
-    let path = format!("/v1/fleet/slots/{slot}/open");
-    next.client.post(&path, &open).await?;
+    let outcome = drive(clusters, state).await?;
     let closed = BootClock.now().since(started);
-    let done = Move {
-        to: destination.clone(),
-        ..planned.clone()
-    };
-    progress.record_moved(&done, closed, handover.refused_claims)?;
-    Ok(Some(Owner {
-        cluster: done.to,
-        epoch,
-        is_open: true,
-    }))
+    match outcome {
+        MoveOutcome::Moved {
+            owner,
+            refused_claims,
+        } => {
+            let done = Move {
+                to: owner.cluster.clone(),
+                ..planned.clone()
+            };
+            progress.record_moved(&done, closed, refused_claims)?;
+            Ok(Some(owner))
+        }
+        MoveOutcome::Busy { holders } => {
+            progress.record_busy(planned, closed, &describe_holders(&holders))?;
+            Ok(None)
+        }
+    }
+}
+
+/// Sends the requests of a move until it is done.
+async fn drive(clusters: &Clusters, mut state: SlotMove) -> Result<MoveOutcome, Failure> {
+    loop {
+        state = match state {
+            SlotMove::GiveAway(step) => {
+                let client = &clusters.get(step.cluster())?.client;
+                let response = client.give_away(step.slot(), &step.request()).await?;
+                let next = step.on_response(&clusters.survey(), response);
+                next.map_err(|error| clusters.move_failure(error))?
+            }
+            SlotMove::Open(step) => {
+                clusters.send(&[step.request()]).await?;
+                step.on_opened()
+            }
+            SlotMove::Done(outcome) => return Ok(outcome),
+        };
+    }
 }
 
 fn describe_holders(holders: &[SlotHolderBody]) -> String {

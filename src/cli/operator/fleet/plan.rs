@@ -5,14 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::table::fleet::hash_slot::{HASH_SLOTS, HashSlot};
 use crate::views::fleet::body::JointClaimBody;
 use crate::views::fleet::owners::Owner;
-
-/// A slot that should move.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Move {
-    pub slot: u16,
-    pub from: String,
-    pub to: String,
-}
+use crate::views::fleet::slot_move::Move;
 
 /// The fewest moves after which each of the `targets` has the same number of slots, or one more. All slots of other clusters
 /// move. Slots in `fixed` stay.

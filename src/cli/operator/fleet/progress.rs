@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::plan::Move;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
 use crate::config::duration::HumanDuration;
+use crate::views::fleet::slot_move::Move;
 
 const BAR: &str = "{wide_bar} {pos}/{len} slots{msg}, {eta} left";
 

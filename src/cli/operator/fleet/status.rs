@@ -31,7 +31,8 @@ pub async fn run(core: &CoreEndpoint, as_json: bool) -> CommandResult {
         return print::json(&status);
     }
     let reached = clusters.reached.iter();
-    let restored = clusters.restored();
+    let survey = clusters.survey();
+    let restored = survey.restored();
     let reached =
         reached.map(|(name, it)| cluster_row(name, it, restored.contains(&name.as_str())));
     let silent = clusters.silent.keys().map(|name| {

@@ -1,16 +1,17 @@
-//! What `sidelock fleet` does, step by step. Each operator can be interrupted between two steps.
+//! Drives the state machines of `sidelock fleet` over the simulated network. Each operator can be interrupted between two steps.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
-use sidelock::table::fleet::command::FleetCluster;
-use sidelock::table::fleet::command::{
-    FleetCommand, FleetError, FleetReply, FleetUpdate, OpenSlot, SlotOwner,
-};
+use sidelock::table::fleet::command::{FleetCommand, FleetError, FleetReply};
 use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::id::Revision;
-use sidelock::views::fleet::body::FleetBody;
-use sidelock::views::fleet::owners::{Owner, owners, refuses_slot, restored_slots};
+use sidelock::views::fleet::body::{ClusterBody, FleetBody, SlotRange};
+use sidelock::views::fleet::membership::{Rejoin, Standing, updates};
+use sidelock::views::fleet::moves::GiveAwayResult;
+use sidelock::views::fleet::owners::Owner;
+use sidelock::views::fleet::requests::FleetChange;
+use sidelock::views::fleet::slot_move::{GiveAwayStep, MoveOutcome, Pinning, SlotAction, SlotMove};
+use sidelock::views::fleet::survey::{ClusterList, FleetSurvey};
 
 use super::operator_network::OperatorNetwork;
 use crate::random_claims::LOCKS;
@@ -43,10 +44,6 @@ pub struct Operator {
 
 type Bodies = BTreeMap<String, FleetBody>;
 
-fn owners_of(bodies: &Bodies) -> BTreeMap<u16, Owner> {
-    owners(&bodies.iter().map(|(name, it)| (name.clone(), it)).collect())
-}
-
 impl Operator {
     async fn load(&self, except: Option<usize>) -> Option<Bodies> {
         let mut bodies = Bodies::new();
@@ -59,23 +56,24 @@ impl Operator {
 
     /// All clusters join one fleet. The first one serves all slots.
     pub async fn form_fleet(self) -> Option<()> {
-        let bodies = self.load(None).await?;
-        let first = |slot| SlotOwner {
-            slot,
-            cluster: cluster_name(0).into(),
+        let list = cluster_list(1, &self.load(None).await?);
+        let first = Owner {
+            cluster: cluster_name(0),
             epoch: 0,
+            is_open: true,
         };
+        let owners = HashSlot::all().map(|slot| (slot.number(), first.clone()));
+        let owners = owners.collect();
         for cluster in (0..self.clusters).rev() {
-            let update = FleetUpdate {
-                joins: cluster > 0,
-                slots: HashSlot::all().map(first).collect(),
-                ..update(cluster, 1, &bodies)
+            let standing = match cluster {
+                0 => Standing::Member,
+                _ => Standing::Newcomer,
             };
-            let (reply, _) = self
-                .network
-                .ask(cluster, &FleetCommand::Update(update))
-                .await?;
-            reply.expect("an unused cluster can join");
+            for update in updates(&cluster_name(cluster), standing, &list, &owners) {
+                self.send(update)
+                    .await?
+                    .expect("an unused cluster can join");
+            }
         }
         Some(())
     }
@@ -83,144 +81,105 @@ impl Operator {
     /// Moves a slot. If an earlier move of it was interrupted, finishes that one.
     pub async fn move_slot(self, slot: HashSlot, to: usize, max_closed_ms: u32) -> Option<()> {
         let bodies = self.load(None).await?;
-        let owner = owners_of(&bodies).get(&slot.number())?.clone();
-        let (from, to) = match owner.is_open {
-            true => (owner.cluster.clone(), cluster_name(to)),
-            false => {
-                let mut others = bodies.iter();
-                let from = others.find(|(_, it)| owner.has_slot_from(it, slot.number()))?;
-                (from.0.clone(), owner.cluster.clone())
-            }
+        let fleet = FleetSurvey::new(&bodies);
+        let planned = match SlotAction::next(&fleet, slot.number(), &cluster_name(to)).ok()? {
+            SlotAction::Resume(planned) | SlotAction::Start(planned) => planned,
+            SlotAction::Pin(_) => return None,
         };
-        if from == to {
-            return None;
-        }
-        let from = cluster_number(&from)?;
-        let close = FleetCommand::Close {
-            slot,
-            to: to.into(),
-            max_closed_ms,
-        };
-        let (closed, _) = self.network.ask(from, &close).await?;
-        closed.ok()?;
-        let handover = loop {
-            let give_away = FleetCommand::GiveAway { slot };
-            match self.network.ask(from, &give_away).await?.0 {
-                Ok(FleetReply::GivenAway(handover)) => break handover,
-                Err(FleetError::InUse(_)) => self.network.pause(SLOT_POLL_INTERVAL_US).await,
-                Ok(FleetReply::Done) | Err(_) => return None,
-            }
-        };
-        let mut owner = handover.owner;
-        if refuses_slot(&bodies[&*owner.cluster], slot.number(), owner.epoch) {
-            owner = SlotOwner {
-                cluster: cluster_name(from).into(),
-                epoch: owner.epoch + 1,
-                ..owner
+        let mut state = SlotMove::new(planned, max_closed_ms, Pinning::Unpinned);
+        loop {
+            state = match state {
+                SlotMove::GiveAway(step) => {
+                    let response = self.give_away(&step).await?;
+                    step.on_response(&fleet, response).ok()?
+                }
+                SlotMove::Open(step) => {
+                    self.send(step.request()).await?.ok()?;
+                    step.on_opened()
+                }
+                SlotMove::Done(MoveOutcome::Moved { .. }) => return Some(()),
+                SlotMove::Done(MoveOutcome::Busy { .. }) => return None,
             };
         }
-        let open = OpenSlot {
-            cluster_id: bodies[&*owner.cluster].cluster_id.as_str().into(),
-            owner,
-            last_token: handover.last_token,
-            revision: handover.revision,
-            is_pinned: false,
-            last_values: handover.last_values,
-        };
-        self.open(open).await
     }
 
-    async fn open(&self, open: OpenSlot) -> Option<()> {
-        let next = cluster_number(&open.owner.cluster)?;
-        let (opened, _) = self.network.ask(next, &FleetCommand::Open(open)).await?;
-        opened.ok().map(|_| ())
+    /// The commands that a node proposes for the route `give-away`.
+    async fn give_away(&self, step: &GiveAwayStep) -> Option<GiveAwayResult> {
+        let (from, slot) = (cluster_number(step.cluster())?, HashSlot::new(step.slot())?);
+        let close = step.request().into_close(slot);
+        self.network.ask(from, &close).await?.0.ok()?;
+        loop {
+            let give_away = FleetCommand::GiveAway { slot };
+            match self.network.ask(from, &give_away).await?.0 {
+                Ok(FleetReply::GivenAway(handover)) => {
+                    return Some(GiveAwayResult::GivenAway((&handover).into()));
+                }
+                Err(FleetError::InUse(_)) => self.network.pause(SLOT_POLL_INTERVAL_US).await,
+                Err(FleetError::NotClosed(_)) => {
+                    return Some(GiveAwayResult::InUse {
+                        holders: Vec::new(),
+                    });
+                }
+                Ok(FleetReply::Done) | Err(_) => return None,
+            }
+        }
     }
 
     /// Opens the slots of a restored cluster that no other cluster has.
     pub async fn bring_back(self, restored: usize) -> Option<()> {
         let name = cluster_name(restored);
         let others = self.load(Some(restored)).await?;
-        let (_, body) = self.network.ask(restored, &no_change()).await?;
-        let known = owners_of(&others);
-        let mut next = restored_slots(&body, &known);
-        // Nobody uses the other slots.
-        let used = LOCKS.map(|lock| HashSlot::of(lock).number());
-        next.retain(|slot, _| used.contains(slot));
-        let mut fenced = known;
-        fenced.extend(next.clone());
-        let version = 1 + others.values().map(|it| it.version).max()?;
-        let mut all = others;
+        let (_, mut body) = self.network.ask(restored, &no_change()).await?;
+        body.slots = used_slots(&body);
+        let mut all = others.clone();
         all.insert(name.clone(), body.clone());
-        self.publish(Some(restored), version, &all, &fenced).await?;
+        let others = FleetSurvey::new(&others);
+        let list = cluster_list(others.newest_list().version + 1, &all);
+        let (fence, rejoin) = Rejoin::fence(&others, &name, &body, &list);
+        self.send_all(fence).await?;
         let others = self.load(Some(restored)).await?;
-        let known = owners_of(&others);
-        let learn = FleetUpdate {
-            slots: slot_owners(&known),
-            ..update(restored, version, &all)
-        };
-        let learn = FleetCommand::Update(learn);
-        self.network.ask(restored, &learn).await?.0.ok()?;
+        // Simulated restores have no wall clock, on which the real floor relies.
         let tokens = others.values().chain([&body]).map(|it| it.last_token);
         let last_token = tokens.max()? + NUMBERS_SKIPPED;
-        for owner in slot_owners(&next) {
-            if known[&owner.slot.number()].cluster == name {
-                let open = OpenSlot {
-                    owner,
-                    cluster_id: body.cluster_id.as_str().into(),
-                    last_token,
-                    revision: Revision(body.revision),
-                    is_pinned: false,
-                    last_values: Vec::new(),
-                };
-                self.open(open).await?;
-            }
-        }
-        self.publish(Some(restored), version, &all, &known).await
+        let changes = rejoin.reopen(&FleetSurvey::new(&others), last_token);
+        self.send_all(changes).await
     }
 
-    async fn publish(
-        &self,
-        except: Option<usize>,
-        version: u64,
-        bodies: &Bodies,
-        owners: &BTreeMap<u16, Owner>,
-    ) -> Option<()> {
-        for cluster in (0..self.clusters).filter(|cluster| Some(*cluster) != except) {
-            let update = FleetUpdate {
-                slots: slot_owners(owners),
-                ..update(cluster, version, bodies)
-            };
-            let update = FleetCommand::Update(update);
-            self.network.ask(cluster, &update).await?.0.ok()?;
+    async fn send(&self, change: FleetChange) -> Option<Result<FleetReply, FleetError>> {
+        let cluster = cluster_number(change.cluster())?;
+        let command = change.into_command().expect("the request is valid");
+        Some(self.network.ask(cluster, &command).await?.0)
+    }
+
+    async fn send_all(&self, changes: Vec<FleetChange>) -> Option<()> {
+        for change in changes {
+            self.send(change).await?.ok()?;
         }
         Some(())
     }
 }
 
-fn slot_owners(owners: &BTreeMap<u16, Owner>) -> Vec<SlotOwner> {
-    let owners = owners.iter().filter_map(|(slot, owner)| {
-        Some(SlotOwner {
-            slot: HashSlot::new(*slot)?,
-            cluster: owner.cluster.as_str().into(),
-            epoch: owner.epoch,
-        })
-    });
-    owners.collect()
+/// Only the slots that apps use. Opening all the others would take most of a run.
+fn used_slots(body: &FleetBody) -> Vec<SlotRange> {
+    let used = BTreeSet::from(LOCKS.map(|lock| HashSlot::of(lock).number()));
+    SlotRange::join(used.into_iter().filter_map(|slot| {
+        let range = body.range_of(slot)?;
+        Some((slot, range.cluster.as_str(), range.epoch))
+    }))
 }
 
-fn update(cluster: usize, version: u64, bodies: &Bodies) -> FleetUpdate {
+fn cluster_list(version: u64, bodies: &Bodies) -> ClusterList {
     let clusters = bodies.iter().map(|(name, body)| {
-        let cluster = FleetCluster {
-            id: body.cluster_id.as_str().into(),
-            ..FleetCluster::default()
+        let cluster = ClusterBody {
+            id: body.cluster_id.clone(),
+            region: String::new(),
+            grpc: Vec::new(),
+            http: Vec::new(),
         };
-        (Arc::from(name.as_str()), cluster)
+        (name.clone(), cluster)
     });
-    FleetUpdate {
-        name: cluster_name(cluster).into(),
-        joins: false,
+    ClusterList {
         version,
         clusters: clusters.collect(),
-        slots: Vec::new(),
     }
 }

@@ -18,18 +18,17 @@ Node 1 has founded the cluster and was removed. `make build` in a checkout of th
 import contextlib
 import http.client
 import json
-import subprocess
 import sys
 import tarfile
 import tempfile
-import urllib.parse
 from pathlib import Path
 from typing import NamedTuple
 
-HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE / "../../process/ui"))
+sys.path.append(str(Path(__file__).resolve().parents[2]))
 
-from demo_cluster import call, demo, expect, read  # noqa: E402
+from pykit import Cluster, Failed, call, expect, lock_path, read, stop_all, wait_for
+
+HERE = Path(__file__).resolve().parent
 
 
 class Fixture(NamedTuple):
@@ -52,10 +51,9 @@ TRACE = {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01
 
 
 class Recorder:
-    def __init__(self, fixture, binary, directory):
-        self.fixture, self.binary, self.directory = fixture, binary, directory
-        self.parts, self.locks, self.token, self.leader = {}, set(), 0, 1
-        self.sidecars = {"a": self.address(5), "b": self.address(6)}
+    def __init__(self, fixture, cluster):
+        self.fixture, self.cluster, self.directory = fixture, cluster, cluster.directory
+        self.sidecars, self.locks, self.token, self.leader = {}, set(), 0, 1
 
     def address(self, offset):
         return f"127.0.0.1:{self.fixture.port + offset}"
@@ -63,40 +61,34 @@ class Recorder:
     def admin(self, node=None):
         return self.address(10 + (node or self.leader))
 
-    def start(self, name, *arguments):
-        part = demo.Part(name, [self.binary, *arguments], self.directory / f"{name}.log")
-        part.start()
-        self.parts[name] = part
-
     def start_node(self, node, *more):
-        listeners = ["--grpc", self.address(node), "--http", self.admin(node)]
-        self.start(node, "core", "--node-id", str(node), "--data-dir", self.directory / f"data-{node}", *listeners, *more)
+        self.cluster.add_node(node, *more, grpc=self.address(node), http=self.admin(node)).start()
 
     def start_sidecar(self, name, *more):
-        session = ["--identity", f"pod-{name}", "--session-ttl", "5m", "--state-dir", self.directory / f"state-{name}"]
-        self.start(name, "sidecar", "--core", self.address(1), "--http", self.sidecars[name], *session, *more)
+        session = ["--session-ttl", "5m", "--state-dir", self.directory / f"state-{name}"]
+        self.sidecars[name] = self.cluster.add_sidecar(f"pod-{name}", *session, *more)
+        self.sidecars[name].start()
 
     def wait_for_sidecars(self):
-        for address in self.sidecars.values():
-            demo.wait_for("a sidecar", lambda at=address: (demo.get(at, "/v1/mode") or {}).get("mode") == "normal")
-            demo.wait_for("the leader", lambda at=address: demo.get(at, "/v1/locks/x?consistency=linearizable"))
+        for sidecar in self.sidecars.values():
+            sidecar.wait_until_normal()
+            wait_for("the leader", lambda at=sidecar: at.get("/v1/locks/x?consistency=linearizable"))
 
     def operate(self, *words):
-        command = [self.binary, *words, "--core-url", f"http://{self.admin()}"]
-        demo.wait_for(words, lambda: subprocess.run(command, stdout=subprocess.DEVNULL, check=False).returncode == 0)
+        wait_for(words, lambda: self.cluster.nodes[self.leader].run(*words, code=None), lambda done: done.returncode == 0)
 
     def claim(self, sidecar, claim_id, status, **body):
         if "lock" in body:
             self.locks.add(body["lock"])
         if status == 202:
             body |= {"queue": True}
-        answer = call(self.sidecars[sidecar], "PUT", f"/v1/claims/{claim_id}", {"ttl_ms": HOUR_MS, **body}, TRACE)
+        answer = self.sidecars[sidecar].call("PUT", f"/v1/claims/{claim_id}", {"ttl_ms": HOUR_MS, **body}, TRACE)
         claim = expect(status, answer)
         self.token = max(self.token, claim.get("token") or 0)
         return claim
 
     def release(self, sidecar, claim_id):
-        expect(204, call(self.sidecars[sidecar], "DELETE", f"/v1/claims/{claim_id}"))
+        expect(204, self.sidecars[sidecar].call("DELETE", f"/v1/claims/{claim_id}"))
 
     def claim_locally(self, claim_id, lock, **more):
         """Uses a lock until the sidecar grants it by itself, and keeps it then."""
@@ -106,13 +98,13 @@ class Recorder:
             if is_local:
                 break
         if not self.claim("a", claim_id, 201, lock=lock, **more)["local"]:
-            raise demo.Failed(f"{lock} is not delegated")
+            raise Failed(f"{lock} is not delegated")
 
     def break_lock(self, lock, force, timeout=30):
         body = {"reason": "stuck", "force": force}
         status, answer = call(self.admin(), "POST", f"{lock_path(lock)}/break", body, timeout=timeout)
         if status not in (200, 202):
-            raise demo.Failed(f"break of {lock}: {answer}")
+            raise Failed(f"break of {lock}: {answer}")
 
     def use_locks(self, p):
         """Makes every kind of claim and of history record, with names that begin with `p`."""
@@ -137,7 +129,7 @@ class Recorder:
         self.claim("b", f"{p}-revoked", 201, lock=f"{p}/revoked")
         self.break_lock(f"{p}/revoked", force=False)
         self.claim_locally(f"{p}-returned", f"{p}/returned", **details)
-        read(self.sidecars["b"], lock_path(f"{p}/returned"))
+        self.sidecars["b"].read(lock_path(f"{p}/returned"))
         self.claim_locally(f"{p}-recalled", f"{p}/recalled")
         self.claim("b", f"{p}-try", 409, lock=f"{p}/recalled")
         if self.fixture.durable:
@@ -146,15 +138,14 @@ class Recorder:
 
     def force_snapshot(self):
         """Each refused claim is a log entry that leaves no trace in the table."""
-        self.sidecars["c"] = self.address(7)
         self.start_sidecar("c", "--no-delegations")
         self.wait_for_sidecars()
-        connection = http.client.HTTPConnection(self.sidecars.pop("c"))
+        connection = http.client.HTTPConnection(self.sidecars["c"].http)
         for _ in range(SNAPSHOT_ENTRIES):
             connection.request("POST", "/v1/claims", b'{"lock":"early/queue"}', {"content-type": "application/json"})
             connection.getresponse().read()
-        demo.wait_for("a snapshot", lambda: list(self.directory.glob("data-1/snapshots/0/*.snap")))
-        demo.stop_all([self.parts["c"]], 30)
+        wait_for("a snapshot", lambda: list(self.directory.glob("data-1/snapshots/0/*.snap")))
+        stop_all([self.sidecars.pop("c")], 30)
 
     def force_stored_table(self):
         """A node stores its table after 2,048 changes."""
@@ -171,7 +162,7 @@ class Recorder:
         self.operate("cluster", "transfer", "2")
         self.leader = 2
         self.operate("cluster", "remove", "1")
-        self.parts[1].kill()
+        self.cluster.nodes[1].kill()
         self.wait_for_sidecars()
 
     def answers(self):
@@ -192,19 +183,19 @@ class Recorder:
         if self.fixture.snapshot:
             self.force_snapshot()
         self.replace_founder()
-        self.parts[4].kill()
+        self.cluster.nodes[4].kill()
         self.use_locks("middle")
         self.force_stored_table()
         self.use_locks("late")
         for name in "ab":
-            self.parts[name].kill()
+            self.sidecars[name].kill()
         status = read(self.admin(), "/v1/cluster")
         expected = {"port": self.fixture.port, "cluster_id": status["cluster_id"], "token": self.token}
         (self.directory / "expected.json").write_text(json.dumps(expected | {"answers": self.answers()}, indent=1))
         if self.fixture.backup:
             self.operate("backup", "--out", self.directory / "backup")
-        self.parts[3].kill()
-        with contextlib.suppress(TimeoutError, demo.Failed):
+        self.cluster.nodes[3].kill()
+        with contextlib.suppress(TimeoutError, Failed):
             self.propose_no_change()
 
     def propose_no_change(self):
@@ -213,10 +204,6 @@ class Recorder:
             call(self.admin(), "PUT", "/v1/policies/jobs%2F", {"lock_delay_ms": 5000}, timeout=1)
         else:
             self.break_lock("uncommitted", force=True, timeout=1)
-
-
-def lock_path(lock):
-    return "/v1/locks/" + urllib.parse.quote(lock, safe="")
 
 
 def without_machine_details(member):
@@ -231,12 +218,8 @@ def main():
         sys.exit(f"usage: record.py {'|'.join(FIXTURES)} BINARY")
     name, binary = sys.argv[1:]
     with tempfile.TemporaryDirectory() as directory:
-        recorder = Recorder(FIXTURES[name], binary, Path(directory))
-        try:
-            recorder.play()
-        finally:
-            for part in recorder.parts.values():
-                part.kill()
+        with Cluster(binary, directory, size=0) as cluster:
+            Recorder(FIXTURES[name], cluster).play()
         with tarfile.open(HERE / f"fixtures/{name}.tar.gz", "w:gz") as archive:
             for file in ["data-2", "data-3", "data-4", "state-a", "expected.json", *["backup"] * FIXTURES[name].backup]:
                 archive.add(f"{directory}/{file}", file, filter=without_machine_details)

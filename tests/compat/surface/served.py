@@ -7,11 +7,8 @@ import contextlib
 import http.client
 import json
 import subprocess
-import sys
-from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "process/ui"))
-from demo_cluster import call, demo, expect
+from pykit import Cluster, call, expect
 
 READS = """
     / /livez /readyz /metrics /ui/ /ui/live /v1/backup /v1/cluster /v1/fleet /v1/locks?limit=1
@@ -87,26 +84,10 @@ def make_claims(sidecar):
         claim(201, owner, lock, wait_ms=20_000)
 
 
-@contextlib.contextmanager
-def cluster(binary, directory):
-    """One node and one sidecar. Yields their HTTP addresses."""
-    grpc, node, sidecar = (f"127.0.0.1:{port}" for port in demo.free_ports(3))
-    options = {
-        "sidecar": ["--core", grpc, "--http", sidecar, "--no-delegations", "--session-ttl", "60s"],
-        "core": ["--node-id", "1", "--data-dir", f"{directory}/data", "--grpc", grpc, "--http", node, "--peers", f"1={grpc}"],
-    }
-    parts = [demo.Part(name, [binary, name, *flags], f"{directory}/{name}.log") for name, flags in options.items()]
-    try:
-        for part in parts:
-            part.start()
-        demo.wait_for("a session", lambda: any("session" in it for it in (demo.get(sidecar, "/v1/mode") or {}).get("sessions", [])))
-        yield node, sidecar
-    finally:
-        demo.stop_all(parts, patience=0)
-
-
 def names(binary, directory):
-    with cluster(binary, directory) as (node, sidecar):
+    with Cluster(binary, directory, size=1) as cluster:
+        node, sidecar = cluster.nodes[1].http, cluster.add_sidecar("pod", "--no-delegations", "--session-ttl", "60s").http
+        cluster.start()
         make_claims(sidecar)
         for request in [*BEFORE_READS, *(("GET", path) for path in READS)]:
             yield from answer(node, *request)

@@ -11,6 +11,8 @@ import threading
 import time
 import uuid
 
+from pykit import wait_for
+
 LOCKS = 4  # shared by the workers of both sidecars
 WORKERS = 4  # for each sidecar
 LEASES = 10  # held from the first to the last moment, of each kind
@@ -48,11 +50,8 @@ class Apps:
     def pause(self):
         """Returns when no worker uses a lock any more. The long leases stay."""
         self.running.clear()
-        until = time.monotonic() + CONNECT_MAX + WAIT_MS / 1000
-        while sum(self.holders.values()) + self.counts["active"]:
-            if time.monotonic() > until:
-                raise TimeoutError("the workers do not pause")
-            time.sleep(0.05)
+        wait_for("the workers to pause", lambda: sum(self.holders.values()) + self.counts["active"] == 0,
+                 seconds=CONNECT_MAX + WAIT_MS / 1000)
 
     def resume(self):
         self.running.set()

@@ -9,13 +9,11 @@ import json
 import os
 import socket
 import ssl
-import subprocess
-import time
 
 from helm import HELM_CERTIFICATES, find
+from pykit import Process, reserve_port
 
 WEBHOOK = "0-sidelock-injector.locks"
-START_SECONDS = 60
 VALUES = {
     "by default": {},
     "without tokens": {"tokens": {"enabled": False}},
@@ -28,25 +26,18 @@ REQUEST = {
 }
 
 
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
-
-
-class Injector:
+class Injector(Process):
     """The injector. Only paths and ports of the rendered arguments are replaced."""
 
     def __init__(self, sidelock, home, objects):
         os.makedirs(home)
-        self.log = f"{home}/log"
         self.client = find(objects, "MutatingWebhookConfiguration", WEBHOOK)["webhooks"][0]["clientConfig"]
         for secret, files in {"sidelock-injector-tls": ("tls.crt", "tls.key"), "sidelock-core-tls": ("ca.crt",)}.items():
             data = (find(objects, "Secret", secret) or {"data": {}})["data"]
             for name in set(files) & set(data):
                 with open(f"{home}/{name}", "wb") as file:
                     file.write(base64.b64decode(data[name]))
-        self.port = free_port()
+        self.port = reserve_port()
         container = find(objects, "Deployment", "sidelock-injector")["spec"]["template"]["spec"]["containers"][0]
         moved = {"/etc/sidelock/tls": home, "/etc/sidelock/ca": home, "[::]:8443": f"127.0.0.1:{self.port}"}
         arguments = list(container["args"])
@@ -54,8 +45,7 @@ class Injector:
             arguments = [it.replace(there, here) for it in arguments]
         # There is no API server that the injector could ask for the version.
         command = [sidelock, *arguments, "--kubernetes-version=1.33"]
-        with open(self.log, "wb") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        super().__init__("the injector", command, f"{home}/log")
 
     def reviewed(self):
         """The response to a review of a pod, or None if the injector is not up."""
@@ -75,26 +65,18 @@ class Injector:
 
     def patch(self):
         """The changes to the pod, as {path: value}."""
-        deadline = time.monotonic() + START_SECONDS
-        while not (response := self.reviewed()):
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                with open(self.log) as log:
-                    raise RuntimeError(f"the injector does not answer: {log.read()}")
-            time.sleep(0.05)
+        response = self.wait_for("a response", self.reviewed)
         return {it["path"]: it["value"] for it in json.loads(base64.b64decode(response["patch"]))}
-
-    def stop(self):
-        self.process.kill()
-        self.process.wait()
 
 
 def patch_with(world, name, values):
     """The changes to a pod by an injector with these values. `name` is that of its folder."""
     injector = Injector(world.sidelock, os.path.join(world.work, name), world.helm.objects("default", HELM_CERTIFICATES | values))
     try:
+        injector.start()
         return injector.patch()
     finally:
-        injector.stop()
+        injector.kill()
 
 
 def check(world):

@@ -7,7 +7,6 @@ import contextlib
 import json
 import os
 import re
-import signal
 import ssl
 import subprocess
 import sys
@@ -15,7 +14,7 @@ import urllib.request
 from pathlib import Path
 
 import received
-from demo_cluster import demo
+from pykit import Cluster, Process, Sidecar, get, reserve_address, stop_all, wait_for
 
 HERE = Path(__file__).resolve().parent
 PATIENCE = 60
@@ -48,7 +47,7 @@ def sidecar_command(binary, root, patch):
     env = {}
     for it in container["env"]:
         env[it["name"]] = re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], it["value"]) if "value" in it else fields[it["valueFrom"]["fieldRef"]["fieldPath"]]
-    api, admin = (f"127.0.0.1:{port}" for port in demo.free_ports(2))
+    api, admin = reserve_address(), reserve_address()
     command = [*CLEAN, *(f"{name}={value}" for name, value in env.items()), binary, *container["args"], "--http", api]
     moved = {it["mountPath"]: str(root / it["name"]) for it in container["volumeMounts"]} | {"[::]:5628": admin}
     for there, here in moved.items():
@@ -64,39 +63,40 @@ class Deployment:
         self.ca = f"{directory}/ca.pem"
         self.apps = {"python": [f"PYTHONPATH={HERE.parents[2]}/clients/python", sys.executable, "-B", HERE / "app.py"], "go": [go_app]}
         self.shared = [f"OTEL_EXPORTER_OTLP_ENDPOINT=https://127.0.0.1:{collector.http}", "OTEL_EXPORTER_OTLP_COMPRESSION=gzip"]
-        self.env = [*CLEAN, *self.shared, f"OTEL_EXPORTER_OTLP_CERTIFICATE={self.ca}"]
+        self.env = [*self.shared, f"OTEL_EXPORTER_OTLP_CERTIFICATE={self.ca}"]
         self.exporters, self.sidecars = [], {}
 
-    def run(self, name, command):
-        part = demo.Part(name, command, f"{self.directory}/{name}.log")
-        self.running.callback(demo.stop_all, [part], patience=0.1)
-        part.start()
-        return part
+    def run(self, process):
+        self.running.callback(process.kill)
+        process.start()
+        return process
 
     def start(self, binary):
-        grpc, http, webhook = (f"127.0.0.1:{port}" for port in demo.free_ports(3))
-        self.exporters.append(self.run("core", [
-            *self.env, "OTEL_LOGS_EXPORTER=otlp", binary, "core", "--node-id=1", f"--data-dir={self.directory}/core", f"--grpc={grpc}",
-            f"--http={http}", f"--peers=1={grpc}"]))
-        self.run("injector", [
+        env = dict(it.split("=", 1) for it in self.env) | {"OTEL_LOGS_EXPORTER": "otlp"}
+        cluster = self.running.enter_context(Cluster(binary, self.directory, size=1, env=env))
+        cluster.start()
+        self.exporters.append(cluster.nodes[1])
+        grpc, webhook = cluster.nodes[1].grpc, reserve_address()
+        self.run(Process("injector", [
             *CLEAN, binary, "injector", f"--listen={webhook}", f"--tls-cert={self.directory}/core.pem", f"--tls-key={self.directory}/core-key.pem",
             "--image=sidelock", f"--core={grpc}", "--namespace=sidelock", "--kubernetes-version=1.34", f"--otlp-ca-file={self.ca}",
-            *(f"--otel={it}" for it in self.shared)])
+            *(f"--otel={it}" for it in self.shared)], f"{self.directory}/injector.log"))
         own = {"otlp-endpoint": f"https://$(HOST_IP):{self.collector.grpc}", "otlp-protocol": "grpc", "otlp-ca": Path(self.ca).read_text()}
         self.start_pod(binary, webhook, "python", {})
         self.start_pod(binary, webhook, "go", {f"sidelock.dev/{name}": value for name, value in own.items()})
 
     def start_pod(self, binary, webhook, name, annotations):
         pod = {"metadata": {"annotations": annotations}, "spec": {"containers": [{"name": "app"}]}}
-        patch = demo.wait_for("the injector", lambda: review(webhook, self.ca, pod))
+        patch = wait_for("the injector", lambda: review(webhook, self.ca, pod))
         command, api = sidecar_command(binary, Path(self.directory, name), patch)
-        self.exporters.append(self.run(name, command))
+        sidecar = self.run(Sidecar(name, command, f"{self.directory}/{name}.log", http=api))
+        self.exporters.append(sidecar)
         self.sidecars[name] = api
-        demo.wait_for("readiness", lambda: demo.get(api, "/readyz"))
-        demo.wait_for("a session", lambda: any(it.get("session") for it in (demo.get(api, "/v1/mode") or {}).get("sessions", [])))
+        sidecar.wait_until_ready()
+        sidecar.wait_for_session()
 
     def app(self, pod, lock, kind):
-        command = [*self.env, f"OTEL_SERVICE_NAME={pod}", f"SIDELOCK_URL=http://{self.sidecars[pod]}", *self.apps[pod], lock, kind]
+        command = [*CLEAN, *self.env, f"OTEL_SERVICE_NAME={pod}", f"SIDELOCK_URL=http://{self.sidecars[pod]}", *self.apps[pod], lock, kind]
         process = self.running.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         self.running.callback(process.kill)
         return process
@@ -107,7 +107,7 @@ class Deployment:
         first = self.app(holder, lock, kind)
         held = first.stdout.readline().strip()
         second = self.app(waiter, lock, kind)
-        demo.wait_for("the waiter", lambda: (demo.get(self.sidecars[holder], f"/v1/locks/{lock}") or {}).get("queue_length") == 1)
+        wait_for("the waiter", lambda: (get(self.sidecars[holder], f"/v1/locks/{lock}") or {}).get("queue_length") == 1)
         first.communicate(timeout=PATIENCE)
         return held, second.communicate(timeout=PATIENCE)[0].strip()
 
@@ -146,16 +146,15 @@ def check(binary, go_app, directory, new_collector):
     subprocess.run([binary, "certs", "--out", directory], check=True, capture_output=True)
     collector = new_collector(directory, f", tls: {{cert_file: {directory}/core.pem, key_file: {directory}/core-key.pem}}")
     with contextlib.ExitStack() as running:
-        running.callback(demo.stop_all, [collector], patience=5.0)
+        running.callback(stop_all, [collector], patience=5.0)
         collector.start()
-        demo.wait_for("the collector", collector.ready)
+        collector.wait_for("readiness", collector.ready)
         deployment = Deployment(running, directory, collector, go_app)
         deployment.start(binary)
         cases = [(*pods, kind) for kind in ("session", "durable") for pods in (("python", "go"), ("go", "python"))]
         traces = {case: deployment.contend(*case) for case in cases}
         for part in (*reversed(deployment.exporters), collector):
-            part.signal(signal.SIGTERM)
-            part.process.wait(PATIENCE)
+            part.terminate()
     spans = received.spans(collector.traces)
     for (holder, waiter, kind), ids in traces.items():
         for statement, holds in judge_contention(spans, holder, waiter, *ids):

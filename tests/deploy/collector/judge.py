@@ -251,12 +251,9 @@ PLANTED = [
 ]
 
 
-def unnoticed(story):
-    """What is spoilt in a story without its check noticing."""
-    missed = []
+def noticed(story):
+    """Spoils a story in each way. Yields (statement, whether its check notices)."""
     for number, (check, spoil) in enumerate(PLANTED, 1):
         spoilt = copy.deepcopy(story)
         spoil(spoilt)
-        if complaint(check, spoilt) is None:
-            missed.append(f"mistake {number} of {len(PLANTED)} is not noticed by {check.__name__}")
-    return missed
+        yield f"mistake {number} of {len(PLANTED)} is noticed by {check.__name__}", complaint(check, spoilt) is not None

@@ -5,6 +5,8 @@ import json
 import math
 import urllib.parse
 
+from pykit import Process, get, reserve_address, stop_all, wait_for
+
 SCRAPE_SECONDS = 1
 CHART_LABELS = {"cluster": "test", "cell": "test"}
 
@@ -12,9 +14,8 @@ CHART_LABELS = {"cluster": "test", "cell": "test"}
 class Prometheus:
     """Scrapes `jobs`, a dict of job name and addresses, and evaluates `rules`."""
 
-    def __init__(self, directory, demo, rules, jobs):
-        self.demo = demo
-        self.address = f"127.0.0.1:{demo.free_ports(1)[0]}"
+    def __init__(self, directory, rules, jobs):
+        self.address = reserve_address()
         # Prometheus reads YAML, and JSON is valid YAML.
         config = {
             "global": {"scrape_interval": f"{SCRAPE_SECONDS}s", "evaluation_interval": f"{SCRAPE_SECONDS}s"},
@@ -25,7 +26,7 @@ class Prometheus:
         }
         with open(f"{directory}/prometheus.yaml", "w") as file:
             json.dump(config, file)
-        self.process = demo.Part(
+        self.process = Process(
             "prometheus",
             ["prometheus", f"--config.file={directory}/prometheus.yaml", f"--storage.tsdb.path={directory}/prometheus",
              f"--web.listen-address={self.address}", "--enable-feature=exemplar-storage"],
@@ -35,10 +36,10 @@ class Prometheus:
 
     def start(self):
         self.process.start()
-        self.demo.wait_for("Prometheus", lambda: self.demo.get(self.address, "/api/v1/status/config"))
+        wait_for("Prometheus", lambda: get(self.address, "/api/v1/status/config"))
 
     def stop(self):
-        self.demo.stop_all([self.process], patience=5.0)
+        stop_all([self.process], patience=5.0)
 
     def _request(self, path, **query):
         connection = http.client.HTTPConnection(self.address, timeout=10)
@@ -60,7 +61,7 @@ class Prometheus:
             newest = float(answer[0]["value"][1]) if answer else 0.0
             return newest if newest > self.scraped else None
 
-        self.scraped = self.demo.wait_for("a scrape", scraped)
+        self.scraped = wait_for("a scrape", scraped)
 
     def missing(self, query):
         """Returns None if the query has a number as a result, otherwise the reason why not."""

@@ -6,16 +6,13 @@ import json
 import os
 import signal
 import subprocess
-import time
+
+from pykit import Failed, wait_for
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 START_MAX = 60.0  # seconds until the engine answers
 STOP_MAX = 30.0  # seconds until the engine and its containers have stopped
 COMMAND_MAX = 300.0  # seconds; timeout of a command
-
-
-class Failed(Exception):
-    """A command or check failed."""
 
 
 class NoEngine(Exception):
@@ -52,15 +49,18 @@ class Docker:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment, start_new_session=True
             )
-        until = time.monotonic() + START_MAX
-        while time.monotonic() < until:
+
+        def version():
             if self.process.poll() is not None:
                 raise NoEngine(self._last_words())
             if os.path.exists(self.socket):
                 with contextlib.suppress(Failed):
                     return self("version", "--format", "{{.Server.Version}}")
-            time.sleep(0.1)
-        raise NoEngine(f"it did not answer within {START_MAX:.0f} s; {self._last_words()}")
+
+        try:
+            return wait_for("the engine", version, seconds=START_MAX, pause=0.1)
+        except Failed:
+            raise NoEngine(f"it did not answer within {START_MAX:.0f} s; {self._last_words()}") from None
 
     def _last_words(self):
         with open(self.log, errors="replace") as log:

@@ -18,9 +18,9 @@ import time
 
 sys.dont_write_bytecode = True
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, f"{HERE}/../../process/ui")
+sys.path.append(f"{HERE}/../..")
 
-from demo_cluster import call, demo, expect
+from pykit import Cluster, Failed, Process, Report, call, expect, get, reserve_port, stop_all, wait_for
 
 SILENT_S = 20.0  # longer than 15 s, Envoy's default timeout for a route
 
@@ -80,7 +80,7 @@ def envoy(program, directory, fronts, http2):
     with open(path, "w") as file:
         json.dump(config, file)
     command = [program, "-c", path, "--concurrency", "1", "--use-dynamic-base-id", "--log-level", "warning"]
-    return demo.Part("envoy", command, f"{directory}/envoy.log")
+    return Process("envoy", command, f"{directory}/envoy.log")
 
 
 def mode(sidecar):
@@ -98,7 +98,7 @@ def release(sidecar, held):
 
 def uses_only_proxy(process, sidecar):
     """A sidecar also calls the nodes' own addresses if the proxy is slow at first. It would then outlast the proxy, so it restarts."""
-    status = demo.get(sidecar, "/v1/status")
+    status = get(sidecar, "/v1/status")
     if not status:
         return False
     configured, discovered = status["cores"][:3], status["cores"][3:]
@@ -110,15 +110,13 @@ def uses_only_proxy(process, sidecar):
 
 def checks(program, binary, directory, http2):
     """Yields the name of each check that passes. Raises an error if one fails."""
-    cluster = demo.Cluster(binary, directory, demo.Screen())
-    ports = [int(cluster.cores[n].command[cluster.cores[n].command.index("--grpc") + 1].rsplit(":", 1)[1]) for n in (1, 2, 3)]
-    fronts = list(zip(demo.free_ports(3), ports))
-    for sidecar in cluster.sidecars:
-        place = sidecar.command.index("--core") + 1
-        sidecar.command[place] = ",".join(f"127.0.0.1:{front}" for front, _ in fronts)
+    cluster = Cluster(binary, directory)
+    fronts = [(reserve_port(), int(node.grpc.split(":")[1])) for node in cluster.nodes.values()]
+    for name in ("pod-1", "pod-2"):
+        cluster.add_sidecar(name, core=[f"127.0.0.1:{front}" for front, _ in fronts])
     proxy = envoy(program, directory, fronts, http2)
-    with contextlib.ExitStack() as stack:
-        stack.callback(demo.stop_all, [*cluster.sidecars, proxy, *cluster.cores.values()], patience=5.0)
+    with cluster, contextlib.ExitStack() as stack:
+        stack.callback(stop_all, [proxy], patience=5.0)
         proxy.start()
         cluster.start()
         one, other = cluster.sidecars_http
@@ -129,34 +127,34 @@ def checks(program, binary, directory, http2):
         waited = []
         waiter = threading.Thread(target=lambda: waited.append(claim(other, "mesh/a", wait_ms=30_000)))
         waiter.start()
-        demo.wait_for("a waiting claim", lambda: call(one, "GET", "/v1/locks/mesh%2Fa")[1].get("queue"))
+        wait_for("a waiting claim", lambda: call(one, "GET", "/v1/locks/mesh%2Fa")[1].get("queue"))
         release(one, held)
         waiter.join()
         second = expect(201, waited[0])
         if second["token"] <= held["token"]:
-            raise demo.Failed(f"token {second['token']} after {held['token']}")
+            raise Failed(f"token {second['token']} after {held['token']}")
         yield "a release grants the lock to the waiting claim"
         session = call(one, "GET", "/v1/mode")[1]["sessions"][0]["session"]
         silent_until = time.monotonic() + SILENT_S
         while time.monotonic() < silent_until:
             if mode(one) != "normal":
-                raise demo.Failed(f"the mode became {mode(one)}")
+                raise Failed(f"the mode became {mode(one)}")
             time.sleep(0.5)  # nothing should happen, so there is no event to wait for
         if call(one, "GET", "/v1/mode")[1]["sessions"][0]["session"] != session:
-            raise demo.Failed("the sidecar has a new session")
+            raise Failed("the sidecar has a new session")
         yield f"an idle stream stays open for {SILENT_S:.0f} s"
         release(other, second)
-        demo.wait_for("only connections through the proxy", lambda: uses_only_proxy(cluster.sidecars[0], one))
+        wait_for("only connections through the proxy", lambda: uses_only_proxy(cluster.sidecars[0], one))
         kept = expect(201, claim(one, "mesh/kept"))
         proxy.kill()
-        demo.wait_for("read-only", lambda: mode(one) == "read-only")
+        wait_for("read-only", lambda: mode(one) == "read-only")
         expect(503, claim(one, "mesh/b"))
         yield "without the proxy, no lock is granted"
         proxy.start()
-        demo.wait_for("normal", lambda: mode(one) == "normal" and mode(other) == "normal")
+        wait_for("normal", lambda: mode(one) == "normal" and mode(other) == "normal")
         state = expect(200, call(one, "GET", f"/v1/claims/{kept['claim_id']}"))["state"]
         if state != "granted":
-            raise demo.Failed(f"the held claim is {state}")
+            raise Failed(f"the held claim is {state}")
         expect(409, claim(other, "mesh/kept"))
         yield "a claim survives a restart of the proxy"
         release(one, kept)
@@ -166,21 +164,18 @@ def checks(program, binary, directory, http2):
 
 def main():
     binary, program = (os.path.abspath(path) for path in sys.argv[1:3])
-    passed = failed = 0
+    report = Report()
     for http2 in (False, True):
         name = "as HTTP/2" if http2 else "as bytes"
         with tempfile.TemporaryDirectory() as directory:
             try:
                 for check in checks(program, binary, directory, http2):
-                    passed += 1
-                    print(f"ok: {name}: {check}", flush=True)
-            except (demo.Failed, OSError, KeyError, AssertionError) as error:
-                failed += 1
-                print(f"FAILED: {name}: {type(error).__name__}: {error}", flush=True)
+                    report.ok(f"{name}: {check}", True)
+            except (OSError, KeyError, AssertionError) as error:
+                report.ok(f"{name}: {type(error).__name__}: {error}", False)
                 with open(f"{directory}/envoy.log") as log:
                     print(log.read()[-2000:])
-    print(f"{passed} passed, {failed} failed, 0 ignored")
-    sys.exit(failed != 0)
+    sys.exit(report.finish())
 
 
 main()

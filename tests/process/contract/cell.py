@@ -5,9 +5,9 @@ import dataclasses
 import uuid
 from collections.abc import Callable
 
-from demo_cluster import lock_path
 from deployment import eventually
 from kinds import KINDS, HttpClaim, equal
+from pykit import lock_path
 
 
 @dataclasses.dataclass

@@ -4,7 +4,6 @@ import itertools
 import time
 
 from cell import becomes, promise
-from demo_cluster import lock_path
 from deployment import CLAIMS_MAX, TTL_MS, WAITERS_MAX, eventually
 from differences import (
     ANY_SIDECAR,
@@ -17,6 +16,7 @@ from differences import (
     RELEASE_WAITS,
 )
 from kinds import DurableClaim, HttpClaim, RedisLock, equal
+from pykit import lock_path
 
 ARRIVAL_GAP = 0.06  # seconds; the order is promised for claims that arrive more than 50 ms apart
 SHORT_TTL_MS = 1_500

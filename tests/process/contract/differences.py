@@ -5,7 +5,7 @@ import difflib
 import itertools
 import pathlib
 
-from demo_cluster import ROOT
+from pykit import ROOT
 
 PAGE = "docs/reference/claim-kinds.md"
 HEADER = ["| kind | differs in | how |", "|---|---|---|"]

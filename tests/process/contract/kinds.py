@@ -6,8 +6,8 @@ import json
 import socket
 import uuid
 
-from demo_cluster import lock_path
 from deployment import PATIENCE, TTL_MS, eventually
+from pykit import lock_path
 
 
 def equal(seen, expected):

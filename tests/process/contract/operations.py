@@ -4,7 +4,6 @@ import urllib.parse
 
 from cell import becomes, promise
 from claims import assert_lost
-from demo_cluster import call, expect, lock_path
 from deployment import eventually
 from differences import (
     CLOSED_IS_TAKEN,
@@ -17,6 +16,7 @@ from differences import (
     OUTLIVES_SIDECAR,
 )
 from kinds import equal
+from pykit import call, expect, lock_path
 
 UNAVAILABLE = ("no-quorum", "core-unreachable")
 
@@ -100,11 +100,11 @@ def policy_change(cell):
 @promise("drain")
 def drain(cell):
     sidecar = cell.deployment.new_sidecar("pod-drained")
-    cell.callback(sidecar.part.kill)
+    cell.callback(sidecar.kill)
     holder, waiter = cell.take(sidecar), cell.waiter(sidecar)
     connection = waiter.send()
     becomes(lambda: cell.owners("queue", sidecar), [waiter.owner])
-    sidecar.part.process.terminate()
+    sidecar.process.terminate()
     equal(waiter.finish(connection), "draining")
     if cell.differs(OUTLIVES_DRAIN):
         remaining = [holder.owner]
@@ -112,7 +112,7 @@ def drain(cell):
         equal(cell.claim(sidecar, cell.other_lock).request(), "draining")
         equal((holder.renew(), holder.release()), ("granted", "released"))
         remaining = []
-    becomes(sidecar.part.process.poll, 0)
+    becomes(sidecar.process.poll, 0)
     equal((cell.owners("holders"), cell.owners("queue")), (remaining, []))
 
 
@@ -134,7 +134,7 @@ def sidecar_restart(cell):
 def sidecar_loss(cell):
     sidecar = cell.deployment.new_sidecar("pod-lost", session_ttl="4s")
     holder, _, waiter = cell.take(sidecar), cell.queue(sidecar), cell.queue(cell.b)
-    sidecar.part.kill()
+    sidecar.kill()
     eventually(lambda: sidecar.name not in str(cell.b.read("/v1/sessions")))
     if cell.differs(OUTLIVES_SIDECAR):
         equal((cell.owners("holders"), cell.owners("queue")), ([holder.owner], [waiter.owner]))
@@ -148,7 +148,7 @@ def read_only_mode(cell):
     holder, node = cell.take(), cell.deployment.serving_node
     equal(cell.take(lock=cell.other_lock).release(), "released")
     token = holder.token()
-    node.part.kill()
+    node.kill()
     try:
         becomes(lambda: cell.a.metric('sidelock_mode{mode="read-only"}'), 1)
         refused = cell.claim(lock=cell.other_lock)
@@ -156,7 +156,7 @@ def read_only_mode(cell):
         _, verdict = cell.a.call("POST", f"{lock_path(cell.lock)}/verify", {"token": token})
         outcomes = verdict.get("code") or verdict["current"], holder.renew(), holder.release()
     finally:
-        node.part.start()
+        node.start()
     if cell.differs(NEEDS_QUORUM):
         assert set(outcomes) <= set(UNAVAILABLE), outcomes
         equal(eventually(holder.release, lambda seen: seen not in UNAVAILABLE), "released")

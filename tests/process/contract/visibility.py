@@ -7,10 +7,10 @@ import urllib.parse
 
 from cell import becomes, promise
 from claims import waiting_promise
-from demo_cluster import call, lock_path, read
 from deployment import eventually
 from differences import LOCAL_WAITS, PUBLIC_VALUE, SECRET_ID
 from kinds import equal
+from pykit import call, lock_path, read
 
 HOLD_MS = 200
 # Sidecar and node start their measurements at different moments.
@@ -141,7 +141,7 @@ def times(cell):
 @promise("metrics")
 def metrics(cell):
     sidecar = cell.deployment.new_sidecar("pod-measured")
-    cell.callback(sidecar.part.kill)
+    cell.callback(sidecar.kill)
 
     def values(*series):
         return [sidecar.metric(f"sidelock_{name}") for name in series]

@@ -14,12 +14,16 @@ import sys
 import unittest
 import uuid
 
-sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "ui"))
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
 
-from demo_cluster import call, lock_path
-from secure_fleet import RULES, Node, SecureFleet, eventually
+from pykit import call, eventually, lock_path
+from secure_fleet import RULES, SecureFleet
 
 UNAVAILABLE = 69
+
+
+def rules(node, kind):
+    return {it["prefix"]: it for it in node.request("GET", f"/v1/{kind}")[1]["items"]}
 
 
 class FleetTest(unittest.TestCase):
@@ -31,7 +35,7 @@ class FleetTest(unittest.TestCase):
         cls.main, cls.eu = cls.fleet.main, cls.fleet.eu
 
     def wait_until_learner_is_missed(self):
-        eventually(lambda: [it["reachable"] for it in self.eu.call("GET", "/v1/cluster")[1]["members"]], lambda seen: seen == [True, False])
+        eventually(lambda: [it["reachable"] for it in self.eu.request("GET", "/v1/cluster")[1]["members"]], lambda seen: seen == [True, False])
 
     def take(self, lock):
         """Returns the token of a durable claim."""
@@ -45,7 +49,7 @@ class FleetTest(unittest.TestCase):
         return self.main.run("policies", "apply", "-", *options, stdin=json.dumps({"policies": policies}), code=code)
 
     def prefixes(self, kind):
-        return [list(node.rules(kind)) for node in (self.main, self.eu)]
+        return [list(rules(node, kind)) for node in (self.main, self.eu)]
 
 
 class Operators(FleetTest):
@@ -53,19 +57,19 @@ class Operators(FleetTest):
         lock = "named/{eu}"
         requests = [("GET", path, None) for path in ("", "?wait_ms=600000", "/why", "/history", "/events")]
         for method, path, body in [*requests, ("POST", "/verify", {"token": 1}), ("POST", "/break", {"reason": "x"})]:
-            status, problem, _ = self.main.call(method, lock_path(lock) + path, body)
+            status, problem, _ = self.main.request(method, lock_path(lock) + path, body)
             self.assertEqual((status, problem["code"], problem["cluster"]), (421, "wrong-cluster", "eu"), path)
             self.assertIn(self.eu.http, problem["addresses"])
-        self.assertNotIn("missing_clusters", self.eu.call("GET", lock_path(lock))[1])
-        self.assertEqual(self.main.call("GET", lock_path(lock), who="dba")[0], 403)
-        self.assertEqual(self.main.call("GET", "/v1/locks", headers={"sidelock-cluster": "eu"})[0], 421)
+        self.assertNotIn("missing_clusters", self.eu.request("GET", lock_path(lock))[1])
+        self.assertEqual(self.main.request("GET", lock_path(lock), who="dba")[0], 403)
+        self.assertEqual(self.main.request("GET", "/v1/locks", headers={"sidelock-cluster": "eu"})[0], 421)
 
     def test_every_list_of_a_node_names_the_other_clusters(self):
-        paths = self.main.call("GET", "/openapi.json")[1]["paths"]
+        paths = self.main.request("GET", "/openapi.json")[1]["paths"]
         lists = [it for it in paths if re.fullmatch("/v1/[a-z-]+", it) and it not in ("/v1/backup", "/v1/fleet")]
         self.assertIn("/v1/waits", lists)
         for path in lists:
-            _, body, headers = self.main.call("GET", path)
+            _, body, headers = self.main.request("GET", path)
             self.assertEqual(headers["sidelock-missing-clusters"], "eu", path)
             if path not in ("/v1/cluster", "/v1/policies"):
                 self.assertEqual(body["missing_clusters"], ["eu"], path)
@@ -112,15 +116,15 @@ class Operators(FleetTest):
 
     def test_a_forwarded_change_has_the_rights_of_its_operator(self):
         def close(node, prefix, **options):
-            return node.call("POST", "/v1/closures", {"prefix": prefix, "reason": "repair"}, who="dba", **options)
+            return node.request("POST", "/v1/closures", {"prefix": prefix, "reason": "repair"}, who="dba", **options)
 
         self.assertEqual(close(self.main, "db/raw")[0], 201)
-        self.assertEqual(self.eu.rules("closures")["db/raw"]["operator"], "dba")
+        self.assertEqual(rules(self.eu, "closures")["db/raw"]["operator"], "dba")
         status, problem, _ = close(self.main, "cache/")
         self.assertEqual((status, problem["code"], problem["missing_clusters"]), (503, "partial-change", ["eu"]))
         self.assertEqual(close(self.eu, "cache/", headers={"sidelock-operator": "ops"})[0], 403)
         for prefix in ("db%2Fraw", "cache%2F"):
-            self.assertEqual([self.eu.call("DELETE", f"/v1/closures/{prefix}")[0] for _ in range(2)], [204, 404])
+            self.assertEqual([self.eu.request("DELETE", f"/v1/closures/{prefix}")[0] for _ in range(2)], [204, 404])
         self.assertEqual(self.prefixes("closures"), [[], []])
 
     def test_other_rules_are_shown_and_stop_a_move(self):
@@ -157,7 +161,7 @@ class Outages(FleetTest):
             out = f"{self.fleet.directory}/partial"
             self.assertIn("no new backup of eu", self.main.run("backup", "--all-clusters", "--out", out, code=UNAVAILABLE).stderr)
             self.assertEqual(os.listdir(out), ["main.backup"])
-        self.fleet.learner.part.signal(signal.SIGSTOP)
+        self.fleet.learner.signal(signal.SIGSTOP)
         self.wait_until_learner_is_missed()
         for change in changes:
             change(0)
@@ -166,7 +170,7 @@ class Outages(FleetTest):
 
 class Recovery(FleetTest):
     def has_succeeded(self, task):
-        metrics = self.eu.call("GET", "/metrics")[1]
+        metrics = self.eu.request("GET", "/metrics")[1]
         return float(re.search(rf"^sidelock_{task}_last_success_seconds (\S+)", metrics, re.MULTILINE)[1]) > 0
 
     def test_a_member_is_drilled_backed_up_and_restored(self):
@@ -177,19 +181,18 @@ class Recovery(FleetTest):
         self.assertIn("eu, and not main", drill.stderr)
         self.assertEqual((self.has_succeeded("drill"), self.has_succeeded("backup")), (True, False))
 
-        self.fleet.learner.part.kill()
+        self.fleet.learner.kill()
         self.wait_until_learner_is_missed()
         out = f"{self.fleet.directory}/backups"
         self.main.run("backup", "--all-clusters", "--out", out, "--keep", "1")
         self.assertEqual((sorted(os.listdir(out)), self.has_succeeded("backup")), (["eu", "main"], True))
         self.apply([{"prefix": "later/", "max_waiters": 1}])
-        self.eu.part.kill()
+        self.eu.kill()
         [file] = os.listdir(f"{out}/eu")
-        restored = Node(self.fleet, RULES, "--restore", f"{out}/eu/{file}", "--quarantine", "1h")
-        restored.wait_until_ready()
-        self.assertEqual(restored.call("GET", lock_path("{eu}"))[0], 503)
+        restored = self.fleet.start_cluster("restored", RULES, "--restore", f"{out}/eu/{file}", "--quarantine", "1h").nodes[1]
+        self.assertEqual(restored.request("GET", lock_path("{eu}"))[0], 503)
         # This could be somebody's test of the backup.
-        self.assertEqual(restored.call("DELETE", "/v1/closures/shut%2F")[0], 204)
+        self.assertEqual(restored.request("DELETE", "/v1/closures/shut%2F")[0], 204)
         restored.run("policies", "apply", "-", stdin="policies: []")
         self.main.run("fleet", "add", f"eu={restored.http}")
         self.main.run("locks", "open", "", code=1)

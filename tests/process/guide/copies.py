@@ -9,22 +9,25 @@ import subprocess
 import threading
 import time
 
+from pykit import Failed
+
 FINISH_MAX = 60.0  # seconds for a copy to end, or to say what is waited for
 living = set()  # what is to be killed if this process ends early
 _starting, _over = threading.Lock(), threading.Event()  # over: nothing starts any more
 
 
-class Wrong(Exception):
+class Wrong(Failed):
     """Something was not as the guide says."""
 
 
-def environment(**more):
-    """That of a clean shell: no proxy stands before this machine, and no variable of ours decides anything."""
-    kept = {
-        name: value for name, value in os.environ.items()
-        if not name.lower().endswith("_proxy") and not name.startswith(("SIDELOCK_", "OTEL_", "PG"))
-    }
-    return kept | more
+@contextlib.contextmanager
+def starting(one):
+    """The block starts a process, which `kill_all` then cannot miss."""
+    with _starting:
+        if _over.is_set():
+            raise Wrong(f"{one.name} was not started: all of this is over")
+        yield
+        living.add(one)
 
 
 class Copy:
@@ -33,14 +36,11 @@ class Copy:
     def __init__(self, name, command, directory, env, has_input=False):
         self.name, self.said = name, []
         self._errors = open(f"{directory}/{name}.err", "w+b")
-        with _starting:
-            if _over.is_set():
-                raise Wrong(f"{name} was not started: all of this is over")
+        with starting(self):
             self._process = subprocess.Popen(
                 command, cwd=directory, env=env, stdin=subprocess.PIPE if has_input else subprocess.DEVNULL,
                 stdout=subprocess.PIPE, stderr=self._errors, text=True, start_new_session=True,
             )
-            living.add(self)
         self._lines = queue.SimpleQueue()
         threading.Thread(target=self._read, name=name, daemon=True).start()
 

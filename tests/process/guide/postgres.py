@@ -9,7 +9,8 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 
-from copies import Copy, Wrong, environment
+from copies import Copy, Wrong
+from pykit import clean_environment
 
 
 def _program(name: str) -> str:
@@ -25,7 +26,7 @@ class Postgres:
 
     def sql(self, text: str) -> str:
         command = [_program("psql"), "--no-psqlrc", "--tuples-only", "--no-align", "--command", text]
-        done = subprocess.run(command, env=environment(**self.env), capture_output=True, text=True, timeout=60)
+        done = subprocess.run(command, env=clean_environment(**self.env), capture_output=True, text=True, timeout=60)
         if done.returncode != 0:
             raise Wrong(f"{text}: {done.stderr}")
         return done.stdout.strip()
@@ -40,7 +41,7 @@ def running() -> Iterator[Postgres]:
             shutil.chown(directory, "nobody")
             as_user = ["setpriv", "--reuid=nobody", "--regid=65534", "--clear-groups"]
         postgres = Postgres(directory)
-        env = environment(**postgres.env, PGDATA=f"{directory}/data", LC_ALL="C")
+        env = clean_environment(**postgres.env, PGDATA=f"{directory}/data", LC_ALL="C")
         initdb = [_program("initdb"), "--no-sync", "--auth=trust", "--username=guide", "--encoding=UTF8"]
         Copy("initdb", [*as_user, *initdb], directory, env).finish()
         command = [_program("postgres"), "-k", directory, "-c", "listen_addresses=", "-c", "fsync=off"]

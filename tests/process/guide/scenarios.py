@@ -11,6 +11,7 @@ import build
 import pages
 import postgres
 from copies import Wrong
+from pykit import wait_for
 
 HAND_OVER_MAX = 5.0  # seconds; a lease would be 10
 LEASE = 10.0  # seconds; the default of claims and sessions
@@ -105,7 +106,7 @@ def migration_guard(stage):
     same("refused so far", stage.store.refusals, [])
     stage.store.records["schema"][0] = 7  # a write that is taken would show
     go_on.set()
-    stage.wait_for("the late write", lambda: stage.store.refusals)
+    wait_for("the late write", lambda: stage.store.refusals)
     same("the schema's version", stage.store.values()["schema"], 7)
 
 
@@ -161,7 +162,7 @@ def pipeline(stage):
     same("the last step", said(stage.start(1, "last")), [[]])
     same("holders in the end", holders(), 0)
     (late,) = stage.start(1, "deploy", "9")
-    stage.wait_for("the late step to fail", lambda: late.ended)
+    wait_for("the late step to fail", lambda: late.ended)
     with open(stage.path("deployed")) as file:
         same("deployed", file.read().split(), ["version", "7", "version", "8"])
 
@@ -170,7 +171,7 @@ def once_an_hour(stage):
     """One that fails leaves the hour to others. Of three more one does the job, and a later one does not."""
     os.mkdir(stage.path("report.txt"))  # nothing can be written there
     (failing,) = stage.start(1)
-    stage.wait_for("a copy to fail", lambda: failing.ended)
+    wait_for("a copy to fail", lambda: failing.ended)
     os.rmdir(stage.path("report.txt"))
     same("three copies", said(stage.start(3)), [["ran"], ["skipped"], ["skipped"]])
     same("a late copy", said(stage.start(1)), [["skipped"]])

@@ -11,6 +11,8 @@ import pkgutil
 import sys
 import tempfile
 
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
+
 import sidelock_generated as generated
 from server import Server
 
@@ -18,7 +20,7 @@ for module in pkgutil.walk_packages(generated.__path__, f"{generated.__name__}."
     importlib.import_module(module.name)
 
 with tempfile.TemporaryDirectory() as directory, Server(os.path.abspath(sys.argv[1]), directory) as server:
-    at = generated.Configuration(host=f"http://127.0.0.1:{server.port}")
+    at = generated.Configuration(host=server.url)
     with generated.ApiClient(at) as client:
         claims, locks = generated.ClaimsApi(client), generated.LocksApi(client)
         claim = claims.put_claim("c-7f3a", generated.ClaimRequest(lock="orders/42", ttl_ms=30_000))

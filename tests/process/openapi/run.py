@@ -15,13 +15,14 @@ import sys
 import tempfile
 
 sys.dont_write_bytecode = True
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
 
 import judge
 import scenes
 from document import PROBLEM, Document
+from pykit import ROOT, Report
 from server import Server
 
-ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", "..", ".."))
 AT_ONCE = 4  # servers
 DRAINED_MAX = 30  # seconds
 
@@ -104,11 +105,10 @@ def main():
             results.append(("every documented response occurs", "\n    ".join(replay.not_seen())))
     finally:
         shutil.rmtree(directory, ignore_errors=True)
-    failed = [(name, wrong) for name, wrong in results if wrong]
-    for name, wrong in failed:
-        print(f"{name}: {wrong}")
-    print(f"{len(results) - len(failed)} passed, {len(failed)} failed, 0 ignored")
-    return 1 if failed or not results else 0
+    report = Report(quiet=True)
+    for name, wrong in results:
+        report.ok(name, not wrong, wrong)
+    return report.finish()
 
 
 if __name__ == "__main__":

@@ -3,9 +3,9 @@
 import dataclasses
 import http.client
 import json
-import os
 import re
-import subprocess
+
+from pykit import DevServer
 
 TIMEOUT = 30  # seconds, for one response
 
@@ -21,38 +21,30 @@ class Answer:
         return json.loads(re.search(r"^data: ?(.*)$", self.text, re.MULTILINE).group(1))
 
 
-class Server:
+class Server(DevServer):
     def __init__(self, binary, directory):
-        environment = {name: value for name, value in os.environ.items() if not name.startswith(("SIDELOCK_", "OTEL_"))}
-        self.log = open(f"{directory}/log", "ab")
-        self.process = subprocess.Popen(
-            [binary, "dev", "--http", "127.0.0.1:0"], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=self.log,
-            text=True, env=environment | {"TMPDIR": directory}, start_new_session=True,
-        )
-        self.port = None
+        super().__init__(binary, directory)
         self.streams = []  # open until the server stops, because later requests refer to them
 
     def __enter__(self):
-        # The line with the address comes when the server is ready.
-        for line in self.process.stdout:
-            if found := re.search(r"http://(?:localhost|127\.0\.0\.1):([0-9]+)", line):
-                self.port = int(found.group(1))
-                return self
-        raise RuntimeError("sidelock dev ended before it printed its address")
+        self.start()
+        try:
+            self.wait_until_ready()
+        except BaseException:
+            self.kill()
+            raise
+        return self
 
     def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-        self.process.stdout.close()
-        self.log.close()
+        self.kill()
         for stream in self.streams:
             stream.close()
-        with open(self.log.name, errors="replace") as log:
+        with open(self.log, errors="replace") as log:
             if panics := [line for line in log if "panicked" in line]:
                 raise RuntimeError(f"sidelock dev panicked: {''.join(panics)}")
 
     def send(self, method, path, headers, body=None):
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
+        connection = http.client.HTTPConnection(self.http, timeout=TIMEOUT)
         try:
             connection.request(method, path, body, headers)
             answer = connection.getresponse()

@@ -3,7 +3,8 @@
 import contextlib
 import os
 import re
-import time
+
+from pykit import wait_for
 
 TIMEOUT_SECONDS = 20.0  # for the page to show the current data of the API
 
@@ -118,15 +119,13 @@ def open_page(*arguments, **keywords):
 
 def wait_until_equal(expected, actual):
     """Waits until `actual()` returns `expected`, which can also be a function if the value changes over time."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
     read_expected = expected if callable(expected) else lambda: expected
-    before = read_expected()
-    while True:
-        value = actual()
-        after = read_expected()
+    after = read_expected()
+
+    def observe():
+        nonlocal after
+        before, value, after = after, actual(), read_expected()
         # The expected value may have changed while the page was read.
-        if value in (before, after):
-            return
-        assert time.monotonic() < deadline, f"the page shows\n  {value}\nbut expected is\n  {after}"
-        before = after
-        time.sleep(0.1)
+        return {"shown": value, "expected": [after] if before == after else [before, after]}
+
+    wait_for("the page", observe, lambda seen: seen["shown"] in seen["expected"], seconds=TIMEOUT_SECONDS, pause=0.1)

@@ -8,7 +8,7 @@ import tempfile
 import time
 
 from browser import open_page, wait_until_equal
-from demo_cluster import call, demo, headers, lock_path, read
+from pykit import call, exchange, get, lock_path, read, wait_for
 from workload import CONSENT_LOCKS, NIGHTLY, SPECIAL_CHARACTERS, STATIC_LOCKS, WORKERS_PER_LOCK, release, wait
 
 CHECKS = []
@@ -30,11 +30,11 @@ def open_both_pages(env):
 def files_have_security_headers(env):
     for address in (env.leader, env.sidecar_1):
         for path in ("/ui", "/ui/", "/ui/main.js", "/ui/panels/lock.js", "/ui/style.css", "/ui/icon.svg"):
-            status, fields = headers(address, path)
+            status, _, fields = exchange(address, "GET", path)
             policy = fields.get("content-security-policy", "")
             assert status == 200 and "default-src 'none'" in policy, f"{path}: {status} {fields}"
             assert fields.get("x-content-type-options") == "nosniff", f"{path}: {fields}"
-        status, _ = headers(address, "/ui/no-such-file")
+        status, _, _ = exchange(address, "GET", "/ui/no-such-file")
         assert status == 404, status
 
 
@@ -430,7 +430,7 @@ def claim_id_for(lock):
 @contextlib.contextmanager
 def replay_of_backup(env):
     """Backs up the cluster, and yields the address of a server that replays the backup."""
-    binary = env.cluster.sidecars[0].command[0]
+    binary = env.cluster.binary
     with tempfile.TemporaryDirectory() as directory:
         backup = f"{directory}/backup"
         subprocess.run([binary, "backup", "--core-url", f"http://{env.leader}", "--out", backup], check=True)
@@ -531,17 +531,17 @@ def lost_quorum_is_shown(env):
         mode = read(env.sidecar_1, "/v1/mode")
         return f"mode: {mode['mode']}" + (f" ({mode['reason']})" if "reason" in mode else "")
 
-    other_nodes = [node for number, node in env.cluster.cores.items() if env.cluster.core_http[number] != env.follower]
+    other_nodes = [node for node in env.cluster.nodes.values() if node.http != env.follower]
     with open_page(env.browser, env.sidecar_1, server_stops=True) as ui:
         try:
             for node in other_nodes:
                 node.signal(signal.SIGSTOP)
-            demo.wait_for("read-only mode", lambda: state().startswith("mode: read-only"))
+            wait_for("read-only mode", lambda: state().startswith("mode: read-only"))
             wait_until_equal(state, lambda: ui.text("#server-state"))
         finally:
             for node in other_nodes:
                 node.signal(signal.SIGCONT)
-        demo.wait_for("a quorum", lambda: state() == "mode: normal")
+        wait_for("a quorum", lambda: state() == "mode: normal")
         wait_until_equal("mode: normal", lambda: ui.text("#server-state"))
 
 
@@ -554,7 +554,7 @@ def lost_connection_is_shown_and_restored(env):
         wait_until_equal(True, ui.page.locator("#banner-text").is_visible)
         wait_until_equal(True, lambda: "old" in ui.text("#banner-age"))
         sidecar.start()
-        demo.wait_for("the sidecar", lambda: demo.get(env.sidecar_2, "/v1/mode"))
+        wait_for("the sidecar", lambda: get(env.sidecar_2, "/v1/mode"))
         wait_until_equal("live", lambda: ui.text("#connection"))
         wait_until_equal(False, ui.page.locator("#banner-text").is_visible)
 
@@ -570,5 +570,5 @@ def drain_needs_confirmation(env):
         ui.page.locator("#drain").click()
         ui.page.locator("#drain-dialog [type=submit]").click()
         wait_until_equal(True, lambda: ui.text("#banner-text").startswith("Draining"))
-        mode = demo.get(env.sidecar_1, "/v1/mode")
+        mode = get(env.sidecar_1, "/v1/mode")
         assert mode is None or mode["reason"] == "draining", mode

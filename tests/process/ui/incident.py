@@ -7,7 +7,7 @@ import sys
 import time
 import uuid
 
-from demo_cluster import ROOT, lock_path
+from pykit import ROOT, lock_path
 
 sys.path.append(f"{ROOT}/tests/process/contract")
 

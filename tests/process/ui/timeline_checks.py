@@ -12,8 +12,8 @@ import urllib.parse
 
 from browser import open_page, wait_until_equal
 from checks import check, replay_of_backup
-from demo_cluster import call, demo, lock_path, read
 from incident import CART, CART_GRANTS, ORDER, REFUSED_TRIES, STOCK, TRACE_URL
+from pykit import Certificates, Cluster, call, get, lock_path, read, wait_for
 from workload import hold
 
 # On a slow machine, the incident leaves the last five minutes.
@@ -207,19 +207,13 @@ def timeline_stays_usable_with_a_full_history(env):
 @check
 def panels_name_the_right_that_they_lack(env):
     fleet = env.incident().fleet
-    directory, grpc, api = fleet.directory, fleet.new_address(), fleet.new_address()
-    run_command(env, "certs", "--out", directory).check_returncode()
-    with open(f"{directory}/rules.yaml", "w") as file:
-        json.dump({"rules": [{"identities": ["sidecar"], "prefixes": ["shop/"], "may": ["read", "claim"]}]}, file)
-
-    def start(name, *arguments):
-        fleet.start_process(name, [name, *arguments, "--tls-ca", f"{directory}/ca.pem",
-                                   "--tls-cert", f"{directory}/{name}.pem", "--tls-key", f"{directory}/{name}-key.pem"])
-
-    start("core", "--node-id", "1", "--data-dir", f"{directory}/secure", "--grpc", grpc, "--http", fleet.new_address(),
-          "--peers", f"1={grpc}", "--rules", f"{directory}/rules.yaml")
-    start("sidecar", "--core", grpc, "--http", api)
-    demo.wait_for("the sidecar with TLS", lambda: demo.get(api, f"{lock_path('shop/1')}?consistency=linearizable"))
+    run_command(env, "certs", "--out", fleet.directory).check_returncode()
+    tls = Certificates(fleet.directory, operator="sidecar")
+    rules = [{"identities": ["sidecar"], "prefixes": ["shop/"], "may": ["read", "claim"]}]
+    cluster = fleet.enter_context(Cluster(fleet.binary, f"{fleet.directory}/secure", size=1, tls=tls, rules=rules))
+    api = cluster.add_sidecar("sidecar").http
+    cluster.start()
+    wait_for("the sidecar with TLS", lambda: get(api, f"{lock_path('shop/1')}?consistency=linearizable"))
     hold(api, "c-1", "shop/1", wait_ms=30_000)
     with open_page(env.browser, api) as ui:
         for panel in ("sessions", "deadlocks", "lock-order", "contention", "wait-graph"):
@@ -238,13 +232,13 @@ def nodes_agree_on_times_after_one_has_lagged(env):
     def times(address):
         return [it.get("time") for it in read(address, f"{lock_path('late')}/history?consistency=cached")["items"]]
 
-    leader = env.cluster.leader()
-    number, node = next(it for it in env.cluster.cores.items() if it[0] != leader)
+    leader = env.cluster.wait_for_leader()
+    node = env.cluster.others(leader)[0]
     node.kill()
-    wait_until_equal([number], lambda: [it["node"] for it in read(env.cluster.core_http[leader], "/v1/cluster")["members"] if not it["reachable"]])
+    wait_until_equal([node.number], lambda: [it["node"] for it in read(leader.http, "/v1/cluster")["members"] if not it["reachable"]])
     hold(env.sidecar_2, "late-1", "late", wait_ms=30_000)
     node.start()
-    demo.wait_for("the node", lambda: demo.get(env.cluster.core_http[number], "/readyz"))
+    node.wait_until_ready()
     [time] = times(env.sidecar_2)
     assert time is not None
-    wait_until_equal([time], lambda: times(env.cluster.core_http[number]))
+    wait_until_equal([time], lambda: times(node.http))

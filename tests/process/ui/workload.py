@@ -8,7 +8,7 @@ import itertools
 import threading
 import time
 
-from demo_cluster import call, demo
+from pykit import WAIT_SECONDS, call
 
 TTL_MS = 600_000  # longer than the test runs
 NIGHTLY = "jobs/nightly"
@@ -115,5 +115,5 @@ def workers(addresses):
     finally:
         stopping.set()
         for thread in threads:
-            thread.join(demo.READY_MAX)
+            thread.join(WAIT_SECONDS)
     assert not failures, failures[0]

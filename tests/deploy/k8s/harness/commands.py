@@ -1,15 +1,16 @@
 """Runs programs, and waits for events. scripts/k8s has put the cluster's kubectl and Helm on the PATH."""
 
+import functools
 import json
 import subprocess
-import time
+
+import pykit
+from pykit import Failed
 
 COMMAND_SECONDS = 420
 WAIT_SECONDS = 180
 
-
-class Failed(Exception):
-    """A step has failed, and the rest of its part depends on it."""
+wait_for = functools.partial(pykit.wait_for, seconds=WAIT_SECONDS, pause=1.0)
 
 
 def attempt(*command, stdin="", **options):
@@ -23,16 +24,6 @@ def run(*command, **options):
     if done.returncode != 0:
         raise Failed(f"{' '.join(map(str, command))}: {done.stdout[-2000:]}{done.stderr[-2000:]}")
     return done.stdout
-
-
-def wait_for(what, condition, seconds=WAIT_SECONDS, pause=1.0):
-    """Returns the first true result of `condition`."""
-    until = time.monotonic() + seconds
-    while not (result := condition()):
-        if time.monotonic() > until:
-            raise Failed(f"waited {seconds} s for: {what}")
-        time.sleep(pause)
-    return result
 
 
 def as_list(objects):

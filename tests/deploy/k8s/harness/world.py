@@ -72,7 +72,7 @@ class World:
 
     def eventually(self, name, condition, seconds=WAIT_SECONDS):
         """A check that waits. The part ends if it fails."""
-        result = wait_for(name, condition, seconds)
+        result = wait_for(name, condition, seconds=seconds)
         self.ok(name, True)
         return result
 

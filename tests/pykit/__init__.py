@@ -1,0 +1,24 @@
+"""What the Python tests and the demo share. It needs only the standard library, and the folder `tests` in `sys.path`.
+
+    with Cluster(binary, directory, sidecars=2) as cluster:
+        cluster.start()
+        cluster.wait_for_leader().kill()
+"""
+
+from pathlib import Path
+
+from .certificates import Certificates
+from .client import call, exchange, expect, get, lock_path, read, watch
+from .cluster import Cluster
+from .processes import Process, clean_environment, reserve_address, reserve_port, run, stop_all
+from .report import Report
+from .servers import DevServer, Sidecar
+from .waiting import WAIT_SECONDS, Failed, eventually, wait_for
+
+__all__ = [
+    "ROOT", "WAIT_SECONDS", "Certificates", "Cluster", "DevServer", "Failed", "Process", "Report", "Sidecar", "call",
+    "clean_environment", "eventually", "exchange", "expect", "get", "lock_path", "read", "reserve_address", "reserve_port",
+    "run", "stop_all", "wait_for", "watch",
+]
+
+ROOT = Path(__file__).resolve().parents[2]

@@ -9,7 +9,6 @@ use sidelock::core::raft_types::raft_id;
 use sidelock::wire::v1;
 use sidelock::wire::v1::raft_client::RaftClient;
 use sidelock_testkit::cluster::binary;
-use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 use crate::fixture::{Fixture, NODES};
@@ -82,7 +81,12 @@ async fn refuses_old_nodes(cluster: &TestCluster, fixture: &Fixture) -> bool {
 async fn cluster_continues(name: &str) {
     let fixture = Fixture::unpack(name);
     let port = fixture.expected["port"].as_u64().expect("is a number") as u16;
-    let unstarted = TestCluster::new(4).with_ports(port, port + 10);
+    let unstarted = TestCluster::of(4)
+        .places(&|node, place| {
+            place.grpc.set_port(port + node);
+            place.http.set_port(port + 10 + node);
+        })
+        .prepare();
     // The addresses are part of the data, so test runs on one machine take turns.
     let _turn = unstarted
         .until("the ports", async || {
@@ -118,7 +122,7 @@ async fn cluster_continues(name: &str) {
         .expect("is valid");
     fixture.assert_content(&table);
 
-    let pod = Pod::start(&cluster.cores(), &[]).await;
+    let pod = cluster.pod().start().await;
     assert!(pod.take("new", "late/broken").await["token"].as_u64() > Some(fixture.last_token()));
     let refused = pod.put("refused", json!({ "lock": "late/queue" })).await;
     assert_eq!(refused.body["code"], "lock-held", "{refused:?}");

@@ -368,15 +368,10 @@ async fn a_deadlock_is_reported_with_its_cycle() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn claims_fail_in_time_without_a_node() {
-    let cluster = Cluster::start().await;
+    let mut cluster = Cluster::start().await;
     let served = cluster.serve().await;
     put(&served, "c-1", json!({"lock": "a"})).await;
-    let Cluster {
-        node,
-        driver: _driver,
-        ..
-    } = cluster;
-    node.shutdown().await;
+    cluster.core.shutdown(1).await;
     let problem = tokio::time::timeout(
         Duration::from_secs(10),
         put(&served, "c-2", json!({"lock": "b", "wait_ms": 60000})),

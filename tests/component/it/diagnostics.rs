@@ -35,7 +35,7 @@ async fn get(at: SocketAddr, path: &str) -> Answer {
 /// The response of the sidecar and the node, which must be the same apart from elapsed times.
 async fn both(cluster: &Cluster, served: &Served, path: &str) -> Value {
     let mut bodies = Vec::new();
-    for at in [served.addr, cluster.node.http_addr()] {
+    for at in [served.addr, cluster.core.place(1).http] {
         let answer = current(|| get(at, path)).await;
         bodies.push(without_times(answer.json()));
     }
@@ -147,11 +147,11 @@ async fn a_deadlock_is_listed_with_its_edges() {
     assert!(item["revision"].is_u64());
     for (at, path) in [
         (served.addr, "/v1/deadlocks?limit=0"),
-        (cluster.node.http_addr(), "/v1/deadlocks?limit=0"),
+        (cluster.core.place(1).http, "/v1/deadlocks?limit=0"),
         (served.addr, "/v1/waits?limit=1"),
-        (cluster.node.http_addr(), "/v1/waits?limit=1"),
-        (cluster.node.http_addr(), "/v1/waits?consistency=perhaps"),
-        (cluster.node.http_addr(), "/v1/locks?state=free"),
+        (cluster.core.place(1).http, "/v1/waits?limit=1"),
+        (cluster.core.place(1).http, "/v1/waits?consistency=perhaps"),
+        (cluster.core.place(1).http, "/v1/locks?state=free"),
     ] {
         let refused = get(at, path).await;
         assert_eq!(refused.status, 400, "{path}: {}", refused.body);
@@ -279,7 +279,7 @@ async fn the_node_returns_locks_as_the_sidecar_does() {
     let path = format!("/v1/locks/jobs%2F1/history?cursor={before}");
     let older = both(&cluster, &served, &path).await;
     assert_eq!(older["items"][0]["claim_id"], "c-1");
-    let cached = get(cluster.node.http_addr(), "/v1/locks?consistency=cached").await;
+    let cached = get(cluster.core.place(1).http, "/v1/locks?consistency=cached").await;
     assert_eq!(cached.header("sidelock-consistency"), Some("cached"));
     assert_eq!(cached.json()["items"][0]["consistency"], "cached");
 }
@@ -309,7 +309,7 @@ async fn the_time_held_starts_again_after_a_release() {
     let began = BootClock.now();
     granted(&served, "again", json!({"lock": "orders/42"})).await;
     tokio::time::sleep(HELD).await;
-    for at in [served.addr, cluster.node.http_addr()] {
+    for at in [served.addr, cluster.core.place(1).http] {
         let why = current(|| get(at, "/v1/locks/orders%2F42/why"))
             .await
             .json();
@@ -334,7 +334,7 @@ async fn the_history_of_a_forced_break_has_the_time_held() {
     let broken = served.send("POST", "/v1/locks/a/break", body).await;
     assert_eq!(broken.json()["outcome"], "freed", "{}", broken.body);
     let most = BootClock.now().since(began);
-    for at in [served.addr, cluster.node.http_addr()] {
+    for at in [served.addr, cluster.core.place(1).http] {
         for path in ["/v1/locks/a/history", "/v1/locks/a/why"] {
             let history = current(|| get(at, path)).await.json();
             let items = history["items"]

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
-use sidelock_testkit::cluster::proxied_node::until_finalized;
 use tokio::io::AsyncWriteExt;
 
 use crate::claims::{until_queued, until_state};
@@ -146,7 +145,7 @@ async fn others_see_only_the_beginning_of_the_id() {
         refused.problem(409, "wait-timeout");
         assert_shows_beginning(&refused.body, "wait-timeout");
     }
-    let node = cluster.node.http_addr();
+    let node = cluster.core.place(1).http;
     for path in [
         "/v1/locks/a%2F1",
         "/v1/locks",
@@ -368,7 +367,7 @@ async fn the_holder_of_a_durable_claim_is_asked_to_leave_a_closed_lock() {
         assert_eq!(stream.event().await.expect("the state").name, "granted");
     }
     let closure = json!({ "prefix": "a/", "reason": "index rebuild", "grace_ms": MINUTE });
-    let node = cluster.node.http_addr();
+    let node = cluster.core.place(1).http;
     let closed = send_to(node, "POST", "/v1/closures", &closure.to_string()).await;
     assert_eq!(closed.status, 201, "{}", closed.body);
     for stream in &mut streams {
@@ -507,7 +506,7 @@ async fn a_revoked_durable_claim_keeps_its_promised_time() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unused_lifts_the_minimum_hold_after_a_renewal_and_through_any_sidecar() {
     let Setup { one, two, cluster } = &Setup::start().await;
-    until_finalized(&cluster.node).await;
+    cluster.core.until_finalized().await;
     for (lock, renewer, releaser) in [
         ("a", None, two),
         ("b", Some(one), one),

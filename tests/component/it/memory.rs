@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sidelock::platform::clock::BootClock;
 use sidelock::platform::memory_budget::{MemoryBudget, MemoryUse};
-use sidelock::sidecar::runtime::driver::{Config, Driver};
+use sidelock::sidecar::runtime::driver::Driver;
 use tokio::io::AsyncWriteExt;
 
 use crate::redis::{RELEASE, Redis};
@@ -15,7 +15,7 @@ use crate::support::{Answer, Cluster, Served, request};
 const BUDGET: usize = 1 << 20;
 
 fn sidecar_with_budget(cluster: &Cluster) -> (Arc<Driver>, MemoryBudget) {
-    let mut config = Config::new(vec![cluster.node.grpc_addr().to_string()], "small".into());
+    let mut config = cluster.core.sidecar_config("small");
     let memory = MemoryBudget::new(Some(BUDGET));
     config.lock_manager.memory = memory.clone();
     (Driver::start(config, Arc::new(BootClock)), memory)
@@ -136,7 +136,7 @@ async fn streams_beyond_the_budget_leave_room_for_renewals_and_releases() {
 async fn an_identity_beyond_the_quota_is_refused_and_others_go_on() {
     let cluster = Cluster::with_quota(Some(64 << 10)).await;
     let node = async || {
-        let url = format!("http://{}/v1/cluster", cluster.node.http_addr());
+        let url = cluster.core.url(1, "/v1/cluster");
         let answer = sidelock_testkit::cluster::http::client()
             .get(url)
             .send()

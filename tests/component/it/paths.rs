@@ -468,7 +468,7 @@ async fn a_replaced_token_is_valid_at_once() {
 async fn a_node_checks_origins_as_the_sidecar_does() {
     let cluster = Cluster::start().await;
     let send = async |method: &str, path: &str, headers: &str, body: &str| {
-        let mut socket = TcpStream::connect(cluster.node.http_addr())
+        let mut socket = TcpStream::connect(cluster.core.place(1).http)
             .await
             .expect("it listens");
         let bytes = request(method, path, headers, body);

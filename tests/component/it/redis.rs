@@ -121,7 +121,7 @@ impl Setup {
         Self {
             http: cluster.serve().await,
             one: Redis::start(cluster.driver.clone(), None).await,
-            two: Redis::start(cluster.another("two"), None).await,
+            two: Redis::start(cluster.core.sidecar("two"), None).await,
             cluster,
         }
     }
@@ -446,7 +446,7 @@ async fn a_flood_of_commands_leaves_room_for_others() {
 #[tokio::test]
 async fn a_stopping_sidecar_waits_until_redis_clients_have_released_their_locks() {
     let cluster = Cluster::start().await;
-    let sidecar = cluster.another("two");
+    let sidecar = cluster.core.sidecar("two");
     let redis = Redis::start(sidecar.clone(), None).await;
     let mut client = redis.client().await;
     assert_eq!(

@@ -40,7 +40,7 @@ impl Setup {
     pub async fn set_policy(&self, prefix: &str, policy: Value) {
         let url = format!(
             "http://{}/v1/policies/{prefix}",
-            self.cluster.node.http_addr()
+            self.cluster.core.place(1).http
         );
         let answer = http::client().put(url).json(&policy).send().await;
         assert_eq!(answer.expect("a valid value").status(), 204);

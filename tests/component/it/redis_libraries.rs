@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sidelock::config::limits::{
     REDIS_CURSORS_MAX, REDIS_REQUEST_BYTES_MAX, REDIS_SUBSCRIPTIONS_MAX,
 };
-use sidelock_testkit::cluster::proxied_node::ProxiedNode;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::time::timeout;
 
 use crate::redis::{Client, Redis, Setup};
@@ -175,7 +175,7 @@ async fn the_plain_channel_of_a_spring_registry_names_only_its_own_free_keys() {
 
 #[tokio::test]
 async fn a_waiter_learns_of_a_release_while_its_sidecar_was_cut_off() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let session_ttl = Duration::from_secs(60);
     let (sidecar, proxy) = cluster.patient_sidecar_behind_proxy(session_ttl).await;
     let near = Redis::start(cluster.sidecar("holder"), None).await;

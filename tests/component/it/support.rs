@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sidelock::api;
-use sidelock::core::node::{Config as NodeConfig, CoreNode};
-use sidelock::platform::clock::{BootClock, SharedClock};
-use sidelock::sidecar::runtime::driver::{Config as DriverConfig, Driver};
+use sidelock::sidecar::runtime::driver::Driver;
 use sidelock::sidecar::service::Sidecar;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -219,9 +218,8 @@ pub async fn current<F: Future<Output = Answer>>(mut read: impl FnMut() -> F) ->
 
 /// A real cluster of one node, and a sidecar, both in this process.
 pub struct Cluster {
-    pub node: CoreNode,
+    pub core: TestCluster,
     pub driver: Arc<Driver>,
-    _data: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -230,22 +228,10 @@ impl Cluster {
     }
 
     pub async fn with_quota(table_quota: Option<u64>) -> Self {
-        let data = tempfile::tempdir().expect("a directory");
-        let config = NodeConfig {
-            table_quota,
-            ..NodeConfig::single_node(data.path().to_owned())
-        };
-        let clock: SharedClock = Arc::new(BootClock);
-        let node = CoreNode::start(config, clock.clone())
-            .await
-            .expect("a node");
-        let cores = vec![node.grpc_addr().to_string()];
-        let driver = Driver::start(DriverConfig::new(cores, "test".to_owned()), clock);
-        Self {
-            node,
-            driver,
-            _data: data,
-        }
+        let core = TestCluster::of(1).configure(move |config| config.table_quota = table_quota);
+        let core = core.start_in_process().await;
+        let driver = core.sidecar("test");
+        Self { core, driver }
     }
 
     /// Serves the sidecar's API, including the operations for operators.
@@ -259,13 +245,6 @@ impl Cluster {
 
     /// The API of another sidecar.
     pub async fn serve_another(&self, identity: &str) -> Served {
-        Served::start(self.another(identity)).await
-    }
-
-    /// Another sidecar.
-    pub fn another(&self, identity: &str) -> Arc<Driver> {
-        let cores = vec![self.node.grpc_addr().to_string()];
-        let config = DriverConfig::new(cores, identity.to_owned());
-        Driver::start(config, Arc::new(BootClock))
+        Served::start(self.core.sidecar(identity)).await
     }
 }

@@ -1,14 +1,12 @@
 //! A sidecar without any logic: the test decides what it sends and what it waits for.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use sidelock::core::node::{Config, CoreNode};
 use sidelock::core::raft::group::RaftTimings;
-use sidelock::platform::clock::BootClock;
 use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_client::ClusterClient;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -16,31 +14,20 @@ use tonic::{Status, Streaming};
 /// Far longer than any message takes, so that only a missing one exceeds it.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A cluster of one node with a temporary directory.
-pub struct TestCluster {
-    pub node: CoreNode,
-    _dir: tempfile::TempDir,
-}
-
 pub async fn cluster() -> TestCluster {
     cluster_with(false).await
 }
 
 pub async fn cluster_with(breaks_allowed: bool) -> TestCluster {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let config = Config {
-        breaks_allowed,
-        timings: RaftTimings {
+    let builder = TestCluster::of(1).configure(move |config| {
+        config.breaks_allowed = breaks_allowed;
+        config.timings = RaftTimings {
             heartbeat_interval: Duration::from_millis(50),
             election_timeout_min: Duration::from_millis(150),
             election_timeout_max: Duration::from_millis(300),
-        },
-        ..Config::single_node(dir.path().join("data"))
-    };
-    let node = CoreNode::start(config, Arc::new(BootClock))
-        .await
-        .expect("a node");
-    TestCluster { node, _dir: dir }
+        };
+    });
+    builder.start_in_process().await
 }
 
 pub struct Client {
@@ -79,7 +66,7 @@ impl Client {
     }
 
     async fn dial(cluster: &TestCluster) -> Result<Self, Status> {
-        let address = format!("http://{}", cluster.node.grpc_addr());
+        let address = format!("http://{}", cluster.place(1).grpc);
         let mut client = ClusterClient::connect(address).await.expect("a connection");
         let (sender, receiver) = mpsc::channel(1024);
         let response = client.session(ReceiverStream::new(receiver)).await?;

@@ -10,8 +10,9 @@ use sidelock::wire::v1::operation_reply::Outcome;
 use sidelock::wire::v1::query::Query;
 use sidelock::wire::v1::query_reply::Reply;
 use sidelock::wire::{FRAME_BYTES_MAX, FRAME_FULL_BYTES, FrameBudget, ITEM_BYTES_MAX};
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
-use crate::client::{Client, TestCluster, acquire_operation, cluster};
+use crate::client::{Client, acquire_operation, cluster};
 
 const LONG_MS: u32 = 600_000;
 const HOLDERS: u64 = 1_200;

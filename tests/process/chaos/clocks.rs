@@ -3,19 +3,18 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::process::Command;
 use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::pod::Pod;
 use crate::preload::Preload;
-use crate::test_cluster::TestCluster;
 
 const LEASE: Duration = Duration::from_secs(3);
 /// The mean length of a year, in seconds.
@@ -90,20 +89,20 @@ async fn jumping_wall_clocks_change_no_lease() {
     let clock = Preload::compile(sidelock_testkit::faults::host::WALL_CLOCK);
     shift(&clock, 0);
     let launcher = clock.launcher();
-    let mut cluster = TestCluster::new(3).started_by(&launcher);
-    cluster.start_founders(3);
+    let cluster = TestCluster::of(3).started_by(&launcher).spawn();
     let leader = cluster.leader().await;
     // Earlier table versions give history records no time.
     let is_finalized =
         async || (cluster.status(leader).await?["table_version"].as_u64() > Some(0)).then_some(());
     cluster.until("a table version", is_finalized).await;
-    let mut program = Command::new(launcher[0]);
-    program
-        .args(&launcher[1..])
-        .arg(env!("CARGO_BIN_EXE_sidelock"));
     let redis = format!("127.0.0.1:{}", free_port());
     let arguments = ["--session-ttl", "4s", "--redis", &redis];
-    let pod = Pod::start_with(program, &cluster.cores(), &arguments).await;
+    let pod = cluster
+        .pod()
+        .started_by(&launcher)
+        .flags(&arguments)
+        .start()
+        .await;
     let held = pod.take("held", "lock-held").await;
     let real_year = year_of_sidecar(&redis).await;
 

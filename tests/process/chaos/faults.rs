@@ -10,10 +10,10 @@ use rand::{Rng, SeedableRng};
 use rustix::process::Signal;
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
 use crate::{lock_name, locks};
 
 const CORES: u16 = 3;
@@ -91,9 +91,8 @@ async fn restart_pod(pod: &mut Pod) {
 
 impl Setup {
     pub async fn start(pods: usize) -> Self {
-        let cluster = TestCluster::of_three().await;
+        let cluster = TestCluster::of(3).start().await;
         let state = tempfile::tempdir().expect("a temporary directory can be made");
-        let cores = cluster.cores();
         let mut started = Vec::new();
         let redis_addresses: Vec<String> = (0..pods)
             .map(|_| format!("127.0.0.1:{}", free_port()))
@@ -117,7 +116,7 @@ impl Setup {
             } else {
                 &arguments[..4]
             };
-            started.push(Pod::start(&cores, arguments).await);
+            started.push(cluster.pod().flags(arguments).start().await);
         }
         Self {
             pods: started,

@@ -8,10 +8,10 @@ use std::process::Command;
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 use crate::held::Held;
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
 
 const CLAIMS: usize = 30;
 
@@ -109,17 +109,17 @@ async fn until_it_claims(pod: &Pod) {
 #[tokio::test]
 #[ignore = "slow: needs root, to mount small disks"]
 async fn full_disks_lose_nothing_and_claims_are_refused_with_an_error() {
-    let mut cluster = TestCluster::new(3);
+    let mut cluster = TestCluster::of(3).prepare();
     let disks: Vec<Disk> = (1..=3)
         .map(|place| Disk::mount(cluster.data_dir(place)))
         .collect();
-    cluster.start_founders(3);
+    cluster.start_founders();
     let leader = cluster.leader().await;
-    let pod = Pod::start(
-        &cluster.cores(),
-        &["--no-delegations", "--session-ttl", "60s"],
-    )
-    .await;
+    let pod = cluster
+        .pod()
+        .flags(&["--no-delegations", "--session-ttl", "60s"])
+        .start()
+        .await;
     let held = Held::take(&pod, CLAIMS).await;
 
     // One disk is full: this node stops, and the others continue.

@@ -1,8 +1,7 @@
 //! Claims that must survive everything that happens to the cluster, with the same tokens.
 
 use serde_json::Value;
-
-use crate::pod::Pod;
+use sidelock_testkit::cluster::pod::Pod;
 
 /// The tokens of the claims `c0`, `c1` and so on.
 pub struct Held(Vec<Value>);

@@ -3,9 +3,6 @@
 //!
 //! `SIDELOCK_CHAOS_SECONDS` (40), `SIDELOCK_CHAOS_LOCKS` (6) and `SIDELOCK_SEED` (1) change the run.
 
-use sidelock_testkit::cluster::pod;
-use sidelock_testkit::cluster::test_cluster;
-
 mod app;
 mod client;
 #[cfg(target_arch = "x86_64")] // the machine code in wall_clock.c

@@ -4,17 +4,15 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::process::Command;
 use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use sidelock_testkit::cluster::binary;
+use sidelock_testkit::cluster::pod::{Answer, Pod};
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::time::{sleep, timeout};
 
-use crate::pod::{Answer, Pod};
 use crate::preload::Preload;
-use crate::test_cluster::TestCluster;
 
 struct Site {
     pod: Pod,
@@ -29,20 +27,15 @@ impl Site {
     async fn start() -> Self {
         let library = Preload::compile(include_str!("stalled_sync.c"));
         fs::create_dir(&library.control).expect("it is ours");
-        let cluster = TestCluster::of_three().await;
+        let cluster = TestCluster::of(3).start().await;
         // Not in the system's temporary directory, which may be in memory.
         let state_dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("it is ours");
-        let mut program = Command::new("env");
         // With one worker, any blocked task silences the whole sidecar.
-        program
-            .args(library.launcher())
-            .arg("TOKIO_WORKER_THREADS=1")
-            .arg(binary::path());
-        let path = state_dir.path().to_str().expect("it is text");
-        let arguments = ["--state-dir", path];
+        let launcher = [&library.launcher()[..], &["TOKIO_WORKER_THREADS=1"]].concat();
+        let pod = cluster.pod().started_by(&launcher);
         Self {
-            pod: Pod::start_with(program, &cluster.cores(), &arguments).await,
-            other: Pod::start(&cluster.cores(), &["--no-delegations"]).await,
+            pod: pod.state_dir(state_dir.path()).start().await,
+            other: cluster.pod().flags(&["--no-delegations"]).start().await,
             _cluster: cluster,
             library,
             state_dir,

@@ -8,11 +8,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use serde_json::json;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::time::timeout;
 
-use crate::pod::Pod;
 use crate::preload::Preload;
-use crate::test_cluster::TestCluster;
 
 /// Nodes whose disks can be stalled.
 struct Nodes {
@@ -32,7 +32,7 @@ impl Nodes {
         fs::create_dir(&library.control).expect("it is ours");
         // With one worker, any blocked task silences the whole node.
         let launcher = [&library.launcher()[..], &["env", "TOKIO_WORKER_THREADS=1"]].concat();
-        let cluster = TestCluster::new(3).started_by(&launcher);
+        let cluster = TestCluster::of(3).started_by(&launcher).prepare();
         Self { cluster, library }
     }
 
@@ -72,8 +72,13 @@ impl Nodes {
 impl Site {
     async fn start() -> Self {
         let mut nodes = Nodes::new();
-        nodes.cluster.start_founders(3);
-        let pod = Pod::start(&nodes.cluster.cores(), &["--no-delegations"]).await;
+        nodes.cluster.start_founders();
+        let pod = nodes
+            .cluster
+            .pod()
+            .flags(&["--no-delegations"])
+            .start()
+            .await;
         pod.take("first", "first").await;
         let leader = nodes.cluster.leader().await;
         Self { nodes, pod, leader }
@@ -153,7 +158,7 @@ async fn a_leader_whose_writes_hang_stops_no_grant_and_ends_on_sigterm() {
 #[tokio::test]
 async fn a_member_that_moves_before_it_has_stored_an_entry_is_a_member_there() {
     let mut nodes = Nodes::new();
-    let peers = nodes.cluster.peers(3);
+    let peers = nodes.cluster.peers();
     nodes.cluster.start(1, &["--peers", &peers]);
     nodes.cluster.not_ready(1, "does not answer").await;
     // The first node binds its own disk after those of the others, and only then starts the log.
@@ -177,7 +182,7 @@ async fn a_member_that_moves_before_it_has_stored_an_entry_is_a_member_there() {
 
     let cluster = &mut nodes.cluster;
     cluster.kill(2);
-    let (address, peers) = (cluster.change_port(2), cluster.peers(3));
+    let (address, peers) = (cluster.change_port(2), cluster.peers());
     cluster.start(2, &["--advertise", &address, "--peers", &peers]);
     cluster
         .until("readiness", async || is_ready(cluster, 2).await)

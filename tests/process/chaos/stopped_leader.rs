@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 use crate::held::Held;
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
 
 const CLAIMS: usize = 30;
 const STOPPED: Duration = Duration::from_secs(10);
@@ -17,8 +16,8 @@ const AWAKE: Duration = Duration::from_secs(3);
 #[tokio::test]
 #[ignore = "slow: a leader is stopped for 10 s"]
 async fn a_leader_that_was_paused_ends_no_renewed_session() {
-    let cluster = TestCluster::of_three().await;
-    let pod = Pod::start(&cluster.cores(), &["--session-ttl", "4s"]).await;
+    let cluster = TestCluster::of(3).start().await;
+    let pod = cluster.pod().flags(&["--session-ttl", "4s"]).start().await;
     let held = Held::take(&pod, CLAIMS).await;
     let leader = cluster.leader().await;
     let term = cluster.term_above(leader, 0).await;

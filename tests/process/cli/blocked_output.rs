@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use sidelock::telemetry::{output, panics};
 use sidelock_testkit::cluster::http;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 use crate::fake_sidecar::{Behavior, FakeSidecar, sidelock, with_default_signals};
 use crate::ports::free_port;
@@ -101,24 +102,23 @@ struct Servers {
     sidecar: Process,
     node_http: String,
     sidecar_http: String,
-    _dir: tempfile::TempDir,
+    _cluster: TestCluster,
 }
 
 impl Servers {
     fn start(node_log: PipeWriter, sidecar_log: PipeWriter) -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
-        let [grpc, node_http, sidecar_http] = [(); 3].map(|()| free_address());
+        let cluster = TestCluster::of(1).prepare();
+        let (node_http, sidecar_http) = (cluster.http(1), free_address());
         let (mut node, mut sidecar) = (sidelock(), sidelock());
-        node.args(["core", "--node-id=1", "--grpc", &grpc, "--http", &node_http]);
-        node.arg(format!("--peers=1={grpc}"));
-        node.arg("--data-dir").arg(dir.path());
-        sidecar.args(["sidecar", "--core", &grpc, "--http", &sidecar_http]);
+        node.args(cluster.member_command(1, &[]).get_args());
+        sidecar.args(cluster.pod().command().get_args());
+        sidecar.args(["--http", &sidecar_http]);
         Self {
             node: Process::start(node.env("SIDELOCK_LOG", "trace"), node_log),
             sidecar: Process::start(sidecar.env("SIDELOCK_LOG", "trace"), sidecar_log),
             node_http,
             sidecar_http,
-            _dir: dir,
+            _cluster: cluster,
         }
     }
 

@@ -5,8 +5,7 @@ use std::process::Command;
 
 use serde_json::json;
 use sidelock::core::backup::reader::BackupReader;
-
-use super::test_cluster::TestCluster;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 /// Runs a command of the binary. Returns whether it succeeded, and what it printed.
 fn sidelock(args: &[&str]) -> (bool, String) {
@@ -23,7 +22,7 @@ fn sidelock(args: &[&str]) -> (bool, String) {
 
 /// A cluster of three with some history, and a backup of it.
 async fn backed_up(path: &Path) -> TestCluster {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     for number in 0..20 {
         let path = format!("/v1/policies/backup-{number}");
@@ -78,8 +77,8 @@ async fn three_new_nodes_continue_from_a_backup() {
     let (is_ok, text) = sidelock(&["backup", "verify", file]);
     assert!(is_ok && text.contains("complete"), "{text}");
 
-    let mut new = TestCluster::new(3);
-    let peers = new.peers(3);
+    let mut new = TestCluster::of(3).prepare();
+    let peers = new.peers();
     let restore = ["--peers", &peers, "--restore", file, "--quarantine", "24h"];
     new.start(1, &restore);
     new.start(2, &restore);

@@ -4,8 +4,9 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+
 use super::operator::{command, run, single_node, succeed};
-use super::test_cluster::TestCluster;
 
 fn entries(dir: &Path) -> Vec<PathBuf> {
     dir.read_dir()
@@ -75,7 +76,7 @@ async fn only_the_owner_can_read_backups_and_data() {
         Permissions::from_mode(0o755),
     )
     .unwrap();
-    cluster.start_founders(1);
+    cluster.start_founders();
     cluster.leader().await;
     cluster.kill(1);
     assert_contents_are_private(&cluster.data_dir(1));
@@ -83,7 +84,7 @@ async fn only_the_owner_can_read_backups_and_data() {
 
 #[tokio::test]
 async fn an_unconfirmed_backup_says_so_and_replaces_nothing() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let survivor = 1 + cluster.leader().await % 3;
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();

@@ -2,7 +2,6 @@
 
 use reqwest::Method;
 use serde_json::json;
-use sidelock_testkit::cluster::pod::Pod;
 
 use super::operator::fleet;
 
@@ -15,8 +14,8 @@ async fn a_vote_counts_only_for_the_listed_claim() {
     for cluster in [&main, &eu] {
         cluster.put(1, "/v1/policies/", &policy).await;
     }
-    let app = Pod::start(&main.cores(), &["--identity", "app"]).await;
-    let ops = Pod::start(&main.cores(), &["--identity", "ops"]).await;
+    let app = main.pod().flags(&["--identity", "app"]).start().await;
+    let ops = main.pod().flags(&["--identity", "ops"]).start().await;
     let ids = ["deployment-of-the-us", "deployment-of-the-eu"];
     for (id, lock) in ids.into_iter().zip(LOCKS) {
         let answer = app

@@ -1,23 +1,22 @@
 //! A leader is replaced while the last replies of its followers are on their way. They reach it after a read has begun, and
 //! must not confirm that read.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use sidelock::core::node::{Config, CoreNode};
+use sidelock::core::node::Config;
 use sidelock::core::raft::group::RaftTimings;
-use sidelock::platform::clock::BootClock;
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::until;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::relay::{Phase, Relay};
-use crate::test_cluster::until;
 
 const FIRST: &str = "first-holder-0123456789abcdef";
 const SECOND: &str = "second-holder-0123456789abcdef";
@@ -47,7 +46,7 @@ enum Request {
 
 /// Node 1 leads.
 struct Scene {
-    nodes: Vec<CoreNode>,
+    cluster: TestCluster,
     relays: Vec<Relay>,
     /// Reaches only nodes 2 and 3 directly.
     app: Pod,
@@ -55,7 +54,6 @@ struct Scene {
     old_sidecar: Pod,
     redis: String,
     first_token: Value,
-    _dir: tempfile::TempDir,
 }
 
 /// Node 1 has a long lease. The others elect only if they ignore theirs, as decision 16 has them do.
@@ -70,70 +68,60 @@ fn timings(node_id: u16) -> RaftTimings {
 
 impl Scene {
     async fn start() -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        let direct = [(); 3].map(|()| ([127, 0, 0, 1], free_port()).into());
+        let mut cluster = TestCluster::of(3).prepare();
         let mut relays = Vec::new();
-        for (node_id, address) in (1..).zip(direct) {
-            relays.push(Relay::to(node_id, address).await);
+        for node_id in 1..=3 {
+            relays.push(Relay::to(node_id, cluster.place(node_id).grpc).await);
         }
         let addresses = relays.iter().map(|relay| relay.address.to_string());
         let peers: Vec<_> = (1..).zip(addresses).collect();
-        let mut nodes = Vec::new();
-        for (node_id, grpc_listen) in (1..).zip(direct) {
+        for node_id in 1..=3 {
             let config = Config {
-                node_id,
-                grpc_listen,
                 peers: peers.clone(),
-                single_node: false,
                 timings: timings(node_id),
-                ..Config::single_node(dir.path().join(node_id.to_string()))
+                ..cluster.config(node_id)
             };
-            let node = CoreNode::start(config, Arc::new(BootClock)).await;
-            nodes.push(node.expect("starts"));
+            cluster.start_in_process(config).await;
         }
         let (cores, redis) = (
-            direct.map(|it| it.to_string()),
+            [1, 2, 3].map(|node_id| cluster.grpc(node_id)),
             format!("127.0.0.1:{}", free_port()),
         );
         let app = format!("{},{},{}", relays[0].address, cores[1], cores[2]);
-        let app = Pod::start(&app, &[]).await;
-        let old_sidecar = Pod::start(&cores[0], &["--redis", &redis]).await;
+        let app = cluster.pod().cores(&app).start().await;
+        let old_sidecar = cluster
+            .pod()
+            .cores(&cores[0])
+            .flags(&["--redis", &redis])
+            .start()
+            .await;
         let first = json!({"lock": "orders", "durable": true, "ttl_ms": 60_000, "wait_ms": 10_000});
         let first = app.put(FIRST, first).await;
         assert_eq!(first.status, 201, "{first:?}");
         Self {
-            nodes,
+            cluster,
             relays,
             app,
             old_sidecar,
             redis,
             first_token: first.body["token"].clone(),
-            _dir: dir,
         }
     }
 
-    async fn metric(&self, node_id: usize, name: &str) -> Option<u64> {
-        let url = format!("http://{}/metrics", self.nodes[node_id - 1].http_addr());
-        let text = http::client()
-            .get(url)
-            .send()
-            .await
-            .ok()?
-            .text()
-            .await
-            .ok()?;
+    async fn metric(&self, node_id: u16, name: &str) -> Option<u64> {
+        let text = self.cluster.metrics(node_id).await?;
         let value = text.lines().find_map(|line| line.strip_prefix(name))?;
         value.trim().parse().ok()
     }
 
     async fn wait_until_above(
         &self,
-        node_id: usize,
+        node_id: u16,
         name: &'static str,
         floor: u64,
     ) -> Result<(), Missed> {
         let is_above = async || self.metric(node_id, name).await.filter(|it| *it > floor);
-        let reached = timeout(PATIENCE, until(name, is_above, String::new));
+        let reached = timeout(PATIENCE, until(name, is_above));
         reached.await.map(drop).map_err(|_| name)
     }
 
@@ -151,7 +139,7 @@ impl Scene {
                 (answer.status == 200).then_some(answer.body)
             }
             Server::Node => {
-                let url = format!("http://{}{path}", self.nodes[0].http_addr());
+                let url = self.cluster.url(1, path);
                 let request = http::client().request(method, url);
                 let request = body
                     .iter()

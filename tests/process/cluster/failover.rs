@@ -1,9 +1,8 @@
 //! Followers replace a leader whose process has ended without waiting for a timeout, and keep one that is healthy.
 
 use sidelock_testkit::cluster::ports::free_port;
-use sidelock_testkit::cluster::proxied_node::Proxy;
-
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::proxy::Proxy;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 const EARLY_ELECTION: &str = "leader is down; starting an election";
 const NOT_CONFIRMED: &str = "no majority confirms";
@@ -33,8 +32,7 @@ async fn replicating_leader(cluster: &TestCluster, nodes: u16) -> u16 {
 #[tokio::test]
 async fn followers_elect_at_once_when_the_leader_is_killed() {
     for nodes in [3, 5] {
-        let mut cluster = TestCluster::new(nodes);
-        cluster.start_founders(nodes);
+        let mut cluster = TestCluster::of(nodes).spawn();
         // On a busy machine, a follower can miss the short time in which the others ask for its confirmation.
         for _ in 0..5 {
             let leader = replicating_leader(&cluster, nodes).await;
@@ -57,7 +55,7 @@ struct ProxiedCluster {
 
 impl ProxiedCluster {
     async fn start() -> Self {
-        let mut cluster = TestCluster::new(3);
+        let mut cluster = TestCluster::of(3).prepare();
         let (mut proxies, mut peers) = (Vec::new(), Vec::new());
         for node in 1..=3 {
             let address = format!("127.0.0.1:{}", free_port());
@@ -134,10 +132,10 @@ async fn a_follower_that_hears_no_leader_does_not_raise_the_term() {
 /// It may have lost the end of its log, and must not write other entries with the same term and index.
 #[tokio::test]
 async fn a_restarted_leader_leads_only_in_a_new_term() {
-    let mut cluster = TestCluster::new(1);
+    let mut cluster = TestCluster::of(1).prepare();
     let mut terms = Vec::new();
     for _ in 0..2 {
-        cluster.start_founders(1);
+        cluster.start_founders();
         cluster.leader().await;
         terms.push(cluster.status(1).await.and_then(|it| it["term"].as_u64()));
         cluster.kill(1);

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use sidelock::platform::clock::{BootClock, Clock};
-use sidelock_testkit::cluster::pod::Pod;
-
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 #[tokio::test]
 async fn three_new_cores_form_one_cluster() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let mut ids = Vec::new();
     for node_id in 1..=3 {
         cluster
@@ -39,8 +37,8 @@ async fn three_new_cores_form_one_cluster() {
 
 #[tokio::test]
 async fn two_of_three_new_cores_wait_for_the_third() {
-    let mut cluster = TestCluster::new(3);
-    let peers = cluster.peers(3);
+    let mut cluster = TestCluster::of(3).prepare();
+    let peers = cluster.peers();
     cluster.start(1, &["--peers", &peers]);
     cluster.start(2, &["--peers", &peers]);
     for node_id in [1, 2] {
@@ -57,7 +55,7 @@ async fn two_of_three_new_cores_wait_for_the_third() {
 
 #[tokio::test]
 async fn a_killed_leader_is_replaced_and_comes_back() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let first = cluster.leader().await;
     assert!(cluster.commits(first).await);
     cluster.kill(first);
@@ -84,7 +82,7 @@ async fn a_killed_leader_is_replaced_and_comes_back() {
 
 #[tokio::test]
 async fn a_stopping_leader_hands_over() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let first = cluster.leader().await;
     assert!(cluster.stop(first).await, "a stop is no failure");
     let second = cluster.leader_other_than(first).await;
@@ -95,7 +93,7 @@ async fn a_stopping_leader_hands_over() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn slow_a_killed_leader_is_replaced_within_two_seconds() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let clock = BootClock;
     let mut took = Vec::new();
     for _ in 0..20 {
@@ -127,10 +125,8 @@ async fn slow_a_killed_leader_is_replaced_within_two_seconds() {
 
 #[tokio::test]
 async fn sighup_stops_neither_a_node_nor_a_sidecar() {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
-    cluster.leader().await;
-    let pod = Pod::start(&cluster.cores(), &[]).await;
+    let mut cluster = TestCluster::of(1).start().await;
+    let pod = cluster.pod().start().await;
     pod.take("before", "a").await;
     cluster.signal(1, Signal::HUP);
     pod.signal(Signal::HUP);

@@ -6,20 +6,20 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock_testkit::cluster::http::client;
 use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::test_cluster::TestCluster;
-
 async fn node() -> TestCluster {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
-    cluster.leader().await;
-    cluster
+    TestCluster::of(1).start().await
 }
 
 async fn sidecar(cluster: &TestCluster) -> Pod {
-    Pod::start(&cluster.grpc(1), &["--no-delegations", "--operator-routes"]).await
+    cluster
+        .pod()
+        .flags(&["--no-delegations", "--operator-routes"])
+        .start()
+        .await
 }
 
 /// Removes what depends on the moment of a request.

@@ -3,20 +3,17 @@
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::time::Duration;
 
-use sidelock::platform::clock::BootClock;
-use sidelock::sidecar::runtime::driver::{Config, Driver};
 use sidelock::sidecar::service::{ClaimAnswer, Sidecar, TraceContext};
 use sidelock::table::id::ClaimId;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use crate::processor::until_idle;
 use crate::rolling::exclusive_claim;
-use crate::test_cluster::TestCluster;
 
 /// How long a test waits for anything.
 const WAIT_MAX: Duration = Duration::from_secs(45);
@@ -52,7 +49,7 @@ async fn connect(address: &str) -> TcpStream {
 
 #[tokio::test]
 async fn nodes_are_idle_while_others_are_gone() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     let others: Vec<u16> = (1..=3).filter(|node_id| *node_id != leader).collect();
     let idle = async |cluster: &TestCluster, what: &str, node_id: u16| {
@@ -101,9 +98,7 @@ async fn a_sidecar_is_idle_while_all_nodes_are_gone() {
 /// Connecting to a port needs no certificate.
 #[tokio::test]
 async fn silent_connections_leave_a_node_its_descriptors_and_its_callers() {
-    let mut cluster = TestCluster::new(1).started_by(FEW_FILES);
-    cluster.start_founders(1);
-    cluster.leader().await;
+    let cluster = TestCluster::of(1).started_by(FEW_FILES).start().await;
     let mut silent = Vec::new();
     for _ in 0..MANY {
         silent.push(connect(&cluster.grpc(1)).await);
@@ -112,8 +107,7 @@ async fn silent_connections_leave_a_node_its_descriptors_and_its_callers() {
     let files = std::fs::read_dir(format!("/proc/{}/fd", cluster.pid(1))).expect("it lives");
     assert!(files.count() < 192, "a quarter is left to the storage");
 
-    let config = Config::new(vec![cluster.grpc(1)], "newcomer".into());
-    let driver = Driver::start(config, Arc::new(BootClock));
+    let driver = cluster.sidecar("newcomer");
     let id = ClaimId::parse("newcomer").expect("an id");
     let answer = driver
         .claim(id, exclusive_claim("lock"), TraceContext::default())
@@ -148,9 +142,7 @@ async fn probe(address: &str, path: &str) -> String {
 
 #[tokio::test]
 async fn clients_that_never_read_do_not_block_others() {
-    let mut cluster = TestCluster::new(1).started_by(FEW_FILES);
-    cluster.start_founders(1);
-    cluster.leader().await;
+    let cluster = TestCluster::of(1).started_by(FEW_FILES).start().await;
     let address: SocketAddr = cluster.http(1).parse().expect("an address");
     // More responses than the buffers of the socket can take.
     let scrapes = "GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(500);
@@ -184,9 +176,10 @@ async fn clients_that_never_read_do_not_block_others() {
 async fn a_failed_disk_is_seen_before_the_process_ends() {
     // Files cannot grow beyond 256 KiB.
     let small = "trap '' XFSZ; ulimit -f 512; exec \"$@\"";
-    let mut cluster = TestCluster::new(1).started_by(&["sh", "-c", small, "sh"]);
-    cluster.start_founders(1);
-    cluster.leader().await;
+    let mut cluster = TestCluster::of(1)
+        .started_by(&["sh", "-c", small, "sh"])
+        .start()
+        .await;
     // The limit is in entries and not in time, because each one waits for a disk that may be busy.
     for _ in 0..10_000 {
         if !cluster.commits(1).await && cluster.has_failed_disk(1).await {
@@ -220,9 +213,7 @@ async fn a_failed_disk_is_seen_before_the_process_ends() {
 
 #[tokio::test]
 async fn the_usage_command_shows_the_quota_of_the_leader() {
-    let mut cluster = TestCluster::new(1);
-    let peers = cluster.peers(1);
-    cluster.start(1, &["--peers", &peers, "--table-quota", "48Mi"]);
+    let cluster = TestCluster::of(1).flags(&["--table-quota", "48Mi"]).spawn();
     let url = cluster.url(cluster.leader().await, "");
     let usage = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
@@ -244,11 +235,11 @@ async fn the_usage_command_shows_the_quota_of_the_leader() {
 async fn a_full_cluster_of_a_fleet_refuses_only_its_own_locks() {
     let (main, mut eu) = super::operator::fleet().await;
     assert!(eu.stop(1).await);
-    eu.start(1, &["--peers", &eu.peers(1), "--table-quota", "1Mi"]);
+    eu.start(1, &["--peers", &eu.peers(), "--table-quota", "1Mi"]);
     let has_quota =
         async || (eu.status(1).await?["table_usage"]["quota_bytes"] == 1 << 20).then_some(());
     eu.until("the quota", has_quota).await;
-    let pod = sidelock_testkit::cluster::pod::Pod::start(&main.cores(), &[]).await;
+    let pod = main.pod().start().await;
     let claim = async |id: &str, lock: &str| {
         let body =
             serde_json::json!({ "lock": lock, "ttl_ms": 3_600_000, "value": "v".repeat(4_000) });

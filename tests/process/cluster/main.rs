@@ -21,4 +21,3 @@ use sidelock_testkit::cluster::processor;
 mod rolling;
 mod routes;
 mod snapshot;
-use sidelock_testkit::cluster::test_cluster;

@@ -1,8 +1,8 @@
 //! Nodes are added, promoted, replaced and removed.
 
 use serde_json::json;
-
-use crate::test_cluster::{MemberInfo, TestCluster};
+use sidelock_testkit::cluster::node_api::MemberInfo;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 fn voter(node: u64, incarnation: u64) -> MemberInfo {
     MemberInfo {
@@ -14,8 +14,7 @@ fn voter(node: u64, incarnation: u64) -> MemberInfo {
 
 #[tokio::test]
 async fn a_new_node_is_added_promoted_led_by_and_removed() {
-    let mut cluster = TestCluster::new(4);
-    cluster.start_founders(3);
+    let mut cluster = TestCluster::of(3).spare_node().spawn();
     let leader = cluster.leader().await;
     let (status, problem) = cluster
         .post(leader, "/v1/cluster/add", &json!({ "node": 4 }))
@@ -93,12 +92,12 @@ async fn a_new_node_is_added_promoted_led_by_and_removed() {
 
 #[tokio::test]
 async fn a_wiped_disk_neither_votes_nor_stores_until_it_is_replaced() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     let wiped = if leader == 3 { 2 } else { 3 };
     cluster.kill(wiped);
     cluster.wipe(wiped);
-    let peers = cluster.peers(3);
+    let peers = cluster.peers();
     cluster.start(wiped, &["--peers", &peers]);
     cluster
         .until("the applicant", async || {
@@ -154,7 +153,7 @@ async fn a_wiped_disk_neither_votes_nor_stores_until_it_is_replaced() {
 
 #[tokio::test]
 async fn a_change_that_would_lose_the_quorum_is_refused() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     let (dead, alive) = match leader {
         1 => (2, 3),
@@ -185,7 +184,7 @@ async fn a_change_that_would_lose_the_quorum_is_refused() {
 
 #[tokio::test]
 async fn finalize_needs_all_nodes() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     let version = cluster
         .until(
@@ -229,7 +228,7 @@ async fn finalize_needs_all_nodes() {
 
 #[tokio::test]
 async fn a_preferred_node_gets_the_leadership_once_it_has_caught_up() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     let preferred = leader % 3 + 1;
     assert!(cluster.stop(preferred).await);

@@ -2,12 +2,11 @@
 
 use std::process::Command;
 
-use super::test_cluster::TestCluster;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 /// A cluster of one node, at the newest table version.
 pub async fn single_node() -> TestCluster {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
+    let cluster = TestCluster::of(1).spawn();
     cluster
         .until("a table version", async || {
             let version = cluster.status(1).await?["table_version"].as_u64();

@@ -2,10 +2,9 @@
 
 use serde_json::{Value, json};
 use sidelock_testkit::cluster::http;
-use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 use super::operator::{run, single_node};
-use super::test_cluster::TestCluster;
 
 fn apply(cluster: &TestCluster, policies: &Value, more: &[&str]) -> (Option<i32>, String) {
     let file = tempfile::NamedTempFile::new().expect("a valid value");
@@ -69,7 +68,7 @@ async fn the_largest_set_of_policies_is_replaced_at_once() {
     // A new cluster writes a few entries of its own.
     assert!(applied < 20, "{applied} log entries");
     cluster.kill(1);
-    cluster.start_founders(1);
+    cluster.start_founders();
     assert_eq!(listed(&cluster).await, new);
 }
 
@@ -82,7 +81,7 @@ async fn acquire_gets_the_lease_of_the_policy_for_the_prefixed_name() {
         { "prefix": "team/short/", "ttl_ms": { "max": 8_000 } },
     ]);
     assert_eq!(apply(&cluster, &policies, &[]).0, Some(0));
-    let pod = Pod::start(&cluster.cores(), &["--name-prefix", "team/"]).await;
+    let pod = cluster.pod().name_prefix("team/").start().await;
     let url = format!("unix:{}", pod.socket().display());
     for (lock, prefix, lease_ms) in [
         ("long/1", json!("team/long/"), 60_001..=3_600_000),

@@ -1,7 +1,6 @@
 //! Wherever people type a prefix of lock names, a `*` or a space at either end causes a warning.
 
 use serde_json::json;
-use sidelock_testkit::cluster::pod::Pod;
 
 use super::operator::{run, single_node, succeed};
 
@@ -67,6 +66,6 @@ async fn servers_log_a_suspicious_prefix() {
         let is_logged = async || (cluster.count_log_lines(1, words) == count).then_some(());
         cluster.until(words, is_logged).await;
     }
-    let pod = Pod::start(&cluster.cores(), &["--name-prefix", "shop/*"]).await;
+    let pod = cluster.pod().name_prefix("shop/*").start().await;
     pod.until_logged("suspicious name prefix").await;
 }

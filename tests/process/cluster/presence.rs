@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 #[tokio::test]
 async fn a_restarted_node_is_not_ready_before_it_knows_a_leader() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let follower = cluster.leader().await % 3 + 1;
     for node_id in 1..=3 {
         cluster.kill(node_id);
@@ -38,14 +38,14 @@ async fn ready(cluster: &TestCluster, node_id: u16) {
 /// First a follower moves, then the leader, then all nodes at once.
 #[tokio::test]
 async fn members_that_are_started_at_another_address_are_members_there() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     for moves in [vec![leader % 3 + 1], vec![leader], vec![1, 2, 3]] {
         for node_id in &moves {
             cluster.kill(*node_id);
             cluster.change_port(*node_id);
         }
-        let peers = cluster.peers(3);
+        let peers = cluster.peers();
         for node_id in &moves {
             let address = cluster.grpc(*node_id);
             cluster.start(*node_id, &["--advertise", &address, "--peers", &peers]);
@@ -71,7 +71,7 @@ async fn members_that_are_started_at_another_address_are_members_there() {
 
 #[tokio::test]
 async fn a_member_whose_address_is_outdated_reports_the_old_one() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let node_id = cluster.leader().await % 3 + 1;
     let other = cluster.grpc(node_id % 3 + 1);
     let old = cluster.grpc(node_id);
@@ -91,8 +91,8 @@ async fn a_member_whose_address_is_outdated_reports_the_old_one() {
 /// The nodes were started as 1, 2 and 2.
 #[tokio::test]
 async fn a_node_id_that_is_given_twice_is_named() {
-    let mut cluster = TestCluster::new(3);
-    let peers = cluster.peers(3);
+    let mut cluster = TestCluster::of(3).prepare();
+    let peers = cluster.peers();
     cluster.start(1, &["--peers", &peers]);
     cluster.start(2, &["--peers", &peers]);
     cluster.start_as(3, 2, &["--peers", &peers]);
@@ -107,7 +107,7 @@ async fn a_node_id_that_is_given_twice_is_named() {
 
 #[tokio::test]
 async fn a_copy_of_a_running_nodes_directory_is_refused_for_good() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     let node_id = leader % 3 + 1;
     // A copy finds the original by its address in the membership, which the node must have stored first.
@@ -143,15 +143,15 @@ async fn a_copy_of_a_running_nodes_directory_is_refused_for_good() {
 /// The data directory belongs to another cluster than the command line.
 #[tokio::test]
 async fn a_node_with_the_disk_of_another_cluster_is_not_ready_and_replaces_no_member() {
-    let mut cluster = TestCluster::of_three().await;
-    let mut other = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
+    let mut other = TestCluster::of(3).start().await;
     let node_id = cluster.leader().await % 3 + 1;
     cluster.kill(node_id);
     other.kill(node_id);
     std::fs::remove_dir_all(cluster.data_dir(node_id)).expect("a directory");
     std::fs::rename(other.data_dir(node_id), cluster.data_dir(node_id))
         .expect("on one file system");
-    let peers = cluster.peers(3);
+    let peers = cluster.peers();
     cluster.start(node_id, &["--peers", &peers]);
     cluster.not_ready(node_id, "belongs to cluster").await;
 }

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tempfile::NamedTempFile;
 
 use super::operator::{fleet, single_node, succeed};
-use super::test_cluster::TestCluster;
 
 pub fn backup(cluster: &TestCluster) -> NamedTempFile {
     let file = NamedTempFile::new().expect("a valid value");
@@ -25,7 +25,7 @@ async fn restore(cluster: &mut TestCluster, backup: &NamedTempFile, more: &[&str
     cluster.kill(1);
     cluster.wipe(1);
     let (peers, file) = (
-        cluster.peers(1),
+        cluster.peers(),
         backup.path().to_str().expect("a path in UTF-8"),
     );
     let options = ["--peers", &peers, "--restore", file, "--quarantine", "1ms"];
@@ -60,7 +60,7 @@ async fn a_sidecar_follows_every_restore_and_gets_greater_tokens() {
         "--state-dir",
         state.path().to_str().unwrap(),
     ];
-    let mut pod = Pod::start(&cluster.cores(), &options).await;
+    let mut pod = cluster.pod().flags(&options).start().await;
     let mut newest = 0;
     let older = backup(&cluster);
     restore(&mut cluster, &older, &[]).await;
@@ -92,7 +92,7 @@ async fn a_sidecar_follows_every_restore_and_gets_greater_tokens() {
 #[tokio::test]
 async fn tokens_rise_across_restores_in_a_fleet() {
     let (main, mut eu) = fleet().await;
-    let pod = Pod::start(&main.cores(), &["--no-delegations"]).await;
+    let pod = main.pod().flags(&["--no-delegations"]).start().await;
     let (file, mut newest) = (backup(&eu), 0);
     assert_token_rises(&pod, &mut newest).await;
     for has_new_address in [false, true] {
@@ -108,7 +108,7 @@ async fn tokens_rise_across_restores_in_a_fleet() {
 #[tokio::test]
 async fn a_sidecar_finds_its_only_cluster_at_a_new_address() {
     let (main, mut eu) = fleet().await;
-    let pod = Pod::start(&eu.cores(), &["--no-delegations"]).await;
+    let pod = eu.pod().flags(&["--no-delegations"]).start().await;
     let (file, mut newest) = (backup(&eu), 0);
     assert_token_rises(&pod, &mut newest).await;
     eu.change_port(1);
@@ -120,8 +120,8 @@ async fn a_sidecar_finds_its_only_cluster_at_a_new_address() {
 #[tokio::test]
 async fn all_nodes_need_the_same_token_floor() {
     let file = backup(&single_node().await);
-    let mut cluster = TestCluster::new(3);
-    let peers = cluster.peers(3);
+    let mut cluster = TestCluster::of(3).prepare();
+    let peers = cluster.peers();
     let options = [
         "--peers",
         &peers,

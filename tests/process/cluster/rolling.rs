@@ -4,15 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use sidelock::platform::clock::BootClock;
-use sidelock::sidecar::runtime::driver::{Config, Driver};
+use sidelock::sidecar::runtime::driver::Driver;
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimRequest, ClaimState, ReleaseAnswer, Sidecar, TraceContext,
 };
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::id::{ClaimId, LockName};
-
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 const WORKERS: u64 = 8;
 /// Claims between two restarts, so that each restart interrupts traffic.
@@ -54,9 +52,8 @@ async fn work(driver: Arc<Driver>, worker: u64, stop: Arc<AtomicBool>, done: Arc
 
 #[tokio::test]
 async fn a_rolling_restart_fails_no_claim_and_loses_no_lease() {
-    let mut cluster = TestCluster::of_three().await;
-    let cores = (1..=3).map(|node_id| cluster.grpc(node_id)).collect();
-    let driver = Driver::start(Config::new(cores, "rolling".into()), Arc::new(BootClock));
+    let mut cluster = TestCluster::of(3).start().await;
+    let driver = cluster.sidecar("rolling");
     let held = ClaimId::parse("held").expect("an id");
     let answer = driver
         .claim(

@@ -6,15 +6,14 @@ use serde_json::json;
 use sidelock::wire::v1;
 use sidelock::wire::v1::membership_client::MembershipClient;
 use sidelock::wire::v1::raft_client::RaftClient;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::TcpStream;
 use tonic::Code;
 
-use crate::test_cluster::TestCluster;
-
 #[tokio::test]
 async fn a_wrong_route_is_refused() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let status = cluster.status(1).await.expect("it answers");
     let cluster_id = status["cluster_id"]
         .as_str()
@@ -112,7 +111,7 @@ async fn a_wrong_route_is_refused() {
 
 #[tokio::test]
 async fn a_message_without_a_route_is_refused() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let mut client = RaftClient::connect(format!("http://{}", cluster.grpc(2)))
         .await
         .expect("it listens");
@@ -125,7 +124,7 @@ async fn a_message_without_a_route_is_refused() {
 
 #[tokio::test]
 async fn a_disk_of_a_cluster_cannot_be_given_to_another() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let mut client = MembershipClient::connect(format!("http://{}", cluster.grpc(1)))
         .await
         .expect("it listens");
@@ -152,7 +151,7 @@ async fn a_disk_of_a_cluster_cannot_be_given_to_another() {
 
 #[tokio::test]
 async fn invalid_membership_changes_are_refused_with_a_problem() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let cases = [
         (
             "/v1/cluster/promote",
@@ -207,7 +206,7 @@ async fn invalid_membership_changes_are_refused_with_a_problem() {
 /// A follower redirects to the leader.
 #[tokio::test]
 async fn a_change_at_a_follower_reaches_the_leader() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     let follower = leader % 3 + 1;
     cluster.change(follower, "transfer", follower).await;
@@ -217,7 +216,7 @@ async fn a_change_at_a_follower_reaches_the_leader() {
 /// A follower marks its answers as possibly outdated. If a linearizable answer is required, it redirects to the leader.
 #[tokio::test]
 async fn a_follower_shows_what_it_has_applied_or_names_the_leader() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let leader = cluster.leader().await;
     let follower = leader % 3 + 1;
     for path in [
@@ -258,7 +257,7 @@ async fn a_follower_shows_what_it_has_applied_or_names_the_leader() {
 /// The age also counts what the node may have missed: it depends on the last answer of a leader, and not on the last change.
 #[tokio::test]
 async fn the_age_of_a_cached_answer_counts_from_the_last_contact_to_a_leader() {
-    let mut cluster = TestCluster::of_three().await;
+    let mut cluster = TestCluster::of(3).start().await;
     let follower = cluster.leader().await % 3 + 1;
     let path = "/v1/locks/a?consistency=cached";
     let age = async |cluster: &TestCluster| cluster.get(follower, path).await?.1["age_ms"].as_u64();
@@ -324,9 +323,7 @@ async fn read_head(node: &mut BufStream<TcpStream>) -> Vec<String> {
 
 #[tokio::test]
 async fn a_connection_stays_usable_after_a_refusal() {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
-    cluster.leader().await;
+    let cluster = TestCluster::of(1).start().await;
     let node = TcpStream::connect(cluster.http(1)).await;
     let mut node = BufStream::new(node.expect("it listens"));
     for (request, host, status) in [

@@ -4,19 +4,18 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use sidelock::tls::http_client;
-use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tempfile::NamedTempFile;
 
 use super::operator::{run, single_node};
 use super::restores::backup;
-use super::test_cluster::TestCluster;
 
 /// A backup with a policy, which is larger than any other request may be.
 async fn marked_backup() -> NamedTempFile {
     let old = single_node().await;
     old.put(1, "/v1/policies/marked", &json!({"owner": "us"}))
         .await;
-    let pod = Pod::start(&old.cores(), &[]).await;
+    let pod = old.pod().start().await;
     for number in 0..100 {
         let body = json!({"lock": format!("a{number}"), "value": "v".repeat(4_000)});
         assert_eq!(pod.put(&number.to_string(), body).await.status, 201);
@@ -25,9 +24,9 @@ async fn marked_backup() -> NamedTempFile {
 }
 
 /// The options are in a file, as in the Helm chart.
-fn start_waiting(cluster: &mut TestCluster, node: u16, count: u16) {
+fn start_waiting(cluster: &mut TestCluster, node: u16) {
     let config = cluster.log(node).with_extension("yaml");
-    let text = format!("peers: {}\nawait-restore: true\n", cluster.peers(count));
+    let text = format!("peers: {}\nawait-restore: true\n", cluster.peers());
     std::fs::write(&config, text).expect("written");
     let config = config.to_str().expect("UTF-8");
     cluster.start(node, &["--config", config, "--quarantine", "1ms"]);
@@ -76,8 +75,8 @@ fn keeper_restore(cluster: &TestCluster, path: &Path) -> (Option<i32>, String) {
 #[tokio::test]
 async fn no_cluster_forms_until_each_node_has_the_backup() {
     let bytes = std::fs::read(marked_backup().await).unwrap();
-    let mut cluster = TestCluster::new(3);
-    (1..=3).for_each(|node| start_waiting(&mut cluster, node, 3));
+    let mut cluster = TestCluster::of(3).prepare();
+    (1..=3).for_each(|node| start_waiting(&mut cluster, node));
     for node in 1..=3 {
         cluster
             .not_ready(node, &format!("node {node} has --await-restore"))
@@ -103,7 +102,7 @@ async fn no_cluster_forms_until_each_node_has_the_backup() {
     // With the same options, a node with a new disk waits to be admitted.
     cluster.kill(3);
     cluster.wipe(3);
-    start_waiting(&mut cluster, 3, 3);
+    start_waiting(&mut cluster, 3);
     cluster.not_ready(3, "sidelock cluster replace 3").await;
     cluster
         .change(cluster.leader_other_than(3).await, "replace", 3)
@@ -115,8 +114,8 @@ async fn no_cluster_forms_until_each_node_has_the_backup() {
 #[tokio::test]
 async fn the_keeper_restores_the_newest_confirmed_backup_once() {
     let (file, dir) = (marked_backup().await, tempfile::tempdir().unwrap());
-    let mut cluster = TestCluster::new(1);
-    start_waiting(&mut cluster, 1, 1);
+    let mut cluster = TestCluster::of(1).prepare();
+    start_waiting(&mut cluster, 1);
     let (code, text) = keeper_restore(&cluster, dir.path());
     assert!(
         code == Some(64) && text.contains("no file is named"),
@@ -145,7 +144,7 @@ async fn the_keeper_restores_the_newest_confirmed_backup_once() {
     let restored = cluster.status(1).await.unwrap()["cluster_id"].clone();
 
     cluster.kill(1);
-    start_waiting(&mut cluster, 1, 1);
+    start_waiting(&mut cluster, 1);
     let (code, text) = keeper_restore(&cluster, &dir.path().join("gone"));
     assert!(
         code == Some(0) && text.contains("nothing is restored"),
@@ -157,7 +156,7 @@ async fn the_keeper_restores_the_newest_confirmed_backup_once() {
 
 #[tokio::test]
 async fn a_keeper_that_gives_up_names_the_cause() {
-    let cluster = TestCluster::new(1);
+    let cluster = TestCluster::of(1).prepare();
     let url = cluster.url(1, "").replace("127.0.0.1", "127.0.{ordinal}.1");
     let (code, text) = run(
         &cluster,

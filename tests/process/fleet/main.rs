@@ -3,37 +3,39 @@
 mod differential;
 mod routing;
 
-use sidelock_testkit::cluster::proxied_node;
-
 use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 
-use proxied_node::{ProxiedNode, clock, exclusive, id, in_time, name, until_finalized, waiting};
 use sidelock::sidecar::fleet::router::FleetSidecar;
-use sidelock::sidecar::runtime::driver::Config;
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, Consistency, HistoryRead,
     Sidecar, TraceContext,
 };
 use sidelock::table::command::{Compare, Transaction};
 use sidelock::table::id::{Revision, SessionId};
+use sidelock_testkit::cluster::claims::{exclusive, id, name, waiting};
+use sidelock_testkit::cluster::test_cluster::{TestCluster, clock};
+use sidelock_testkit::cluster::wait::in_time;
 
 /// How long the sidecar waits for a cluster that does not answer.
 const OUTAGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The first cluster has all slots.
 struct TestFleet {
-    main: ProxiedNode,
-    second: ProxiedNode,
+    main: TestCluster,
+    second: TestCluster,
     sidecar: Arc<FleetSidecar>,
 }
 
 impl TestFleet {
     async fn start() -> Self {
-        let (main, second) = (ProxiedNode::start().await, ProxiedNode::start().await);
-        tokio::join!(until_finalized(&main.node), until_finalized(&second.node));
-        let mut config = Config::new(vec![main.node.grpc_addr().to_string()], "pod".to_owned());
+        let (main, second) = (
+            TestCluster::of(1).start_in_process().await,
+            TestCluster::of(1).start_in_process().await,
+        );
+        tokio::join!(main.until_finalized(), second.until_finalized());
+        let mut config = main.sidecar_config("pod");
         config.lock_manager.no_quorum_after = OUTAGE_TIMEOUT;
         let sidecar = FleetSidecar::start(config, clock(), None).expect("needs no directory");
         let fleet = Self {
@@ -41,7 +43,7 @@ impl TestFleet {
             second,
             sidecar,
         };
-        let described = format!("second={}", fleet.second.node.http_addr());
+        let described = format!("second={}", fleet.second.place(1).http);
         fleet.run(&["add", &described]).await;
         fleet
     }
@@ -88,14 +90,11 @@ async fn until_asked(sidecar: &dyn Sidecar, claim: &str) {
 
 /// A sidecar that takes no slow cluster for a silent one. Without delegations, the clusters see each claim.
 fn patient_sidecar(
-    cluster: &ProxiedNode,
+    cluster: &TestCluster,
     identity: &str,
     outage_timeout: Duration,
 ) -> Arc<FleetSidecar> {
-    let mut config = Config::new(
-        vec![cluster.node.grpc_addr().to_string()],
-        identity.to_owned(),
-    );
+    let mut config = cluster.sidecar_config(identity);
     config.lock_manager.no_quorum_after = outage_timeout;
     config.lock_manager.session_ttl = Duration::from_secs(60);
     config.lock_manager.delegations_enabled = false;
@@ -103,8 +102,8 @@ fn patient_sidecar(
 }
 
 /// Runs `sidelock fleet` for a cluster.
-async fn fleet_command(cluster: &ProxiedNode, arguments: &[&str]) -> Output {
-    let url = format!("http://{}", cluster.node.http_addr());
+async fn fleet_command(cluster: &TestCluster, arguments: &[&str]) -> Output {
+    let url = cluster.url(1, "");
     let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
     command.arg("fleet").args(arguments);
     command.args(["--core-url", &url]);
@@ -229,8 +228,11 @@ async fn a_transaction_over_two_clusters_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_names_and_a_missing_fleet_are_explained() {
-    let (main, second) = (ProxiedNode::start().await, ProxiedNode::start().await);
-    let second = second.node.http_addr();
+    let (main, second) = (
+        TestCluster::of(1).start_in_process().await,
+        TestCluster::of(1).start_in_process().await,
+    );
+    let second = second.place(1).http;
     let [own, new, again] = ["main", "second", "third"].map(|name| format!("{name}={second}"));
     for (arguments, problem) in [
         (["rebalance", "--dry-run"], "there is no fleet"),
@@ -253,13 +255,13 @@ async fn a_claim_at_a_silent_cluster_is_not_unknown() {
     fleet.granted("second", "{a}/1").await;
     let TestFleet {
         main: _main,
-        second,
+        mut second,
         sidecar,
     } = fleet;
     let unknown = id("unknown");
     let ask = || in_time(sidecar.claim_view(&unknown, None, Duration::ZERO));
     assert!(matches!(ask().await, Err(ClaimError::NotFound(_))));
-    second.node.shutdown().await;
+    second.shutdown(1).await;
     match ask().await {
         Err(ClaimError::Unavailable(_)) => {}
         other => panic!("the silent cluster may have the claim, but the answer is {other:?}"),
@@ -271,8 +273,8 @@ async fn a_claim_at_a_silent_cluster_is_not_unknown() {
 async fn a_node_verifies_no_token_of_a_lock_that_has_moved() {
     let fleet = TestFleet::start().await;
     let token = fleet.granted("first", "a").await.tokens[0].get();
-    let verify = async |cluster: &ProxiedNode| {
-        let url = format!("http://{}/v1/locks/a/verify", cluster.node.http_addr());
+    let verify = async |cluster: &TestCluster| {
+        let url = cluster.url(1, "/v1/locks/a/verify");
         let request = sidelock_testkit::cluster::http::client().post(url);
         let request = request.json(&serde_json::json!({ "token": token }));
         request.send().await.expect("an answer").status()

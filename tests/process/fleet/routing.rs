@@ -11,12 +11,11 @@ use sidelock::sidecar::service::{
 use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::fleet::last_values::SLOT_VALUES_MAX;
 use sidelock::table::id::ClaimId;
+use sidelock_testkit::cluster::claims::{claim_granted, exclusive, id, name, until};
 use sidelock_testkit::cluster::http;
-use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
-use sidelock_testkit::cluster::proxied_node::{
-    ProxiedNode, claim_granted, exclusive, id, in_time, name, until,
-};
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -66,9 +65,9 @@ async fn the_first_request_of_a_sidecar_covers_the_fleet() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_do_not_wait_out_the_outage_of_another_cluster() {
-    let fleet = TestFleet::start().await;
+    let mut fleet = TestFleet::start().await;
     claim_granted(&fleet.main.sidecar("first"), ID, durable("a")).await;
-    fleet.second.node.shutdown().await;
+    fleet.second.shutdown(1).await;
     let sidecar = patient_sidecar(&fleet.main, "next", OUTAGE_TIMEOUT);
     in_time(sidecar.renew(&id(ID), None, None)).await.unwrap();
     let other = id("deployment-of-version-2");
@@ -87,13 +86,13 @@ async fn requests_do_not_wait_out_the_outage_of_another_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_at_a_node_names_a_cluster_that_hangs() {
-    let fleet = TestFleet::start().await;
+    let mut fleet = TestFleet::start().await;
     claim_granted(&fleet.main.sidecar("first"), ID, durable("a")).await;
-    let address = fleet.second.node.http_addr();
-    fleet.second.node.shutdown().await;
+    let address = fleet.second.place(1).http;
+    fleet.second.shutdown(1).await;
     // The kernel accepts connections, and nobody answers. Another test may have got the port, and is no cluster either.
     let _hung = std::net::TcpListener::bind(address);
-    let url = format!("http://{}", fleet.main.node.http_addr());
+    let url = fleet.main.url(1, "");
     let mut list = tokio::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
     list.args(["locks", "list", "--json", "--core-url", &url]);
     let output = in_time(list.output()).await.unwrap();
@@ -106,8 +105,7 @@ async fn a_list_at_a_node_names_a_cluster_that_hangs() {
 async fn a_redis_client_is_told_to_try_again_during_a_move() {
     let fleet = TestFleet::start().await;
     let redis = format!("127.0.0.1:{}", free_port());
-    let core = fleet.main.node.grpc_addr().to_string();
-    let _pod = Pod::start(&core, &["--redis", &redis]).await;
+    let _pod = fleet.main.pod().flags(&["--redis", &redis]).start().await;
     let holder = patient_sidecar(&fleet.main, "holder", OUTAGE_TIMEOUT);
     let request = ClaimRequest {
         ttl: Duration::from_secs(600),
@@ -156,7 +154,7 @@ async fn a_watch_follows_a_free_lock_that_moves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_gets_the_notice_that_its_sidecar_has_missed() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let (sidecar, proxy) = cluster.sidecar_behind_proxy(Duration::from_secs(60)).await;
     // This sidecar gives up soon on a busy machine.
     in_time(async {
@@ -171,7 +169,7 @@ async fn a_holder_gets_the_notice_that_its_sidecar_has_missed() {
     .await;
     proxy.cut();
     proxy.until_called().await;
-    let url = format!("http://{}/v1/closures", cluster.node.http_addr());
+    let url = cluster.url(1, "/v1/closures");
     let closure = json!({ "prefix": "db/", "reason": "repair", "grace_ms": 600_000 });
     let closed = http::client().post(url).json(&closure).send().await;
     assert_eq!(closed.unwrap().status(), 201);
@@ -337,8 +335,12 @@ async fn redis_call(address: &str, words: &[&str]) -> String {
 async fn a_former_redis_holder_gets_no_token_after_a_move() {
     let fleet = TestFleet::start().await;
     let redis = format!("127.0.0.1:{}", free_port());
-    let core = fleet.main.node.grpc_addr().to_string();
-    let _pod = Pod::start(&core, &["--redis", &redis, "--name-prefix", "shop/"]).await;
+    let _pod = fleet
+        .main
+        .pod()
+        .flags(&["--redis", &redis, "--name-prefix", "shop/"])
+        .start()
+        .await;
     let set = async |key, value| {
         let reply = redis_call(&redis, &["SET", key, value, "NX", "PX", "60000"]).await;
         assert_eq!(reply, "+OK");
@@ -360,11 +362,8 @@ async fn a_former_redis_holder_gets_no_token_after_a_move() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slot_opens_with_the_most_last_values_and_hands_them_on() {
     let fleet = TestFleet::start().await;
-    let post = async |cluster: &ProxiedNode, verb: &str, body: Value| {
-        let url = format!(
-            "http://{}/v1/fleet/slots/7/{verb}",
-            cluster.node.http_addr()
-        );
+    let post = async |cluster: &TestCluster, verb: &str, body: Value| {
+        let url = format!("http://{}/v1/fleet/slots/7/{verb}", cluster.place(1).http);
         let answer = http::client().post(url).json(&body).send().await.unwrap();
         (
             answer.status().as_u16(),

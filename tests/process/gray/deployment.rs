@@ -2,16 +2,15 @@
 //! token, and one a certificate. All timings are the defaults.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use jsonwebtoken::jwk::{Jwk, JwkSet};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::json;
 use sidelock::platform::clock;
-use sidelock::tls::certificate_authority::{CertificateAuthority, Subject};
-use sidelock::tls::credentials::{CredentialFiles, Credentials};
 use sidelock::tls::http_client;
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::test_cluster::{Place, TestCluster};
 use sidelock_testkit::faults::host::Host;
 use sidelock_testkit::faults::site::Site;
 
@@ -33,76 +32,61 @@ pub struct Monitor {
 /// The text of `/metrics`. It is empty if the node did not answer.
 pub struct Metrics(String);
 
-pub fn start_nodes(site: &mut Site, binary: &Path, dir: &Path) -> Fallible<Monitor> {
-    write_certificates(site, dir)?;
+/// The hosts own the processes, because their faults include kills and full log pipes. The cluster owns the certificates and rules.
+pub fn start_nodes(site: &mut Site, binary: &Path, dir: &Path) -> Fallible<TestCluster> {
+    let certificates = Certificates::valid_for(VALID_DAYS);
+    let hosts = site.nodes.iter().map(|node| node.address.to_string());
+    certificates.core_for(&certificates.authority, hosts.collect());
+    certificates.issue(&certificates.authority, "till", "till");
     write_token(dir)?;
+    let jwks = dir.join("jwks.json").display().to_string();
     let rule = json!({"identities": [SERVICE_ACCOUNT, "till"], "prefixes": ["shop/"], "may": ["read", "claim"]});
-    std::fs::write(dir.join("rules.yaml"), json!({"rules": [rule]}).to_string())?;
-    let peers = (1..).zip(&site.nodes);
-    let peers: Vec<_> = peers.map(|(id, it)| format!("{id}={}", grpc(it))).collect();
-    for (id, host) in (1..).zip(&mut site.nodes) {
-        let mut command = Command::new(binary);
-        command.args(["core", "--node-id", &format!("{id}")]);
-        command.args(["--peers", &peers.join(","), "--token-issuer", ISSUER]);
-        command.args(["--grpc", "0.0.0.0:5626", "--http", "0.0.0.0:5627"]);
-        command.arg("--data-dir").arg(&host.disk);
-        for (flag, file) in [
-            ("--tls-ca", "ca.pem"),
-            ("--tls-cert", "sidelock-core.pem"),
-            ("--tls-key", "sidelock-core-key.pem"),
-            ("--token-jwks", "jwks.json"),
-            ("--rules", "rules.yaml"),
-        ] {
-            command.arg(flag).arg(dir.join(file));
-        }
-        host.start(&command)?;
+    let cluster = TestCluster::of(site.nodes.len().try_into()?)
+        .binary(binary)
+        .tls(certificates)
+        .rules(&json!({"rules": [rule]}).to_string())
+        .flags(&["--token-issuer", ISSUER, "--token-jwks", &jwks])
+        .places(&|node, place| {
+            let host = &site.nodes[usize::from(node) - 1];
+            *place = Place {
+                host: host.address.to_string(),
+                grpc: ([0, 0, 0, 0], 5626).into(),
+                http: ([0, 0, 0, 0], 5627).into(),
+                data_dir: host.disk.clone(),
+            };
+        })
+        .prepare();
+    for (node, host) in (1..).zip(&mut site.nodes) {
+        host.start(&cluster.member_command(node, &[]))?;
     }
-    Monitor::new(site, dir)
+    Ok(cluster)
 }
 
-pub fn start_sidecars(site: &mut Site, binary: &Path, dir: &Path) -> Fallible<Vec<Client>> {
-    let cores: Vec<_> = site.nodes.iter().map(grpc).collect();
-    let credentials: [&[_]; 2] = [
-        &[("--token-file", "token")],
-        &[("--tls-cert", "till.pem"), ("--tls-key", "till-key.pem")],
+pub fn start_sidecars(
+    site: &mut Site,
+    cluster: &TestCluster,
+    binary: &Path,
+    dir: &Path,
+) -> Fallible<Vec<Client>> {
+    let pods = [
+        cluster.pod().token(&dir.join("token")),
+        cluster.pod().certificate("till"),
     ];
     let mut clients = Vec::new();
-    for (host, credentials) in site.clients.iter_mut().zip(credentials) {
+    for (host, pod) in site.clients.iter_mut().zip(pods) {
         let (socket, redis) = (host.disk.join("socket"), (host.address, 6379).into());
-        let mut command = Command::new(binary);
-        command.args(["sidecar", "--core", &cores.join(",")]);
-        command.args(["--identity", &host.name, "--name-prefix", "shop/"]);
-        command.arg("--state-dir").arg(host.disk.join("state"));
-        command.arg("--socket").arg(&socket);
-        // The apps are outside of the sidecar's network namespace. Its calls to the nodes still use TLS.
-        command.args(["--redis", &format!("{redis}"), "--insecure-plaintext"]);
-        for (flag, file) in credentials.iter().chain(&[("--tls-ca", "ca.pem")]) {
-            command.arg(flag).arg(dir.join(file));
-        }
-        host.start(&command)?;
+        let mut command = pod
+            .binary(binary)
+            .name_prefix("shop/")
+            .state_dir(&host.disk.join("state"))
+            .flags(&["--identity", &host.name])
+            // The apps are outside of the sidecar's network namespace. Its calls to the nodes still use TLS.
+            .flags(&["--redis", &format!("{redis}"), "--insecure-plaintext"])
+            .command();
+        host.start(command.arg("--socket").arg(&socket))?;
         clients.push(Client::new(&host.name, socket, redis)?);
     }
     Ok(clients)
-}
-
-fn grpc(node: &Host) -> String {
-    format!("{}:5626", node.address)
-}
-
-fn write_certificates(site: &Site, dir: &Path) -> Fallible<()> {
-    let authority = CertificateAuthority::new("gray", VALID_DAYS)?;
-    std::fs::write(dir.join("ca.pem"), &authority.pem)?;
-    let nodes = site.nodes.iter().map(|node| node.address.to_string());
-    for (name, hosts) in [("sidelock-core", nodes.collect()), ("till", Vec::new())] {
-        let issued = authority.issue(&Subject {
-            common_name: name.to_owned(),
-            hosts,
-            uris: Vec::new(),
-        })?;
-        std::fs::write(dir.join(format!("{name}.pem")), issued.pem)?;
-        std::fs::write(dir.join(format!("{name}-key.pem")), issued.key_pem)?;
-    }
-    Ok(())
 }
 
 fn write_token(dir: &Path) -> Fallible<()> {
@@ -121,11 +105,8 @@ fn write_token(dir: &Path) -> Fallible<()> {
 }
 
 impl Monitor {
-    fn new(site: &Site, dir: &Path) -> Fallible<Self> {
-        let credentials = Credentials::load(&CredentialFiles {
-            certificate_and_key: None,
-            authorities: dir.join("ca.pem"),
-        })?;
+    pub fn new(site: &Site, cluster: &TestCluster) -> Fallible<Self> {
+        let credentials = cluster.certificates().credentials(None);
         let http = http_client::with_credentials(&credentials)?.no_proxy();
         let url = |node: &Host| format!("https://{}:5627", node.address);
         Ok(Self {

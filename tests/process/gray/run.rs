@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use sidelock::platform::clock;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::faults::cause::{Cause, Delay, DiskCall, Role};
 use sidelock_testkit::faults::rows::Row;
 use sidelock_testkit::faults::site::Site;
@@ -31,6 +32,7 @@ struct Run {
     causes: Vec<Cause>,
     monitor: Monitor,
     clients: Vec<Client>,
+    _cluster: TestCluster,
 }
 
 pub fn run(args: &Args, rows: &[&'static Row], dir: &Path) -> Fallible<Verdict> {
@@ -47,13 +49,15 @@ impl Run {
     async fn start(args: &Args, mut site: Site, causes: Vec<Cause>, dir: &Path) -> Fallible<Self> {
         let nodes = args.old_nodes.as_ref().unwrap_or(&args.sidelock);
         let sidecars = args.old_sidecars.as_ref().unwrap_or(&args.sidelock);
-        let monitor = deployment::start_nodes(&mut site, nodes, dir)?;
+        let cluster = deployment::start_nodes(&mut site, nodes, dir)?;
+        let monitor = Monitor::new(&site, &cluster)?;
         until("ready nodes", async || monitor.all_ready().await).await?;
         Ok(Self {
-            clients: deployment::start_sidecars(&mut site, sidecars, dir)?,
+            clients: deployment::start_sidecars(&mut site, &cluster, sidecars, dir)?,
             site,
             causes,
             monitor,
+            _cluster: cluster,
         })
     }
 

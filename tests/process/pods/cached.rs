@@ -4,19 +4,15 @@ use std::time::Duration;
 
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
-
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 const QUIET: Duration = Duration::from_millis(1_500);
 
 #[tokio::test]
 async fn a_cached_read_of_a_delegated_lock_states_the_age_of_its_last_change() {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
-    cluster.leader().await;
-    let delegate = Pod::start(&cluster.grpc(1), &[]).await;
-    let reader = Pod::start(&cluster.grpc(1), &["--no-delegations"]).await;
+    let cluster = TestCluster::of(1).start().await;
+    let delegate = cluster.pod().start().await;
+    let reader = cluster.pod().flags(&["--no-delegations"]).start().await;
     for id in ["one", "two", "three"] {
         delegate.take(id, "delegated").await;
         delegate.release(id).await;

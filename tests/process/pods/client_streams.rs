@@ -2,9 +2,8 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
-
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 async fn until_queued(pod: &Pod, lock: &str, count: u64) {
     let path = format!("/v1/locks/{lock}?consistency=linearizable");
@@ -16,7 +15,7 @@ async fn until_queued(pod: &Pod, lock: &str, count: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holders_and_waiters_of_a_client_continue_after_a_restart() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let state = tempfile::tempdir().unwrap();
     let arguments = [
         "--state-dir",
@@ -24,8 +23,8 @@ async fn holders_and_waiters_of_a_client_continue_after_a_restart() {
         "--session-ttl",
         "60s",
     ];
-    let mut pod = Pod::start(&cluster.cores(), &arguments).await;
-    let other = Pod::start(&cluster.cores(), &["--session-ttl", "60s"]).await;
+    let mut pod = cluster.pod().flags(&arguments).start().await;
+    let other = cluster.pod().flags(&["--session-ttl", "60s"]).start().await;
     let body = |lock: &str| json!({"lock": lock, "durable": lock != "plain", "ttl_ms": 600_000, "wait_forever": true});
     let broken_stream = pod.events("/v1/clients/old/events").await;
     let held = pod
@@ -104,10 +103,10 @@ async fn holders_and_waiters_of_a_client_continue_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn policies_shape_what_a_client_has_not_stated_and_refuse_none_of_it() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let policy = json!({"ttl_ms": {"default": 120_000}, "max_wait_ms": 100, "after": ["first"], "order": "enforce"});
     cluster.put(1, "/v1/policies/second", &policy).await;
-    let pod = Pod::start(&cluster.cores(), &[]).await;
+    let pod = cluster.pod().start().await;
     pod.take("ready", "ready").await;
     for (field, status) in [("implicit_owner", 201), ("owner", 409)] {
         let body = |lock: &str| json!({"lock": format!("{lock}-{field}"), field: "t", "default_ttl_ms": 600_000});
@@ -131,9 +130,9 @@ async fn policies_shape_what_a_client_has_not_stated_and_refuse_none_of_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_and_history_show_the_app_of_each_kind_of_claim() {
-    let cluster = TestCluster::of_three().await;
-    let pod = Pod::start(&cluster.cores(), &["--session-ttl", "60s"]).await;
-    let other = Pod::start(&cluster.cores(), &[]).await;
+    let cluster = TestCluster::of(3).start().await;
+    let pod = cluster.pod().flags(&["--session-ttl", "60s"]).start().await;
+    let other = cluster.pod().start().await;
     pod.until("the newest table version", async || {
         (cluster.status(1).await?["table_version"].as_u64() >= Some(2)).then_some(())
     })

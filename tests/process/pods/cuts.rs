@@ -2,46 +2,66 @@
 //!
 //! These tests are slow and need root and `ip`. Run them with `--ignored`.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::json;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
-use crate::net::{Cores, Net, address};
-use crate::pod::Pod;
+use crate::net::{Net, address};
 
 /// The hosts of the two sidecars.
-const POD: u8 = 4;
-const OTHER: u8 = 5;
+const POD: u16 = 4;
+const OTHER: u16 = 5;
 
 /// A cluster of three nodes, and two sidecars.
 struct Setup {
     pod: Pod,
     other: Pod,
-    cores: Cores,
+    cluster: TestCluster,
     net: Net,
+}
+
+/// Three nodes on the hosts 1 to 3. The test's own process is outside of their network, and must not call them.
+fn start_cluster(net: &Net) -> TestCluster {
+    TestCluster::of(3)
+        .started_by(&net.launcher("{node}"))
+        .flags(&["--insecure-plaintext"]) // no other process uses these networks
+        .places(&|node, place| {
+            place.host = address(node);
+            let ip: IpAddr = place.host.parse().expect("an address");
+            (place.grpc, place.http) = ((ip, 5626).into(), (ip, 5627).into());
+        })
+        .spawn()
 }
 
 async fn setup() -> Setup {
     let net = Net::new(5);
-    let cores = Cores::start(&net);
+    let cluster = start_cluster(&net);
     let start = async |host| {
         let arguments = ["--session-ttl", "6s"];
-        Pod::start_with(net.on(host), &Cores::addresses(), &arguments).await
+        cluster
+            .pod()
+            .started_by(&net.launcher(host))
+            .flags(&arguments)
+            .start()
+            .await
     };
     let (pod, other) = (start(POD).await, start(OTHER).await);
     Setup {
         pod,
         other,
-        cores,
+        cluster,
         net,
     }
 }
 
 impl Setup {
     /// The node that leads.
-    async fn leader(&self) -> u8 {
+    async fn leader(&self) -> u16 {
         let leader = self.other.until("a leader", async || {
             let status = self.other.get("/v1/status").await.body;
             let cores = status["cores"].as_array()?.clone();
@@ -52,7 +72,7 @@ impl Setup {
     }
 
     /// Waits until the first sidecar reports that it has a stream to a node, or that it has none.
-    async fn until_connected(&self, node: u8, is_connected: bool) {
+    async fn until_connected(&self, node: u16, is_connected: bool) {
         let address = format!("{}:5626", address(node));
         let reported = self.pod.until("a change of a connection", async || {
             let status = self.pod.get("/v1/status").await.body;
@@ -263,7 +283,7 @@ async fn during_an_election_no_claim_is_refused() {
     let setup = setup().await;
     setup.pod.take("held", "a").await;
     let leader = setup.leader().await;
-    setup.cores.signal(leader, Signal::STOP);
+    setup.cluster.signal(leader, Signal::STOP);
     // New claims wait for the election. None is refused.
     for round in 0..30 {
         let id = format!("round-{round}");
@@ -278,7 +298,7 @@ async fn during_an_election_no_claim_is_refused() {
     }
     let replaced = async || (setup.leader().await != leader).then_some(());
     setup.other.until("another leader", replaced).await;
-    setup.cores.signal(leader, Signal::CONT);
+    setup.cluster.signal(leader, Signal::CONT);
 }
 
 #[tokio::test]
@@ -293,7 +313,7 @@ async fn without_a_quorum_locks_can_be_read_but_not_granted() {
     }
     let leader = setup.leader().await;
     for node in (1..=3).filter(|node| *node != leader) {
-        setup.cores.signal(node, Signal::STOP);
+        setup.cluster.signal(node, Signal::STOP);
     }
     let mode = setup.until_mode("read-only").await;
     assert_eq!(mode["reason"], "node-cut-off", "{mode}");
@@ -314,7 +334,7 @@ async fn without_a_quorum_locks_can_be_read_but_not_granted() {
         "{read:?}"
     );
     for node in (1..=3).filter(|node| *node != leader) {
-        setup.cores.signal(node, Signal::CONT);
+        setup.cluster.signal(node, Signal::CONT);
     }
     setup.until_mode("normal").await;
     setup.pod.take("new-delegated", "delegated").await;
@@ -364,10 +384,15 @@ async fn a_sidecar_that_was_paused_past_its_deadline_reports_no_claim_as_granted
 #[ignore = "slow: needs root and ip netns"]
 async fn a_client_whose_machine_is_gone_leaves_the_queue() {
     let net = Net::new(OTHER);
-    let _cores = Cores::start(&net);
+    let cluster = start_cluster(&net);
     let http = format!("{}:5625", address(POD));
     let arguments = ["--http", &http, "--insecure-plaintext"];
-    let pod = Pod::start_with(net.on(POD), &Cores::addresses(), &arguments).await;
+    let pod = cluster
+        .pod()
+        .started_by(&net.launcher(POD))
+        .flags(&arguments)
+        .start()
+        .await;
     pod.take("held", "a").await;
     let mut client = net
         .on(OTHER)

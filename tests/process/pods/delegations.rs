@@ -1,16 +1,13 @@
 //! Locks that are delegated to one sidecar while others request or read them.
 
 use serde_json::{Value, json};
-
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 async fn setup() -> (TestCluster, Pod, Pod) {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
-    cluster.leader().await;
-    let pod = Pod::start(&cluster.grpc(1), &["--session-ttl", "5s"]).await;
-    let other = Pod::start(&cluster.grpc(1), &[]).await;
+    let cluster = TestCluster::of(1).start().await;
+    let pod = cluster.pod().flags(&["--session-ttl", "5s"]).start().await;
+    let other = cluster.pod().start().await;
     // After its second use, the lock is delegated to this sidecar.
     for id in ["one", "two"] {
         pod.take(id, "delegated").await;

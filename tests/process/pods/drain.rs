@@ -7,22 +7,17 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
-
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 async fn cluster_of_one() -> TestCluster {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
-    cluster.leader().await;
-    cluster
+    TestCluster::of(1).start().await
 }
 
 #[tokio::test]
 async fn after_sigterm_a_sidecar_serves_its_holders_until_they_release() {
     let cluster = cluster_of_one().await;
-    let mut pod = Pod::start(&cluster.grpc(1), &[]).await;
-    let other = Pod::start(&cluster.grpc(1), &[]).await;
+    let mut pod = cluster.pod().start().await;
+    let other = cluster.pod().start().await;
     pod.take("holder", "a").await;
     other.take("elsewhere", "b").await;
     let queued = json!({ "lock": "b", "queue": true, "ttl_ms": 60_000, "wait_ms": 60_000 });
@@ -72,7 +67,7 @@ async fn a_minimum_hold_outlives_its_sidecar_and_the_leader() {
             .filter(|it| *it > 0)
     };
     cluster.until("a table version", has_version).await;
-    let other = Pod::start(&cluster.grpc(1), &["--name-prefix", "team/"]).await;
+    let other = cluster.pod().name_prefix("team/").start().await;
     let arguments = [
         "--name-prefix",
         "team/",
@@ -82,7 +77,7 @@ async fn a_minimum_hold_outlives_its_sidecar_and_the_leader() {
         "3s",
     ];
     for (way, signal) in [("stop", Signal::TERM), ("kill", Signal::KILL)] {
-        let mut pod = Pod::start(&cluster.grpc(1), &arguments).await;
+        let mut pod = cluster.pod().flags(&arguments).start().await;
         for (kind, mut body) in [
             ("exclusive", json!({})),
             ("shared", json!({ "mode": "shared" })),
@@ -108,7 +103,7 @@ async fn a_minimum_hold_outlives_its_sidecar_and_the_leader() {
         }
     }
     assert!(cluster.stop(1).await);
-    cluster.start_founders(1);
+    cluster.start_founders();
     for lock in [
         "stop/exclusive",
         "stop/shared",
@@ -132,11 +127,15 @@ async fn a_minimum_hold_outlives_its_sidecar_and_the_leader() {
 async fn a_sidecar_does_not_wait_for_an_app_that_has_ended() {
     let cluster = cluster_of_one().await;
     let state = tempfile::tempdir().expect("a temporary directory");
-    let other = Pod::start(&cluster.grpc(1), &[]).await;
+    let other = cluster.pod().start().await;
     let arguments = ["--drain-timeout", "1h", "--session-ttl", "3s"];
     let with_state = ["--state-dir", state.path().to_str().expect("UTF-8")];
     for (lock, more) in [("a", &[][..]), ("b", &with_state)] {
-        let mut pod = Pod::start(&cluster.grpc(1), &[&arguments, more].concat()).await;
+        let mut pod = cluster
+            .pod()
+            .flags(&[&arguments, more].concat())
+            .start()
+            .await;
         let asked = BootClock.now();
         let held = pod
             .put("left", json!({ "lock": lock, "ttl_ms": 3_600_000 }))
@@ -152,8 +151,8 @@ async fn a_sidecar_does_not_wait_for_an_app_that_has_ended() {
 #[tokio::test]
 async fn without_claims_a_sidecar_returns_its_delegations_and_stops_at_once() {
     let cluster = cluster_of_one().await;
-    let mut pod = Pod::start(&cluster.grpc(1), &["--session-ttl", "60s"]).await;
-    let other = Pod::start(&cluster.grpc(1), &[]).await;
+    let mut pod = cluster.pod().flags(&["--session-ttl", "60s"]).start().await;
+    let other = cluster.pod().start().await;
     for id in ["one", "two", "three"] {
         pod.take(id, "delegated").await;
         pod.release(id).await;
@@ -174,8 +173,8 @@ async fn without_claims_a_sidecar_returns_its_delegations_and_stops_at_once() {
 async fn a_holder_that_outlasts_the_drain_timeout_keeps_its_lock_until_the_session_expires() {
     let cluster = cluster_of_one().await;
     let arguments = ["--drain-timeout", "300ms", "--session-ttl", "2s"];
-    let mut pod = Pod::start(&cluster.grpc(1), &arguments).await;
-    let other = Pod::start(&cluster.grpc(1), &[]).await;
+    let mut pod = cluster.pod().flags(&arguments).start().await;
+    let other = cluster.pod().start().await;
     pod.take("stays", "a").await;
     let drain = pod.send(Method::POST, "/v1/drain", None).await;
     assert_eq!(
@@ -196,7 +195,7 @@ async fn a_holder_that_outlasts_the_drain_timeout_keeps_its_lock_until_the_sessi
 #[tokio::test]
 async fn the_drain_command_shows_progress_and_returns_when_the_sidecar_has_stopped() {
     let cluster = cluster_of_one().await;
-    let mut pod = Pod::start(&cluster.grpc(1), &[]).await;
+    let mut pod = cluster.pod().start().await;
     pod.take("holder", "a").await;
     let url = format!("unix:{}", pod.socket().display());
     let drain = |more: &[&str]| {
@@ -216,7 +215,7 @@ async fn the_drain_command_shows_progress_and_returns_when_the_sidecar_has_stopp
     let gone = drain(&[]).expect("it ends");
     assert_eq!(gone.status.code(), Some(69), "{gone:?}");
 
-    let mut pod = Pod::start(&cluster.grpc(1), &[]).await;
+    let mut pod = cluster.pod().start().await;
     let url = format!("unix:{}", pod.socket().display());
     let done = Command::new(env!("CARGO_BIN_EXE_sidelock"))
         .args(["drain", "--url", &url])

@@ -6,9 +6,9 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock, Instant};
-
-use crate::pod::{Answer, Pod, WAIT_MAX};
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::pod::{Answer, Pod};
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::WAIT_MAX;
 
 /// Longer than an election and a restart on a busy machine.
 const TTL: Duration = Duration::from_secs(20);
@@ -26,9 +26,9 @@ struct Setup {
 }
 
 async fn setup() -> Setup {
-    let cluster = TestCluster::of_three().await;
-    let pod = Pod::start(&cluster.cores(), &["--session-ttl", "2s"]).await;
-    let other = Pod::start(&cluster.cores(), &[]).await;
+    let cluster = TestCluster::of(3).start().await;
+    let pod = cluster.pod().flags(&["--session-ttl", "2s"]).start().await;
+    let other = cluster.pod().start().await;
     Setup {
         cluster,
         pod,

@@ -1,12 +1,11 @@
 //! The members of a cluster change while a sidecar is connected that was started with one address.
 
 use serde_json::json;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
 
 /// The addresses of the nodes that the sidecar is connected to, sorted.
 async fn reached(pod: &Pod) -> Vec<String> {
@@ -32,12 +31,11 @@ async fn until_reached(pod: &Pod, nodes: &[String]) {
 
 #[tokio::test]
 async fn a_sidecar_with_one_address_finds_all_members_of_the_cluster() {
-    let mut cluster = TestCluster::new(4);
-    cluster.start_founders(3);
+    let mut cluster = TestCluster::of(3).spare_node().spawn();
     let leader = cluster.leader().await;
     // The sidecar gets the address of a follower.
     let seed = leader % 3 + 1;
-    let pod = Pod::start(&cluster.grpc(seed), &[]).await;
+    let pod = cluster.pod().cores(&cluster.grpc(seed)).start().await;
     let nodes: Vec<_> = (1..=4).map(|place| cluster.grpc(place)).collect();
     until_reached(&pod, &nodes[..3]).await;
     let held = pod.take("held", "a").await;
@@ -105,11 +103,11 @@ async fn forward(mut near: TcpStream, mut node: watch::Receiver<String>) {
 
 #[tokio::test]
 async fn a_sidecar_reaches_all_nodes_behind_a_shared_address() {
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let [one, two, three] = [1, 2, 3].map(|place| cluster.grpc(place));
     let node = watch::Sender::new(one.clone());
     let (address, _tasks) = service(node.subscribe()).await;
-    let pod = Pod::start(&address, &[]).await;
+    let pod = cluster.pod().cores(&address).start().await;
     until_reached(&pod, &[address.clone(), two.clone(), three.clone()]).await;
     node.send_replace(two.clone());
     // The sidecar now calls the first node by its own address.

@@ -2,10 +2,9 @@
 //!
 //! Cut packets vanish without an error, as in a real network. This needs root and `ip`.
 
-use std::process::{Child, Command, Output, Stdio};
+use std::fmt::Display;
+use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
-
-use rustix::process::{Pid, Signal, kill_process};
 
 /// No host has this address, so packets to it are lost.
 const UNUSED_MAC: &str = "02:00:00:00:00:01";
@@ -13,12 +12,12 @@ const UNUSED_MAC: &str = "02:00:00:00:00:01";
 /// Hosts 10.0.0.1, 10.0.0.2 and so on.
 pub struct Net {
     name: String,
-    hosts: u8,
+    hosts: u16,
 }
 
 impl Net {
     /// All hosts reach each other.
-    pub fn new(hosts: u8) -> Self {
+    pub fn new(hosts: u16) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let net = Self {
@@ -56,16 +55,21 @@ impl Net {
         net
     }
 
-    /// A command to run on a host.
-    pub fn on(&self, host: u8) -> Command {
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.namespace(host)]);
-        command.arg(env!("CARGO_BIN_EXE_sidelock"));
+    /// The words to put before a command that is to run on a host.
+    pub fn launcher(&self, host: impl Display) -> [String; 4] {
+        ["ip", "netns", "exec", &self.namespace(host)].map(str::to_owned)
+    }
+
+    /// Sidelock's binary on a host.
+    pub fn on(&self, host: u16) -> Command {
+        let [program, arguments @ ..] = self.launcher(host);
+        let mut command = Command::new(program);
+        command.args(arguments).arg(env!("CARGO_BIN_EXE_sidelock"));
         command
     }
 
     /// Packets between two hosts are lost from now on.
-    pub fn cut(&self, one: u8, other: u8) {
+    pub fn cut(&self, one: u16, other: u16) {
         for (from, to) in [(one, other), (other, one)] {
             let namespace = self.namespace(from);
             let to = address(to);
@@ -86,7 +90,7 @@ impl Net {
     }
 
     /// Packets between two hosts arrive again.
-    pub fn restore(&self, one: u8, other: u8) {
+    pub fn restore(&self, one: u16, other: u16) {
         for (from, to) in [(one, other), (other, one)] {
             let namespace = self.namespace(from);
             ip(&[
@@ -101,7 +105,7 @@ impl Net {
         }
     }
 
-    fn namespace(&self, host: u8) -> String {
+    fn namespace(&self, host: impl Display) -> String {
         format!("{}-{host}", self.name)
     }
 }
@@ -120,7 +124,7 @@ impl Drop for Net {
 }
 
 /// The address of a host.
-pub fn address(host: u8) -> String {
+pub fn address(host: u16) -> String {
     format!("10.0.0.{host}")
 }
 
@@ -133,64 +137,4 @@ fn ip(arguments: &[&str]) -> Output {
         "ip {arguments:?} (as root?): {message}"
     );
     output
-}
-
-/// Three core nodes on the hosts 1 to 3.
-pub struct Cores {
-    _dir: tempfile::TempDir,
-    children: Vec<Child>,
-}
-
-impl Cores {
-    pub fn start(net: &Net) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let peers: Vec<String> = (1..=3)
-            .map(|n| format!("{n}={}:5626", address(n)))
-            .collect();
-        let children = (1..=3).map(|node| {
-            let log = std::fs::File::create(dir.path().join(format!("log-{node}")));
-            net.on(node)
-                .args([
-                    "core",
-                    "--node-id",
-                    &node.to_string(),
-                    "--peers",
-                    &peers.join(","),
-                ])
-                .arg("--insecure-plaintext") // no other process uses these networks
-                .args(["--grpc", &format!("{}:5626", address(node))])
-                .args(["--http", &format!("{}:5627", address(node)), "--data-dir"])
-                .arg(dir.path().join(format!("data-{node}")))
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(log.expect("the log can be written"))
-                .spawn()
-                .expect("ip can be started")
-        });
-        Self {
-            children: children.collect(),
-            _dir: dir,
-        }
-    }
-
-    /// The value of `--core`.
-    pub fn addresses() -> String {
-        let all: Vec<String> = (1..=3).map(|n| format!("{}:5626", address(n))).collect();
-        all.join(",")
-    }
-
-    pub fn signal(&self, node: u8, signal: Signal) {
-        let child = &self.children[usize::from(node) - 1];
-        kill_process(Pid::from_child(child), signal).expect("the process is ours");
-    }
-}
-
-impl Drop for Cores {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            // This fails if the process has already ended.
-            child.kill().ok();
-            child.wait().ok();
-        }
-    }
 }

@@ -4,18 +4,17 @@ use reqwest::Method;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use sidelock::sidecar::reads::pending::READS_MAX;
+use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, UnixStream};
-
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
 
 const DURABLE_ID: &str = "durable-0123456789abcdef";
 
 async fn start_pod(cluster: &TestCluster) -> (Pod, String) {
     let redis = format!("127.0.0.1:{}", free_port());
-    let pod = Pod::start(&cluster.cores(), &["--redis", &redis]).await;
+    let pod = cluster.pod().flags(&["--redis", &redis]).start().await;
     (pod, redis)
 }
 
@@ -58,7 +57,7 @@ async fn long_polls_keep_no_holder_from_renewing_and_releasing() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let current = maximum;
     setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
-    let cluster = TestCluster::of_three().await;
+    let cluster = TestCluster::of(3).start().await;
     let (pod, here) = start_pod(&cluster).await;
     let (_other, elsewhere) = start_pod(&cluster).await;
     // The first sidecar must read this key before it can extend it.

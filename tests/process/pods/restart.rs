@@ -7,9 +7,8 @@ use std::time::Duration;
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-
-use crate::pod::Pod;
-use crate::test_cluster::TestCluster;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 /// Long enough for a restart on a busy machine, short enough to wait for its end.
 const TTL: &str = "6s";
@@ -22,14 +21,12 @@ struct Setup {
 }
 
 async fn setup() -> Setup {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
-    cluster.leader().await;
+    let cluster = TestCluster::of(1).start().await;
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
     let state = dir.path().join("state");
     let arguments = ["--session-ttl", TTL, "--state-dir", path(&state)];
-    let pod = Pod::start(&cluster.grpc(1), &arguments).await;
-    let other = Pod::start(&cluster.grpc(1), &[]).await;
+    let pod = cluster.pod().flags(&arguments).start().await;
+    let other = cluster.pod().start().await;
     Setup {
         cluster,
         dir,
@@ -66,7 +63,7 @@ async fn all_claims_of_a_full_memory_budget_survive_kill_9() {
         "--state-dir",
         path(&state),
     ];
-    let mut pod = Pod::start(&setup.cluster.grpc(1), &arguments).await;
+    let mut pod = setup.cluster.pod().flags(&arguments).start().await;
     let mut tokens = Vec::new();
     let refused = loop {
         let id = tokens.len().to_string();
@@ -219,7 +216,7 @@ async fn two_processes_never_share_a_state_directory() {
     let setup = setup().await;
     setup.pod.take("mine", "a").await;
     let state = setup.dir.path().join("state");
-    let second = Pod::start(&setup.cluster.grpc(1), &["--state-dir", path(&state)]).await;
+    let second = setup.cluster.pod().state_dir(&state).start().await;
     assert_eq!(second.get("/v1/claims/mine").await.status, 404);
     second
         .until_logged("starting without a state directory")
@@ -237,7 +234,7 @@ async fn two_processes_never_share_a_state_directory_even_without_its_lock_file(
     setup.pod.take("mine", "a").await;
     let state = setup.dir.path().join("state");
     std::fs::remove_file(state.join("lock")).expect("it is there");
-    let second = Pod::start(&setup.cluster.grpc(1), &["--state-dir", path(&state)]).await;
+    let second = setup.cluster.pod().state_dir(&state).start().await;
     assert_eq!(second.get("/v1/claims/mine").await.status, 404);
     second
         .until_logged("starting without a state directory")
@@ -249,15 +246,16 @@ async fn two_processes_never_share_a_state_directory_even_without_its_lock_file(
 /// The directory contains the key of the session.
 #[tokio::test]
 async fn no_other_user_can_read_the_state_directory() {
-    let mut cluster = TestCluster::new(1);
-    cluster.start_founders(1);
-    cluster.leader().await;
+    let cluster = TestCluster::of(1).start().await;
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
     let state = dir.path().join("state");
-    let mut lax = std::process::Command::new("sh");
-    lax.args(["-c", "umask 0; exec \"$0\" \"$@\""]);
-    lax.arg(env!("CARGO_BIN_EXE_sidelock"));
-    let pod = Pod::start_with(lax, &cluster.grpc(1), &["--state-dir", path(&state)]).await;
+    let lax = ["sh", "-c", "umask 0; exec \"$0\" \"$@\""];
+    let pod = cluster
+        .pod()
+        .started_by(&lax)
+        .state_dir(&state)
+        .start()
+        .await;
     pod.take("mine", "a").await;
     for path in [state.clone(), state.join("claims"), state.join("lock")] {
         let mode = std::fs::metadata(&path).expect("it is there").mode();

@@ -7,14 +7,15 @@ use sidelock::sidecar::service::{
     BreakAnswer, ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency,
     LockQuery, ReleaseAnswer, Sidecar, SidecarMode,
 };
-
-use crate::proxied_node::{
-    ProxiedNode, claim, claim_granted, exclusive, id, in_time, name, until, until_waiters, waiting,
+use sidelock_testkit::cluster::claims::{
+    claim, claim_granted, exclusive, id, name, until, until_waiters, waiting,
 };
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 
 #[tokio::test]
 async fn a_claim_is_granted_renewed_and_released() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     let view = claim_granted(&driver, "c", exclusive("a")).await;
     assert_eq!(view.state, ClaimState::Granted);
@@ -32,7 +33,7 @@ async fn a_claim_is_granted_renewed_and_released() {
 
 #[tokio::test]
 async fn a_lock_of_another_sidecar_is_refused_or_waited_for() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let (one, two) = (cluster.sidecar("one"), cluster.sidecar("two"));
     let first = claim_granted(&one, "c", exclusive("a")).await;
     match claim(&two, "c", exclusive("a")).await {
@@ -55,7 +56,7 @@ async fn a_lock_of_another_sidecar_is_refused_or_waited_for() {
 
 #[tokio::test]
 async fn a_cancelled_call_leaves_the_queue() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let (one, two) = (cluster.sidecar("one"), cluster.sidecar("two"));
     claim_granted(&one, "c", exclusive("a")).await;
     let waiter = {
@@ -71,7 +72,7 @@ async fn a_cancelled_call_leaves_the_queue() {
 
 #[tokio::test]
 async fn the_end_of_a_lease_frees_the_lock() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let (one, two) = (cluster.sidecar("one"), cluster.sidecar("two"));
     let short = ClaimRequest {
         ttl: Duration::from_millis(500),
@@ -85,7 +86,7 @@ async fn the_end_of_a_lease_frees_the_lock() {
 
 #[tokio::test]
 async fn the_end_of_a_wait_is_an_error() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     claim_granted(&driver, "c", exclusive("a")).await;
     let brief = ClaimRequest {
@@ -100,7 +101,7 @@ async fn the_end_of_a_wait_is_an_error() {
 
 #[tokio::test]
 async fn a_queued_claim_is_granted_without_a_connection() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     claim_granted(&driver, "c", exclusive("a")).await;
     let queued = ClaimRequest {
@@ -117,7 +118,7 @@ async fn a_queued_claim_is_granted_without_a_connection() {
 
 #[tokio::test]
 async fn a_deadlock_ends_one_of_its_claims() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     let owned = |owner: &str, request: ClaimRequest| ClaimRequest {
         owner: sidelock::table::id::OwnerId::parse(owner).ok(),
@@ -141,7 +142,7 @@ async fn a_deadlock_ends_one_of_its_claims() {
 
 #[tokio::test]
 async fn a_new_sidecar_waits_for_the_policies() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     let policies = in_time(driver.policies()).await;
     assert_eq!(policies, Ok(Arc::default()));
@@ -149,7 +150,7 @@ async fn a_new_sidecar_waits_for_the_policies() {
 
 #[tokio::test]
 async fn breaking_a_lock_revokes_its_claim() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     claim_granted(&driver, "c", exclusive("a")).await;
     let requested = in_time(driver.break_lock(&name("a"), Arc::from("test"), false)).await;
@@ -163,7 +164,7 @@ async fn breaking_a_lock_revokes_its_claim() {
 
 #[tokio::test]
 async fn reads_return_holders_values_history_and_the_validity_of_tokens() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     let view = claim_granted(&driver, "c", exclusive("a")).await;
     in_time(driver.renew(&id("c"), None, Some(Arc::from("me:80"))))
@@ -208,7 +209,7 @@ async fn reads_return_holders_values_history_and_the_validity_of_tokens() {
 
 #[tokio::test]
 async fn a_stopped_sidecar_without_claims_closes_its_session() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     claim_granted(&driver, "c", exclusive("a")).await;
     in_time(driver.release(&id("c"))).await.expect("it holds");
@@ -219,7 +220,7 @@ async fn a_stopped_sidecar_without_claims_closes_its_session() {
 
 #[tokio::test]
 async fn a_stopped_sidecar_leaves_what_it_holds_to_expire() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let (one, two) = (cluster.sidecar("one"), cluster.sidecar("two"));
     claim_granted(&one, "c", exclusive("a")).await;
     in_time(one.shutdown()).await;
@@ -231,7 +232,7 @@ async fn a_stopped_sidecar_leaves_what_it_holds_to_expire() {
 
 #[tokio::test]
 async fn many_at_once_are_all_served() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     let mut tasks = tokio::task::JoinSet::new();
     for worker in 0..64 {

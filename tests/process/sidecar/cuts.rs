@@ -7,17 +7,18 @@ use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, Consistency,
     LockQuery, Outage, ReleaseAnswer, Sidecar, SidecarMode, Unavailable,
 };
-
-use crate::proxied_node::{
-    ProxiedNode, claim, claim_granted, exclusive, id, in_time, name, until, until_waiters, waiting,
+use sidelock_testkit::cluster::claims::{
+    claim, claim_granted, exclusive, id, name, until, until_waiters, waiting,
 };
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 
 const LONG: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_secs(1);
 
 #[tokio::test]
 async fn claims_survive_an_interruption_shorter_than_the_session() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let (driver, proxy) = cluster.sidecar_behind_proxy(LONG).await;
     let before = claim_granted(&driver, "c", exclusive("a")).await;
     proxy.cut();
@@ -35,7 +36,7 @@ async fn claims_survive_an_interruption_shorter_than_the_session() {
 
 #[tokio::test]
 async fn a_grant_during_an_interruption_is_reported_afterwards() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let other = cluster.sidecar("other");
     let (driver, proxy) = cluster.sidecar_behind_proxy(LONG).await;
     claim_granted(&other, "c", exclusive("a")).await;
@@ -54,7 +55,7 @@ async fn a_grant_during_an_interruption_is_reported_afterwards() {
 
 #[tokio::test]
 async fn interruptions_under_load_lose_and_repeat_no_claims() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let (driver, proxy) = cluster.patient_sidecar_behind_proxy(LONG).await;
     claim_granted(&driver, "warm", exclusive("warm")).await;
     let (grant, mut grants) = tokio::sync::mpsc::channel(1_000);
@@ -107,7 +108,7 @@ async fn interruptions_under_load_lose_and_repeat_no_claims() {
 
 #[tokio::test]
 async fn claims_are_lost_after_an_interruption_longer_than_the_session() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let other = cluster.sidecar("other");
     let (driver, proxy) = cluster.sidecar_behind_proxy(SHORT).await;
     let lost = claim_granted(&driver, "c", exclusive("a")).await;
@@ -130,7 +131,7 @@ async fn claims_are_lost_after_an_interruption_longer_than_the_session() {
 
 #[tokio::test]
 async fn without_a_connection_claims_are_refused_and_releases_accepted() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let other = cluster.sidecar("other");
     let (driver, proxy) = cluster.sidecar_behind_proxy(LONG).await;
     claim_granted(&driver, "c", exclusive("a")).await;
@@ -178,7 +179,7 @@ fn token(value: u64) -> sidelock::table::id::Token {
 
 #[tokio::test]
 async fn a_release_through_another_sidecar_ends_the_promise() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let other = cluster.sidecar("other");
     let (driver, proxy) = cluster.sidecar_behind_proxy(LONG).await;
     let durable = |lock| ClaimRequest {

@@ -6,10 +6,11 @@ use sidelock::sidecar::runtime::driver::Driver;
 use sidelock::sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, Sidecar};
 use sidelock::table::claim::WaitEdge;
 use sidelock::table::id::OwnerId;
-
-use crate::proxied_node::{
-    ProxiedNode, claim, claim_granted, exclusive, id, in_time, until_waiters, waiting,
+use sidelock_testkit::cluster::claims::{
+    claim, claim_granted, exclusive, id, until_waiters, waiting,
 };
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 
 fn owned(owner: usize, request: ClaimRequest) -> ClaimRequest {
     ClaimRequest {
@@ -34,7 +35,7 @@ async fn claim_locally(driver: &Driver, pod: usize) {
 
 /// Each owner has its own sidecar and waits for the lock of the next owner.
 async fn check_deadlock(pods: usize) {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let drivers: Vec<Arc<Driver>> = (0..pods)
         .map(|pod| cluster.sidecar(&format!("pod-{pod}")))
         .collect();
@@ -97,7 +98,7 @@ async fn a_deadlock_across_three_sidecars_with_local_grants_is_found() {
 
 #[tokio::test]
 async fn waits_across_sidecars_without_a_cycle_are_not_a_deadlock() {
-    let cluster = ProxiedNode::start().await;
+    let cluster = TestCluster::of(1).start_in_process().await;
     let (one, other) = (cluster.sidecar("one"), cluster.sidecar("other"));
     claim_locally(&one, 0).await;
     claim_locally(&other, 1).await;

@@ -4,5 +4,4 @@ mod claims;
 mod cuts;
 mod cycles;
 mod restored;
-use sidelock_testkit::cluster::proxied_node;
 mod wrong_replies;

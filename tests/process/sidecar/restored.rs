@@ -1,34 +1,31 @@
 //! A sidecar whose cluster is restored from a backup.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use sidelock::core::backup::restore::RestoreOptions;
-use sidelock::core::node::{Config, CoreNode};
-use sidelock::sidecar::runtime::driver::{self, Driver};
 use sidelock::sidecar::service::{ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, Sidecar};
-
-use crate::proxied_node::{claim_granted, clock, exclusive, id, in_time, until, waiting};
+use sidelock_testkit::cluster::claims::{claim_granted, exclusive, id, until, waiting};
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 
 use sidelock_testkit::cluster::ports;
 
-/// A node that always has the same address.
-async fn start(dir: &Path, port: u16, backup: Option<&Path>) -> CoreNode {
-    let config = Config {
-        grpc_listen: ([127, 0, 0, 1], port).into(),
-        restore: backup.map(|path| RestoreOptions {
-            path: path.to_owned(),
+/// A cluster of one node at this port.
+async fn start(port: u16, backup: Option<PathBuf>) -> TestCluster {
+    let builder = TestCluster::of(1).configure(move |config| {
+        config.grpc_listen.set_port(port);
+        config.restore = backup.clone().map(|path| RestoreOptions {
+            path,
             quarantine: Some(Duration::from_millis(300)),
             token_floor: None,
-        }),
-        ..Config::single_node(dir.to_owned())
-    };
-    let node = CoreNode::start(config, clock()).await;
-    node.expect("the node starts")
+        });
+    });
+    builder.start_in_process().await
 }
 
-async fn write_backup(node: &CoreNode, path: &Path) {
-    let url = format!("http://{}/v1/backup", node.http_addr());
+async fn write_backup(cluster: &TestCluster, path: &Path) {
+    let url = cluster.url(1, "/v1/backup");
     let answer = sidelock_testkit::cluster::http::client()
         .get(url)
         .send()
@@ -42,15 +39,10 @@ async fn write_backup(node: &CoreNode, path: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sidecar_follows_a_restored_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
     let backup = dir.path().join("backup");
     let port = ports::free_port();
-    let node = start(&old, port, None).await;
-    let address = format!("127.0.0.1:{port}");
-    let driver = Driver::start(
-        driver::Config::new(vec![address], "pod".to_owned()),
-        clock(),
-    );
+    let mut old = start(port, None).await;
+    let driver = old.sidecar("pod");
     let plain = claim_granted(&driver, "plain", exclusive("a")).await;
     let durable = ClaimRequest {
         is_durable: true,
@@ -58,11 +50,11 @@ async fn a_sidecar_follows_a_restored_cluster() {
         ..exclusive("b")
     };
     let durable = claim_granted(&driver, "durable", durable).await;
-    write_backup(&node, &backup).await;
+    write_backup(&old, &backup).await;
     let late = claim_granted(&driver, "late", exclusive("c")).await;
-    node.shutdown().await;
+    old.shutdown(1).await;
 
-    let node = start(&new, port, Some(&backup)).await;
+    let mut new = start(port, Some(backup)).await;
     until(&driver, "plain", ClaimEventKind::Lost).await;
     let view = in_time(driver.claim_view(&id("plain"), None, Duration::ZERO)).await;
     let view = view.expect("known");
@@ -86,10 +78,10 @@ async fn a_sidecar_follows_a_restored_cluster() {
     let renewed = renewed.expect("a durable claim survives");
     assert_eq!(renewed.state, ClaimState::Granted);
     assert!(renewed.tokens[0] > durable.tokens[0]);
-    node.shutdown().await;
+    new.shutdown(1).await;
 
     // The old cluster is started by mistake.
-    let _node = start(&old, port, None).await;
+    old.start_in_process(old.config(1)).await;
     let request = driver.claim(id("never"), exclusive("d"), Default::default());
     assert!(in_time(request).await.is_err(), "the sidecar went back");
 }

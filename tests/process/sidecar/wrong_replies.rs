@@ -9,11 +9,10 @@ use sidelock::table::id::LockName;
 use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_server::{Cluster, ClusterServer};
 use sidelock::wire::v1::query_reply::Reply;
+use sidelock_testkit::cluster::test_cluster::clock;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming};
-
-use crate::proxied_node::clock;
 
 /// A leader that replies to every read as if it verified a token.
 struct Confused;

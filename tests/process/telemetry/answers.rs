@@ -10,7 +10,7 @@ use opentelemetry_proto::tonic::collector::logs::v1::{
 };
 use prost::Message;
 use sidelock::platform::clock::{BootClock, Clock, Instant};
-use sidelock_testkit::cluster::test_cluster::until;
+use sidelock_testkit::cluster::wait::until;
 
 use crate::collector::Collector;
 use crate::processes::{Processes, waiting};
@@ -64,10 +64,10 @@ fn attempts(requests: &Requests, path: &str) -> Vec<Instant> {
 
 #[tokio::test]
 async fn a_throttled_request_is_sent_again_after_the_pause() {
-    let (requests, processes, _) = answer_once(StatusCode::TOO_MANY_REQUESTS, Vec::new()).await;
+    let (requests, _processes, _) = answer_once(StatusCode::TOO_MANY_REQUESTS, Vec::new()).await;
     for path in ["/v1/logs", "/v1/traces"] {
         let repeated = async || Some(attempts(&requests, path)).filter(|times| times.len() > 1);
-        let times = until(path, repeated, || processes.log()).await;
+        let times = until(path, repeated).await;
         assert!(times[1].since(times[0]) >= Duration::from_secs(2), "{path}");
     }
 }
@@ -85,7 +85,7 @@ async fn refused_records_count_as_lost_and_do_not_hold_up_later_ones() {
         (StatusCode::OK, partial.encode_to_vec(), "too old"),
     ] {
         let (requests, processes, sidecar) = answer_once(status, answer).await;
-        let metrics = format!("http://127.0.0.1:{}/metrics", processes.core_http);
+        let metrics = processes.cluster.url(1, "/metrics");
         let is_counted = |text: &str| text.contains("sidelock_history_records_lost_total 1");
         processes.text_when(&metrics, is_counted).await;
         processes
@@ -97,7 +97,7 @@ async fn refused_records_count_as_lost_and_do_not_hold_up_later_ones() {
                 .iter()
                 .position(|(_, path, body)| path == "/v1/logs" && body.contains("second-lock"))
         };
-        until("a later record", arrived, || processes.log()).await;
+        until("a later record", arrived).await;
         assert_eq!(attempts(&requests, "/v1/logs").len(), 1);
         assert!(processes.log().contains(cause), "{}", processes.log());
     }
@@ -118,9 +118,7 @@ async fn all_signals_are_sent_before_an_orderly_stop() {
         .claim(&sidecar, "c", waiting("a", 30_000), "")
         .await;
     processes.release(&sidecar, "c").await;
-    tokio::task::spawn_blocking(move || processes.finish())
-        .await
-        .unwrap();
+    processes.finish().await;
     let has_all = |collector: &Collector| {
         collector.metric("sidelock-sidecar", "sidelock_build_info")?;
         collector.metric("sidelock-core", "sidelock_build_info")?;
@@ -161,7 +159,7 @@ async fn a_collector_that_never_answers_holds_up_neither_grants_nor_the_exit() {
             assert_eq!(claimed.await.0, 201, "{protocol}");
             processes.release(&sidecar, &id).await;
         }
-        processes.finish();
+        processes.finish().await;
         let log = processes.log();
         assert!(log.contains("stopping before the collector"), "{log}");
     }

@@ -32,10 +32,7 @@ async fn sidecars_and_nodes_report_exactly_the_listed_metrics() {
     processes.claim(&url, "a", waiting("a", 0), "").await;
     let reporters = [
         (ReportedBy::Sidecar, format!("{url}/metrics")),
-        (
-            ReportedBy::Core,
-            format!("http://127.0.0.1:{}/metrics", processes.core_http),
-        ),
+        (ReportedBy::Core, processes.cluster.url(1, "/metrics")),
     ];
     for (reporter, url) in reporters {
         let text = processes.text(&url).await;

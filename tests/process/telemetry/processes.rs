@@ -1,92 +1,33 @@
-//! Starts a node and sidecars as processes, with a given environment.
+//! A node and its sidecars with one environment: requests with trace headers, and the output of all processes.
 
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
-
+use rustix::process::Signal;
 use serde_json::{Value, json};
+use sidelock_testkit::cluster::http;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::WAIT_MAX;
 
-use sidelock_testkit::cluster::panics;
-use sidelock_testkit::cluster::ports;
-
-use ports::free_port;
-
-/// Longest time until a process is ready.
-const WAIT_MAX: Duration = Duration::from_secs(30);
-
-/// A one-node cluster and its sidecars.
 pub struct Processes {
-    children: Vec<Child>,
-    dir: tempfile::TempDir,
-    env: Vec<(String, String)>,
-    core: u16,
-    pub core_http: u16,
+    pods: Vec<Pod>,
+    pub cluster: TestCluster,
     client: reqwest::Client,
 }
 
 impl Processes {
-    /// Starts the node.
     pub async fn start(env: &[(&str, &str)]) -> Self {
-        let env = env
-            .iter()
-            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let mut processes = Self {
-            children: Vec::new(),
-            dir: tempfile::tempdir().expect("a temporary directory"),
-            env: env.collect(),
-            core: free_port(),
-            core_http: free_port(),
-            client: sidelock_tls::http_client::plaintext()
-                .build()
-                .expect("a plain client"),
-        };
-        let (grpc, http) = (processes.core, processes.core_http);
-        let data = processes.dir.path().join("core").display().to_string();
-        let (grpc, http) = (format!("127.0.0.1:{grpc}"), format!("127.0.0.1:{http}"));
-        let peers = format!("1={grpc}");
-        processes.spawn(&[
-            "core",
-            "--node-id",
-            "1",
-            "--data-dir",
-            &data,
-            "--grpc",
-            &grpc,
-            "--http",
-            &http,
-            "--peers",
-            &peers,
-        ]);
-        processes.ready(&format!("http://{http}/readyz")).await;
-        processes
+        Self {
+            pods: Vec::new(),
+            cluster: TestCluster::of(1).env(env).start_ready().await,
+            client: http::client(),
+        }
     }
 
     /// Starts a sidecar. Returns its URL once it has a session.
     pub async fn sidecar(&mut self, identity: &str) -> String {
-        let http = format!("127.0.0.1:{}", free_port());
-        let core = format!("127.0.0.1:{}", self.core);
-        self.spawn(&[
-            "sidecar",
-            "--core",
-            &core,
-            "--http",
-            &http,
-            "--identity",
-            identity,
-        ]);
-        let url = format!("http://{http}");
-        let attached = async {
-            loop {
-                if let Ok(mode) = self.get(&format!("{url}/v1/mode")).await
-                    && mode["sessions"][0]["session"].is_u64()
-                {
-                    return;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(WAIT_MAX, attached)
-            .await
-            .expect("a session");
+        let pod = self.cluster.pod().tcp().flags(&["--identity", identity]);
+        let pod = pod.start().await;
+        let url = pod.url("");
+        self.pods.push(pod);
         url
     }
 
@@ -130,7 +71,7 @@ impl Processes {
 
     /// Sets or deletes the policy of a prefix.
     pub async fn set_policy(&self, prefix: &str, policy: Option<Value>) {
-        let url = format!("http://127.0.0.1:{}/v1/policies/{prefix}", self.core_http);
+        let url = self.cluster.url(1, &format!("/v1/policies/{prefix}"));
         let request = match policy {
             Some(policy) => self.client.put(url).json(&policy),
             None => self.client.delete(url),
@@ -141,62 +82,18 @@ impl Processes {
 
     /// What all processes have logged so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("log")).expect("the log can be read")
+        let pods = self.pods.iter().map(Pod::read_log);
+        pods.chain([self.cluster.read_log(1)]).collect()
     }
 
     /// Stops all processes gracefully, so that they export their last spans.
-    pub fn finish(&mut self) {
+    pub async fn finish(&mut self) {
         // Sidecars first, because they have to close their sessions.
-        for mut child in self.children.drain(..).rev() {
-            let pid = i32::try_from(child.id()).expect("a pid");
-            let pid = rustix::process::Pid::from_raw(pid).expect("a pid");
-            rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");
-            child.wait().expect("it ends");
+        for pod in self.pods.iter_mut().rev() {
+            pod.signal(Signal::TERM);
+            pod.wait_for_exit().await;
         }
-    }
-
-    fn spawn(&mut self, args: &[&str]) {
-        let log = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(self.dir.path().join("log"))
-            .expect("the log can be written");
-        let child = Command::new(env!("CARGO_BIN_EXE_sidelock"))
-            .args(args)
-            .envs(self.env.iter().map(|(key, value)| (key, value)))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("the binary that cargo built can be started");
-        self.children.push(child);
-    }
-
-    async fn ready(&self, url: &str) {
-        let ready = async {
-            loop {
-                if let Ok(answer) = self.client.get(url).send().await
-                    && answer.status().is_success()
-                {
-                    return;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(WAIT_MAX, ready)
-            .await
-            .expect("it becomes ready");
-    }
-}
-
-impl Drop for Processes {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            // It may have ended by itself.
-            child.kill().ok();
-            child.wait().ok();
-        }
-        panics::none_in(&self.dir.path().join("log"));
+        self.cluster.stop(1).await;
     }
 }
 

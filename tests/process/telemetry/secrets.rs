@@ -113,11 +113,11 @@ async fn no_secret_reaches_telemetry() {
         })
         .await;
     let mut output = String::new();
-    for server in [url, format!("http://127.0.0.1:{}", processes.core_http)] {
+    for server in [url, processes.cluster.url(1, "")] {
         output += &processes.text(&format!("{server}/metrics")).await;
         output += &processes.text(&format!("{server}/v1/contention")).await;
     }
-    processes.finish();
+    processes.finish().await;
     let spans = collector.spans();
     output += &format!("{spans:#?}\n{:#?}\n{}", collector.logs(), processes.log());
     assert!(output.contains("\"TRACE\""));

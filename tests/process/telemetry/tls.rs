@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::json;
 use sidelock::tls::certificate_authority::{CertificateAuthority, Subject};
 use sidelock::tls::pem;
-use sidelock_testkit::cluster::test_cluster::until;
+use sidelock_testkit::cluster::wait::until;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
@@ -44,7 +44,7 @@ async fn an_untrusted_collector_gets_nothing_and_the_log_names_the_cause() {
             let (collector, processes, _files) =
                 export(protocol, "OTEL_EXPORTER_OTLP_CERTIFICATE", file).await;
             let logged = async || processes.log().contains(cause).then_some(());
-            until(cause, logged, || processes.log()).await;
+            until(cause, logged).await;
             assert!(collector.spans().is_empty() && collector.logs().is_empty());
         }
     }

@@ -98,7 +98,7 @@ async fn contended(protocol: &str) {
     assert_eq!(processes.release(&two, "silent").await, 204);
     assert_eq!(processes.release(&two, "waits").await, 204);
     check_log_records(&collector).await;
-    processes.finish();
+    processes.finish().await;
     let (holder, waiter) = collector
         .until("both traces are whole", |collector| {
             let holder = Trace::of(collector, HOLDER);
@@ -265,7 +265,7 @@ async fn a_recalled_hold_links_to_the_waiting_claim() {
     );
     assert_eq!(waiter.0, 201);
     processes.release(&two, "waits").await;
-    processes.finish();
+    processes.finish().await;
     let (hold, acquire) = collector
         .until("the hold and the claim", |collector| {
             let (holder, waiter) = (Trace::of(collector, HOLDER), Trace::of(collector, WAITER));
@@ -302,7 +302,7 @@ async fn the_sampler_decides_if_the_app_sends_no_traceparent() {
         .claim(&url, "sampled", waiting("a", 0), HOLDER)
         .await;
     processes.release(&url, "sampled").await;
-    processes.finish();
+    processes.finish().await;
     collector
         .until("the sampled claim", |collector| {
             Trace::of(collector, HOLDER)

@@ -13,6 +13,8 @@ use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_client::ClusterClient;
 use sidelock::wire::v1::membership_client::MembershipClient;
 use sidelock::wire::v1::raft_client::RaftClient;
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -22,8 +24,6 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_stream::StreamExt;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
-
-use crate::cluster::{Certificates, Cluster};
 
 const SHOP: &str = "spiffe://example.org/ns/shop/sa/till";
 const OTHER: &str = "spiffe://example.org/ns/other/sa/thief";
@@ -38,7 +38,7 @@ async fn channel(to: &str, credentials: Option<Credentials>) -> Result<Channel, 
 
 /// Opens the session with this key at the leader. Returns its id and its stream.
 async fn open(
-    cluster: &Cluster,
+    cluster: &TestCluster,
     credentials: &Credentials,
     key: u8,
 ) -> Result<(u64, Streaming<v1::CoreFrame>), Status> {
@@ -74,19 +74,18 @@ async fn open(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_clients_with_a_certificate_can_take_locks() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     certificates.issue(&certificates.authority, "till", SHOP);
     let stranger = sidelock::tls::certificate_authority::CertificateAuthority::new("strangers", 1)
         .expect("an authority");
     certificates.issue(&stranger, "stranger", SHOP);
-    let mut cluster = Cluster::start(certificates, &[]).await;
-    let url = cluster.certified("till").await;
-    let (status, claim) = cluster.claim(&url, "c1", "a").await;
+    let cluster = TestCluster::of(3).tls(certificates).start_ready().await;
+    let pod = cluster.pod().tcp().certificate("till").start().await;
+    let (status, claim) = pod.claim("c1", "a").await;
     assert_eq!((status, &claim["state"]), (201, &json!("granted")));
-    let (_, lock) = cluster
+    let (_, lock) = pod
         .request(
             reqwest::Method::GET,
-            &url,
             "/v1/locks/a?consistency=linearizable",
             None,
         )
@@ -96,7 +95,7 @@ async fn only_clients_with_a_certificate_can_take_locks() {
         holder.contains(SHOP),
         "the holder has the identity of the certificate: {lock}"
     );
-    assert_eq!(cluster.release(&url, "c1").await, 204);
+    pod.release("c1").await;
 
     // Neither without TLS, nor without a certificate, nor with one of another authority.
     let node = cluster.grpc(1);
@@ -108,22 +107,22 @@ async fn only_clients_with_a_certificate_can_take_locks() {
     };
     assert!(identify(None).await.is_err());
     assert!(
-        identify(Some(cluster.certificates.credentials(None)))
+        identify(Some(cluster.certificates().credentials(None)))
             .await
             .is_err()
     );
-    let strange = cluster.certificates.credentials(Some("stranger"));
+    let strange = cluster.certificates().credentials(Some("stranger"));
     assert!(identify(Some(strange)).await.is_err());
-    let ours = cluster.certificates.credentials(Some("core"));
+    let ours = cluster.certificates().credentials(Some("core"));
     identify(Some(ours)).await.expect("a node may call");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sidecar_is_no_node() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     certificates.issue(&certificates.authority, "till", SHOP);
-    let cluster = Cluster::start(certificates, &[]).await;
-    let till = cluster.certificates.credentials(Some("till"));
+    let cluster = TestCluster::of(3).tls(certificates).start_ready().await;
+    let till = cluster.certificates().credentials(Some("till"));
     let channel = channel(&cluster.grpc(1), Some(till))
         .await
         .expect("a connection");
@@ -139,12 +138,12 @@ async fn a_sidecar_is_no_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_belongs_to_the_identity_that_opened_it() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     certificates.issue(&certificates.authority, "till", SHOP);
     certificates.issue(&certificates.authority, "thief", OTHER);
-    let cluster = Cluster::start(certificates, &[]).await;
-    let till = cluster.certificates.credentials(Some("till"));
-    let thief = cluster.certificates.credentials(Some("thief"));
+    let cluster = TestCluster::of(3).tls(certificates).start_ready().await;
+    let till = cluster.certificates().credentials(Some("till"));
+    let thief = cluster.certificates().credentials(Some("thief"));
     let (session, mut stream) = open(&cluster, &till, 7).await.expect("a session");
     let refused = open(&cluster, &thief, 7).await;
     assert_eq!(
@@ -162,15 +161,15 @@ async fn a_session_belongs_to_the_identity_that_opened_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_without_a_handshake_do_not_block_others() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     certificates.issue(&certificates.authority, "till", SHOP);
-    let mut cluster = Cluster::start(certificates, &[]).await;
+    let cluster = TestCluster::of(3).tls(certificates).start_ready().await;
     let mut silent = Vec::new();
     for _ in 0..200 {
         silent.push(TcpStream::connect(cluster.grpc(1)).await.expect("a socket"));
     }
-    let url = cluster.certified("till").await;
-    assert_eq!(cluster.claim(&url, "c1", "a").await.0, 201);
+    let pod = cluster.pod().tcp().certificate("till").start().await;
+    assert_eq!(pod.claim("c1", "a").await.0, 201);
     // The node closes them after a while.
     for mut socket in silent {
         let mut byte = [0];
@@ -182,8 +181,8 @@ async fn connections_without_a_handshake_do_not_block_others() {
 
 /// Sends a GET with a certificate that Sidelock itself would refuse to use, because it contains no valid identity. Returns the
 /// status.
-async fn status_of(cluster: &Cluster, file: &str, path: &str) -> u16 {
-    let read = |name: &str| fs::read(cluster.certificates.path(name)).expect("a file");
+async fn status_of(cluster: &TestCluster, file: &str, path: &str) -> u16 {
+    let read = |name: &str| fs::read(cluster.certificates().path(name)).expect("a file");
     let parse_certificates =
         |name: &str| pem::parse_certificates(&read(name)).expect("certificates");
     let roots = pem::root_store(&parse_certificates("ca.pem")).expect("authorities");
@@ -194,7 +193,7 @@ async fn status_of(cluster: &Cluster, file: &str, path: &str) -> u16 {
         .with_root_certificates(roots)
         .with_client_auth_cert(parse_certificates(&format!("{file}.pem")), key)
         .expect("they fit");
-    let url = cluster.operator(1, "");
+    let url = cluster.url(1, "");
     let at = url.strip_prefix("https://").expect("it is TLS");
     let socket = TcpStream::connect(at).await.expect("it listens");
     let name = ServerName::try_from("localhost").expect("a name");
@@ -213,7 +212,7 @@ async fn status_of(cluster: &Cluster, file: &str, path: &str) -> u16 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_common_name_that_reads_like_a_spiffe_id_has_no_rights() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     let operator = "spiffe://example.org/ns/ops/sa/oncall";
     certificates.issue(&certificates.authority, "oncall", operator);
     let liar = Subject {
@@ -221,14 +220,16 @@ async fn a_common_name_that_reads_like_a_spiffe_id_has_no_rights() {
         ..Subject::default()
     };
     certificates.write(&certificates.authority, "liar", &liar);
-    let rules = certificates.path("rules.yaml");
     let text = r#"
 rules:
   - {identities: ["spiffe://example.org/ns/ops/sa/oncall"], prefixes: [""], may: [read, break, admin]}
   - {identities: ["spiffe://example.org/*"], prefixes: ["shop/"], may: [read]}
 "#;
-    fs::write(&rules, text).expect("written");
-    let cluster = Cluster::start(certificates, &["--rules", &rules.display().to_string()]).await;
+    let cluster = TestCluster::of(3)
+        .tls(certificates)
+        .rules(text)
+        .start_ready()
+        .await;
     for path in ["/v1/cluster", "/v1/locks/shop%2F1?consistency=cached"] {
         assert_eq!(status_of(&cluster, "oncall", path).await, 200, "{path}");
         assert_eq!(status_of(&cluster, "liar", path).await, 403, "{path}");

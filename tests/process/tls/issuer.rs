@@ -13,13 +13,16 @@ use sidelock::tls::connector::Connector;
 use sidelock::tls::listener::{ClientAuth, ListenerTls};
 use sidelock::wire::v1::cluster_client::ClusterClient;
 use sidelock_testkit::cluster::binary;
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::until;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use crate::cluster::{Certificates, Cluster, until};
 use crate::tokens::Signer;
 
 const NO_KEYS: &str = "this node has no keys to check them";
@@ -108,20 +111,16 @@ async fn answer(State(issuer): State<Issuer>, uri: Uri) -> Result<String, Status
     })
 }
 
-pub async fn sidecar_with(cluster: &mut Cluster, file: &str, token: String) -> String {
-    let path = |file| cluster.certificates.path(file).display().to_string();
-    std::fs::write(path(file), token).expect("written");
-    let flags = [
-        format!("--tls-ca={}", path("ca.pem")),
-        format!("--token-file={}", path(file)),
-    ];
-    cluster.sidecar(&flags).await
+pub async fn sidecar_with(cluster: &TestCluster, file: &str, token: String) -> Pod {
+    let path = cluster.certificates().path(file);
+    std::fs::write(&path, token).expect("written");
+    cluster.pod().tcp().token(&path).start_live().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_follow_the_keys_of_the_issuer_at_a_limited_rate() {
     let started = BootClock.now();
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     let issuer = Issuer::start(&certificates).await;
     let token = |signer: &Signer| signer.token(&issuer.url, "sidelock", 3_600);
     let (old, new) = (Signer::new("old"), Signer::new("new"));
@@ -129,30 +128,29 @@ async fn nodes_follow_the_keys_of_the_issuer_at_a_limited_rate() {
     issuer.published().name = "another issuer".to_owned();
     let ca = certificates.path("ca.pem").display().to_string();
     let flags = ["--token-issuer", &issuer.url, "--token-issuer-ca", &ca];
-    let mut cluster = Cluster::prepare(certificates, &flags);
-    (1..=3).for_each(|node| cluster.start_node_as_before(node));
+    let cluster = TestCluster::of(3).tls(certificates).flags(&flags).spawn();
 
     // No node has keys: none is ready, but sidecars with certificates work.
     cluster.leader().await;
     for node in 1..=3 {
         cluster.until_answer(node, "/readyz", 503, NO_KEYS).await;
     }
-    let certified = cluster.certified("core").await;
-    assert_eq!(cluster.claim(&certified, "certified", "d").await.0, 201);
-    let first = sidecar_with(&mut cluster, "first", token(&old)).await;
-    assert_eq!(cluster.claim(&first, "early", "a").await.0, 503);
+    let certified = cluster.pod().tcp().certificate("core").start().await;
+    assert_eq!(certified.claim("certified", "d").await.0, 201);
+    let first = sidecar_with(&cluster, "first", token(&old)).await;
+    assert_eq!(first.claim("early", "a").await.0, 503);
     issuer.published().name.clone_from(&issuer.url);
-    until("the first keys", async || cluster.session(&first).await).await;
+    until("the first keys", async || first.session().await).await;
     cluster.until_answer(1, "/readyz", 200, "").await;
 
     issuer.published().jwks.clone_from(&new.jwks);
-    let second = sidecar_with(&mut cluster, "second", token(&new)).await;
-    until("the rotated key", async || cluster.session(&second).await).await;
-    assert_eq!(cluster.claim(&second, "held", "b").await.0, 201);
+    let second = sidecar_with(&cluster, "second", token(&new)).await;
+    until("the rotated key", async || second.session().await).await;
+    assert_eq!(second.claim("held", "b").await.0, 201);
 
-    let unknown = sidecar_with(&mut cluster, "third", token(&Signer::new("unknown"))).await;
+    let unknown = sidecar_with(&cluster, "third", token(&Signer::new("unknown"))).await;
     until("the refusal", async || {
-        let (status, problem) = cluster.claim(&unknown, "refused", "c").await;
+        let (status, problem) = unknown.claim("refused", "c").await;
         assert_eq!(status, 503, "{problem}");
         (problem["code"] == "credentials-refused").then_some(())
     })
@@ -166,14 +164,19 @@ async fn nodes_follow_the_keys_of_the_issuer_at_a_limited_rate() {
 }
 
 /// A cluster whose nodes have stored the key of `signer`.
-async fn cluster_with_keys(signer: &Signer) -> (Cluster, Issuer) {
-    let certificates = Certificates::new();
+async fn cluster_with_keys(signer: &Signer) -> (TestCluster, Issuer) {
+    let certificates = Certificates::default();
     let issuer = Issuer::start(&certificates).await;
     issuer.published().jwks.clone_from(&signer.jwks);
     issuer.published().name.clone_from(&issuer.url);
     let ca = certificates.path("ca.pem").display().to_string();
     let flags = ["--token-issuer", &issuer.url, "--token-issuer-ca", &ca];
-    let cluster = Cluster::start(certificates, &flags).await;
+    let cluster = TestCluster::of(3)
+        .spare_node()
+        .tls(certificates)
+        .flags(&flags)
+        .start_ready()
+        .await;
     for node in 1..=3 {
         let stored = async || std::fs::metadata(keys_file(&cluster, node)).ok();
         until("stored keys", stored).await;
@@ -181,14 +184,13 @@ async fn cluster_with_keys(signer: &Signer) -> (Cluster, Issuer) {
     (cluster, issuer)
 }
 
-fn keys_file(cluster: &Cluster, node: usize) -> PathBuf {
-    let file = format!("data{node}/issuer-keys");
-    cluster.certificates.path(&file)
+fn keys_file(cluster: &TestCluster, node: u16) -> PathBuf {
+    cluster.data_dir(node).join("issuer-keys")
 }
 
 /// Whether a node accepts a stream with this token. `None` if it cannot decide.
-async fn admits(cluster: &Cluster, node: usize, token: &str) -> Option<bool> {
-    let connector = Connector::new(Some(cluster.certificates.credentials(None)));
+async fn admits(cluster: &TestCluster, node: u16, token: &str) -> Option<bool> {
+    let connector = Connector::new(Some(cluster.certificates().credentials(None)));
     let endpoint = Endpoint::from_shared(format!("http://{}", cluster.grpc(node))).ok()?;
     let channel = endpoint.connect_with_connector(connector).await.ok()?;
     let mut request = tonic::Request::new(futures::stream::pending());
@@ -200,7 +202,7 @@ async fn admits(cluster: &Cluster, node: usize, token: &str) -> Option<bool> {
     }
 }
 
-async fn until_all_admit(cluster: &Cluster, token: &str, expected: bool) {
+async fn until_all_admit(cluster: &TestCluster, token: &str, expected: bool) {
     for node in 1..=3 {
         until(
             &format!("admission {expected} at node {node}"),
@@ -215,16 +217,18 @@ async fn keys_survive_a_restart_of_all_nodes_while_the_issuer_is_down() {
     let (old, new) = (Signer::new("old"), Signer::new("new"));
     let (mut cluster, issuer) = cluster_with_keys(&old).await;
     let token = |signer: &Signer| signer.token(&issuer.url, "sidelock", 3_600);
+    let mut sidecars = Vec::new();
     for (outage, lock) in [(Outage::Hangs, "a"), (Outage::Errors, "b")] {
         issuer.published().outage = Some(outage);
-        (1..=3).for_each(|node| cluster.stop_node(node));
-        (1..=3).for_each(|node| cluster.start_node_as_before(node));
+        (1..=3).for_each(|node| cluster.kill(node));
+        cluster.start_founders();
         until_all_admit(&cluster, &token(&old), true).await;
-        let sidecar = sidecar_with(&mut cluster, lock, token(&old)).await;
-        until("a session", async || cluster.session(&sidecar).await).await;
-        assert_eq!(cluster.claim(&sidecar, lock, lock).await.0, 201);
+        let sidecar = sidecar_with(&cluster, lock, token(&old)).await;
+        until("a session", async || sidecar.session().await).await;
+        assert_eq!(sidecar.claim(lock, lock).await.0, 201);
+        sidecars.push(sidecar);
     }
-    cluster.until_logged("node-1", "503 Service Unav").await;
+    cluster.until_logged(1, "503 Service Unav").await;
 
     issuer.published().jwks.clone_from(&new.jwks);
     issuer.published().outage = None;
@@ -238,21 +242,21 @@ async fn a_node_with_an_empty_disk_gets_the_keys_from_its_peers() {
     let (mut cluster, issuer) = cluster_with_keys(&signer).await;
     issuer.published().outage = Some(Outage::Errors);
 
-    cluster.stop_node(1);
+    cluster.kill(1);
     let mut stored = std::fs::read(keys_file(&cluster, 1)).unwrap();
     stored[100] ^= 1;
     std::fs::write(keys_file(&cluster, 1), stored).unwrap();
-    cluster.start_node_as_before(1);
-    cluster.until_logged("node-1", "the file is damaged").await;
+    cluster.start_member(1, &[]);
+    cluster.until_logged(1, "the file is damaged").await;
     cluster.until_answer(1, "/readyz", 200, "").await;
     let token = signer.token(&issuer.url, "sidelock", 3_600);
     until_all_admit(&cluster, &token, true).await;
 
     // A replaced disk and a new node need the keys before they can become members.
-    cluster.stop_node(2);
-    std::fs::remove_dir_all(cluster.certificates.path("data2")).unwrap();
+    cluster.kill(2);
+    cluster.wipe(2);
     for node in [2, 4] {
-        cluster.start_node_as_before(node);
+        cluster.start_member(node, &[]);
         let stored = async || std::fs::metadata(keys_file(&cluster, node)).ok();
         until("keys from a peer", stored).await;
     }
@@ -263,14 +267,14 @@ async fn a_node_that_has_missed_a_rotation_gets_the_newer_keys_from_its_peers() 
     let (old, new) = (Signer::new("old"), Signer::new("new"));
     let (mut cluster, issuer) = cluster_with_keys(&old).await;
     let token = |signer: &Signer| signer.token(&issuer.url, "sidelock", 3_600);
-    cluster.stop_node(3);
+    cluster.kill(3);
     issuer.published().jwks.clone_from(&new.jwks);
     until("the new key", async || {
         admits(&cluster, 1, &token(&new)).await?.then_some(())
     })
     .await;
     issuer.published().outage = Some(Outage::Errors);
-    cluster.start_node_as_before(3);
+    cluster.start_member(3, &[]);
     until_all_admit(&cluster, &token(&old), false).await;
     until_all_admit(&cluster, &token(&new), true).await;
 }
@@ -290,16 +294,16 @@ async fn useless_answers_of_the_issuer_leave_the_keys_in_use() {
     ] {
         issuer.published().jwks = jwks.to_owned();
         // A node fetches at its start.
-        cluster.stop_node(1);
-        cluster.start_node_as_before(1);
-        cluster.until_logged("node-1", error).await;
+        cluster.kill(1);
+        cluster.start_member(1, &[]);
+        cluster.until_logged(1, error).await;
         until_all_admit(&cluster, &token, true).await;
     }
 }
 
 #[test]
 fn an_issuer_without_https_needs_a_key_file() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     let output = Command::new(binary::path())
         .args([
             "core",

@@ -1,6 +1,5 @@
 //! Real processes with right, wrong and missing certificates.
 
-mod cluster;
 mod consents;
 mod hanging_files;
 mod identity;

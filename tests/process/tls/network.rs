@@ -1,23 +1,45 @@
 //! Faults between a sidecar and single nodes, and name servers with old addresses, without root.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use sidelock_testkit::cluster::certificates::replace;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Compiles `network.c` into this directory.
-pub fn compile_library(dir: &Path) -> PathBuf {
-    let (source, library) = (dir.join("network.c"), dir.join("network.so"));
-    std::fs::write(&source, include_str!("network.c")).expect("written");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o"]);
-    compiler.args([&library, &source]).arg("-ldl");
-    assert!(compiler.status().expect("cc runs").success());
-    library
+/// Gives processes such as `node-1` or `sidecar-0` their own views of the network, with the library `network.c`.
+pub struct Networks(tempfile::TempDir);
+
+impl Networks {
+    pub fn compile() -> Self {
+        let dir = tempfile::tempdir().expect("a folder");
+        let [source, library] = ["network.c", "network.so"].map(|name| dir.path().join(name));
+        std::fs::write(&source, include_str!("network.c")).expect("written");
+        let mut compiler = Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-o"]);
+        compiler.args([&library, &source]).arg("-ldl");
+        assert!(compiler.status().expect("cc runs").success());
+        Self(dir)
+    }
+
+    /// The words to put before the command of a process.
+    pub fn launcher(&self, process: &str) -> [String; 3] {
+        let dir = self.0.path().display();
+        [
+            "env".to_owned(),
+            format!("LD_PRELOAD={dir}/network.so"),
+            format!("FAULT_CONTROL={dir}/{process}"),
+        ]
+    }
+
+    /// Gives an order of `network.c` to a process.
+    pub fn set(&self, process: &str, subject: &str, order: &str) {
+        let dir = self.0.path().join(process);
+        std::fs::create_dir_all(&dir).expect("a folder");
+        replace(&dir.join(subject), order);
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

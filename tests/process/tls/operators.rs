@@ -1,12 +1,12 @@
 //! The operator HTTP of nodes with certificates.
 
-use std::fs;
 use std::process::Command;
 
 use reqwest::Method;
 use serde_json::json;
-
-use crate::cluster::{Certificates, Cluster, send_to_node};
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::http::send_to_node;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 const RULES: &str = r#"
 rules:
@@ -24,7 +24,7 @@ rules:
 "#;
 
 fn certificates() -> Certificates {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     for name in ["ops", "reader", "till"] {
         certificates.issue(&certificates.authority, name, name);
     }
@@ -34,21 +34,22 @@ fn certificates() -> Certificates {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn probes_need_no_certificate_and_all_else_a_rule() {
     let certificates = certificates();
-    let rules = certificates.path("rules.yaml");
-    fs::write(&rules, RULES).expect("written");
-    let rules = rules.display().to_string();
-    let mut cluster = Cluster::start(certificates, &["--rules", &rules]).await;
-    let till = cluster.certified("till").await;
-    assert_eq!(cluster.claim(&till, "c1", "a").await.0, 201);
+    let cluster = TestCluster::of(3)
+        .tls(certificates)
+        .rules(RULES)
+        .start_ready()
+        .await;
+    let till = cluster.pod().tcp().certificate("till").start().await;
+    assert_eq!(till.claim("c1", "a").await.0, 201);
 
     // Without the right to read a lock, the sidecar may not watch it either.
     let path = "/v1/locks/b/events";
-    let (status, problem) = cluster.request(Method::GET, &till, path, None).await;
+    let (status, problem) = till.request(Method::GET, path, None).await;
     assert_eq!((status, &problem["code"]), (403, &json!("forbidden")));
 
-    let nobody = cluster.certificates.credentials(None);
-    let reader = cluster.certificates.credentials(Some("reader"));
-    let ops = cluster.certificates.credentials(Some("ops"));
+    let nobody = cluster.certificates().credentials(None);
+    let reader = cluster.certificates().credentials(Some("reader"));
+    let ops = cluster.certificates().credentials(Some("ops"));
     for (who, credentials, expected) in [
         ("nobody", &nobody, [200, 200, 200, 403, 403, 403, 403]),
         ("reader", &reader, [200, 200, 200, 403, 200, 403, 403]),
@@ -64,7 +65,7 @@ async fn probes_need_no_certificate_and_all_else_a_rule() {
             "/ui",
         ];
         for (path, status) in paths.into_iter().zip(expected) {
-            let url = cluster.operator(1, path);
+            let url = cluster.url(1, path);
             let answer = send_to_node(credentials, Method::GET, &url, None)
                 .await
                 .expect("an answer");
@@ -86,20 +87,20 @@ async fn probes_need_no_certificate_and_all_else_a_rule() {
         "/openapi.json",
     ] {
         for credentials in [&nobody, &reader] {
-            let url = cluster.operator(1, path);
+            let url = cluster.url(1, path);
             let answer = send_to_node(credentials, Method::GET, &url, None).await;
             assert_eq!(answer.expect("an answer").0, 403, "{path}");
         }
     }
     // As through a sidecar, checking a token needs the right to read or to claim the lock.
-    let claimant = cluster.certificates.credentials(Some("till"));
+    let claimant = cluster.certificates().credentials(Some("till"));
     for (credentials, lock, allowed) in [
         (&nobody, "a", false),
         (&reader, "a", true),
         (&reader, "b", false),
         (&claimant, "b", true),
     ] {
-        let url = cluster.operator(1, &format!("/v1/locks/{lock}/verify"));
+        let url = cluster.url(1, &format!("/v1/locks/{lock}/verify"));
         let answer = send_to_node(credentials, Method::POST, &url, Some(json!({ "token": 1 })));
         let (status, body) = answer.await.expect("an answer");
         let expected: &[u16] = if allowed { &[200, 307, 503] } else { &[403] };
@@ -109,7 +110,7 @@ async fn probes_need_no_certificate_and_all_else_a_rule() {
     for (credentials, allowed) in [(&nobody, false), (&reader, false), (&ops, true)] {
         let (mut broke, mut forbidden) = (0, 0);
         for node in 1..=3 {
-            let url = cluster.operator(node, "/v1/locks/a/break");
+            let url = cluster.url(node, "/v1/locks/a/break");
             let answer = send_to_node(credentials, Method::POST, &url, Some(body.clone())).await;
             match answer.expect("an answer").0 {
                 200 => broke += 1,
@@ -122,7 +123,7 @@ async fn probes_need_no_certificate_and_all_else_a_rule() {
         assert_eq!(broke > 0, allowed);
         assert_eq!(forbidden == 3, !allowed);
     }
-    let url = cluster.operator(1, "/metrics");
+    let url = cluster.url(1, "/metrics");
     let answer = send_to_node(&nobody, Method::GET, &url, None).await;
     let (_, metrics) = answer.expect("metrics");
     let left = metrics
@@ -137,24 +138,24 @@ async fn probes_need_no_certificate_and_all_else_a_rule() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_rules_no_certificate_may_change_the_cluster() {
-    let cluster = Cluster::start(certificates(), &[]).await;
-    let ops = cluster.certificates.credentials(Some("ops"));
-    let url = cluster.operator(1, "/v1/cluster/transfer");
+    let cluster = TestCluster::of(3).tls(certificates()).start_ready().await;
+    let ops = cluster.certificates().credentials(Some("ops"));
+    let url = cluster.url(1, "/v1/cluster/transfer");
     let answer = send_to_node(&ops, Method::POST, &url, Some(json!({}))).await;
     let (status, problem) = answer.expect("an answer");
     assert!(
         status == 403 && problem.contains("\"forbidden\""),
         "{problem}"
     );
-    let url = cluster.operator(1, "/v1/cluster");
+    let url = cluster.url(1, "/v1/cluster");
     let answer = send_to_node(&ops, Method::GET, &url, None).await;
     let (status, _) = answer.expect("an answer");
     assert_eq!(status, 200);
     // The command line can use the same certificate.
     let output = Command::new(env!("CARGO_BIN_EXE_sidelock"))
         .args(["cluster", "status", "--core-url"])
-        .arg(cluster.operator(1, ""))
-        .args(cluster.certificates.flags("ops"))
+        .arg(cluster.url(1, ""))
+        .args(cluster.certificates().flags("ops"))
         .output()
         .expect("it runs");
     let message = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -5,20 +5,22 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use sidelock::tls::certificate_authority::CertificateAuthority;
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::http::send_to_node;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::until;
 
 use reqwest::Method;
-
-use crate::cluster::{Certificates, Cluster, plain, send_to_node, until};
 
 const SHOP: &str = "spiffe://example.org/ns/shop/sa/till";
 
 /// Waits until all nodes have reloaded their files and accept this certificate.
-async fn nodes_trust(cluster: &Cluster, file: &str) {
+async fn nodes_trust(cluster: &TestCluster, file: &str) {
     for node in 1..=3 {
-        let url = cluster.operator(node, "/v1/cluster");
+        let url = cluster.url(node, "/v1/cluster");
         until("a node that trusts", async || {
             // New credentials, so that each attempt has a handshake of its own.
-            let credentials = cluster.certificates.credentials(Some(file));
+            let credentials = cluster.certificates().credentials(Some(file));
             let answer = send_to_node(&credentials, Method::GET, &url, None).await?;
             (answer.0 == 200).then_some(())
         })
@@ -27,11 +29,11 @@ async fn nodes_trust(cluster: &Cluster, file: &str) {
 }
 
 /// Waits until all nodes have reloaded their files and refuse this certificate.
-async fn nodes_refuse(cluster: &Cluster, file: &str) {
+async fn nodes_refuse(cluster: &TestCluster, file: &str) {
     for node in 1..=3 {
-        let url = cluster.operator(node, "/v1/cluster");
+        let url = cluster.url(node, "/v1/cluster");
         until("a node that refuses", async || {
-            let credentials = cluster.certificates.credentials(Some(file));
+            let credentials = cluster.certificates().credentials(Some(file));
             let answer = send_to_node(&credentials, Method::GET, &url, None).await;
             answer.is_none().then_some(())
         })
@@ -41,7 +43,7 @@ async fn nodes_refuse(cluster: &Cluster, file: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     certificates.issue(&certificates.authority, "till", SHOP);
     certificates.issue(&certificates.authority, "former", "former");
     // The sidecar's own file never changes. It learns new authorities over its stream.
@@ -50,56 +52,66 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
         certificates.path("first-ca.pem"),
     )
     .expect("copied");
-    let mut cluster = Cluster::start(certificates, &[]).await;
-    let mut flags = cluster.certificates.flags("till");
+    let mut cluster = TestCluster::of(3).tls(certificates).start_ready().await;
+    let mut flags = cluster.certificates().flags("till");
     let last = flags.last_mut().expect("--tls-ca");
     *last = cluster
-        .certificates
+        .certificates()
         .path("first-ca.pem")
         .display()
         .to_string();
-    let state = cluster.certificates.path("state");
-    flags.extend(["--state-dir".to_owned(), state.display().to_string()]);
-    let url = cluster.sidecar(&flags).await;
-    until("a session", async || cluster.session(&url).await).await;
+    let state = cluster.certificates().path("state");
+    let start_sidecar = async |cluster: &TestCluster| {
+        let pod = cluster.pod().tcp().flags(&flags).state_dir(&state);
+        pod.start_live().await
+    };
+    let pod = start_sidecar(&cluster).await;
+    until("a session", async || pod.session().await).await;
 
     let next = CertificateAuthority::new("next", 1).expect("an authority");
     let (stop, done) = (
         Arc::new(AtomicBool::new(false)),
         Arc::new(AtomicU32::new(0)),
     );
-    let load = tokio::spawn(load(url.clone(), Arc::clone(&stop), Arc::clone(&done)));
+    let load = tokio::spawn(load(
+        pod.client(),
+        pod.url(""),
+        Arc::clone(&stop),
+        Arc::clone(&done),
+    ));
 
     // Trust both authorities, then issue certificates with the new one, then remove the old one.
-    cluster.certificates.issue(&next, "watcher", "watcher");
+    cluster.certificates().issue(&next, "watcher", "watcher");
     cluster
-        .certificates
-        .trust(&[&cluster.certificates.authority, &next]);
+        .certificates()
+        .trust(&[&cluster.certificates().authority, &next]);
     nodes_trust(&cluster, "watcher").await;
     nodes_trust(&cluster, "former").await;
-    cluster.certificates.core(&next);
-    cluster.certificates.issue(&next, "till", SHOP);
-    let fresh = cluster.certificates.path("next-ca.pem");
+    cluster.certificates().core(&next);
+    cluster.certificates().issue(&next, "till", SHOP);
+    let fresh = cluster.certificates().path("next-ca.pem");
     std::fs::write(&fresh, &next.pem).expect("written");
     until("nodes with new certificates", async || {
         let own = cluster
-            .certificates
+            .certificates()
             .credentials_trusting("watcher", "next-ca.pem");
         for node in 1..=3 {
-            let url = cluster.operator(node, "/readyz");
+            let url = cluster.url(node, "/readyz");
             send_to_node(&own, Method::GET, &url, None).await?;
         }
         Some(())
     })
     .await;
-    cluster.certificates.trust(&[&next]);
+    cluster.certificates().trust(&[&next]);
     nodes_refuse(&cluster, "former").await;
     // The sidecar has to open a new stream. It trusts the new authority although its file does not contain it.
-    cluster.restart_leader().await;
+    let leader = cluster.leader().await;
+    cluster.kill(leader);
+    cluster.start_member(leader, &[]);
     nodes_trust(&cluster, "watcher").await;
     // Claims alone would not show it, because the streams to the other nodes stay open.
     until("a stream to the restarted node", async || {
-        let (_, status) = cluster.request(Method::GET, &url, "/v1/status", None).await;
+        let (_, status) = pod.request(Method::GET, "/v1/status", None).await;
         let nodes = status["cores"].as_array()?.iter();
         (nodes.filter(|node| node["connected"] == true).count() == 3).then_some(())
     })
@@ -113,23 +125,20 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
     load.await.expect("no claim has failed");
 
     // The next process finds what this one has learned in the state directory.
-    cluster.end_last();
-    let url = cluster.sidecar(&flags).await;
-    let granted = async || (cluster.claim(&url, "after", "a").await.0 == 201).then_some(());
+    drop(pod);
+    let pod = start_sidecar(&cluster).await;
+    let granted = async || (pod.claim("after", "a").await.0 == 201).then_some(());
     until("a grant after the restart", granted).await;
     // Another --tls-ca withdraws that trust.
-    cluster.end_last();
+    drop(pod);
     let third = CertificateAuthority::new("third", 1).expect("an authority");
-    std::fs::write(cluster.certificates.path("first-ca.pem"), third.pem).expect("written");
-    cluster.sidecar(&flags).await;
-    cluster
-        .until_logged("sidecar-0", "learned before are forgotten")
-        .await;
+    std::fs::write(cluster.certificates().path("first-ca.pem"), third.pem).expect("written");
+    let pod = start_sidecar(&cluster).await;
+    pod.until_logged("learned before are forgotten").await;
 }
 
 /// Claims and releases locks without a pause. Every claim must be granted.
-async fn load(url: String, stop: Arc<AtomicBool>, done: Arc<AtomicU32>) {
-    let client = plain();
+async fn load(client: reqwest::Client, url: String, stop: Arc<AtomicBool>, done: Arc<AtomicU32>) {
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
         number += 1;
@@ -152,19 +161,24 @@ async fn load(url: String, stop: Arc<AtomicBool>, done: Arc<AtomicU32>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_certificate_has_expired_is_not_ready() {
-    let cluster = Cluster::start(Certificates::new(), &[]).await;
+    let cluster = TestCluster::of(3)
+        .tls(Certificates::default())
+        .start_ready()
+        .await;
     // Keeps its connection, because a new one would fail.
     let probe =
-        sidelock::tls::http_client::with_credentials(&cluster.certificates.credentials(None));
+        sidelock::tls::http_client::with_credentials(&cluster.certificates().credentials(None));
     let probe = probe.unwrap().build().unwrap();
     let readiness = async || {
-        let answer = probe.get(cluster.operator(1, "/readyz")).send().await;
+        let answer = probe.get(cluster.url(1, "/readyz")).send().await;
         answer.unwrap().text().await.unwrap()
     };
     assert!(!readiness().await.contains("expired"));
     let expired = CertificateAuthority::new("expired", 0).unwrap();
-    cluster.certificates.core(&expired);
+    cluster.certificates().core(&expired);
     until("the reason", async || readiness().await.find("has expired")).await;
-    cluster.certificates.core(&cluster.certificates.authority);
+    cluster
+        .certificates()
+        .core(&cluster.certificates().authority);
     cluster.until_answer(1, "/readyz", 200, "").await;
 }

@@ -4,8 +4,11 @@ use std::fs;
 
 use reqwest::Method;
 use serde_json::json;
-
-use crate::cluster::{Certificates, Cluster, send_to_node, until};
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::http::send_to_node;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::until;
 
 const SHOP: &str = "spiffe://example.org/ns/shop/sa/till";
 const OTHER: &str = "spiffe://example.org/ns/other/sa/clerk";
@@ -17,34 +20,35 @@ rules:
     may: [read, claim]
 "#;
 
-async fn cluster() -> Cluster {
+async fn cluster() -> TestCluster {
     cluster_with(RULES, &[]).await
 }
 
-async fn cluster_with(rules_text: &str, flags: &[&str]) -> Cluster {
-    let certificates = Certificates::new();
+async fn cluster_with(rules_text: &str, flags: &[&str]) -> TestCluster {
+    let certificates = Certificates::default();
     certificates.issue(&certificates.authority, "till", SHOP);
     certificates.issue(&certificates.authority, "clerk", OTHER);
-    let rules = certificates.path("rules.yaml");
-    fs::write(&rules, rules_text).expect("written");
-    let rules = rules.display().to_string();
-    Cluster::start(certificates, &[&["--rules", &rules], flags].concat()).await
+    TestCluster::of(3)
+        .tls(certificates)
+        .rules(rules_text)
+        .flags(flags)
+        .start_ready()
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_sidecars_of_one_identity_share_its_part_of_the_table_quota() {
     let rules =
         "rules: [{identities: ['spiffe://example.org/*'], prefixes: [''], may: [read, claim]}]";
-    let mut cluster = cluster_with(rules, &["--table-quota", "1Mi"]).await;
+    let cluster = cluster_with(rules, &["--table-quota", "1Mi"]).await;
     let (till, second, clerk) = (
-        cluster.certified("till").await,
-        cluster.certified("till").await,
-        cluster.certified("clerk").await,
+        cluster.pod().tcp().certificate("till").start().await,
+        cluster.pod().tcp().certificate("till").start().await,
+        cluster.pod().tcp().certificate("clerk").start().await,
     );
-    let claim = async |url: &str, id: &str| {
+    let claim = async |pod: &Pod, id: &str| {
         let body = json!({ "lock": id, "ttl_ms": 3_600_000, "value": "v".repeat(4_000) });
-        cluster
-            .request(Method::PUT, url, &format!("/v1/claims/{id}"), Some(body))
+        pod.request(Method::PUT, &format!("/v1/claims/{id}"), Some(body))
             .await
     };
     let mut count = 0;
@@ -52,35 +56,35 @@ async fn the_sidecars_of_one_identity_share_its_part_of_the_table_quota() {
         count += 1;
         assert!(count < 5_000, "the quota has no effect");
     }
-    for url in [&till, &second] {
-        assert_eq!(claim(url, "more").await.1["code"], "table-full");
+    for pod in [&till, &second] {
+        assert_eq!(claim(pod, "more").await.1["code"], "table-full");
     }
-    assert_eq!(cluster.release(&till, "c0").await, 204);
+    till.release("c0").await;
     assert_eq!(claim(&clerk, "other").await.0, 201);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_no_rule_allows_is_forbidden() {
-    let mut cluster = cluster().await;
-    let till = cluster.certified("till").await;
-    let clerk = cluster.certified("clerk").await;
-    assert_eq!(cluster.claim(&till, "c1", "shop/1").await.0, 201);
-    let (status, problem) = cluster.claim(&till, "c2", "bank/1").await;
+    let cluster = cluster().await;
+    let till = cluster.pod().tcp().certificate("till").start().await;
+    let clerk = cluster.pod().tcp().certificate("clerk").start().await;
+    assert_eq!(till.claim("c1", "shop/1").await.0, 201);
+    let (status, problem) = till.claim("c2", "bank/1").await;
     assert_eq!((status, &problem["code"]), (403, &json!("forbidden")));
     assert_eq!(problem["lock"], "bank/1");
     assert_eq!(problem["retryable"], false);
     // A claim needs the right for all its locks.
     let body = json!({ "locks": [{ "name": "shop/2" }, { "name": "bank/2" }] });
     let path = "/v1/claims/c3";
-    let (status, _) = cluster.request(Method::PUT, &till, path, Some(body)).await;
+    let (status, _) = till.request(Method::PUT, path, Some(body)).await;
     assert_eq!(status, 403);
-    let (status, _) = cluster.claim(&clerk, "c4", "shop/3").await;
+    let (status, _) = clerk.claim("c4", "shop/3").await;
     assert_eq!(status, 403);
     // Refused claims do not disturb later ones.
-    assert_eq!(cluster.claim(&till, "c5", "shop/4").await.0, 201);
-    assert_eq!(cluster.release(&till, "c1").await, 204);
+    assert_eq!(till.claim("c5", "shop/4").await.0, 201);
+    till.release("c1").await;
 
-    let seen = async |url: &str, path: &str| cluster.request(Method::GET, url, path, None).await.0;
+    let seen = async |pod: &Pod, path: &str| pod.request(Method::GET, path, None).await.0;
     assert_eq!(
         seen(&till, "/v1/locks/shop%2F1?consistency=linearizable").await,
         200
@@ -102,23 +106,21 @@ async fn what_no_rule_allows_is_forbidden() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rules_are_reloaded_without_a_restart() {
-    let mut cluster = cluster().await;
-    let clerk = cluster.certified("clerk").await;
-    assert_eq!(cluster.claim(&clerk, "c0", "other/1").await.0, 403);
+    let cluster = cluster().await;
+    let clerk = cluster.pod().tcp().certificate("clerk").start().await;
+    assert_eq!(clerk.claim("c0", "other/1").await.0, 403);
     let more = r#"
   - identities: ["spiffe://example.org/ns/other/sa/clerk"]
     prefixes: ["other/"]
     may: [claim]
 "#;
-    let path = cluster.certificates.path("rules.yaml");
+    let path = cluster.rules_file();
     fs::write(&path, "rules: [").expect("written");
     fs::write(&path, format!("{RULES}{more}")).expect("written");
     let numbers = std::sync::atomic::AtomicU32::new(1);
     until("the new rules", async || {
         let number = numbers.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let claimed = cluster
-            .claim(&clerk, &format!("c{number}"), "other/1")
-            .await;
+        let claimed = clerk.claim(&format!("c{number}"), "other/1").await;
         (claimed.0 == 201).then_some(())
     })
     .await;
@@ -126,25 +128,24 @@ async fn rules_are_reloaded_without_a_restart() {
 
 /// The responses of a sidecar and of a node to the same reader.
 async fn sidecar_and_node(
-    cluster: &Cluster,
-    sidecar: &str,
+    cluster: &TestCluster,
+    sidecar: &Pod,
     reader: &str,
     path: &str,
 ) -> [(u16, String); 2] {
-    let (status, body) = cluster.request(Method::GET, sidecar, path, None).await;
-    let credentials = cluster.certificates.credentials(Some(reader));
+    let (status, body) = sidecar.request(Method::GET, path, None).await;
+    let credentials = cluster.certificates().credentials(Some(reader));
     let sign = if path.contains('?') { '&' } else { '?' };
-    let url = cluster.operator(1, &format!("{path}{sign}consistency=linearizable"));
+    let url = cluster.url(1, &format!("{path}{sign}consistency=linearizable"));
     let response = send_to_node(&credentials, Method::GET, &url, None).await;
     [(status, body.to_string()), response.expect("an answer")]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_response_names_a_lock_that_its_reader_may_not_read() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     certificates.issue(&certificates.authority, "till", SHOP);
     certificates.issue(&certificates.authority, "both", OTHER);
-    let rules = certificates.path("rules.yaml");
     let more = r#"
   - identities: ["spiffe://example.org/ns/shop/sa/*"]
     prefixes: ["a b/", "c+"]
@@ -153,21 +154,23 @@ async fn no_response_names_a_lock_that_its_reader_may_not_read() {
     prefixes: [""]
     may: [read, claim]
 "#;
-    fs::write(&rules, format!("{RULES}{more}")).expect("written");
-    let rules = rules.display().to_string();
-    let mut cluster = Cluster::start(certificates, &["--rules", &rules]).await;
-    let till = cluster.certified("till").await;
-    let both = cluster.certified("both").await;
+    let cluster = TestCluster::of(3)
+        .tls(certificates)
+        .rules(&format!("{RULES}{more}"))
+        .start_ready()
+        .await;
+    let till = cluster.pod().tcp().certificate("till").start().await;
+    let both = cluster.pod().tcp().certificate("both").start().await;
 
     // A claim that holds both locks, and one that waits for both.
     let names = json!([{ "name": "shop/1" }, { "name": "bank/merger" }]);
     for (id, status) in [("holds", 201), ("waits", 202)] {
         let body = json!({ "locks": names, "ttl_ms": 300_000, "queue": status == 202 });
         let path = format!("/v1/claims/{id}");
-        let (claimed, answer) = cluster.request(Method::PUT, &both, &path, Some(body)).await;
+        let (claimed, answer) = both.request(Method::PUT, &path, Some(body)).await;
         assert_eq!(claimed, status, "{answer}");
     }
-    assert_eq!(cluster.claim(&both, "c", "c secret").await.0, 201);
+    assert_eq!(both.claim("c", "c secret").await.0, 201);
     for view in ["", "/history", "/why"] {
         let path = format!("/v1/locks/shop%2F1{view}");
         for (status, body) in sidecar_and_node(&cluster, &till, "till", &path).await {
@@ -236,23 +239,24 @@ async fn no_response_names_a_lock_that_its_reader_may_not_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deadlock_report_hides_locks_without_read_permission() {
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     certificates.issue(&certificates.authority, "till", SHOP);
     certificates.issue(&certificates.authority, "both", OTHER);
-    let rules = certificates.path("rules.yaml");
     let more = r#"
   - identities: ["spiffe://example.org/ns/other/sa/*"]
     prefixes: [""]
     may: [read, claim]
 "#;
-    fs::write(&rules, format!("{RULES}{more}")).expect("written");
-    let rules = rules.display().to_string();
-    let mut cluster = Cluster::start(certificates, &["--rules", &rules]).await;
-    let till = cluster.certified("till").await;
-    let both = cluster.certified("both").await;
+    let cluster = TestCluster::of(3)
+        .tls(certificates)
+        .rules(&format!("{RULES}{more}"))
+        .start_ready()
+        .await;
+    let till = cluster.pod().tcp().certificate("till").start().await;
+    let both = cluster.pod().tcp().certificate("both").start().await;
     // Each owner waits for a lock of the next one. The last wait closes the cycle.
     let mut last = json!(null);
-    for (url, id, owner, lock, status) in [
+    for (pod, id, owner, lock, status) in [
         (&both, "a1", "anna", "shop/1", 201),
         (&both, "b1", "bert", "bank/merger", 201),
         (&till, "t1", "till", "shop/2", 201),
@@ -263,7 +267,7 @@ async fn a_deadlock_report_hides_locks_without_read_permission() {
         let body =
             json!({ "lock": lock, "owner": owner, "ttl_ms": 300_000, "queue": status != 201 });
         let path = format!("/v1/claims/{id}");
-        let answer = cluster.request(Method::PUT, url, &path, Some(body)).await;
+        let answer = pod.request(Method::PUT, &path, Some(body)).await;
         assert_eq!(answer.0, status, "{id}: {}", answer.1);
         last = answer.1;
     }

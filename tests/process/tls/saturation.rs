@@ -8,24 +8,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use reqwest::Method;
-use sidelock::core::auth::access::AccessControl;
-use sidelock::core::node::{Config, CoreNode};
 use sidelock::core::sessions::grace_period::OVERLOAD_THRESHOLD;
-use sidelock::platform::clock::{BootClock, Clock, Instant};
+use sidelock::platform::clock::{BootClock, Clock, Instant, SharedClock};
 use sidelock::platform::file_descriptors;
 use sidelock::platform::runtime_thread::RuntimeThread;
 use sidelock::sidecar::runtime::driver::{self, Driver};
 use sidelock::sidecar::service::{ClaimState, Sidecar};
 use sidelock::tls::connector::Connector;
-use sidelock::tls::credentials::Credentials;
 use sidelock::tls::node_mark::NODE_WINDOW_BYTES;
 use sidelock::tls::pem;
 use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_client::ClusterClient;
 use sidelock::wire::v1::membership_client::MembershipClient;
-use sidelock_testkit::cluster::ports::free_port;
-use sidelock_testkit::cluster::proxied_node::{Proxy, claim_granted, exclusive, id, in_time};
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::claims::{claim_granted, exclusive, id};
+use sidelock_testkit::cluster::proxy::Proxy;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::{in_time, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -33,8 +32,6 @@ use tokio::task::JoinSet;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
-
-use crate::cluster::{Certificates, plain, send_to_node, until};
 
 /// Longer than the time after which followers start an election, and than a sidecar's ping interval and a second.
 const FAULT_DURATION: Duration = Duration::from_millis(2_600);
@@ -56,88 +53,43 @@ impl Clock for SlowCommandClock {
 }
 
 struct Nodes {
-    nodes: Vec<CoreNode>,
-    clocks: Vec<Arc<SlowCommandClock>>,
+    cluster: TestCluster,
+    clocks: [Arc<SlowCommandClock>; 3],
     edge: RuntimeThread,
-    certificates: Certificates,
-    has_tls: bool,
 }
 
 impl Nodes {
     async fn start(has_tls: bool) -> Self {
-        let mut this = Self {
-            nodes: Vec::new(),
-            clocks: Vec::new(),
-            edge: RuntimeThread::start("edge").expect("a thread"),
-            certificates: Certificates::new(),
-            has_tls,
-        };
-        let authority = &this.certificates.authority;
-        this.certificates.issue(authority, "pod", "pod");
-        let addresses = [1, 2, 3].map(|id| (id, SocketAddr::from(([127, 0, 0, 1], free_port()))));
-        for (node_id, grpc_listen) in addresses {
-            let config = Config {
-                node_id,
-                grpc_listen,
-                peers: addresses.map(|(id, at)| (id, at.to_string())).into(),
-                single_node: false,
-                access_control: AccessControl {
-                    credentials: this.credentials("core"),
-                    ..AccessControl::default()
-                },
-                ..Config::single_node(this.certificates.path(&format!("data{node_id}")))
-            };
-            let clock = Arc::new(SlowCommandClock::default());
-            let node = this
-                .edge
-                .handle()
-                .spawn(CoreNode::start(config, clock.clone()));
-            this.nodes
-                .push(node.await.expect("no panic").expect("a node"));
-            this.clocks.push(clock);
+        let edge = RuntimeThread::start("edge").expect("a thread");
+        let clocks: [Arc<SlowCommandClock>; 3] = Default::default();
+        let mut builder = TestCluster::of(3)
+            .edge(edge.handle().clone())
+            .clocks(clocks.clone().map(|clock| clock as SharedClock).into());
+        if has_tls {
+            let certificates = Certificates::default();
+            certificates.issue(&certificates.authority, "pod", "pod");
+            builder = builder.tls(certificates);
         }
-        this
-    }
-
-    fn credentials(&self, file: &str) -> Option<Credentials> {
-        self.has_tls
-            .then(|| self.certificates.credentials(Some(file)))
+        Self {
+            cluster: builder.start_in_process().await,
+            clocks,
+            edge,
+        }
     }
 
     /// The value of a series, with its labels.
-    async fn metric(&self, node: usize, series: &str) -> f64 {
-        let address = self.nodes[node].http_addr();
-        let text = match self.credentials("pod") {
-            Some(credentials) => {
-                let url = format!("https://{address}/metrics");
-                let answer = async || send_to_node(&credentials, Method::GET, &url, None).await;
-                until("metrics", answer).await.1
-            }
-            None => {
-                let answer = plain().get(format!("http://{address}/metrics")).send();
-                answer.await.expect("metrics").text().await.expect("text")
-            }
-        };
-        let mut lines = text.lines();
-        let value = lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-        value.and_then(|value| value.parse().ok()).expect(series)
+    async fn metric(&self, node: u16, series: &str) -> f64 {
+        until(series, async || self.cluster.metric(node, series).await).await
     }
 
-    /// The leader's index and its term.
-    async fn leader(&self) -> (usize, f64) {
-        until("a leader", async || {
-            for node in 0..self.nodes.len() {
-                if self.metric(node, "sidelock_raft_serving").await > 0.0 {
-                    return Some((node, self.metric(node, "sidelock_raft_term").await));
-                }
-            }
-            None
-        })
-        .await
+    /// The leader and its term.
+    async fn leader(&self) -> (u16, f64) {
+        let leader = self.cluster.leader().await;
+        (leader, self.metric(leader, "sidelock_raft_term").await)
     }
 
     /// How many samples of the edge delay were longer than the threshold of an overload.
-    async fn long_delays(&self, node: usize) -> f64 {
+    async fn long_delays(&self, node: u16) -> f64 {
         let limit = OVERLOAD_THRESHOLD.as_secs_f64();
         let short = format!("sidelock_edge_delay_seconds_bucket{{le=\"{limit}\"}}");
         let all = self.metric(node, "sidelock_edge_delay_seconds_count").await;
@@ -147,12 +99,12 @@ impl Nodes {
     /// A sidecar that holds a lock, with a proxy to each node.
     async fn holder(&self, lock: &str, session_ttl: Duration) -> (Arc<Driver>, Vec<Proxy>) {
         let mut proxies = Vec::new();
-        for node in &self.nodes {
-            proxies.push(Proxy::at("127.0.0.1:0", node.grpc_addr()).await);
+        for node in 1..=3 {
+            proxies.push(self.cluster.proxy(node).await);
         }
         let addresses = proxies.iter().map(|proxy| proxy.address.to_string());
         let mut config = driver::Config::new(addresses.collect(), lock.to_owned());
-        config.tls = self.credentials("pod");
+        config.tls = self.cluster.credentials("pod");
         config.lock_manager.session_ttl = session_ttl;
         let sidecar = Driver::start(config, Arc::new(BootClock));
         let has_session = || sidecar.mode_view().sessions.first()?.session_id;
@@ -176,15 +128,15 @@ impl Nodes {
     }
 
     /// A new connection with the mark of a node.
-    fn marked_channel(&self, node: usize, credentials: &str) -> Channel {
-        let address = format!("http://{}", self.nodes[node].grpc_addr());
-        let connector = Connector::new(self.credentials(credentials)).with_node_mark();
+    fn marked_channel(&self, node: u16, credentials: &str) -> Channel {
+        let address = format!("http://{}", self.cluster.place(node).grpc);
+        let connector = Connector::new(self.cluster.credentials(credentials)).with_node_mark();
         let endpoint = Endpoint::from_shared(address).expect("an address");
         let endpoint = endpoint.initial_stream_window_size(NODE_WINDOW_BYTES);
         endpoint.connect_with_connector_lazy(connector)
     }
 
-    async fn until_answers_new_node(&self, node: usize) {
+    async fn until_answers_new_node(&self, node: u16) {
         until("an answer to a node", async || {
             let mut client = MembershipClient::new(self.marked_channel(node, "core"));
             client.identify(v1::IdentifyRequest {}).await.ok()
@@ -232,9 +184,10 @@ async fn a_flood_of_handshakes_ends_only_dead_sessions_and_causes_no_election() 
     let (healthy, _proxies) = nodes.holder("healthy", Duration::from_secs(10)).await;
     let (leader, term) = nodes.leader().await;
     // A bare stream, because a sidecar would find another way to the cluster.
-    let address = format!("http://{}", nodes.nodes[leader].grpc_addr());
+    let address = format!("http://{}", nodes.cluster.place(leader).grpc);
     let channel = Endpoint::from_shared(address).unwrap();
-    let channel = channel.connect_with_connector_lazy(Connector::new(nodes.credentials("pod")));
+    let channel =
+        channel.connect_with_connector_lazy(Connector::new(nodes.cluster.credentials("pod")));
     let (frames, outgoing) = tokio::sync::mpsc::channel(1);
     let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
     let dead = ClusterClient::new(channel).session(outgoing).await;
@@ -247,7 +200,7 @@ async fn a_flood_of_handshakes_ends_only_dead_sessions_and_causes_no_election() 
             tokio::task::yield_now().await;
         }
     });
-    let flood = flood_with_handshakes(nodes.nodes[leader].grpc_addr(), 500);
+    let flood = flood_with_handshakes(nodes.cluster.place(leader).grpc, 500);
     let is_overloaded = async || (nodes.long_delays(leader).await > 0.0).then_some(());
     until("an overload", is_overloaded).await;
     nodes.until_answers_new_node(leader).await;
@@ -333,7 +286,7 @@ async fn a_long_command_causes_no_election() {
 async fn the_mark_of_a_node_gives_a_sidecar_neither_rights_nor_the_thread_of_raft() {
     let nodes = Nodes::start(true).await;
     nodes.leader().await;
-    let channel = nodes.marked_channel(0, "pod");
+    let channel = nodes.marked_channel(1, "pod");
     let mut client = MembershipClient::new(channel.clone());
     let refused = client.identify(v1::IdentifyRequest {}).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
@@ -343,8 +296,8 @@ async fn the_mark_of_a_node_gives_a_sidecar_neither_rights_nor_the_thread_of_raf
         client.clone().session(tokio_stream::pending()).await.ok()
     })
     .await;
-    let mut client = ClusterClient::new(nodes.marked_channel(0, "core"));
+    let mut client = ClusterClient::new(nodes.marked_channel(1, "core"));
     let refused = client.session(tokio_stream::pending()).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unimplemented);
-    assert!(nodes.metric(0, "sidelock_raft_connections_total").await > 0.0);
+    assert!(nodes.metric(1, "sidelock_raft_connections_total").await > 0.0);
 }

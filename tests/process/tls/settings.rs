@@ -5,8 +5,12 @@ use std::process::Command;
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::http::send_to_node;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::until;
 
-use crate::cluster::{Certificates, Cluster, send_to_node, until};
 use crate::tokens::{ISSUER, Signer};
 
 const RULES: &str = r#"
@@ -23,15 +27,15 @@ fn wider_rules() -> String {
 
 /// A cluster, and the sidecar of a shop that holds `shop/held`.
 struct Site {
-    cluster: Cluster,
-    cart: String,
+    cluster: TestCluster,
+    cart: Pod,
     session: Option<u64>,
 }
 
 impl Site {
     /// The files `rules-N.yaml`, `wider.yaml` and `jwks.json` exist.
     async fn start(flags: &str) -> Self {
-        let certificates = Certificates::new();
+        let certificates = Certificates::default();
         for name in ["cart", "ops"] {
             certificates.issue(&certificates.authority, name, name);
         }
@@ -42,14 +46,17 @@ impl Site {
         write("jwks.json", &Signer::new("k1").jwks);
         let flags = expand(&certificates, flags);
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let mut cluster = Cluster::start(certificates, &flags).await;
-        let cart = cluster.certified("cart").await;
+        let mut cluster = TestCluster::of(3).spare_node().tls(certificates).prepare();
+        // The flags are not options of the cluster, because nodes restart with other ones.
+        (1..=3).for_each(|node| cluster.start_member(node, &flags));
+        cluster.until_ready().await;
+        let cart = cluster.pod().tcp().certificate("cart").start().await;
         let body = json!({"lock": "shop/held", "ttl_ms": 600_000, "wait_ms": 10_000});
-        let held = cluster
-            .request(Method::PUT, &cart, "/v1/claims/held", Some(body))
+        let held = cart
+            .request(Method::PUT, "/v1/claims/held", Some(body))
             .await;
         assert_eq!(held.0, 201, "{held:?}");
-        let session = cluster.session(&cart).await;
+        let session = cart.session().await;
         let site = Self {
             cluster,
             cart,
@@ -70,30 +77,31 @@ impl Site {
         }
     }
 
-    fn restart(&mut self, node: usize, flags: &str) {
-        self.cluster.stop_node(node);
+    fn restart(&mut self, node: u16, flags: &str) {
+        self.cluster.kill(node);
         self.start_node(node, flags);
     }
 
-    fn start_node(&mut self, node: usize, flags: &str) {
-        let flags = expand(&self.cluster.certificates, flags);
-        self.cluster.start_node(node, &flags);
+    fn start_node(&mut self, node: u16, flags: &str) {
+        let flags = expand(self.cluster.certificates(), flags);
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        self.cluster.start_member(node, &flags);
     }
 
     /// An operator's request. Redirects to the leader are followed.
     async fn ask(
         &self,
-        node: usize,
+        node: u16,
         method: Method,
         path: &str,
         body: Option<Value>,
     ) -> Option<(u16, String)> {
-        let ops = self.cluster.certificates.credentials(Some("ops"));
-        send_to_node(&ops, method, &self.cluster.operator(node, path), body).await
+        let ops = self.cluster.certificates().credentials(Some("ops"));
+        send_to_node(&ops, method, &self.cluster.url(node, path), body).await
     }
 
     /// Changes the membership at the leader, and repeats that during elections.
-    async fn change(&self, verb: &str, node: usize) -> (u16, String) {
+    async fn change(&self, verb: &str, node: u16) -> (u16, String) {
         let path = format!("/v1/cluster/{verb}");
         until(verb, async || {
             let leader = self.cluster.leader().await;
@@ -105,7 +113,7 @@ impl Site {
         .await
     }
 
-    async fn until_answer(&self, node: usize, path: &str, status: u16, words: &str) {
+    async fn until_answer(&self, node: u16, path: &str, status: u16, words: &str) {
         until(&format!("{status} {words} at node {node}"), async || {
             let answer = self.ask(node, Method::GET, path, None).await?;
             (answer.0 == status && answer.1.contains(words)).then_some(())
@@ -115,11 +123,11 @@ impl Site {
 
     /// What `sidelock cluster status` prints.
     async fn status(&self) -> String {
-        let url = self.cluster.operator(self.cluster.leader().await, "");
+        let url = self.cluster.url(self.cluster.leader().await, "");
         let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
         command.args(["cluster", "status", "--core-url", &url]);
         let output = command
-            .args(self.cluster.certificates.flags("ops"))
+            .args(self.cluster.certificates().flags("ops"))
             .output();
         String::from_utf8_lossy(&output.expect("runs").stdout).into_owned()
     }
@@ -131,8 +139,8 @@ impl Site {
                 let lock = format!("{prefix}{}", rand::random::<u64>());
                 let body = json!({ "lock": lock, "durable": durable });
                 let (status, _) = self
-                    .cluster
-                    .request(Method::POST, &self.cart, "/v1/claims", Some(body))
+                    .cart
+                    .request(Method::POST, "/v1/claims", Some(body))
                     .await;
                 (status != 503).then_some(status)
             })
@@ -143,10 +151,10 @@ impl Site {
 
     async fn assert_holder_is_undisturbed(&self) {
         assert_eq!(self.claims("shop/").await, [201; 2]);
-        assert_eq!(self.cluster.session(&self.cart).await, self.session);
+        assert_eq!(self.cart.session().await, self.session);
         let (_, claim) = self
-            .cluster
-            .request(Method::GET, &self.cart, "/v1/claims/held", None)
+            .cart
+            .request(Method::GET, "/v1/claims/held", None)
             .await;
         assert_eq!(claim["state"], "granted", "{claim}");
     }
@@ -157,7 +165,7 @@ impl Site {
     }
 
     /// The leader, and the two other nodes.
-    async fn roles(&self) -> [usize; 3] {
+    async fn roles(&self) -> [u16; 3] {
         let leader = self.cluster.leader().await;
         [leader, leader % 3 + 1, (leader + 1) % 3 + 1]
     }
@@ -190,7 +198,7 @@ async fn a_new_node_needs_the_rules_and_the_keys_of_the_cluster() {
         site.start_node(4, flags);
         let (status, problem) = site.change("add", 4).await;
         assert!(status == 409 && problem.contains(words), "{problem}");
-        site.cluster.stop_node(4);
+        site.cluster.kill(4);
     }
     site.start_node(4, WITH_TOKENS);
     for verb in ["add", "promote", "transfer"] {
@@ -225,7 +233,7 @@ async fn a_node_without_the_rules_neither_leads_nor_serves() {
     assert!(status == 409 && problem.contains(NO_RULES), "{problem}");
 
     // The node still votes.
-    site.cluster.stop_node(leader);
+    site.cluster.kill(leader);
     assert_eq!(site.cluster.leader().await, other);
     site.assert_rules_are_in_force().await;
 
@@ -237,8 +245,8 @@ async fn a_node_without_the_rules_neither_leads_nor_serves() {
     site.assert_rules_are_in_force().await;
 
     // With nobody to ask, a node remembers that it lacks the rules.
-    site.cluster.stop_node(leader);
-    site.cluster.stop_node(other);
+    site.cluster.kill(leader);
+    site.cluster.kill(other);
     site.restart(careless, "");
     site.until_answer(careless, "/v1/locks?consistency=cached", 503, NO_RULES)
         .await;
@@ -249,9 +257,9 @@ async fn a_node_without_the_rules_passes_on_entries_that_only_it_has() {
     let mut site = Site::start(WITH_RULES).await;
     let [leader, careless, behind] = site.roles().await;
     site.restart(careless, "");
-    site.cluster.stop_node(behind);
+    site.cluster.kill(behind);
     site.assert_holder_is_undisturbed().await;
-    site.cluster.stop_node(leader);
+    site.cluster.kill(leader);
     site.start_node(behind, WITH_RULES);
     assert_eq!(site.cluster.leader().await, behind);
     assert_eq!(site.claims("bank/").await, [403; 2]);
@@ -273,7 +281,7 @@ async fn a_node_with_wider_rules_does_not_become_the_leader() {
         "{status}"
     );
     assert_eq!(site.change("transfer", careless).await.0, 409);
-    site.cluster.stop_node(leader);
+    site.cluster.kill(leader);
     assert_eq!(site.cluster.leader().await, other);
     site.assert_rules_are_in_force().await;
 }
@@ -285,7 +293,7 @@ async fn rules_change_at_one_node_after_the_other() {
     for (done, node) in nodes.into_iter().enumerate() {
         let file = site
             .cluster
-            .certificates
+            .certificates()
             .path(&format!("rules-{node}.yaml"));
         fs::write(file, wider_rules()).expect("written");
         let seen = format!(r#"differences{{setting="rules"}} {}"#, 2 - done);

@@ -5,8 +5,9 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use reqwest::Method;
 use serde_json::json;
 use sidelock::platform::clock;
-
-use crate::cluster::{Certificates, Cluster, until};
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::until;
 
 pub const ISSUER: &str = "https://kubernetes.default.svc";
 pub const POD: &str = "system:serviceaccount:shop:till";
@@ -46,7 +47,7 @@ impl Signer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_projected_token_identifies_a_sidecar() {
     let (signer, forger) = (Signer::new("k1"), Signer::new("k1"));
-    let certificates = Certificates::new();
+    let certificates = Certificates::default();
     let jwks = certificates.path("jwks.json");
     std::fs::write(&jwks, &signer.jwks).expect("written");
     let rules = certificates.path("rules.yaml");
@@ -62,17 +63,13 @@ async fn a_projected_token_identifies_a_sidecar() {
         "--token-issuer",
         ISSUER,
     ];
-    let mut cluster = Cluster::start(certificates, &more).await;
+    let cluster = TestCluster::of(3)
+        .tls(certificates)
+        .flags(&more)
+        .start_ready()
+        .await;
 
-    let token = cluster.certificates.path("token");
-    let ca = cluster.certificates.path("ca.pem").display().to_string();
-    let flags = [
-        "--tls-ca",
-        &ca,
-        "--token-file",
-        &token.display().to_string(),
-    ];
-    let flags = flags.map(str::to_owned);
+    let token = cluster.certificates().path("token");
     for wrong in [
         signer.token(ISSUER, "another", 3_600),
         signer.token("https://elsewhere", "sidelock", 3_600),
@@ -81,8 +78,8 @@ async fn a_projected_token_identifies_a_sidecar() {
         "nonsense".to_owned(),
     ] {
         std::fs::write(&token, &wrong).expect("written");
-        let url = cluster.sidecar(&flags).await;
-        let (status, problem) = cluster.claim(&url, "c1", "shop/1").await;
+        let pod = cluster.pod().tcp().token(&token).start_live().await;
+        let (status, problem) = pod.claim("c1", "shop/1").await;
         assert_eq!(
             (status, &problem["code"]),
             (503, &json!("credentials-refused")),
@@ -90,15 +87,14 @@ async fn a_projected_token_identifies_a_sidecar() {
         );
         let detail = problem["detail"].as_str().unwrap_or_default();
         assert!(detail.contains("--token-file"), "{detail}");
-        assert_eq!(cluster.session(&url).await, None);
-        cluster.end_last();
+        assert_eq!(pod.session().await, None);
     }
     std::fs::write(&token, signer.token(ISSUER, "sidelock", 3_600)).expect("written");
-    let url = cluster.sidecar(&flags).await;
-    until("a session", async || cluster.session(&url).await).await;
-    assert_eq!(cluster.claim(&url, "c1", "shop/1").await.0, 201);
-    assert_eq!(cluster.claim(&url, "c2", "bank/1").await.0, 403);
+    let pod = cluster.pod().tcp().token(&token).start_live().await;
+    until("a session", async || pod.session().await).await;
+    assert_eq!(pod.claim("c1", "shop/1").await.0, 201);
+    assert_eq!(pod.claim("c2", "bank/1").await.0, 403);
     let path = "/v1/locks/shop%2F1?consistency=linearizable";
-    let (_, lock) = cluster.request(Method::GET, &url, path, None).await;
+    let (_, lock) = pod.request(Method::GET, path, None).await;
     assert!(lock["holders"][0].to_string().contains(POD), "{lock}");
 }

@@ -9,24 +9,30 @@ use sidelock::core::raft_types::raft_id;
 use sidelock::tls::connector::Connector;
 use sidelock::wire::v1;
 use sidelock::wire::v1::tunnel_client::TunnelClient;
+use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::http::send_to_node;
+use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::sidecars::PodBuilder;
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::until;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use crate::cluster::{Certificates, Cluster, send_to_node, until};
-use crate::network::{Fault, Way};
+use crate::network::{Fault, Networks, Way};
 use crate::tokens::{ISSUER, POD, Signer};
 
 /// Three nodes with rules and tokens, and the way of the first sidecar to each of them.
 struct Site {
-    cluster: Cluster,
+    cluster: TestCluster,
     ways: Vec<Way>,
     signer: Signer,
-    url: String,
+    pod: Option<Pod>,
+    networks: Networks,
 }
 
 impl Site {
     async fn start() -> Self {
-        let (signer, certificates) = (Signer::new("k1"), Certificates::new());
+        let (signer, certificates) = (Signer::new("k1"), Certificates::default());
         for identity in ["ops", "stranger"] {
             certificates.issue(&certificates.authority, identity, identity);
         }
@@ -37,53 +43,59 @@ impl Site {
             std::fs::write(certificates.path(name), text).expect("written");
             certificates.path(name).display().to_string()
         };
-        let rules = write("rules.yaml", &rules);
         let [jwks, ..] = [1, 2, 3].map(|node| write(&format!("jwks{node}"), &signer.jwks));
         let jwks = format!("{}{{node}}", jwks.trim_end_matches('1'));
         write("token", &signer.token(ISSUER, "sidelock", 3_600));
-        let flags = [
-            "--rules",
-            &rules,
-            "--token-jwks",
-            &jwks,
-            "--token-issuer",
-            ISSUER,
-        ];
-        let mut cluster = Cluster::start(certificates, &flags).await;
-        cluster.separate_networks();
+        let flags = ["--token-jwks", &jwks, "--token-issuer", ISSUER];
+        let cluster = TestCluster::of(3)
+            .tls(certificates)
+            .rules(&rules)
+            .flags(&flags)
+            .start_ready()
+            .await;
+        let networks = Networks::compile();
         let mut ways = Vec::new();
         for node in 1..=3 {
             let way = Way::to(cluster.grpc(node)).await;
-            let port = cluster.grpc_port(node).to_string();
-            cluster.set_network("sidecar-0", &port, &way.port.to_string());
+            let port = cluster.place(node).grpc.port().to_string();
+            networks.set("sidecar-0", &port, &way.port.to_string());
             ways.push(way);
         }
-        let url = String::new();
         Self {
             cluster,
             ways,
             signer,
-            url,
+            pod: None,
+            networks,
         }
     }
 
     async fn start_sidecar(&mut self, cores: &str) {
-        self.start_sidecar_with(cores, &[]).await;
+        self.pod = Some(
+            self.new_sidecar("sidecar-0")
+                .cores(cores)
+                .start_live()
+                .await,
+        );
     }
 
-    async fn start_sidecar_with(&mut self, cores: &str, more: &[&str]) {
-        let path = |name| self.cluster.certificates.path(name).display().to_string();
-        let flags = ["--tls-ca", &path("ca.pem"), "--token-file", &path("token")];
-        let flags: Vec<String> = flags.iter().chain(more).map(ToString::to_string).collect();
-        self.url = self.cluster.sidecar_of(cores, &flags).await;
+    /// Only `sidecar-0` uses the ways.
+    fn new_sidecar(&self, name: &str) -> PodBuilder<'_> {
+        let token = self.cluster.certificates().path("token");
+        let pod = self.cluster.pod().tcp().token(&token);
+        pod.started_by(&self.networks.launcher(name))
     }
 
-    fn set(&self, node: usize, fault: Option<Fault>) {
-        self.ways[node - 1].set(fault);
+    fn pod(&self) -> &Pod {
+        self.pod.as_ref().expect("a sidecar was started")
+    }
+
+    fn set(&self, node: u16, fault: Option<Fault>) {
+        self.ways[usize::from(node) - 1].set(fault);
     }
 
     async fn send(&self, method: Method, path: &str, body: Option<Value>) -> (u16, Value) {
-        self.cluster.request(method, &self.url, path, body).await
+        self.pod().request(method, path, body).await
     }
 
     /// Takes a new lock. A busy machine may need more than one try.
@@ -109,7 +121,7 @@ impl Site {
     }
 
     /// The leader that the sidecar uses, and the node that carries the connection.
-    async fn route(&self) -> Option<(usize, Option<usize>)> {
+    async fn route(&self) -> Option<(u16, Option<u16>)> {
         let (_, status) = self.send(Method::GET, "/v1/status", None).await;
         let mut cores = status["cores"].as_array()?.iter();
         let used = cores.find(|core| core["leader"] == true)?;
@@ -117,7 +129,7 @@ impl Site {
         Some((node(&used["address"])?, node(&used["through"])))
     }
 
-    async fn until_carrier(&self, leader: usize, is_wanted: impl Fn(usize) -> bool) -> usize {
+    async fn until_carrier(&self, leader: u16, is_wanted: impl Fn(u16) -> bool) -> u16 {
         until("a tunnel", async || {
             let (to, carrier) = self.route().await?;
             carrier.filter(|carrier| to == leader && is_wanted(*carrier))
@@ -125,7 +137,7 @@ impl Site {
         .await
     }
 
-    async fn until_direct(&self) -> usize {
+    async fn until_direct(&self) -> u16 {
         until("the direct way", async || {
             let (leader, carrier) = self.route().await?;
             carrier.is_none().then_some(leader)
@@ -133,32 +145,23 @@ impl Site {
         .await
     }
 
-    async fn ask_node(
-        &self,
-        node: usize,
-        method: Method,
-        path: &str,
-        body: Option<Value>,
-    ) -> String {
-        let operator = self.cluster.certificates.credentials(Some("ops"));
-        let url = self.cluster.operator(node, path);
+    async fn ask_node(&self, node: u16, method: Method, path: &str, body: Option<Value>) -> String {
+        let operator = self.cluster.certificates().credentials(Some("ops"));
+        let url = self.cluster.url(node, path);
         let answer = send_to_node(&operator, method, &url, body).await;
         answer.expect("the node answers").1
     }
 
     async fn until_refused(&self, cause: &str) -> Value {
         until(cause, async || {
-            let (_, problem) = self
-                .cluster
-                .claim(&self.url, "refused", "shop/refused")
-                .await;
+            let (_, problem) = self.pod().claim("refused", "shop/refused").await;
             (problem["cause"] == cause).then_some(problem)
         })
         .await
     }
 }
 
-fn others(node: usize) -> [usize; 2] {
+fn others(node: u16) -> [u16; 2] {
     [node % 3 + 1, (node + 1) % 3 + 1]
 }
 
@@ -170,7 +173,7 @@ async fn a_holder_keeps_its_lock_however_the_direct_way_fails() {
         site.take("held", false).await;
         site.take("durable", true).await;
         let leader = site.until_direct().await;
-        let session = site.cluster.session(&site.url).await;
+        let session = site.pod().session().await;
 
         site.set(leader, Some(fault));
         site.take("during", true).await;
@@ -184,7 +187,7 @@ async fn a_holder_keeps_its_lock_however_the_direct_way_fails() {
         for id in ["held", "durable", "during"] {
             site.assert_held(id).await;
         }
-        assert_eq!(site.cluster.session(&site.url).await, session, "{fault:?}");
+        assert_eq!(site.pod().session().await, session, "{fault:?}");
         until("the end of the tunnel", async || {
             let status = site
                 .ask_node(leader, Method::GET, "/v1/cluster", None)
@@ -228,7 +231,7 @@ async fn operators_see_the_tunnel_and_another_node_takes_it_over() {
         metrics.contains("sidelock_tunnels_carried 1\n"),
         "{metrics}"
     );
-    let metrics = crate::cluster::plain().get(format!("{}/metrics", site.url));
+    let metrics = site.pod().client().get(site.pod().url("/metrics"));
     let metrics = metrics.send().await.unwrap().text().await.unwrap();
     assert!(metrics.contains("sidelock_core_tunnels 1\n"), "{metrics}");
     let status = Command::new(env!("CARGO_BIN_EXE_sidelock"))
@@ -236,9 +239,9 @@ async fn operators_see_the_tunnel_and_another_node_takes_it_over() {
             "cluster",
             "status",
             "--core-url",
-            &site.cluster.operator(leader, ""),
+            &site.cluster.url(leader, ""),
         ])
-        .args(site.cluster.certificates.flags("ops"))
+        .args(site.cluster.certificates().flags("ops"))
         .output();
     let status = String::from_utf8(status.unwrap().stdout).unwrap();
     let line = format!("({POD})\" reaches node {leader} only through node {carrier}");
@@ -248,7 +251,7 @@ async fn operators_see_the_tunnel_and_another_node_takes_it_over() {
     site.take("after-silence", false).await;
     let second = site.until_carrier(leader, |node| node != carrier).await;
     site.set(carrier, None);
-    site.cluster.stop_node(second);
+    site.cluster.kill(second);
     site.take("after-kill", false).await;
     site.until_carrier(leader, |node| node == carrier).await;
     site.assert_held("held").await;
@@ -258,7 +261,7 @@ async fn operators_see_the_tunnel_and_another_node_takes_it_over() {
 async fn the_leader_checks_the_token_itself_and_the_error_names_it() {
     let mut site = Site::start().await;
     let leader = site.cluster.leader().await;
-    let keys = site.cluster.certificates.path(&format!("jwks{leader}"));
+    let keys = site.cluster.certificates().path(&format!("jwks{leader}"));
     std::fs::write(&keys, Signer::new("k1").jwks).unwrap();
     let refuses = async || {
         let token = site.signer.token(ISSUER, "sidelock", 3_600);
@@ -283,7 +286,7 @@ async fn a_sidecar_that_reaches_only_a_lone_node_does_not_claim_to_know_the_quor
     let mut site = Site::start().await;
     site.start_sidecar(&site.cluster.cores()).await;
     for node in [2, 3] {
-        site.cluster.stop_node(node);
+        site.cluster.kill(node);
     }
     let problem = site.until_refused("node-cut-off").await;
     assert_eq!(problem["code"], "no-quorum");
@@ -302,12 +305,12 @@ enum Caller {
 }
 
 /// Asks a node for a tunnel to the first incarnation of another one.
-async fn open_tunnel(site: &Site, at: usize, caller: Caller, to: usize) -> Code {
+async fn open_tunnel(site: &Site, at: u16, caller: Caller, to: u16) -> Code {
     let status = site.ask_node(at, Method::GET, "/v1/cluster", None).await;
     let status: Value = serde_json::from_str(&status).expect("JSON");
     let first = v1::TunnelRequest {
         cluster_id: status["cluster_id"].as_str().expect("an id").to_owned(),
-        to: raft_id(u16::try_from(to).expect("small"), 1),
+        to: raft_id(to, 1),
         ..v1::TunnelRequest::default()
     };
     let mut request = tonic::Request::new(stream::iter([first]).chain(stream::pending()));
@@ -320,7 +323,7 @@ async fn open_tunnel(site: &Site, at: usize, caller: Caller, to: usize) -> Code 
             request.metadata_mut().insert("authorization", header);
         }
     }
-    let connector = Connector::new(Some(site.cluster.certificates.credentials(certificate)));
+    let connector = Connector::new(Some(site.cluster.certificates().credentials(certificate)));
     let endpoint = Endpoint::from_shared(format!("http://{}", site.cluster.grpc(at)));
     let channel = endpoint
         .expect("valid")
@@ -332,7 +335,7 @@ async fn open_tunnel(site: &Site, at: usize, caller: Caller, to: usize) -> Code 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tunnel_needs_rights_and_leads_only_to_other_members() {
     let mut site = Site::start().await;
-    site.cluster.stop_node(3);
+    site.cluster.kill(3);
     for (caller, to, expected) in [
         (Caller::Nobody, 2, Code::Unauthenticated),
         (Caller::Certificate("stranger"), 2, Code::PermissionDenied),
@@ -353,25 +356,27 @@ async fn a_tunnel_needs_rights_and_leads_only_to_other_members() {
 async fn a_waiter_gets_its_grant_through_a_tunnel_although_its_sidecar_sends_nothing() {
     let mut site = Site::start().await;
     // With the longest session, the next renewal comes after the end of the test.
-    site.start_sidecar_with(&site.cluster.cores(), &["--session-ttl", "5m"])
+    let waiting = site
+        .new_sidecar("sidecar-0")
+        .flags(&["--session-ttl", "5m"])
+        .start_live()
         .await;
-    let waiting = site.url.clone();
-    site.start_sidecar(&site.cluster.cores()).await;
+    site.pod = Some(site.new_sidecar("sidecar-1").start_live().await);
     site.take("wanted", false).await;
-    let holding = std::mem::replace(&mut site.url, waiting);
+    let holding = site.pod.replace(waiting).unwrap();
     let body = json!({ "lock": "shop/wanted", "queue": true, "wait_ms": 60_000 });
     let (status, claim) = site.send(Method::PUT, "/v1/claims/next", Some(body)).await;
     assert_eq!(status, 202, "{claim}");
     let leader = site.until_direct().await;
 
     site.set(leader, Some(Fault::BlackHole));
-    site.cluster.release(&holding, "wanted").await;
+    holding.release("wanted").await;
     until("the grant", async || {
         let (_, claim) = site.send(Method::GET, "/v1/claims/next", None).await;
         (claim["state"] == "granted").then_some(())
     })
     .await;
     site.until_carrier(leader, |_| true).await;
-    let log = std::fs::read_to_string(site.cluster.certificates.path("sidecar-0.log")).unwrap();
+    let log = site.pod().read_log();
     assert!(!log.contains("keep-alive timed out"), "{log}");
 }

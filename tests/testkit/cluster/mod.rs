@@ -1,11 +1,18 @@
-//! Real nodes, sidecar processes and disks.
+//! Real nodes, sidecars and disks. Every cluster of a test comes from the [`builder`].
 
 pub mod binary;
+pub mod builder;
+pub mod certificates;
+pub mod claims;
 pub mod http;
+pub mod node_api;
 pub mod panics;
 pub mod pod;
 pub mod ports;
+mod process;
 pub mod processor;
-pub mod proxied_node;
+pub mod proxy;
+pub mod sidecars;
 pub mod storage;
 pub mod test_cluster;
+pub mod wait;

@@ -1,27 +1,25 @@
-//! A sidecar process that tests call over its Unix socket. It is killed when it is dropped.
+//! A sidecar process that tests call over its Unix socket or over TCP. It is killed when it is dropped.
 
-use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use reqwest::Method;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::panics;
-use super::test_cluster::until;
-
-/// The longest wait in a test. A busy machine needs some of it.
-pub const WAIT_MAX: Duration = Duration::from_secs(30);
+use super::ports::free_port;
+use super::process::Process;
+use super::wait::{WAIT_MAX, retry};
 
 /// A sidecar with a client.
 pub struct Pod {
-    dir: tempfile::TempDir,
-    child: Option<Child>,
+    /// Dropped before the directory of its log.
+    process: Process,
+    command: Command,
     client: reqwest::Client,
-    /// The command line of the process.
-    command_line: Vec<OsString>,
+    host: String,
+    dir: tempfile::TempDir,
 }
 
 /// A response of the sidecar.
@@ -35,92 +33,67 @@ pub struct Answer {
 }
 
 impl Pod {
-    /// Starts a sidecar of the cluster at these addresses and waits for its session.
-    pub async fn start(cores: &str, arguments: &[&str]) -> Self {
-        let program = Command::new(super::binary::path());
-        Self::start_with(program, cores, arguments).await
-    }
-
-    /// The same with another command, which gets the arguments of the sidecar appended.
-    pub async fn start_with(program: Command, cores: &str, arguments: &[&str]) -> Self {
+    pub(super) fn spawn(mut command: Command, uses_tcp: bool) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let client = sidelock_tls::http_client::plaintext()
-            .unix_socket(dir.path().join("socket"))
-            .timeout(Duration::from_secs(60))
-            .build()
-            .expect("a plain client can be made");
-        let http = match arguments.contains(&"--http") {
-            true => &[][..],
-            false => &["--http", "127.0.0.1:0"],
+        let client = sidelock_tls::http_client::plaintext();
+        let (client, host) = if uses_tcp {
+            let address = format!("127.0.0.1:{}", free_port());
+            command.args(["--http", &address]);
+            (client.timeout(WAIT_MAX), address)
+        } else {
+            if !command.get_args().any(|word| word == "--http") {
+                command.args(["--http", "127.0.0.1:0"]);
+            }
+            let socket = dir.path().join("socket");
+            command.arg("--socket").arg(&socket);
+            let client = client.unix_socket(socket).timeout(Duration::from_secs(60));
+            (client, "localhost".to_owned())
         };
         let mut pod = Self {
-            client,
-            child: None,
-            command_line: std::iter::once(program.get_program())
-                .chain(program.get_args())
-                .chain(["sidecar", "--core", cores].map(OsStr::new))
-                .chain(http.iter().chain(arguments).map(OsStr::new))
-                .map(OsStr::to_owned)
-                .collect(),
+            process: Process::new(dir.path().join("sidecar.log")),
+            command,
+            client: client.build().expect("a plain client can be made"),
+            host,
             dir,
         };
         pod.restart();
-        pod.until("a session", async || {
-            let mode = pod.try_get("/v1/mode").await?;
-            mode["sessions"][0]["safe_for_ms"]
-                .as_u64()
-                .filter(|left| *left > 0)
-        })
-        .await;
         pod
     }
 
     /// Starts the process again with the same command line.
     pub fn restart(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
-        let log = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(self.dir.path().join("log"))
-            .expect("the log can be written");
-        let child = Command::new(&self.command_line[0])
-            .args(&self.command_line[1..])
-            .arg("--socket")
-            .arg(self.socket())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("the binary that cargo built can be started");
-        self.child = Some(child);
+        self.process.start(&mut self.command);
     }
 
     pub fn socket(&self) -> PathBuf {
         self.dir.path().join("socket")
     }
 
+    pub fn client(&self) -> reqwest::Client {
+        self.client.clone()
+    }
+
+    /// A URL for [`Self::client`]. Other clients can use it only if the pod uses TCP.
+    pub fn url(&self, path: &str) -> String {
+        format!("http://{}{path}", self.host)
+    }
+
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("it runs").id()
+        self.process.pid()
     }
 
     pub fn signal(&self, signal: Signal) {
-        let child = self.child.as_ref().expect("it runs");
-        kill_process(Pid::from_child(child), signal).expect("the process is ours");
+        self.process.signal(signal);
     }
 
     /// `kill -9`, and the end of the process.
     pub fn kill(&mut self) {
-        let mut child = self.child.take().expect("it runs");
-        child.kill().expect("the process is ours");
-        child.wait().expect("the process is ours");
+        self.process.kill();
     }
 
     /// Waits for the process to end by itself.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        let mut child = self.child.take().expect("it runs");
-        let exit = tokio::task::spawn_blocking(move || child.wait());
-        let exit = exit.await.expect("waiting does not panic");
-        exit.expect("the process is ours")
+        self.process.wait_for_exit().await
     }
 
     /// Sends a request, which must be answered.
@@ -137,9 +110,7 @@ impl Pod {
         path: &str,
         body: Option<Value>,
     ) -> Option<Answer> {
-        let mut request = self
-            .client
-            .request(method, format!("http://localhost{path}"));
+        let mut request = self.client.request(method, self.url(path));
         if let Some(body) = body {
             request = request.json(&body);
         }
@@ -159,7 +130,7 @@ impl Pod {
         self.send(Method::GET, path, None).await
     }
 
-    async fn try_get(&self, path: &str) -> Option<Value> {
+    pub(super) async fn try_get(&self, path: &str) -> Option<Value> {
         let answer = self.try_send(Method::GET, path, None).await?;
         Some(answer.body)
     }
@@ -167,6 +138,19 @@ impl Pod {
     pub async fn put(&self, id: &str, body: Value) -> Answer {
         self.send(Method::PUT, &format!("/v1/claims/{id}"), Some(body))
             .await
+    }
+
+    /// As [`Self::send`], but returns only the status and the body.
+    pub async fn request(&self, method: Method, path: &str, body: Option<Value>) -> (u16, Value) {
+        let answer = self.send(method, path, body).await;
+        (answer.status, answer.body)
+    }
+
+    /// Claims a lock, which may be refused. Returns the status and the body.
+    pub async fn claim(&self, id: &str, lock: &str) -> (u16, Value) {
+        let body = json!({ "lock": lock, "wait_ms": 5_000 });
+        let answer = self.put(id, body).await;
+        (answer.status, answer.body)
     }
 
     /// Claims a lock, which must be granted, and returns the response.
@@ -184,9 +168,24 @@ impl Pod {
         assert_eq!(answer.status, 204, "{answer:?}");
     }
 
+    /// The session id, if the sidecar has one.
+    pub async fn session(&self) -> Option<u64> {
+        self.get("/v1/mode").await.body["sessions"][0]["session"].as_u64()
+    }
+
+    pub(super) async fn until_session(&self) {
+        self.until("a session", async || {
+            let mode = self.try_get("/v1/mode").await?;
+            mode["sessions"][0]["safe_for_ms"]
+                .as_u64()
+                .filter(|left| *left > 0)
+        })
+        .await;
+    }
+
     /// Opens an event stream.
     pub async fn events(&self, path: &str) -> Events {
-        let request = self.client.get(format!("http://localhost{path}"));
+        let request = self.client.get(self.url(path));
         let request = request.timeout(Duration::from_secs(600));
         let answer = request.send().await.expect("the sidecar answers");
         assert_eq!(answer.status().as_u16(), 200, "{path}");
@@ -198,33 +197,22 @@ impl Pod {
 
     /// Calls `poll` until it returns something.
     pub async fn until<T>(&self, what: &str, poll: impl AsyncFn() -> Option<T>) -> T {
-        until(what, poll, || self.log()).await
+        retry(what, poll).await
     }
 
     /// Waits until a log line has these words.
     pub async fn until_logged(&self, words: &str) {
-        let log = || std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-        self.until(words, async || log().contains(words).then_some(()))
+        self.until(words, async || self.read_log().find(words))
             .await;
+    }
+
+    pub fn read_log(&self) -> String {
+        self.process.read_log()
     }
 
     /// The last log lines, for error messages.
     pub fn log(&self) -> String {
-        let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().rev().take(12).collect();
-        let lines: Vec<&str> = lines.into_iter().rev().collect();
-        format!("\n-- sidecar\n{}", lines.join("\n"))
-    }
-}
-
-impl Drop for Pod {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // This fails if the process has already ended.
-            child.kill().ok();
-            child.wait().ok();
-        }
-        panics::none_in(&self.dir.path().join("log"));
+        self.process.log_tail()
     }
 }
 

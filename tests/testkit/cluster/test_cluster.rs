@@ -1,99 +1,105 @@
-//! Starts core nodes as processes on this machine, each with its own ports. They are killed when this is dropped.
+//! Starts and stops the nodes of a cluster, as processes or in the test's process. They end when the cluster is dropped.
 
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use sidelock_platform::clock::{BootClock, Clock};
+use futures::future::BoxFuture;
+use rustix::process::Signal;
+use sidelock_core::node::{Config, CoreNode};
+use sidelock_platform::clock::{BootClock, SharedClock};
+use sidelock_tls::credentials::Credentials;
+use tokio::runtime::Handle;
 
-use super::panics;
-use super::ports;
+use super::certificates::Certificates;
+use super::http;
+use super::ports::free_port;
+use super::process::{self, Process, owned};
 
-use ports::free_port;
-
-/// How long a test waits for anything. A busy machine needs some of it.
-const WAIT_MAX: Duration = Duration::from_secs(30);
-/// The nodes of one cluster, running or not.
+/// The nodes of one cluster, running or not. Node ids start at 1.
 pub struct TestCluster {
-    dir: tempfile::TempDir,
+    /// Dropped before the files that they use.
     nodes: Vec<Node>,
-    /// The command that starts a node. It ends with the path of the binary.
-    program: Vec<String>,
-    client: reqwest::Client,
+    founder_count: u16,
+    pub(super) options: Options,
+    plain_client: reqwest::Client,
+    dir: tempfile::TempDir,
 }
 
-/// A node keeps its ports over restarts.
+type Configure = Box<dyn Fn(&mut Config) + Send + Sync>;
+
+/// The builder sets and explains these.
+#[derive(Default)]
+pub(super) struct Options {
+    pub certificates: Option<Certificates>,
+    pub flags: Vec<String>,
+    pub launcher: Vec<String>,
+    pub env: Vec<(String, String)>,
+    pub binary: Option<PathBuf>,
+    pub configure: Option<Configure>,
+    pub clocks: Vec<SharedClock>,
+    pub edge: Option<Handle>,
+}
+
 struct Node {
-    node_id: u16,
-    grpc: u16,
-    http: u16,
-    child: Option<Child>,
+    place: Place,
+    process: Process,
+    in_process: Option<CoreNode>,
 }
 
-/// A member in `GET /v1/cluster`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberInfo {
-    pub node: u64,
-    pub incarnation: u64,
-    pub voter: bool,
+/// A node's addresses and disk. A process keeps them over restarts.
+pub struct Place {
+    /// The name or IP address by which peers and sidecars call the node.
+    pub host: String,
+    pub grpc: SocketAddr,
+    pub http: SocketAddr,
+    pub data_dir: PathBuf,
+}
+
+pub fn clock() -> SharedClock {
+    Arc::new(BootClock)
 }
 
 impl TestCluster {
-    /// Nodes that have never run. The directory is empty.
-    pub fn new(count: u16) -> Self {
-        let nodes = (1..=count).map(|node_id| Node {
-            node_id,
-            grpc: free_port(),
-            http: free_port(),
-            child: None,
-        });
-        Self {
+    pub(super) fn new(founder_count: u16) -> Self {
+        let client = sidelock_tls::http_client::plaintext().timeout(Duration::from_secs(45));
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            founder_count,
+            options: Options::default(),
+            plain_client: client.build().expect("a plain client can be made"),
             dir: tempfile::tempdir().expect("a temporary directory can be made"),
-            nodes: nodes.collect(),
-            program: vec![super::binary::path()],
-            client: sidelock_tls::http_client::plaintext()
-                .timeout(Duration::from_secs(45))
-                .build()
-                .expect("a plain client can be made"),
-        }
-    }
-
-    /// Gives node N the ports `grpc + N` and `http + N`.
-    pub fn with_ports(mut self, grpc: u16, http: u16) -> Self {
-        for node in &mut self.nodes {
-            (node.grpc, node.http) = (grpc + node.node_id, http + node.node_id);
-        }
-        self
-    }
-
-    /// Starts nodes by this command, which gets the binary and its arguments.
-    pub fn started_by(mut self, words: &[&str]) -> Self {
-        let words = words.iter().map(|word| (*word).to_owned());
-        self.program.splice(0..0, words);
-        self
-    }
-
-    /// Three nodes that have formed a cluster and have a leader.
-    pub async fn of_three() -> Self {
-        let mut cluster = Self::new(3);
-        cluster.start_founders(3);
-        cluster.leader().await;
+        };
+        cluster.founders().for_each(|_| cluster.add_node());
         cluster
     }
 
-    /// `--peers` for the first `count` nodes.
-    pub fn peers(&self, count: u16) -> String {
-        let peers = (1..=count).map(|node_id| format!("{node_id}={}", self.grpc(node_id)));
-        peers.collect::<Vec<_>>().join(",")
+    pub(super) fn add_node(&mut self) {
+        let (dir, node_id) = (self.dir.path(), self.nodes.len() + 1);
+        self.nodes.push(Node {
+            place: Place {
+                host: "127.0.0.1".to_owned(),
+                grpc: ([127, 0, 0, 1], free_port()).into(),
+                http: ([127, 0, 0, 1], free_port()).into(),
+                data_dir: dir.join(format!("data-{node_id}")),
+            },
+            process: Process::new(dir.join(format!("node-{node_id}.log"))),
+            in_process: None,
+        });
     }
 
-    /// Starts the first `count` nodes as peers of each other.
-    pub fn start_founders(&mut self, count: u16) {
-        let peers = self.peers(count);
-        for node_id in 1..=count {
-            self.start(node_id, &["--peers", &peers]);
-        }
+    pub fn start_founders(&mut self) {
+        self.founders()
+            .for_each(|node_id| self.start_member(node_id, &[]));
+    }
+
+    /// Starts a founder with `--peers`, or a spare node with `--join`.
+    pub fn start_member(&mut self, node_id: u16, more: &[&str]) {
+        let mut command = self.member_command(node_id, more);
+        self.node_mut(node_id).process.start(&mut command);
     }
 
     /// Starts a node with additional arguments. With data, it needs none.
@@ -103,296 +109,208 @@ impl TestCluster {
 
     /// Starts a node with a wrong node id.
     pub fn start_as(&mut self, node_id: u16, id: u16, more: &[&str]) {
-        let data = self.data_dir(node_id);
-        let log = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(self.log(node_id))
-            .expect("the log can be written");
-        let program = self.program.clone();
-        let node = self.node(node_id);
-        assert!(node.child.is_none(), "node {node_id} runs already");
-        let child = Command::new(&program[0])
-            .args(&program[1..])
-            .args(["core", "--node-id", &id.to_string()])
-            .args(["--grpc", &format!("127.0.0.1:{}", node.grpc)])
-            .args(["--http", &format!("127.0.0.1:{}", node.http)])
-            .arg("--data-dir")
-            .arg(data)
-            .args(more)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("the binary that cargo built can be started");
-        self.node(node_id).child = Some(child);
+        let mut command = self.command(node_id, id, more);
+        self.node_mut(node_id).process.start(&mut command);
     }
 
-    /// Kills the process and waits for its end.
-    pub fn kill(&mut self, node_id: u16) {
-        let mut child = self.node(node_id).child.take().expect("the node runs");
-        child.kill().expect("the process is ours");
-        child.wait().expect("the process is ours");
+    /// The command of [`Self::start_member`], for a test that must own the process or its pipes.
+    pub fn member_command(&self, node_id: u16, more: &[&str]) -> Command {
+        let mut command = self.command(node_id, node_id, more);
+        match self.founders().contains(&node_id) {
+            true => command.args(["--peers", &self.peers()]),
+            false => command.args(["--join", &self.grpc(1)]),
+        };
+        command
     }
 
-    pub fn signal(&self, node_id: u16, signal: rustix::process::Signal) {
-        let node = &self.nodes[usize::from(node_id) - 1];
-        let child = node.child.as_ref().expect("the node runs");
-        let pid = rustix::process::Pid::from_child(child);
-        rustix::process::kill_process(pid, signal).expect("the process is ours");
+    fn command(&self, node_id: u16, id: u16, more: &[&str]) -> Command {
+        let (options, place) = (&self.options, self.place(node_id));
+        assert!(
+            options.configure.is_none() && options.clocks.is_empty() && options.edge.is_none(),
+            "an option needs nodes in this process"
+        );
+        let expand = |word: &String| word.replace("{node}", &node_id.to_string());
+        let launcher: Vec<String> = options.launcher.iter().map(expand).collect();
+        let mut command = process::command(&launcher, options.binary.as_deref(), &options.env);
+        command.args(["core", "--node-id", &id.to_string()]);
+        command.args(["--grpc", &place.grpc.to_string()]);
+        command.args(["--http", &place.http.to_string()]);
+        command.arg("--data-dir").arg(&place.data_dir);
+        command.args(options.certificates.iter().flat_map(|it| it.flags("core")));
+        command.args(options.flags.iter().chain(&owned(more)).map(expand));
+        command
+    }
+
+    /// The configuration of a node in this process. A lone founder runs as the node of `sidelock dev` does.
+    pub fn config(&self, node_id: u16) -> Config {
+        let options = &self.options;
+        assert!(
+            options.flags.is_empty()
+                && options.launcher.is_empty()
+                && options.env.is_empty()
+                && options.binary.is_none(),
+            "an option needs nodes that are processes"
+        );
+        let mut config = Config::single_node(self.data_dir(node_id));
+        config.node_id = node_id;
+        config.access_control.credentials = self.credentials("core");
+        if node_id > self.founder_count {
+            config.single_node = false;
+            config.join_address = Some(self.grpc(1));
+        } else if self.founder_count > 1 {
+            config.single_node = false;
+            config.grpc_listen = self.place(node_id).grpc;
+            config.peers = self.founders().map(|id| (id, self.grpc(id))).collect();
+        }
+        if let Some(configure) = &options.configure {
+            configure(&mut config);
+        }
+        config
+    }
+
+    /// Starts a node from its [`Self::config`], which the test may have changed.
+    pub fn start_in_process(&mut self, config: Config) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let node_id = config.node_id;
+            assert!(!self.is_started(node_id), "node {node_id} runs already");
+            let own_clock = self.options.clocks.get(usize::from(node_id) - 1).cloned();
+            let edge = self.options.edge.clone().unwrap_or_else(Handle::current);
+            let started = edge.spawn(CoreNode::start(config, own_clock.unwrap_or_else(clock)));
+            let started = started.await.expect("no panic").expect("the node starts");
+            let node = self.node_mut(node_id);
+            (node.place.grpc, node.place.http) = (started.grpc_addr(), started.http_addr());
+            node.in_process = Some(started);
+        })
+    }
+
+    /// Stops a node in this process in order.
+    pub fn shutdown(&mut self, node_id: u16) -> BoxFuture<'static, ()> {
+        let node = self.node_mut(node_id).in_process.take();
+        Box::pin(node.expect("the node runs in this process").shutdown())
     }
 
     /// Stops the process with SIGTERM. Returns whether it reported success.
     pub async fn stop(&mut self, node_id: u16) -> bool {
-        let mut child = self.node(node_id).child.take().expect("the node runs");
-        let pid = rustix::process::Pid::from_child(&child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM)
-            .expect("the process is ours");
-        let ended = tokio::task::spawn_blocking(move || child.wait());
-        let ended = ended.await.expect("waiting does not panic");
-        ended.expect("the process is ours").success()
+        let process = &mut self.node_mut(node_id).process;
+        process.signal(Signal::TERM);
+        process.wait_for_exit().await.success()
+    }
+
+    /// Kills the process and waits for its end.
+    pub fn kill(&mut self, node_id: u16) {
+        self.node_mut(node_id).process.kill();
+    }
+
+    pub fn signal(&self, node_id: u16, signal: Signal) {
+        self.node(node_id).process.signal(signal);
+    }
+
+    pub fn pid(&self, node_id: u16) -> u32 {
+        self.node(node_id).process.pid()
     }
 
     /// Deletes the data directory of a stopped node.
     pub fn wipe(&mut self, node_id: u16) {
-        assert!(self.node(node_id).child.is_none(), "node {node_id} runs");
+        assert!(!self.is_started(node_id), "node {node_id} runs");
         std::fs::remove_dir_all(self.data_dir(node_id)).expect("the directory is ours");
     }
 
-    pub fn grpc(&self, node_id: u16) -> String {
-        let node = &self.nodes[usize::from(node_id) - 1];
-        format!("127.0.0.1:{}", node.grpc)
+    pub fn place(&self, node_id: u16) -> &Place {
+        &self.node(node_id).place
     }
 
-    pub fn http(&self, node_id: u16) -> String {
-        let node = &self.nodes[usize::from(node_id) - 1];
-        format!("127.0.0.1:{}", node.http)
-    }
-
-    /// The process id.
-    pub fn pid(&self, node_id: u16) -> u32 {
-        let node = &self.nodes[usize::from(node_id) - 1];
-        node.child.as_ref().expect("the node runs").id()
-    }
-
-    pub fn log(&self, node_id: u16) -> PathBuf {
-        self.dir.path().join(format!("node-{node_id}.log"))
-    }
-
-    /// `--core` for all nodes.
-    pub fn cores(&self) -> String {
-        let all = self.nodes.iter().map(|node| self.grpc(node.node_id));
-        all.collect::<Vec<_>>().join(",")
-    }
-
-    /// Waits for a leader that serves.
-    pub async fn leader(&self) -> u16 {
-        self.leader_other_than(0).await
-    }
-
-    /// Waits for a leader other than `former`.
-    pub async fn leader_other_than(&self, former: u16) -> u16 {
-        self.until("a leader", async || {
-            for node in self.nodes.iter().filter(|node| node.node_id != former) {
-                let Some(text) = self.metrics(node.node_id).await else {
-                    continue;
-                };
-                if text.lines().any(|line| line == "sidelock_raft_serving 1") {
-                    return Some(node.node_id);
-                }
-            }
-            None
-        })
-        .await
-    }
-
-    /// The metrics; `None` if the node does not answer.
-    pub async fn metrics(&self, node_id: u16) -> Option<String> {
-        let answer = self.client.get(self.url(node_id, "/metrics")).send().await;
-        answer.ok()?.text().await.ok()
-    }
-
-    /// Whether the node reports a failed write.
-    pub async fn has_failed_disk(&self, node_id: u16) -> bool {
-        let metrics = self.metrics(node_id).await.unwrap_or_default();
-        let mut lines = metrics.lines();
-        lines.any(|line| line == "sidelock_storage_failed 1")
-    }
-
-    /// Status and body of a `GET`; `None` if the node does not answer.
-    pub async fn get(&self, node_id: u16, path: &str) -> Option<(u16, Value)> {
-        let url = self.url(node_id, path);
-        let answer = self.client.get(url).send().await.ok()?;
-        let status = answer.status().as_u16();
-        Some((status, answer.json().await.ok()?))
-    }
-
-    /// The body of `GET /v1/cluster`.
-    pub async fn status(&self, node_id: u16) -> Option<Value> {
-        self.get(node_id, "/v1/cluster").await.map(|(_, body)| body)
-    }
-
-    /// Waits until a node knows a term above `earlier`, and returns it.
-    pub async fn term_above(&self, node_id: u16, earlier: u64) -> u64 {
-        let term = async || {
-            self.status(node_id).await?["term"]
-                .as_u64()
-                .filter(|term| *term > earlier)
-        };
-        self.until("a later term", term).await
-    }
-
-    /// Waits until the node `at` reports that another one answers, or that it does not.
-    pub async fn until_reachable(&self, at: u16, node_id: u16, is_reachable: bool) {
-        self.until("a report about a member", async || {
-            let status = self.status(at).await?;
-            let mut members = status["members"].as_array()?.iter();
-            (members.find(|it| it["node"] == node_id)?["reachable"] == is_reachable).then_some(())
-        })
-        .await;
-    }
-
-    pub async fn members(&self, node_id: u16) -> Vec<MemberInfo> {
-        let status = self.status(node_id).await.unwrap_or_default();
-        let members = status["members"].as_array().cloned().unwrap_or_default();
-        let seen = members.iter().map(|member| MemberInfo {
-            node: member["node"].as_u64().unwrap_or(0),
-            incarnation: member["incarnation"].as_u64().unwrap_or(0),
-            voter: member["role"] == "voter",
-        });
-        seen.collect()
-    }
-
-    /// Status and body of a `POST`. Follows redirects.
-    pub async fn post(&self, node_id: u16, path: &str, body: &Value) -> (u16, Value) {
-        let request = self.client.post(self.url(node_id, path)).json(body);
-        let answer = request.send().await.expect("the node answers");
-        let status = answer.status().as_u16();
-        (status, answer.json().await.unwrap_or_default())
-    }
-
-    /// Sends a `PUT`, which must succeed.
-    pub async fn put(&self, node_id: u16, path: &str, body: &Value) {
-        let request = self.client.put(self.url(node_id, path)).json(body);
-        let answer = request.send().await.expect("the node answers");
-        assert!(answer.status().is_success(), "{path}: {answer:?}");
-    }
-
-    /// Changes the membership, which must succeed.
-    pub async fn change(&self, at: u16, verb: &str, node: u16) {
-        let path = format!("/v1/cluster/{verb}");
-        let request = json!({ "node": node });
-        // On a busy machine, an election can take longer than a node waits for its end. Then nothing has changed, and
-        // an operator repeats the command.
-        let leaderless =
-            |status, body: &Value| status == 503 && body["detail"] == "no leader is known";
-        let (mut status, mut body) = self.post(at, &path, &request).await;
-        for _ in 0..4 {
-            if !leaderless(status, &body) {
-                break;
-            }
-            (status, body) = self.post(at, &path, &request).await;
-        }
-        assert_eq!(status, 200, "{verb} {node}: {body}");
-    }
-
-    /// Commits an entry at the current leader.
-    pub async fn commits(&self, at: u16) -> bool {
-        let body = json!({ "reason": "to commit an entry" });
-        let sent = self
-            .client
-            .post(self.url(at, "/v1/locks/probe/break"))
-            .json(&body)
-            .send();
-        sent.await
-            .is_ok_and(|answer| answer.status().as_u16() == 200)
-    }
-
-    /// Repeats `look` until it returns a value.
-    pub async fn until<T>(&self, what: &str, look: impl AsyncFn() -> Option<T>) -> T {
-        until(what, look, || self.logs()).await
-    }
-
-    fn logs(&self) -> String {
-        let tails = self.nodes.iter().map(|node| {
-            let log = std::fs::read_to_string(self.log(node.node_id)).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().rev().take(8).collect();
-            let lines: Vec<&str> = lines.into_iter().rev().collect();
-            format!("\n-- node {}\n{}", node.node_id, lines.join("\n"))
-        });
-        tails.collect()
-    }
-
-    pub fn url(&self, node_id: u16, path: &str) -> String {
-        let node = &self.nodes[usize::from(node_id) - 1];
-        format!("http://127.0.0.1:{}{path}", node.http)
-    }
-
-    fn node(&mut self, node_id: u16) -> &mut Node {
-        &mut self.nodes[usize::from(node_id) - 1]
+    /// A change takes effect with the next start of the node.
+    pub fn place_mut(&mut self, node_id: u16) -> &mut Place {
+        &mut self.node_mut(node_id).place
     }
 
     /// Gives a node another port from its next start on. Returns the new address.
     pub fn change_port(&mut self, node_id: u16) -> String {
-        self.node(node_id).grpc = free_port();
+        self.place_mut(node_id).grpc.set_port(free_port());
         self.grpc(node_id)
+    }
+
+    pub fn grpc(&self, node_id: u16) -> String {
+        let place = self.place(node_id);
+        format!("{}:{}", place.host, place.grpc.port())
+    }
+
+    pub fn http(&self, node_id: u16) -> String {
+        self.place(node_id).http.to_string()
+    }
+
+    /// A URL on the operator port of a node.
+    pub fn url(&self, node_id: u16, path: &str) -> String {
+        match self.options.certificates {
+            Some(_) => format!("https://{}{path}", self.http(node_id)),
+            None => format!("http://{}{path}", self.http(node_id)),
+        }
+    }
+
+    /// `--peers` with all founders.
+    pub fn peers(&self) -> String {
+        let peers = self.founders().map(|id| format!("{id}={}", self.grpc(id)));
+        peers.collect::<Vec<_>>().join(",")
+    }
+
+    pub fn data_dir(&self, node_id: u16) -> PathBuf {
+        self.place(node_id).data_dir.clone()
+    }
+
+    pub fn rules_file(&self) -> PathBuf {
+        self.dir.path().join("rules.yaml")
+    }
+
+    pub fn log(&self, node_id: u16) -> PathBuf {
+        self.node(node_id).process.log.clone()
+    }
+
+    pub fn read_log(&self, node_id: u16) -> String {
+        self.node(node_id).process.read_log()
     }
 
     /// Number of log lines that contain these words.
     pub fn count_log_lines(&self, node_id: u16, words: &str) -> usize {
-        let log = std::fs::read_to_string(self.log(node_id)).unwrap_or_default();
+        let log = self.read_log(node_id);
         log.lines().filter(|line| line.contains(words)).count()
     }
 
-    /// Waits until the node is not ready for a reason with these words.
-    pub async fn not_ready(&self, node_id: u16, words: &str) -> String {
-        self.until(words, async || {
-            let (status, problem) = self.get(node_id, "/readyz").await?;
-            let why = problem["detail"].as_str()?.to_owned();
-            (status == 503 && why.contains(words)).then_some(why)
-        })
-        .await
+    pub fn certificates(&self) -> &Certificates {
+        let certificates = self.options.certificates.as_ref();
+        certificates.expect("the cluster has TLS")
     }
 
-    pub fn data_dir(&self, node_id: u16) -> PathBuf {
-        self.dir.path().join(format!("data-{node_id}"))
+    /// The credentials in these files, if the cluster has TLS.
+    pub fn credentials(&self, file: &str) -> Option<Credentials> {
+        Some(self.options.certificates.as_ref()?.credentials(Some(file)))
     }
-}
 
-impl Drop for TestCluster {
-    fn drop(&mut self) {
-        for node in &mut self.nodes {
-            if let Some(mut child) = node.child.take() {
-                // The process may have ended by itself.
-                child.kill().ok();
-                child.wait().ok();
-            }
-        }
-        for node in &self.nodes {
-            panics::none_in(&self.log(node.node_id));
+    /// A client without a certificate. With TLS it is new each time, because tests replace the authority.
+    pub(super) fn client(&self) -> reqwest::Client {
+        match &self.options.certificates {
+            Some(certificates) => http::tls_client(&certificates.credentials(None)),
+            None => self.plain_client.clone(),
         }
     }
-}
 
-/// Repeats `look` until it returns a value. If it takes too long, the panic shows the end of the logs.
-pub async fn until<T>(
-    what: &str,
-    look: impl AsyncFn() -> Option<T>,
-    logs: impl Fn() -> String,
-) -> T {
-    let clock = BootClock;
-    let start = clock.now();
-    loop {
-        if let Some(seen) = look().await {
-            return seen;
-        }
-        let waited = clock.now().since(start);
-        assert!(
-            waited < WAIT_MAX,
-            "{what} did not come in {waited:?}: {}",
-            logs()
-        );
-        // There is no event to wait for in another process.
-        tokio::time::sleep(Duration::from_millis(30)).await;
+    pub(super) fn founders(&self) -> RangeInclusive<u16> {
+        1..=self.founder_count
+    }
+
+    pub(super) fn node_ids(&self) -> RangeInclusive<u16> {
+        1..=u16::try_from(self.nodes.len()).expect("node ids have 16 bits")
+    }
+
+    pub(super) fn is_started(&self, node_id: u16) -> bool {
+        let node = self.node(node_id);
+        node.process.is_started() || node.in_process.is_some()
+    }
+
+    fn node(&self, node_id: u16) -> &Node {
+        &self.nodes[usize::from(node_id) - 1]
+    }
+
+    fn node_mut(&mut self, node_id: u16) -> &mut Node {
+        &mut self.nodes[usize::from(node_id) - 1]
     }
 }

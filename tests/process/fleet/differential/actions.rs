@@ -8,7 +8,7 @@ use rand::seq::IteratorRandom;
 use sidelock::sidecar::service::ClaimRequest;
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::id::{LockName, Token};
-use sidelock_testkit::cluster::proxied_node::name;
+use sidelock_testkit::cluster::claims::name;
 
 pub const TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
 pub const PODS: usize = 3;

@@ -12,8 +12,10 @@ use sidelock::sidecar::service::{
     TraceContext,
 };
 use sidelock::table::id::{ClaimId, LockName, OwnerId};
+use sidelock_testkit::cluster::claims::{exclusive, id};
 use sidelock_testkit::cluster::http;
-use sidelock_testkit::cluster::proxied_node::{ProxiedNode, exclusive, id, in_time};
+use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 
 use super::actions::{Action, FOREVER, KnownClaim, PODS, TAGS};
 use crate::{fleet_command, patient_sidecar};
@@ -22,7 +24,7 @@ const CLUSTERS: [&str; 2] = ["main", "second"];
 
 pub struct Deployment {
     /// Sidecars and operators know only the first one.
-    clusters: Vec<ProxiedNode>,
+    clusters: Vec<TestCluster>,
     pods: Vec<Arc<FleetSidecar>>,
     /// The cluster of each tag.
     places: [usize; TAGS.len()],
@@ -31,8 +33,10 @@ pub struct Deployment {
 
 impl Deployment {
     pub async fn start(cluster_count: usize) -> Self {
-        let clusters =
-            futures::future::join_all((0..cluster_count).map(|_| ProxiedNode::start())).await;
+        let clusters = futures::future::join_all(
+            (0..cluster_count).map(|_| TestCluster::of(1).start_in_process()),
+        )
+        .await;
         let pods =
             (0..PODS).map(|pod| patient_sidecar(&clusters[0], &format!("pod-{pod}"), FOREVER));
         let this = Self {
@@ -52,11 +56,8 @@ impl Deployment {
         )
         .await;
         if let [main, second] = &this.clusters[..] {
-            let added = fleet_command(
-                main,
-                &["add", &format!("second={}", second.node.http_addr())],
-            )
-            .await;
+            let added =
+                fleet_command(main, &["add", &format!("second={}", second.place(1).http)]).await;
             assert!(added.status.success(), "{added:?}");
         }
         this
@@ -262,7 +263,7 @@ impl Deployment {
     }
 
     async fn operate(&self, method: Method, path: &str, body: Option<Value>) -> String {
-        let url = format!("http://{}/v1/{path}", self.clusters[0].node.http_addr());
+        let url = format!("http://{}/v1/{path}", self.clusters[0].place(1).http);
         let mut request = http::client().request(method, url);
         if let Some(body) = body {
             request = request.json(&body);

@@ -72,7 +72,9 @@ async fn members_that_are_started_at_another_address_are_members_there() {
 #[tokio::test]
 async fn a_member_whose_address_is_outdated_reports_the_old_one() {
     let mut cluster = TestCluster::of(3).start().await;
-    let node_id = cluster.leader().await % 3 + 1;
+    let leader = cluster.leader().await;
+    let node_id = leader % 3 + 1;
+    until_membership_is_stored(&cluster, leader, node_id).await;
     let other = cluster.grpc(node_id % 3 + 1);
     let old = cluster.grpc(node_id);
     cluster.kill(node_id);
@@ -111,15 +113,8 @@ async fn a_copy_of_a_running_nodes_directory_is_refused_for_good() {
     let leader = cluster.leader().await;
     let node_id = leader % 3 + 1;
     // A copy finds the original by its address in the membership, which the node must have stored first.
-    let has_stored = async || {
-        let status = cluster.status(leader).await?;
-        let mut members = status["members"].as_array()?.iter();
-        members
-            .any(|it| it["node"] == node_id && it["lag"] == 0)
-            .then_some(())
-    };
-    cluster.until("a stored membership", has_stored).await;
-    let copy = cluster.data_dir(9);
+    until_membership_is_stored(&cluster, leader, node_id).await;
+    let copy = cluster.data_dir(node_id).with_extension("copy");
     copy_dir(&cluster.data_dir(node_id), &copy);
     let copy = copy.display().to_string();
     let id = node_id.to_string();
@@ -154,6 +149,17 @@ async fn a_node_with_the_disk_of_another_cluster_is_not_ready_and_replaces_no_me
     let peers = cluster.peers();
     cluster.start(node_id, &["--peers", &peers]);
     cluster.not_ready(node_id, "belongs to cluster").await;
+}
+
+async fn until_membership_is_stored(cluster: &TestCluster, leader: u16, node_id: u16) {
+    let has_stored = async || {
+        let status = cluster.status(leader).await?;
+        let mut members = status["members"].as_array()?.iter();
+        members
+            .any(|it| it["node"] == node_id && it["lag"] == 0)
+            .then_some(())
+    };
+    cluster.until("a stored membership", has_stored).await;
 }
 
 fn sidelock(arguments: &[&str]) -> Output {

@@ -64,7 +64,8 @@ convert_struct!(AppInfo <=> v1::AppInfo {
 });
 
 mod app_text {
-    use super::{AppInfo, ConvertResult};
+    use crate::convert::error::ConvertResult;
+    use sidelock_table::claim::AppInfo;
 
     pub fn encode(text: &str) -> String {
         text.to_owned()

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::error::{
     ConvertError, ConvertResult, FieldProblem, invalid, parse_claim_id, parse_lock_name,
@@ -117,7 +116,8 @@ impl<T: Field<W>, W> Field<Vec<W>> for Arc<[T]> {
 
 /// An `Option` in a field that is not optional: `None` is 0 or the empty text.
 pub mod zero_if_none {
-    use super::{ConvertResult, Field};
+    use crate::convert::error::ConvertResult;
+    use crate::convert::field::Field;
 
     pub fn encode<T: Field<W>, W: Default>(value: &Option<T>) -> W {
         value.as_ref().map(T::encode).unwrap_or_default()
@@ -136,7 +136,9 @@ pub mod zero_if_none {
 
 /// A duration in microseconds.
 pub mod micros {
-    use super::{ConvertResult, Duration};
+    use std::time::Duration;
+
+    use crate::convert::error::ConvertResult;
 
     pub fn encode(span: &Duration) -> u64 {
         u64::try_from(span.as_micros()).unwrap_or(u64::MAX)

@@ -12,17 +12,15 @@ use super::context::AppState;
 use super::responses::event_stream::mode_changes;
 use super::responses::mode::freshness_of;
 use super::spans::RequestTrace;
-use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, Paged, ReadOutcome};
-use sidelock_sidecar::service::{BreakAnswer, HistoryRead, LockQuery, ReadResult, Sidecar};
+use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
+use sidelock_sidecar::service::{BreakAnswer, ReadResult, Sidecar};
 use sidelock_table::command::PolicySet;
-use sidelock_table::id::{LockName, Revision, Token};
+use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
-use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use sidelock_table::views::locks::{
-    Consistency, HistoryPage, HistoryQuery, HistoryView, ListQuery, LockView, TokenStatus,
-};
+use sidelock_table::views::locks::Consistency;
 use sidelock_views::freshness::{Freshness, UNKNOWN_AGE_MS};
 use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 #[derive(Clone)]
 struct SidecarBackend {
@@ -47,9 +45,13 @@ impl SidecarBackend {
         let freshness = freshness_of(&read, self.sidecar.current_mode());
         (read.value, freshness)
     }
+}
 
-    /// The sidecar has no cache of the history: it always reads the most current one that it can get.
-    fn check_history<T>(&self, read: ReadResult<T>, consistency: Consistency) -> ReadOutcome<T> {
+#[async_trait]
+impl LockBackend for SidecarBackend {
+    async fn read_any(&self, query: AnyQuery, consistency: Consistency) -> ReadOutcome<AnyOutput> {
+        let read = self.sidecar.read_any(query, consistency).await?;
+        // Only the history is read with less consistency than was requested.
         if consistency == Consistency::Linearizable && !read.linearizable {
             let text = "the cluster cannot confirm that the history is complete; try again later";
             let problem =
@@ -57,77 +59,6 @@ impl SidecarBackend {
             return Err(problem.with_retry_after(Duration::from_secs(1)));
         }
         Ok(self.with_freshness(read))
-    }
-}
-
-#[async_trait]
-impl LockBackend for SidecarBackend {
-    async fn lock(
-        &self,
-        name: &LockName,
-        consistency: Consistency,
-        after: Option<Revision>,
-        wait: Duration,
-    ) -> ReadOutcome<LockView> {
-        let read = self.sidecar.lock(name, consistency, after, wait).await?;
-        Ok(self.with_freshness(read))
-    }
-
-    async fn locks(
-        &self,
-        query: ListQuery,
-        consistency: Consistency,
-    ) -> ReadOutcome<Paged<LockView>> {
-        let query = LockQuery {
-            prefix: query.prefix,
-            state: query.state,
-            limit: query.limit,
-            cursor: query.after.as_ref().map(LockName::to_string),
-            consistency,
-        };
-        let read = self.sidecar.locks(query).await?;
-        Ok(self.with_freshness(read.map(|page| (page.items, page.next_cursor))))
-    }
-
-    async fn lock_history(
-        &self,
-        name: &LockName,
-        before: Option<Revision>,
-        limit: usize,
-        consistency: Consistency,
-    ) -> ReadOutcome<Paged<HistoryView>> {
-        let cursor = before.map(|before| before.to_string());
-        let read = self.sidecar.history(name, limit, cursor).await?;
-        self.check_history(read.map(|page| (page.items, page.next_cursor)), consistency)
-    }
-
-    async fn history(
-        &self,
-        query: HistoryQuery,
-        since: Option<Duration>,
-        wait: Duration,
-        consistency: Consistency,
-    ) -> ReadOutcome<HistoryPage> {
-        let after = query.after;
-        let read = HistoryRead { query, since, wait };
-        let read = self.sidecar.history_after(read).await?.map(|page| {
-            let next = page.next_cursor.and_then(|cursor| cursor.parse().ok());
-            let last = page.items.last().map(|record| record.revision);
-            HistoryPage {
-                up_to: next.map(Revision).max(last).unwrap_or(after),
-                has_more: next.is_some(),
-                records: page.items,
-            }
-        });
-        self.check_history(read, consistency)
-    }
-
-    async fn diagnose(
-        &self,
-        query: DiagnosticQuery,
-        consistency: Consistency,
-    ) -> ReadOutcome<DiagnosticResult> {
-        Ok(self.with_freshness(self.sidecar.diagnose(query, consistency).await?))
     }
 
     async fn policies(&self, consistency: Consistency) -> ReadOutcome<Arc<PolicySet>> {
@@ -145,10 +76,6 @@ impl LockBackend for SidecarBackend {
 
     fn full_name(&self, name: &LockName) -> Option<LockName> {
         self.sidecar.full_name(name)
-    }
-
-    async fn verify_token(&self, name: &LockName, token: Token) -> Result<TokenStatus, Problem> {
-        Ok(self.sidecar.verify_token(name, token).await?)
     }
 
     fn authorize_break(&self, _name: &LockName) -> Result<(), Problem> {

@@ -13,9 +13,10 @@ use super::value::Value;
 use sidelock_config::limits::{REDIS_CURSORS_MAX, REDIS_LISTED_KEYS_MAX, REDIS_PATTERN_BYTES_MAX};
 use sidelock_platform::memory_budget::{MemoryUse, Priority};
 use sidelock_sidecar::service::{
-    Consistency, LockQuery, LockStateFilter, LockView, Page, Sidecar, Unavailable,
+    Consistency, LockStateFilter, LockView, Page, Sidecar, TypedRead, Unavailable,
 };
 use sidelock_table::views::locks::PAGE_MAX;
+use sidelock_wire::queries::locks::ListLocks;
 
 /// Without `COUNT`. More than Redis's 10, because each page is a read of the cluster.
 const PAGE_DEFAULT: usize = 100;
@@ -104,16 +105,15 @@ impl Listing {
         }
         let literal =
             std::str::from_utf8(glob::literal_prefix(selection.pattern)).unwrap_or_default();
-        let query = LockQuery {
+        let query = ListLocks {
             prefix: format!("{}{literal}", selection.database),
             state: Some(LockStateFilter::Held),
             limit: selection.count,
             cursor,
-            consistency: Consistency::Linearizable,
         };
         let page = self
             .sidecar
-            .locks(query)
+            .read(query, Consistency::Linearizable)
             .await
             .map_err(|error| error_reply(error.into()))?
             .value;

@@ -8,7 +8,6 @@ pub mod durable;
 pub mod fleet;
 pub mod ids;
 pub mod lock_manager;
-pub mod name_prefix;
 pub mod outage;
 pub mod policies;
 mod problem;

@@ -7,7 +7,6 @@ pub mod claim_name;
 pub mod cluster;
 pub mod consents;
 pub mod contention;
-pub mod diagnostics;
 pub mod explanation;
 mod explanation_text;
 pub mod fleet;

@@ -2,6 +2,7 @@
 
 pub mod convert;
 pub mod first_format;
+pub mod queries;
 pub mod query_class;
 
 use prost::Message;

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
-use sidelock::views::diagnostics::DiagnosticBody;
+use sidelock::views::explanation::LockExplanationBody;
 use sidelock::views::freshness::Freshness;
-use sidelock_table::views::diagnostics::{DiagnosticResult, LockExplanation};
+use sidelock_table::views::diagnostics::LockExplanation;
 
 #[test]
 fn scripts_show_why_a_lock_is_in_its_state() {
@@ -26,8 +26,7 @@ fn explain(explanation: &LockExplanation) -> (String, Vec<String>) {
         mode: "normal",
         missing_clusters: Vec::new(),
     };
-    let result = DiagnosticResult::LockExplanation(Box::new(explanation.clone()));
-    let body = DiagnosticBody::new(freshness, &result);
+    let body = LockExplanationBody::new(freshness, explanation);
     let body = serde_json::to_value(body).expect("bodies are JSON");
     let text = |value: &Value| value.as_str().unwrap_or("?").to_owned();
     let queue = body["queue"].as_array().into_iter().flatten();

@@ -6,17 +6,20 @@ use crate::{package_files, root, rust_files};
 /// The packages in `src/`, each with those that it may depend on, besides `table` and `mutants`. `core` and `sidecar` have
 /// only the messages in `wire` in common.
 const LAYERS: &[(&str, &str)] = &[
-    ("api", "config http platform sidecar telemetry ui views"),
+    (
+        "api",
+        "config http platform sidecar telemetry ui views wire",
+    ),
     ("config", ""),
     (
         "core",
         "config http platform telemetry timers tls ui views wire",
     ),
-    ("http", "config platform tls views"),
+    ("http", "config platform tls views wire"),
     ("injector", "config http platform telemetry tls views"),
     ("mutants", ""),
     ("platform", ""),
-    ("redis", "config platform sidecar telemetry views"),
+    ("redis", "config platform sidecar telemetry views wire"),
     ("sidecar", "config platform telemetry tls views wire"),
     ("table", ""),
     ("telemetry", "config platform tls"),

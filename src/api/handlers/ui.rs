@@ -13,11 +13,11 @@ use crate::context::AppState;
 use crate::responses::mode::freshness_of;
 use crate::responses::sidecar::{ModeBody, StatusBody};
 use sidelock_config::limits;
+use sidelock_http::locks::overview_panels;
 use sidelock_http::server::ClientConnection;
 use sidelock_sidecar::service::{Consistency, Unavailable};
 use sidelock_ui as ui;
 use sidelock_views::consents::ConsentList;
-use sidelock_views::diagnostics::{DiagnosticBody, overview_queries};
 use sidelock_views::problem::{Problem, ProblemCode};
 
 const CONSENTS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,15 +64,14 @@ async fn overview(state: &AppState) -> Value {
         "status".into(),
         json!(StatusBody::new(&status, sidecar.memory_budget())),
     );
-    let queries = overview_queries(limits::CONTENDED_DEFAULT, limits::DEADLOCKS_DEFAULT);
-    let results = queries.map(|(name, query)| async move {
-        let read = match sidecar.diagnose(query, Consistency::Available).await {
+    let results = overview_panels().map(|panel| async move {
+        let read = sidecar.read_any(panel.query.clone(), Consistency::Available);
+        let read = match read.await {
             Err(Unavailable::Forbidden) => return Some(("forbidden".to_owned(), true.into())),
             read => read.ok()?,
         };
         let freshness = freshness_of(&read, sidecar.current_mode());
-        let body = json!(DiagnosticBody::new(freshness, &read.value));
-        Some((name.to_owned(), body))
+        Some((panel.key.to_owned(), panel.json(freshness, read.value)))
     });
     let (results, consents) = join(join_all(results), pending_consents(state)).await;
     overview.extend(results.into_iter().flatten());

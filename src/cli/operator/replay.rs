@@ -24,10 +24,11 @@ use crate::core::backup::replayed_table::ReplayedTable;
 use crate::core::replay_server;
 use crate::table::fleet::hash_slot::HashSlot;
 use crate::table::id::{LockName, Revision};
-use crate::table::views::diagnostics::DiagnosticQuery;
 use crate::table::views::locks::{HistoryQuery, HistoryView, ListQuery, PAGE_MAX};
-use crate::views::diagnostics::DiagnosticBody;
+use crate::views::explanation::LockExplanationBody;
 use crate::views::history::HistoryItemBody;
+use crate::wire::queries::Query;
+use crate::wire::queries::explanation::ExplainLock;
 
 /// Show from a backup what happened, and the locks at any revision
 ///
@@ -167,8 +168,8 @@ fn print_all_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
 }
 
 fn print_lock(args: &Args, table: &ReplayedTable, name: LockName) -> CommandResult {
-    let explanation = table.diagnose(&DiagnosticQuery::LockExplanation(name));
-    let mut lock = to_json(&DiagnosticBody::new(table.freshness(), &explanation));
+    let explanation = ExplainLock { name }.run(table);
+    let mut lock = to_json(&LockExplanationBody::new(table.freshness(), &explanation));
     if let Some(members) = lock.as_object_mut() {
         // Its events are printed already.
         members.remove("history");

@@ -24,6 +24,7 @@ use sidelock_ui as ui;
 use sidelock_views::backup::RESTORE_PATH;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_views::request_body::{check_content_type, collect_body};
+use sidelock_wire::queries::Access;
 
 /// Probes and scrapers need no certificate for these.
 pub(crate) const PUBLIC_PATHS: &[&str] = &["/livez", "/readyz", "/metrics"];
@@ -181,9 +182,8 @@ impl AdminRequest {
         authorize_read(&self.rights, self.connection.as_ref(), name)
     }
 
-    /// Checks the right to read some locks whose names start with `prefix`. The response must leave out all others.
-    pub(super) fn authorize_some_reads(&self, prefix: &str) -> Result<(), Problem> {
-        match self.rights.allows_some_reads(prefix) {
+    pub(super) fn authorize_access(&self, access: Access<'_>) -> Result<(), Problem> {
+        match self.rights.allows_access(access) {
             true => Ok(()),
             false => Err(forbidden(self.connection.as_ref(), "see this")),
         }

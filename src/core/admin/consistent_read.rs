@@ -9,19 +9,17 @@ use serde::Serialize;
 use super::authorization::AdminRequest;
 use super::context::{ReplayContext, Server, leader_http_address};
 use super::problem::{from_read_error, unavailable};
+use super::routing::placement::check_served;
 use super::table_source::TableSource;
-use crate::auth::access::Rights;
-use crate::auth::rules::Right;
 use crate::raft::group::ReadError;
 use sidelock_http::json::read_response;
 use sidelock_table::Table;
-use sidelock_table::id::{LockName, Revision};
-use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use sidelock_table::views::locks::{Consistency, HistoryView};
-use sidelock_views::diagnostics::DiagnosticBody;
+use sidelock_table::id::LockName;
+use sidelock_table::views::locks::Consistency;
 use sidelock_views::fleet::directory::other_clusters;
 use sidelock_views::freshness::Freshness;
 use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_wire::queries::{Access, AnyQuery};
 
 /// The common prefix of all lock names.
 pub(super) const ALL_LOCKS: &str = "";
@@ -29,7 +27,6 @@ pub(super) const ALL_LOCKS: &str = "";
 pub(super) struct ConsistentRead {
     pub(super) reader: TableSource,
     pub(super) freshness: Freshness,
-    rights: Rights,
     consistency: Consistency,
 }
 
@@ -55,20 +52,23 @@ impl ConsistentRead {
         prefix: &str,
         consistency: Consistency,
     ) -> Result<Self, Problem> {
-        request.authorize_some_reads(prefix)?;
+        request.authorize_access(Access::Filtered(prefix))?;
         Self::begin_authorized(request, consistency).await
     }
 
-    /// Begins the check of a fencing token. As through a sidecar, the right to claim the lock is enough: a resource that
-    /// checks tokens needs no more rights than the apps that send them.
-    pub(super) async fn begin_verify(
+    /// Checks the access that a query needs and that this cluster serves its lock, and gets the local claims of its locks.
+    pub(super) async fn begin_query(
         request: &AdminRequest,
-        name: &LockName,
+        query: &AnyQuery,
+        consistency: Consistency,
     ) -> Result<Self, Problem> {
-        if !request.rights.allows(Right::Claim, name.as_str()) {
-            request.authorize_read(name.as_str())?;
+        request.authorize_access(query.access())?;
+        let read = Self::begin_authorized(request, consistency).await?;
+        if let Some(name) = query.scope().lock() {
+            read.reader.read(|table| check_served(table, name))?;
         }
-        Self::begin_authorized(request, Consistency::Linearizable).await
+        let locks = read.reader.locks_to_resolve(query, &request.rights);
+        read.resolve_delegations(&locks).await
     }
 
     async fn begin_authorized(
@@ -78,7 +78,7 @@ impl ConsistentRead {
         let context = match &request.server {
             Server::Node(context) => context,
             Server::Replay(context) => {
-                return Self::begin_replayed(request, context, consistency).await;
+                return Self::begin_replayed(context, consistency).await;
             }
         };
         let table = context.table()?;
@@ -102,7 +102,6 @@ impl ConsistentRead {
                 mode: context.mode(),
                 missing_clusters,
             },
-            rights: request.rights.clone(),
             consistency,
         };
         if confirmed.is_err() {
@@ -112,7 +111,6 @@ impl ConsistentRead {
     }
 
     async fn begin_replayed(
-        request: &AdminRequest,
         context: &ReplayContext,
         consistency: Consistency,
     ) -> Result<Self, Problem> {
@@ -127,13 +125,12 @@ impl ConsistentRead {
                 ..replayed.freshness()
             },
             reader: TableSource::Replay(replayed),
-            rights: request.rights.clone(),
             consistency,
         })
     }
 
     /// Makes local claims of delegated locks known to the table, so that the answer contains them.
-    pub(super) async fn resolve_delegations(mut self, locks: &[LockName]) -> Result<Self, Problem> {
+    async fn resolve_delegations(mut self, locks: &[LockName]) -> Result<Self, Problem> {
         let TableSource::Node(reader) = &self.reader else {
             return Ok(self);
         };
@@ -150,37 +147,11 @@ impl ConsistentRead {
         Ok(self)
     }
 
-    /// For the state of a lock that this cluster serves, to which the other clusters can add nothing.
-    pub(super) fn complete(mut self) -> Self {
-        self.freshness.missing_clusters.clear();
-        self
-    }
-
     fn mark_stale(&mut self, locks: &[LockName]) {
         if let TableSource::Node(reader) = &self.reader {
             self.freshness.linearizable = false;
             self.freshness.age = Duration::from_millis(reader.lock_age_ms(locks).into());
         }
-    }
-
-    pub(super) fn history(
-        &self,
-        name: &LockName,
-        before: Option<Revision>,
-        limit: usize,
-    ) -> (Vec<HistoryView>, Option<Revision>) {
-        self.reader.history(&self.rights, name, before, limit)
-    }
-
-    /// The result of a query as a part of a larger body.
-    pub(super) fn diagnostic_json(&self, query: &DiagnosticQuery) -> serde_json::Value {
-        let result = self.diagnose(query);
-        let body = serde_json::to_value(DiagnosticBody::new(self.freshness.clone(), &result));
-        body.expect("text and numbers can always become JSON")
-    }
-
-    pub(super) fn diagnose(&self, query: &DiagnosticQuery) -> DiagnosticResult {
-        self.reader.run_diagnostic(&self.rights, query)
     }
 
     pub(super) fn response(&self, body: &impl Serialize) -> Response {

@@ -1,7 +1,6 @@
 //! Connects the handlers in `sidelock_http::locks` to the lock table of a node or of a replay. Every read begins with a
 //! `ConsistentRead`, which checks the caller's rights.
 
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,20 +12,17 @@ use super::authorization::{AdminRequest, authorize_change, operator_name};
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
 use super::context::{AdminContext, ReplayContext, Server};
 use super::routing::placement::check_served;
-use super::table_source::TableSource;
 use crate::auth::rules::Right;
-use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, Paged, ReadOutcome};
+use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_table::command::{BreakLock, Command, PolicySet};
 use sidelock_table::fleet::placement::FIRST_CLUSTER;
-use sidelock_table::id::{LockName, Revision, Token};
+use sidelock_table::id::{LockName, Revision};
 use sidelock_table::reply::{BreakReply, Reply};
-use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use sidelock_table::views::locks::{
-    Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, ListQuery, LockView,
-    TokenStatus,
-};
+use sidelock_table::views::locks::Consistency;
 use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_wire::queries::locks::GetLock;
+use sidelock_wire::queries::{Access, AnyOutput, AnyQuery, ListedQuery, Query, Scope};
 
 /// A wait returns at once if the node has too many watchers. The next one starts this long after it.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -52,33 +48,23 @@ impl AdminRequest {
         }
     }
 
-    async fn read_lock(
-        &self,
-        name: &LockName,
-        consistency: Consistency,
-    ) -> Result<ConsistentRead, Problem> {
-        let read = ConsistentRead::begin(self, name.as_str(), consistency).await?;
-        read.reader.read(|table| check_served(table, name))?;
-        read.resolve_delegations(slice::from_ref(name)).await
-    }
-
     /// Returns when the lock has changed, the time is over, or the node stops.
     async fn wait_for_change(
         &self,
-        name: &LockName,
-        consistency: Consistency,
+        poll: &GetLock,
         after: Revision,
-        wait: Duration,
+        consistency: Consistency,
     ) -> Result<(), Problem> {
         let (node, start) = (self.node()?, BootClock.now());
-        while let Some(left) = wait.checked_sub(BootClock.now().since(start)) {
+        let query = poll.clone().erase();
+        while let Some(left) = poll.wait.checked_sub(BootClock.now().since(start)) {
             // Local claims of a delegated lock change the table only when somebody asks for them.
-            self.read_lock(name, consistency).await?;
+            ConsistentRead::begin_query(self, &query, consistency).await?;
             let (table, pause) = (node.table()?, sleep(POLL_INTERVAL_MIN.min(left)));
-            let change = table.reader().wait_for_change(name, after, left);
+            let change = table.reader().wait_for_change(&poll.name, after, left);
             match node.shutdown_token.run_until_cancelled(change).await {
-                Some(lock) if lock.revision <= after => pause.await,
-                Some(_) | None => break,
+                Some(()) if !poll.is_news(&poll.run(table.reader())) => pause.await,
+                Some(()) | None => break,
             }
         }
         Ok(())
@@ -87,96 +73,35 @@ impl AdminRequest {
 
 #[async_trait]
 impl LockBackend for AdminRequest {
-    async fn lock(
+    async fn read_any(
         &self,
-        name: &LockName,
+        mut query: AnyQuery,
         consistency: Consistency,
-        after: Option<Revision>,
-        wait: Duration,
-    ) -> ReadOutcome<LockView> {
-        if let Some(after) = after.filter(|_| !wait.is_zero()) {
-            self.wait_for_change(name, consistency, after, wait).await?;
+    ) -> ReadOutcome<AnyOutput> {
+        if let Some(poll) = query.get::<GetLock>()
+            && let Some(after) = poll.waits_after()
+        {
+            // Rights and leadership count as they are after the wait.
+            self.wait_for_change(poll, after, consistency).await?;
+            query = query.with_wait(Duration::ZERO);
         }
-        // Rights and leadership count as they are after the wait.
-        let read = self.read_lock(name, consistency).await?.complete();
-        Ok((read.reader.lock_view(name), read.freshness))
-    }
-
-    async fn locks(
-        &self,
-        query: ListQuery,
-        consistency: Consistency,
-    ) -> ReadOutcome<Paged<LockView>> {
-        let read = ConsistentRead::begin(self, &query.prefix, consistency).await?;
-        let (locks, _) = read.reader.list_locks(&query);
-        let names: Vec<LockName> = locks.into_iter().map(|lock| lock.name).collect();
-        let read = read.resolve_delegations(&names).await?;
-        let (locks, next) = read.reader.list_locks(&query);
-        Ok(((locks, next.map(|name| name.to_string())), read.freshness))
-    }
-
-    async fn lock_history(
-        &self,
-        name: &LockName,
-        before: Option<Revision>,
-        limit: usize,
-        consistency: Consistency,
-    ) -> ReadOutcome<Paged<HistoryView>> {
-        let read = self.read_lock(name, consistency).await?;
-        let (records, next) = read.history(name, before, limit);
-        Ok(((records, next.map(|next| next.to_string())), read.freshness))
-    }
-
-    async fn history(
-        &self,
-        query: HistoryQuery,
-        since: Option<Duration>,
-        wait: Duration,
-        consistency: Consistency,
-    ) -> ReadOutcome<HistoryPage> {
-        let read = ConsistentRead::begin_filtered(self, &query.prefix, consistency).await?;
-        let locks = match (&read.reader, query.after) {
-            (TableSource::Node(reader), Revision(0)) if query.source == HistorySource::Table => {
-                reader.readable_locks(&self.rights, &query.prefix)
-            }
-            _ => Vec::new(),
-        };
-        let read = read.resolve_delegations(&locks).await?;
-        let query = read.reader.limit_age(query, since);
-        let pause = sleep(POLL_INTERVAL_MIN.min(wait));
-        let page = read.reader.history_after(&self.rights, query, wait).await;
-        if page.records.is_empty() && !page.has_more {
+        let mut read = ConsistentRead::begin_query(self, &query, consistency).await?;
+        let pause = sleep(POLL_INTERVAL_MIN.min(query.wait()));
+        let output = read.reader.answer(&query, &self.rights).await;
+        if let Scope::Lock(name) = query.scope() {
+            // The lock may have left while sidecars reported their claims. Otherwise other clusters can add nothing.
+            read.reader.read(|table| check_served(table, name))?;
+            read.freshness.missing_clusters.clear();
+        }
+        if !query.wait().is_zero() && !query.is_news(&output) {
             pause.await;
         }
-        Ok((page, read.freshness))
-    }
-
-    async fn diagnose(
-        &self,
-        query: DiagnosticQuery,
-        consistency: Consistency,
-    ) -> ReadOutcome<DiagnosticResult> {
-        let read = match &query {
-            DiagnosticQuery::LockExplanation(name) => {
-                self.read_lock(name, consistency).await?.complete()
-            }
-            _ => ConsistentRead::begin(self, ALL_LOCKS, consistency).await?,
-        };
-        Ok((read.diagnose(&query), read.freshness))
+        Ok((output, read.freshness))
     }
 
     async fn policies(&self, consistency: Consistency) -> ReadOutcome<Arc<PolicySet>> {
         let read = ConsistentRead::begin(self, ALL_LOCKS, consistency).await?;
         Ok((Arc::new(read.reader.policies()), read.freshness))
-    }
-
-    async fn verify_token(&self, name: &LockName, token: Token) -> Result<TokenStatus, Problem> {
-        let read = ConsistentRead::begin_verify(self, name).await?;
-        let read = read.resolve_delegations(slice::from_ref(name)).await?;
-        read.reader.read(|table| {
-            check_served(table, name)?;
-            Ok(table.verify_token(name, token))
-        })
     }
 
     fn authorize_break(&self, name: &LockName) -> Result<(), Problem> {
@@ -217,7 +142,7 @@ impl LockBackend for AdminRequest {
     }
 
     fn of_cluster(&self, name: &str) -> Result<Arc<dyn LockBackend>, Problem> {
-        self.authorize_some_reads(ALL_LOCKS)?;
+        self.authorize_access(Access::Filtered(ALL_LOCKS))?;
         let is_own = self.node()?.table()?.reader().read(|table| {
             let fleet = table.placement().fleet();
             fleet.map_or(FIRST_CLUSTER, |fleet| &*fleet.own_name) == name

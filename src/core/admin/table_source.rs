@@ -1,7 +1,6 @@
 //! The lock table that answers reads: that of this node, or that of a backup which is being replayed.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
 
@@ -10,9 +9,8 @@ use crate::backup::replayed_table::ReplayedTable;
 use crate::sessions::table_reader::{TableReader, copy_closures, copy_policies};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, PolicySet};
-use sidelock_table::id::{LockName, Revision};
-use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView, ListQuery, LockView};
+use sidelock_table::id::LockName;
+use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// Every client of a replay may read all of it, so only a node needs the rights of the caller.
 pub(super) enum TableSource {
@@ -29,14 +27,6 @@ impl TableSource {
         }
     }
 
-    pub(super) fn lock_view(&self, name: &LockName) -> LockView {
-        self.read(|table| table.lock_view(name))
-    }
-
-    pub(super) fn list_locks(&self, query: &ListQuery) -> (Vec<LockView>, Option<LockName>) {
-        self.read(|table| table.list_locks(query))
-    }
-
     pub(super) fn policies(&self) -> PolicySet {
         self.read(copy_policies)
     }
@@ -45,47 +35,19 @@ impl TableSource {
         self.read(copy_closures)
     }
 
-    pub(super) fn history(
-        &self,
-        rights: &Rights,
-        name: &LockName,
-        before: Option<Revision>,
-        limit: usize,
-    ) -> (Vec<HistoryView>, Option<Revision>) {
+    /// A replay has no sidecars to ask.
+    pub(super) fn locks_to_resolve(&self, query: &AnyQuery, rights: &Rights) -> Vec<LockName> {
         match self {
-            Self::Node(reader) => reader.history(rights, name, before, limit),
-            Self::Replay(replayed) => replayed.lock_history(name, before, limit),
+            Self::Node(reader) => query.locks_to_resolve(reader, &|name| rights.may_read(name)),
+            Self::Replay(_) => Vec::new(),
         }
     }
 
-    pub(super) async fn history_after(
-        &self,
-        rights: &Rights,
-        query: HistoryQuery,
-        wait: Duration,
-    ) -> HistoryPage {
+    /// Only a node lets a long poll wait.
+    pub(super) async fn answer(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
         match self {
-            Self::Node(reader) => reader.history_after(rights, query, wait).await,
-            Self::Replay(replayed) => replayed.history_after(&query),
-        }
-    }
-
-    /// See [`TableReader::limit_age`].
-    pub(super) fn limit_age(&self, query: HistoryQuery, age: Option<Duration>) -> HistoryQuery {
-        match self {
-            Self::Node(reader) => reader.limit_age(query, age),
-            Self::Replay(replayed) => replayed.limit_age(query, age),
-        }
-    }
-
-    pub(super) fn run_diagnostic(
-        &self,
-        rights: &Rights,
-        query: &DiagnosticQuery,
-    ) -> DiagnosticResult {
-        match self {
-            Self::Node(reader) => reader.run_diagnostic(rights, query),
-            Self::Replay(replayed) => replayed.diagnose(query),
+            Self::Node(reader) => reader.poll_query(query, rights).await,
+            Self::Replay(replayed) => query.run(&**replayed, &|_name| true),
         }
     }
 }

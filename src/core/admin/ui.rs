@@ -14,10 +14,9 @@ use super::cluster_status::cluster_status;
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
 use super::context::Server;
 use super::problem::unavailable;
-use sidelock_config::limits;
+use sidelock_http::locks::overview_panels;
 use sidelock_table::views::locks::Consistency;
 use sidelock_ui as ui;
-use sidelock_views::diagnostics;
 use sidelock_views::fleet::directory::MISSING_FIELD;
 use sidelock_views::problem::{Problem, ProblemCode};
 
@@ -99,10 +98,10 @@ async fn page_data(request: &AdminRequest) -> Value {
         if !missing.is_empty() {
             data.insert(MISSING_FIELD.to_owned(), missing.into());
         }
-        let queries =
-            diagnostics::overview_queries(limits::CONTENDED_DEFAULT, limits::DEADLOCKS_DEFAULT);
-        for (name, query) in queries {
-            data.insert(name.to_owned(), read.diagnostic_json(&query));
+        for panel in overview_panels() {
+            let output = read.reader.answer(&panel.query, &request.rights).await;
+            let json = panel.json(read.freshness.clone(), output);
+            data.insert(panel.key.to_owned(), json);
         }
     }
     Value::Object(data)

@@ -11,9 +11,11 @@ use super::jwt::{JwtIssuer, JwtVerifier};
 use super::rules::{AccessRules, Right};
 use sidelock_config::watched_file::WatchedFile;
 use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_table::id::LockName;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::listener::ClientAuth;
+use sidelock_wire::queries::Access;
 
 /// Without credentials, everybody may do everything; the node then listens only on its own machine.
 #[derive(Debug, Clone, Default)]
@@ -168,6 +170,21 @@ impl Rights {
         self.check(Right::Read, |rules, identity| {
             rules.allows_some(identity, Right::Read, prefix)
         })
+    }
+
+    pub fn may_read(&self, name: &LockName) -> bool {
+        self.allows(Right::Read, name.as_str())
+    }
+
+    /// Whether the caller may run a query that needs this access.
+    pub fn allows_access(&self, access: Access<'_>) -> bool {
+        match access {
+            Access::All(name) => self.allows(Right::Read, name),
+            Access::Filtered(prefix) => self.allows_some_reads(prefix),
+            Access::ReadOrClaim(name) => {
+                self.allows(Right::Read, name) || self.allows(Right::Claim, name)
+            }
+        }
     }
 
     /// Whether the caller may read or claim any lock at all.

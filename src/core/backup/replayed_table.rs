@@ -8,11 +8,12 @@ use super::reader::BackupReader;
 use super::revision_times::RevisionTimes;
 use sidelock_platform::clock::unix_nanos;
 use sidelock_table::Table;
-use sidelock_table::id::{LockName, Revision};
+use sidelock_table::id::Revision;
 use sidelock_table::state::record_details::RecordTime;
-use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView};
+use sidelock_table::views::contention::{ContentionTotals, ContentionView, TimeWindow};
+use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
 use sidelock_views::freshness::Freshness;
+use sidelock_wire::queries::QuerySource;
 
 /// Begins with the table before the first entry of the log.
 pub struct ReplayedTable {
@@ -57,42 +58,11 @@ impl ReplayedTable {
         &self.times
     }
 
-    /// One page of a lock's history, newest first, and where the next one starts.
-    pub fn lock_history(
-        &self,
-        name: &LockName,
-        before: Option<Revision>,
-        limit: usize,
-    ) -> (Vec<HistoryView>, Option<Revision>) {
-        let (mut records, next) = self.table().lock_history(name, before, limit);
-        self.fill_times(&mut records);
-        (records, next)
-    }
-
     /// One page of the history of all locks, oldest first.
     pub fn history_after(&self, query: &HistoryQuery) -> HistoryPage {
         let mut page = self.table().history_after(query);
         self.fill_times(&mut page.records);
         page
-    }
-
-    /// Leaves out records that were certainly older than `age` at this revision.
-    pub fn limit_age(&self, query: HistoryQuery, age: Option<Duration>) -> HistoryQuery {
-        let older = age.and_then(|age| self.times.newest_older_than(self.revision(), age));
-        HistoryQuery {
-            after: query.after.max(older.unwrap_or_default()),
-            ..query
-        }
-    }
-
-    /// Ages are those at this revision. A backup does not contain the contention.
-    pub fn diagnose(&self, query: &DiagnosticQuery) -> DiagnosticResult {
-        let age = |revision| self.times.min_age(self.revision(), revision);
-        let mut result = self.table().diagnose(query, age);
-        if let DiagnosticResult::LockExplanation(explanation) = &mut result {
-            self.fill_times(&mut explanation.history);
-        }
-        result
     }
 
     /// How old the table is now.
@@ -104,6 +74,33 @@ impl ReplayedTable {
             age: Duration::from_millis(age_ms.unwrap_or(u32::MAX.into())),
             mode: "replay",
             missing_clusters: Vec::new(),
+        }
+    }
+}
+
+/// Ages are those at this revision. A backup contains neither failed attempts nor the contention.
+impl QuerySource for ReplayedTable {
+    fn with_table(&self, read: &mut dyn FnMut(&Table)) {
+        read(self.table());
+    }
+
+    fn min_age(&self, revision: Revision) -> Duration {
+        self.times.min_age(self.revision(), revision)
+    }
+
+    fn newest_older_than(&self, _source: HistorySource, age: Duration) -> Option<Revision> {
+        self.times.newest_older_than(self.revision(), age)
+    }
+
+    fn attempts_after(&self, query: &HistoryQuery) -> HistoryPage {
+        self.table().history_after(query)
+    }
+
+    fn contention(&self, window: TimeWindow, _limit: usize) -> ContentionView {
+        ContentionView {
+            window,
+            totals: ContentionTotals::default(),
+            locks: Vec::new(),
         }
     }
 

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::queries::{DurableCaller, QueryHandler, QueryResult, proposal_error, read_error};
+use super::calls::{CallHandler, CallingSidecar, proposal_error};
+use super::replies::{ReplyResult, read_error};
 use super::table_reader::ClaimPlace;
 use crate::auth::access::Rights;
 use crate::auth::redact;
@@ -32,13 +33,13 @@ const UNFINISHED_UPGRADE: &str =
 
 type DurableResult = Result<DurableReply, v1::QueryError>;
 
-impl QueryHandler {
-    pub(super) async fn answer_durable(
+impl CallHandler {
+    pub(super) async fn execute_durable(
         &self,
         request: v1::DurableRequest,
-        caller: &DurableCaller<'_>,
-    ) -> QueryResult {
-        let rights = caller.rights;
+        caller: &CallingSidecar,
+    ) -> ReplyResult {
+        let rights = &caller.rights;
         let request = DurableRequest::try_from(request).map_err(|_| v1::QueryError::Invalid)?;
         let reply = match request {
             DurableRequest::Take(take) => self.take(*take, rights, caller.session).await,

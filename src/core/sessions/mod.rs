@@ -2,6 +2,7 @@
 
 pub mod applied_times;
 mod attempt_log;
+mod calls;
 pub mod command_bytes;
 mod deadlock_search;
 mod durable_requests;
@@ -14,6 +15,7 @@ pub mod proposals;
 pub mod proposer;
 mod queries;
 pub mod replicated_table;
+mod replies;
 mod running_queries;
 pub mod service;
 pub mod sidecar_stream;

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::applied_times::AppliedTimesLog;
+use super::calls::CallHandler;
 use super::deadlock_search::{DeadlockSearch, SEARCH_PAUSE};
 use super::effect_dispatcher::EffectDispatcher;
 use super::expiry_timers::TICK_INTERVAL;
@@ -13,7 +14,6 @@ use super::history_export::HistoryExport;
 use super::history_retention::HistoryRetention;
 use super::leader_telemetry::LeaderTelemetry;
 use super::proposer::{Proposer, RequestOrigin};
-use super::queries::QueryHandler;
 use super::table_reader::TableReader;
 use crate::raft::group::RaftGroup;
 use sidelock_platform::clock::SharedClock;
@@ -131,8 +131,8 @@ impl ReplicatedTable {
         self.0.dispatcher.stall_count()
     }
 
-    pub(super) fn query_handler(&self, origin: RequestOrigin) -> QueryHandler {
-        QueryHandler {
+    pub(super) fn call_handler(&self, origin: RequestOrigin) -> CallHandler {
+        CallHandler {
             origin,
             reader: self.0.reader.clone(),
             proposer: self.0.proposer.clone(),

@@ -9,10 +9,12 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::task::coop::consume_budget;
 use tonic::Status;
 
+use super::calls::CallingSidecar;
 use super::leader_telemetry;
 use super::proposer::{RequestFailure, RequestOrigin};
 use super::queries;
 use super::replicated_table::ReplicatedTable;
+use super::replies::error_reply;
 use super::running_queries::{QueryTurn, RunningQueries};
 use super::stream_outbox::{StreamEnd, StreamOutbox};
 use crate::auth::access::Rights;
@@ -78,8 +80,8 @@ pub struct SidecarStream {
     pending_open: Option<BoxFuture<'static, Result<Reply, RequestFailure>>>,
     /// Operations that came in the same frame as the pending open.
     parked_operations: Vec<(SequencedOperation, SpanHandle)>,
-    /// All queries but those of [`QueryClass::Read`].
-    claim_queries: RunningQueries,
+    /// All calls but those of [`QueryClass::Read`].
+    calls: RunningQueries,
     /// These run only while the stream has nothing else to do.
     reads: RunningQueries,
 }
@@ -106,7 +108,7 @@ impl SidecarStream {
             session: None,
             pending_open: None,
             parked_operations: Vec::new(),
-            claim_queries: RunningQueries::default(),
+            calls: RunningQueries::default(),
             reads: RunningQueries::default(),
         }
     }
@@ -150,7 +152,7 @@ impl SidecarStream {
                     self.finish_open(opened)?;
                 }
                 () = self.outbox.ready() => return self.pending_frame().map(Some),
-                turn = self.claim_queries.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
+                turn = self.calls.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
                 frame = self.incoming.next(), if self.pending_open.is_none() => match frame {
                     Some(frame) => self.receive_frame(frame?).await?,
                     None => return Ok(None),
@@ -203,26 +205,50 @@ impl SidecarStream {
         }
         for query in frame.queries {
             consume_budget().await;
-            self.start_query(query);
+            self.start_request(query);
         }
         Ok(())
     }
 
-    fn start_query(&mut self, query: v1::Query) {
-        let class = QueryClass::of_query(&query);
-        let handler = self.table.query_handler(self.origin());
-        let running = match class {
-            QueryClass::Read => &mut self.reads,
-            _ => &mut self.claim_queries,
-        };
-        if !running.has_room(class) {
-            // Only this query fails. Too many reads must not end the stream, which the session's claims need.
-            let refused = queries::error_reply(query.id, v1::QueryError::Overloaded);
+    /// Calls and queries arrive in the same message.
+    fn start_request(&mut self, message: v1::Query) {
+        let (id, class) = (message.id, QueryClass::of_query(&message));
+        if !self.running(class).has_room(class) {
+            // Only this request fails. Too many reads must not end the stream, which the session's claims need.
+            let refused = error_reply(id, v1::QueryError::Overloaded);
             return self.outbox.push_query_reply(refused);
         }
-        let identity = Arc::clone(&self.identity);
-        let rights = self.sidecar.rights.clone();
-        running.push(class, handler.answer(query, rights, identity, self.session));
+        let handler = || self.table.call_handler(self.origin());
+        match message.query {
+            Some(v1::query::Query::Durable(request)) => {
+                let answer = handler().answer_durable(id, request, self.caller());
+                self.running(class).push(class, answer);
+            }
+            Some(v1::query::Query::BreakLock(request)) => {
+                let answer = handler().answer_break(id, request, self.caller());
+                self.running(class).push(class, answer);
+            }
+            _ => {
+                let (reader, rights) = (self.table.reader().clone(), self.sidecar.rights.clone());
+                let answer = queries::answer(reader, message, rights);
+                self.running(class).push(class, answer);
+            }
+        }
+    }
+
+    fn running(&mut self, class: QueryClass) -> &mut RunningQueries {
+        match class {
+            QueryClass::Read => &mut self.reads,
+            _ => &mut self.calls,
+        }
+    }
+
+    fn caller(&self) -> CallingSidecar {
+        CallingSidecar {
+            rights: self.sidecar.rights.clone(),
+            name: Arc::clone(&self.identity),
+            session: self.session,
+        }
     }
 
     fn origin(&self) -> RequestOrigin {

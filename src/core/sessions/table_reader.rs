@@ -8,8 +8,6 @@ use tokio::sync::{mpsc, oneshot};
 use super::attempt_log::first_number_at;
 use super::effect_dispatcher::{ChangeWatch, EffectDispatcher, Watched};
 use crate::auth::access::Rights;
-use crate::auth::redact;
-use crate::auth::rules::Right;
 use crate::raft::group::{RaftGroup, ReadError};
 use crate::raft::leadership::Slowness;
 use crate::raft_runtime::STORE_TIMEOUT;
@@ -24,16 +22,16 @@ use sidelock_table::durable::pending_consent::PendingConsent;
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
-use sidelock_table::id::{ClaimId, ClaimRef, LockName, RenewalNumber, Revision, Token};
+use sidelock_table::id::{ClaimId, ClaimRef, LockName, RenewalNumber, Revision};
 use sidelock_table::reply::{DurableReply, RenewedLease};
 use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent};
-use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use sidelock_table::views::locks::{
-    HistoryPage, HistoryQuery, HistorySource, HistoryView, ListQuery, LockView, PAGE_MAX,
-    TokenStatus,
-};
+use sidelock_table::views::contention::{ContentionView, TimeWindow};
+use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
 use sidelock_telemetry::contention::ContentionTracker;
 use sidelock_views::freshness::UNKNOWN_AGE_MS;
+use sidelock_wire::queries::history::ListHistory;
+use sidelock_wire::queries::locks::GetLock;
+use sidelock_wire::queries::{AnyOutput, AnyQuery, Query, QuerySource};
 use sidelock_wire::v1;
 
 /// Time for sidecars to report the local claims of their delegations.
@@ -270,39 +268,22 @@ impl TableReader {
         self.0.group.applied_table().read(|table, _| read(table))
     }
 
-    pub fn lock_view(&self, name: &LockName) -> LockView {
-        self.read(|table| table.lock_view(name))
-    }
-
-    /// Returns the lock when it has changed since revision `after`, at the latest after `wait`.
-    pub async fn wait_for_change(
-        &self,
-        name: &LockName,
-        after: Revision,
-        wait: Duration,
-    ) -> LockView {
+    /// Returns when the lock has changed since revision `after`, at the latest after `wait`.
+    pub async fn wait_for_change(&self, name: &LockName, after: Revision, wait: Duration) {
         let deadline = self.0.clock.now() + wait.min(NODE_LONG_POLL_MAX);
-        loop {
-            let found = self.0.group.applied_table().read(|table, _| {
-                if table.has_changed_since(name, after) || table.placement().is_away(name) {
-                    Err(table.lock_view(name))
-                } else {
-                    self.0
-                        .dispatcher
-                        .watch(Watched::Lock(name.clone()))
-                        .ok_or_else(|| table.lock_view(name))
-                }
-            });
-            let mut watch = match found {
-                Ok(watch) => watch,
-                Err(view) => return view,
-            };
+        let watch_unchanged = |table: &Table| {
+            if table.has_changed_since(name, after) || table.placement().is_away(name) {
+                return None;
+            }
+            self.0.dispatcher.watch(Watched::Lock(name.clone()))
+        };
+        while let Some(mut watch) = self.read(watch_unchanged) {
             let remaining = deadline.since(self.0.clock.now());
             if tokio::time::timeout(remaining, watch.changed())
                 .await
                 .is_err()
             {
-                return self.lock_view(name);
+                return;
             }
         }
     }
@@ -564,59 +545,39 @@ impl TableReader {
         table.read(|table, _| table.renewal_reply(id, renewed))
     }
 
-    /// One page of locks, and the last name on it if there are more.
-    pub fn list_locks(&self, query: &ListQuery) -> (Vec<LockView>, Option<LockName>) {
-        self.0
-            .group
-            .applied_table()
-            .read(|table, _| table.list_locks(query))
+    /// Runs a query without waiting. The caller has checked its access.
+    pub fn run_query(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
+        query.run(self, &|name| rights.may_read(name))
     }
 
-    /// One page of a lock's history, and where the next one starts. The caller must have the right to read the lock; names
-    /// of other locks are removed as `rights` demand.
-    pub fn history(
-        &self,
-        rights: &Rights,
-        name: &LockName,
-        before: Option<Revision>,
-        limit: usize,
-    ) -> (Vec<HistoryView>, Option<Revision>) {
-        let table = self.0.group.applied_table();
-        let (mut records, next) = table.read(|table, _| table.lock_history(name, before, limit));
-        self.0.dispatcher.fill_times(&mut records);
-        redact::history(rights, &mut records);
-        (records, next)
-    }
-
-    /// One page of the history of all locks that `rights` let the caller read. If there is no record yet, waits for one, up
-    /// to `wait`.
-    pub async fn history_after(
-        &self,
-        rights: &Rights,
-        mut query: HistoryQuery,
-        wait: Duration,
-    ) -> HistoryPage {
-        if query.source == HistorySource::Attempts {
-            let mut page = self.0.dispatcher.telemetry().attempts_after(&query);
-            redact::history_under(rights, &query.prefix, &mut page.records);
-            return page;
+    /// As [`Self::run_query`], but a long poll waits for its change.
+    pub async fn poll_query(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
+        if let Some(poll) = query.get::<GetLock>()
+            && let Some(after) = poll.waits_after()
+        {
+            self.wait_for_change(&poll.name, after, poll.wait).await;
+        } else if let Some(poll) = query.get::<ListHistory>()
+            && !query.wait().is_zero()
+        {
+            return AnyOutput::new::<ListHistory>(self.poll_history(poll.clone(), rights).await);
         }
-        let deadline = self.0.clock.now() + wait.min(NODE_LONG_POLL_MAX);
+        self.run_query(query, rights)
+    }
+
+    /// Waits for the first record that the caller may read.
+    async fn poll_history(&self, mut poll: ListHistory, rights: &Rights) -> HistoryPage {
+        let deadline = self.0.clock.now() + poll.wait.min(NODE_LONG_POLL_MAX);
         loop {
             let remaining = deadline.since(self.0.clock.now());
-            let (mut page, watch) = self.0.group.applied_table().read(|table, _| {
-                let page = table.history_after(&query);
-                let waits = !remaining.is_zero();
-                let watch = waits.then(|| self.0.dispatcher.watch(Watched::History));
-                (page, watch.flatten())
-            });
-            self.0.dispatcher.fill_times(&mut page.records);
-            redact::history_under(rights, &query.prefix, &mut page.records);
-            let is_complete = !page.records.is_empty() || page.has_more;
-            let Some(mut watch) = watch.filter(|_| !is_complete) else {
+            // The watch begins before the read, so it misses no record.
+            let watch = self.read(|_table| self.0.dispatcher.watch(Watched::History));
+            let mut page = poll.run(self);
+            poll.redact(&mut page, &|name| rights.may_read(name));
+            let is_over = poll.is_news(&page) || remaining.is_zero();
+            let Some(mut watch) = watch.filter(|_| !is_over) else {
                 return page;
             };
-            query.after = page.up_to;
+            (poll.query.after, poll.since) = (page.up_to, None);
             if tokio::time::timeout(remaining, watch.changed())
                 .await
                 .is_err()
@@ -625,66 +586,38 @@ impl TableReader {
             }
         }
     }
+}
 
-    /// Leaves out records that are certainly older than `age`.
-    pub fn limit_age(&self, query: HistoryQuery, age: Option<Duration>) -> HistoryQuery {
-        let older = age.and_then(|age| match query.source {
+impl QuerySource for TableReader {
+    fn with_table(&self, read: &mut dyn FnMut(&Table)) {
+        self.read(read);
+    }
+
+    fn min_age(&self, revision: Revision) -> Duration {
+        self.0.dispatcher.min_age(self.0.clock.now(), revision)
+    }
+
+    fn newest_older_than(&self, source: HistorySource, age: Duration) -> Option<Revision> {
+        match source {
             HistorySource::Table => self.0.dispatcher.newest_older_than(age),
             HistorySource::Attempts => {
                 let age_ms = u64::try_from(age.as_millis()).ok()?;
-                self.0
-                    .clock
-                    .unix_ms()
-                    .checked_sub(age_ms)
-                    .map(first_number_at)
+                Some(first_number_at(self.0.clock.unix_ms().checked_sub(age_ms)?))
             }
-        });
-        HistoryQuery {
-            after: query.after.max(older.unwrap_or_default()),
-            ..query
         }
     }
 
-    /// Some locks under a prefix that the caller may read. With [`Self::resolve_delegations`], their local claims get into
-    /// the history.
-    pub fn readable_locks(&self, rights: &Rights, prefix: &str) -> Vec<LockName> {
-        let (locks, _) = self.list_locks(&ListQuery {
-            prefix: prefix.to_owned(),
-            state: None,
-            limit: PAGE_MAX,
-            after: None,
-        });
-        let names = locks.into_iter().map(|lock| lock.name);
-        names
-            .filter(|name| rights.allows(Right::Read, name.as_str()))
-            .collect()
+    fn fill_times(&self, records: &mut [HistoryView]) {
+        self.0.dispatcher.fill_times(records);
     }
 
-    /// Answers a diagnostic query. The caller must have the right to read its subject; names of other locks are removed as
-    /// `rights` demand.
-    pub fn run_diagnostic(&self, rights: &Rights, query: &DiagnosticQuery) -> DiagnosticResult {
+    fn attempts_after(&self, query: &HistoryQuery) -> HistoryPage {
+        self.0.dispatcher.telemetry().attempts_after(query)
+    }
+
+    fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView {
         let now = self.0.clock.now();
-        let dispatcher = &self.0.dispatcher;
-        if let DiagnosticQuery::Contention { window, limit } = query {
-            let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
-            let report = |tracker: &mut ContentionTracker| tracker.report(now, *window, limit);
-            return DiagnosticResult::Contention(dispatcher.telemetry().with_contention(report));
-        }
-        let age = |revision| dispatcher.min_age(now, revision);
-        let table = self.0.group.applied_table();
-        let mut result = table.read(|table, _| table.diagnose(query, age));
-        if let DiagnosticResult::LockExplanation(explanation) = &mut result {
-            dispatcher.fill_times(&mut explanation.history);
-        }
-        redact::diagnostics(rights, &mut result);
-        result
-    }
-
-    /// Whether a fencing token is current. Call [`Self::ensure_linearizable`] first.
-    pub fn verify_token(&self, name: &LockName, token: Token) -> TokenStatus {
-        self.0
-            .group
-            .applied_table()
-            .read(|table, _| table.verify_token(name, token))
+        let report = |tracker: &mut ContentionTracker| tracker.report(now, window, limit);
+        self.0.dispatcher.telemetry().with_contention(report)
     }
 }

@@ -13,9 +13,11 @@ use super::backend::{Backend, BreakOutcome, LockServer};
 use super::openapi_params::LockNamePath;
 use crate::json::{ACCEPTED, OK, json_response};
 use crate::route::{ResponseFormat, Route};
+use sidelock_table::views::locks::Consistency;
 use sidelock_views::problem::Problem;
 use sidelock_views::query::{QueryParams, lock_name};
 use sidelock_views::request_body::read_body;
+use sidelock_wire::queries::token::VerifyToken;
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![
@@ -49,7 +51,8 @@ async fn verify_token(Backend(backend): Backend, request: Request) -> Result<Res
     let name = lock_name(request.uri())?;
     QueryParams::parse(request.uri(), &[])?;
     let token = parse_verify(&read_body(request).await?)?;
-    let status = backend.verify_token(&name, token).await?;
+    let query = VerifyToken { name, token };
+    let (status, _) = backend.read(query, Consistency::Linearizable).await?;
     let body = VerifyResultBody::new(status, backend.mode());
     Ok(json_response(OK, &body))
 }

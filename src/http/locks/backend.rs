@@ -11,20 +11,15 @@ use axum::response::sse::Event;
 use futures::stream::{self, BoxStream, StreamExt};
 
 use sidelock_table::command::PolicySet;
-use sidelock_table::id::{LockName, Revision, Token};
+use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
-use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
-use sidelock_table::views::locks::{
-    Consistency, HistoryPage, HistoryQuery, HistoryView, ListQuery, LockView, TokenStatus,
-};
+use sidelock_table::views::locks::Consistency;
 use sidelock_views::freshness::Freshness;
 use sidelock_views::problem::Problem;
+use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery};
 
 /// A result, and how current it is.
 pub type ReadOutcome<T> = Result<(T, Freshness), Problem>;
-
-/// Items, and the cursor of the next page if there is one.
-pub type Paged<T> = (Vec<T>, Option<String>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BreakOutcome {
@@ -40,44 +35,8 @@ pub enum BreakOutcome {
 /// names that the caller may not read: handlers do neither.
 #[async_trait]
 pub trait LockBackend: Send + Sync {
-    /// Waits up to `wait` for a revision greater than `after`.
-    async fn lock(
-        &self,
-        name: &LockName,
-        consistency: Consistency,
-        after: Option<Revision>,
-        wait: Duration,
-    ) -> ReadOutcome<LockView>;
-
-    async fn locks(
-        &self,
-        query: ListQuery,
-        consistency: Consistency,
-    ) -> ReadOutcome<Paged<LockView>>;
-
-    /// Newest first.
-    async fn lock_history(
-        &self,
-        name: &LockName,
-        before: Option<Revision>,
-        limit: usize,
-        consistency: Consistency,
-    ) -> ReadOutcome<Paged<HistoryView>>;
-
-    /// The history of all locks, oldest first, and not older than `since`. Waits up to `wait` for the first record.
-    async fn history(
-        &self,
-        query: HistoryQuery,
-        since: Option<Duration>,
-        wait: Duration,
-        consistency: Consistency,
-    ) -> ReadOutcome<HistoryPage>;
-
-    async fn diagnose(
-        &self,
-        query: DiagnosticQuery,
-        consistency: Consistency,
-    ) -> ReadOutcome<DiagnosticResult>;
+    /// Handlers call `read`, which keeps the type of the output.
+    async fn read_any(&self, query: AnyQuery, consistency: Consistency) -> ReadOutcome<AnyOutput>;
 
     async fn policies(&self, consistency: Consistency) -> ReadOutcome<Arc<PolicySet>>;
 
@@ -85,9 +44,6 @@ pub trait LockBackend: Send + Sync {
     fn full_name(&self, name: &LockName) -> Option<LockName> {
         Some(name.clone())
     }
-
-    /// The result is always linearizable.
-    async fn verify_token(&self, name: &LockName, token: Token) -> Result<TokenStatus, Problem>;
 
     /// Lets the handler refuse a break before it looks at the body.
     fn authorize_break(&self, name: &LockName) -> Result<(), Problem>;
@@ -123,6 +79,17 @@ pub trait LockBackend: Send + Sync {
     /// The W3C trace id of the request; empty if the server has no traces.
     fn trace_id(&self) -> &str {
         ""
+    }
+}
+
+impl dyn LockBackend + '_ {
+    pub(super) async fn read<Q: ListedQuery>(
+        &self,
+        query: Q,
+        consistency: Consistency,
+    ) -> ReadOutcome<Q::Output> {
+        let (output, freshness) = self.read_any(query.erase(), consistency).await?;
+        Ok((output.take::<Q>(), freshness))
     }
 }
 

@@ -7,16 +7,14 @@ use axum::response::Response;
 use axum::routing::get;
 use utoipa::OpenApi;
 
-use super::backend::{Backend, LockBackend, LockServer};
+use super::backend::{Backend, LockServer};
 use super::openapi_params::{ConsistencyParam, LockNamePath, ScopeParam, WindowParam};
 use crate::json::read_response;
 use crate::route::{ResponseFormat, Route};
 use sidelock_config::limits;
 use sidelock_table::views::contention::TimeWindow;
-use sidelock_table::views::diagnostics::DiagnosticQuery;
 use sidelock_table::views::locks::Consistency;
 use sidelock_views::contention::{ContentionBody, ContentionScope};
-use sidelock_views::diagnostics::DiagnosticBody;
 use sidelock_views::explanation::LockExplanationBody;
 use sidelock_views::freshness::Freshness;
 use sidelock_views::lock_order::LockOrderBody;
@@ -24,6 +22,12 @@ use sidelock_views::problem::Problem;
 use sidelock_views::query::{QueryParams, lock_name};
 use sidelock_views::sessions::SessionList;
 use sidelock_views::waits::{DeadlockList, WaitGraphBody};
+use sidelock_wire::queries::contention::GetContention;
+use sidelock_wire::queries::deadlocks::ListDeadlocks;
+use sidelock_wire::queries::explanation::ExplainLock;
+use sidelock_wire::queries::lock_order::GetLockOrder;
+use sidelock_wire::queries::sessions::ListSessions;
+use sidelock_wire::queries::waits::GetWaits;
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![
@@ -65,7 +69,11 @@ pub(super) struct Operations;
 )]
 async fn explain_lock(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
     let name = lock_name(request.uri())?;
-    run_diagnostic(&*backend, request, DiagnosticQuery::LockExplanation(name)).await
+    let (view, freshness) = backend
+        .read(ExplainLock { name }, consistency_of(request)?)
+        .await?;
+    let body = LockExplanationBody::new(freshness.clone(), &view);
+    Ok(read_response(freshness, &body))
 }
 
 /// List recent deadlocks
@@ -84,7 +92,9 @@ async fn list_deadlocks(Backend(backend): Backend, request: Request) -> Result<R
     let limit = params.limit(limits::DEADLOCKS_DEFAULT, limits::DEADLOCKS_MAX)?;
     let consistency = params.consistency()?;
     drop(request);
-    diagnose(&*backend, DiagnosticQuery::Deadlocks { limit }, consistency).await
+    let (view, freshness) = backend.read(ListDeadlocks { limit }, consistency).await?;
+    let body = DeadlockList::new(freshness.clone(), &view);
+    Ok(read_response(freshness, &body))
 }
 
 /// Show the order in which locks are taken
@@ -99,7 +109,9 @@ async fn list_deadlocks(Backend(backend): Backend, request: Request) -> Result<R
     responses((status = 200, description = "The observed orders and their inversions", body = LockOrderBody)),
 )]
 async fn get_lock_order(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
-    run_diagnostic(&*backend, request, DiagnosticQuery::LockOrder).await
+    let (view, freshness) = backend.read(GetLockOrder, consistency_of(request)?).await?;
+    let body = LockOrderBody::new(freshness.clone(), &view);
+    Ok(read_response(freshness, &body))
 }
 
 /// Show which claims wait for each other
@@ -111,7 +123,9 @@ async fn get_lock_order(Backend(backend): Backend, request: Request) -> Result<R
     responses((status = 200, description = "The wait-for graph, with at most 1000 edges", body = WaitGraphBody)),
 )]
 async fn get_waits(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
-    run_diagnostic(&*backend, request, DiagnosticQuery::Waits).await
+    let (view, freshness) = backend.read(GetWaits, consistency_of(request)?).await?;
+    let body = WaitGraphBody::new(freshness.clone(), &view);
+    Ok(read_response(freshness, &body))
 }
 
 /// List the sidecars of the cluster
@@ -123,7 +137,9 @@ async fn get_waits(Backend(backend): Backend, request: Request) -> Result<Respon
     responses((status = 200, description = "The sessions of the sidecars, at most 1000", body = SessionList)),
 )]
 async fn list_sessions(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
-    run_diagnostic(&*backend, request, DiagnosticQuery::Sessions).await
+    let (view, freshness) = backend.read(ListSessions, consistency_of(request)?).await?;
+    let body = SessionList::new(freshness.clone(), &view);
+    Ok(read_response(freshness, &body))
 }
 
 /// Show the most contended locks
@@ -158,8 +174,10 @@ async fn get_contention(Backend(backend): Backend, request: Request) -> Result<R
             let text = "the parameter `scope` must be cluster, the only scope of a core node";
             return Err(Problem::invalid(text));
         }
-        let query = DiagnosticQuery::Contention { window, limit };
-        return diagnose(&*backend, query, consistency).await;
+        let query = GetContention { window, limit };
+        let (view, freshness) = backend.read(query, consistency).await?;
+        let body = ContentionBody::new(freshness.clone(), ContentionScope::Cluster, &view);
+        return Ok(read_response(freshness, &body));
     };
     let freshness = Freshness {
         linearizable: true,
@@ -171,23 +189,7 @@ async fn get_contention(Backend(backend): Backend, request: Request) -> Result<R
     Ok(read_response(freshness, &body))
 }
 
-/// Runs a query whose only parameter is `consistency`.
-async fn run_diagnostic(
-    backend: &dyn LockBackend,
-    request: Request,
-    query: DiagnosticQuery,
-) -> Result<Response, Problem> {
-    let consistency = QueryParams::parse(request.uri(), &["consistency"])?.consistency()?;
-    drop(request);
-    diagnose(backend, query, consistency).await
-}
-
-async fn diagnose(
-    backend: &dyn LockBackend,
-    query: DiagnosticQuery,
-    consistency: Consistency,
-) -> Result<Response, Problem> {
-    let (result, freshness) = backend.diagnose(query, consistency).await?;
-    let body = DiagnosticBody::new(freshness.clone(), &result);
-    Ok(read_response(freshness, &body))
+/// For a request whose only parameter is `consistency`.
+fn consistency_of(request: Request) -> Result<Consistency, Problem> {
+    Ok(QueryParams::parse(request.uri(), &["consistency"])?.consistency()?)
 }

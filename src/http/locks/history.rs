@@ -20,6 +20,7 @@ use sidelock_views::accept::prefers_event_stream;
 use sidelock_views::history::HistoryList;
 use sidelock_views::problem::Problem;
 use sidelock_views::query::{QueryParams, last_event_id, lock_name};
+use sidelock_wire::queries::history::{GetHistory, ListHistory};
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![
@@ -62,9 +63,14 @@ async fn get_lock_history(
     let params = QueryParams::parse(request.uri(), &["limit", "cursor", "consistency"])?;
     let (limit, before) = params.history_page(limits::PAGE_LIMITS)?;
     drop(request);
-    let read = backend.lock_history(&name, before, limit, params.consistency()?);
-    let ((records, next), freshness) = read.await?;
-    let list = HistoryList::new(&records, next.as_deref()).without(freshness.missing_names());
+    let query = GetHistory {
+        name,
+        before,
+        limit,
+    };
+    let (page, freshness) = backend.read(query, params.consistency()?).await?;
+    let next = page.next().map(|revision| revision.to_string());
+    let list = HistoryList::new(&page.records, next.as_deref()).without(freshness.missing_names());
     Ok(read_response(freshness, &list))
 }
 
@@ -121,7 +127,8 @@ async fn list_history(Backend(backend): Backend, request: Request) -> Result<Res
     }
     drop(request);
     let source = query.source;
-    let read = backend.history(query, since, Duration::ZERO, consistency);
+    let wait = Duration::ZERO;
+    let read = backend.read(ListHistory { query, since, wait }, consistency);
     let (mut page, freshness) = read.await?;
     if source == HistorySource::Attempts {
         // A node of an earlier release answers with the records of its table.

@@ -14,6 +14,7 @@ use crate::event_stream::{outage_event, stream_response};
 use sidelock_table::views::locks::{Consistency, HistoryPage, HistoryQuery};
 use sidelock_views::history::history_event;
 use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_wire::queries::history::ListHistory;
 
 /// How long one read waits for a record.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,8 +43,12 @@ pub(crate) async fn history_events_response(
     consistency: Consistency,
     shutdown: CancellationToken,
 ) -> Result<Response, Problem> {
-    let first_page = backend.history(query.clone(), since, Duration::ZERO, consistency);
-    let first_page = first_page.await;
+    let first = ListHistory {
+        query: query.clone(),
+        since,
+        wait: Duration::ZERO,
+    };
+    let first_page = backend.read(first, consistency).await;
     if let Err(problem) = &first_page
         && (problem.code() == ProblemCode::Forbidden || consistency == Consistency::Linearizable)
     {
@@ -78,10 +83,12 @@ impl HistoryEvents {
         let page = match self.first_page.take() {
             Some(page) => page,
             None => {
-                let (query, consistency) = (self.query.clone(), Consistency::Cached);
-                self.backend
-                    .history(query, self.since, POLL_TIMEOUT, consistency)
-                    .await
+                let next = ListHistory {
+                    query: self.query.clone(),
+                    since: self.since,
+                    wait: POLL_TIMEOUT,
+                };
+                self.backend.read(next, Consistency::Cached).await
             }
         };
         match page {

@@ -17,6 +17,7 @@ use sidelock_table::views::locks::{Consistency, LockView};
 use sidelock_views::freshness::Freshness;
 use sidelock_views::locks::LockBody;
 use sidelock_views::problem::{Problem, ProblemCode};
+use sidelock_wire::queries::locks::GetLock;
 
 /// How long one read waits for a change.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ pub(crate) async fn lock_events_response(
     shutdown: CancellationToken,
 ) -> Result<Response, Problem> {
     let first_read = backend
-        .lock(&name, Consistency::Available, None, Duration::ZERO)
+        .read(GetLock::now(name.clone()), Consistency::Available)
         .await;
     if let Err(problem) = &first_read
         && ends_stream(problem)
@@ -119,11 +120,12 @@ impl LockEvents {
     }
 
     async fn read(&self) -> ReadOutcome<LockView> {
-        let consistency = Consistency::Available;
-        let read = self
-            .backend
-            .lock(&self.name, consistency, self.after, POLL_TIMEOUT);
-        read.await
+        let query = GetLock {
+            name: self.name.clone(),
+            after: self.after,
+            wait: POLL_TIMEOUT,
+        };
+        self.backend.read(query, Consistency::Available).await
     }
 
     fn convert_change(&mut self, lock: LockView, freshness: Freshness) -> Option<Event> {

@@ -11,10 +11,12 @@ mod history_events;
 mod lock_events;
 mod openapi_params;
 mod operations;
+mod overview;
 mod policies;
 mod state;
 
-pub use backend::{BreakOutcome, LockBackend, LockServer, Paged, ReadOutcome};
+pub use backend::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
 pub use openapi_params::ConsistencyParam;
 pub use operations::{openapi, routes};
+pub use overview::{Panel, overview_panels};
 pub use policies::no_policy;

@@ -19,6 +19,7 @@ use sidelock_table::id::Revision;
 use sidelock_views::locks::{LockBody, LockList};
 use sidelock_views::problem::Problem;
 use sidelock_views::query::{QueryParams, last_event_id, lock_name};
+use sidelock_wire::queries::locks::{GetLock, ListLocks};
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![
@@ -64,9 +65,9 @@ async fn list_locks(Backend(backend): Backend, request: Request) -> Result<Respo
     let query = params.lock_list(limits::PAGE_LIMITS)?;
     let (consistency, max_age) = (params.consistency()?, params.max_age()?);
     drop(request);
-    let ((locks, next), freshness) = backend.locks(query, consistency).await?;
+    let (page, freshness) = backend.read(ListLocks::from(query), consistency).await?;
     freshness.check_age(max_age)?;
-    let list = LockList::new(freshness.clone(), &locks, next.as_deref());
+    let list = LockList::new(freshness.clone(), &page.items, page.next_cursor.as_deref());
     Ok(read_response(freshness, &list))
 }
 
@@ -94,10 +95,15 @@ async fn get_lock(Backend(backend): Backend, request: Request) -> Result<Respons
     drop(request);
     let mut after = poll.after.map(Revision);
     if after.is_none() && poll.wait > Duration::ZERO {
-        let current = backend.lock(&name, consistency, None, Duration::ZERO);
+        let current = backend.read(GetLock::now(name.clone()), consistency);
         after = Some(current.await?.0.revision);
     }
-    let (lock, freshness) = backend.lock(&name, consistency, after, poll.wait).await?;
+    let query = GetLock {
+        name,
+        after,
+        wait: poll.wait,
+    };
+    let (lock, freshness) = backend.read(query, consistency).await?;
     freshness.check_age(max_age)?;
     Ok(read_response(
         freshness.clone(),

@@ -12,9 +12,10 @@ use tokio::time::sleep;
 use crate::recent::Recent;
 use sidelock_config::limits::REDIS_WATCHED_LOCKS_MAX;
 use sidelock_platform::memory_budget::{BudgetFull, MemoryUse, Reservation};
-use sidelock_sidecar::service::{Consistency, Sidecar};
+use sidelock_sidecar::service::{Consistency, Sidecar, TypedRead};
 use sidelock_table::command::{Compare, Transaction};
 use sidelock_table::id::{LockName, Revision, SessionId};
+use sidelock_wire::queries::locks::GetLock;
 
 /// A free lock is reported again after this time: a message wakes one thread, which may have given up.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -119,10 +120,12 @@ impl Watchers {
                 (_, true) => LONG_POLL,
                 (_, false) => REPEAT_INTERVAL,
             };
-            let read = self
-                .sidecar
-                .lock(&lock, Consistency::Linearizable, revision, wait)
-                .await;
+            let query = GetLock {
+                name: lock.clone(),
+                after: revision,
+                wait,
+            };
+            let read = self.sidecar.read(query, Consistency::Linearizable).await;
             let view = read.ok().map(|read| read.value);
             let is_used = view.as_ref().is_some_and(|view| view.matches_state(None));
             revision = view.map(|view| view.revision);

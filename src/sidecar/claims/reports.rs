@@ -8,7 +8,6 @@ use super::lease::{ClaimLease, ClusterLease};
 use super::lifecycle::EndOptions;
 use super::store::Claims;
 use crate::ids::ClaimKey;
-use crate::name_prefix::NamePrefix;
 use crate::service::{
     ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
 };
@@ -17,6 +16,7 @@ use sidelock_table::claim::{EndCause, LockRequest};
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::id::{ClaimId, OwnerId, RenewalNumber, Token};
 use sidelock_table::reply::Refusal;
+use sidelock_wire::queries::NamePrefix;
 
 impl Claims {
     /// Changes the lease of a durable claim. `None` for other claims.

@@ -3,23 +3,24 @@
 use std::time::Duration;
 
 use super::frame::{
-    ClosedLocks, ClusterEvent, ClusterMember, IncomingFrame, LeaderStatus, NodeReport,
-    OperationResponse, OutgoingFrame, OutgoingQuery, QueryResponse, ReadRefusal, ReadReply,
-    ReadRequest, RenewalOutcome, RenewalResponse, Slowness,
+    CallReply, CallRequest, ClosedLocks, ClusterEvent, ClusterMember, IncomingFrame, LeaderStatus,
+    NodeRefusal, NodeReport, NodeResponse, OperationResponse, OutgoingCall, OutgoingFrame,
+    OutgoingQuery, RenewalOutcome, RenewalResponse, Slowness,
 };
-use crate::service::{BreakAnswer, DiagnosticResult, HistoryView, LockView, Page, TokenStatus};
-use sidelock_config::limits::NODE_LONG_POLL_MAX;
+use super::pending_requests::RequestKind;
+use crate::service::BreakAnswer;
 use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
-use sidelock_table::id::{Revision, SessionId};
-use sidelock_table::reply::{BreakReply, DurableReply, RenewalReply};
-use sidelock_table::views::locks::HistorySource;
+use sidelock_table::id::SessionId;
+use sidelock_table::reply::{BreakReply, RenewalReply};
 use sidelock_telemetry::traces::split_traceparent;
 use sidelock_wire::convert::fleet::FleetView;
 use sidelock_wire::convert::policy::decode_policies;
 use sidelock_wire::convert::{self, ConvertError, NodeAnswer};
+use sidelock_wire::queries::decode_output;
 use sidelock_wire::v1;
+use sidelock_wire::v1::query_reply::Reply;
 
 /// Collects the list of claims that the leader sends when a stream attaches. A long list comes in several frames.
 #[derive(Debug, Default)]
@@ -54,13 +55,15 @@ pub fn encode(frame: &OutgoingFrame, cluster_id: &str, to: u64) -> v1::SidecarFr
             (operation.traceparent, operation.tracestate) = (parent.to_owned(), state.to_owned());
         }
     }
+    let calls = frame.calls.iter().map(encode_call);
+    let queries = frame.queries.iter().map(encode_query);
     v1::SidecarFrame {
         cluster_id: cluster_id.to_owned(),
         to,
         open: frame.open_session.as_ref().map(Into::into),
         renewals: frame.renewals.iter().map(Into::into).collect(),
         operations,
-        queries: frame.queries.iter().map(encode_query).collect(),
+        queries: calls.chain(queries).collect(),
         attempts: frame.attempts.iter().map(Into::into).collect(),
     }
 }
@@ -104,6 +107,13 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
     let replies = frame.replies.into_iter().map(decode_operation);
     let events = frame.events.into_iter().map(decode_event);
     let events: Result<Vec<_>, _> = events.collect();
+    let (mut call_responses, mut query_responses) = (Vec::new(), Vec::new());
+    for reply in frame.queries {
+        match RequestKind::of_id(reply.id) {
+            RequestKind::Call => call_responses.push(decode_response(reply, decode_call_reply)),
+            RequestKind::Query => query_responses.push(decode_response(reply, decode_output)),
+        }
+    }
     Ok(IncomingFrame {
         leader_status: leader,
         node_report,
@@ -111,11 +121,8 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
         renewal_responses: renewals.collect::<Result<_, _>>()?,
         operation_responses: replies.collect::<Result<_, _>>()?,
         events: events?.into_iter().flatten().collect(),
-        query_responses: frame
-            .queries
-            .into_iter()
-            .map(decode_query_response)
-            .collect(),
+        call_responses,
+        query_responses,
         policies: frame.policies.map(decode_policies).transpose()?,
         closed_locks: frame.closed_locks.map(|closed| ClosedLocks {
             prefixes: closed.prefixes,
@@ -135,55 +142,18 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
 }
 
 fn encode_query(query: &OutgoingQuery) -> v1::Query {
+    v1::Query {
+        id: query.id,
+        linearizable: query.linearizable,
+        query: Some(query.query.encode()),
+    }
+}
+
+/// Nodes of all releases expect a call in the message of a linearizable query.
+fn encode_call(call: &OutgoingCall) -> v1::Query {
     use v1::query::Query as Wire;
-    let wire = match &query.request {
-        ReadRequest::Lock {
-            name,
-            after_revision: after,
-            wait,
-        } => {
-            let wait_ms = u32::try_from(wait.min(&NODE_LONG_POLL_MAX).as_millis()).unwrap_or(0);
-            Wire::GetLock(v1::GetLock {
-                name: name.to_string(),
-                after_revision: after.unwrap_or(Revision(0)).0,
-                wait_ms: after.map_or(0, |_| wait_ms),
-            })
-        }
-        ReadRequest::Locks {
-            prefix,
-            state,
-            limit,
-            after_name: after,
-        } => Wire::ListLocks(v1::ListLocks {
-            prefix: prefix.clone(),
-            state: convert::encode_lock_state(*state).into(),
-            limit: *limit,
-            after: after.clone(),
-        }),
-        ReadRequest::History {
-            name,
-            limit,
-            before_revision: before,
-        } => Wire::GetHistory(v1::GetHistory {
-            name: name.to_string(),
-            limit: *limit,
-            before: *before,
-        }),
-        ReadRequest::HistoryAfter(read) => Wire::ListHistory(v1::ListHistory {
-            prefix: read.query.prefix.clone(),
-            limit: u32::try_from(read.query.limit).unwrap_or(u32::MAX),
-            after: read.query.after.0,
-            attempts: read.query.source == HistorySource::Attempts,
-            since_ms: read.since.map_or(0, |since| {
-                u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1)
-            }),
-            wait_ms: u32::try_from(read.wait.min(NODE_LONG_POLL_MAX).as_millis()).unwrap_or(0),
-        }),
-        ReadRequest::Verify { name, token } => Wire::Verify(v1::Verify {
-            name: name.to_string(),
-            token: token.get(),
-        }),
-        ReadRequest::Break {
+    let wire = match &call.request {
+        CallRequest::Break {
             name,
             reason,
             force,
@@ -192,12 +162,11 @@ fn encode_query(query: &OutgoingQuery) -> v1::Query {
             reason: reason.to_string(),
             force: *force,
         }),
-        ReadRequest::Diagnostics(request) => Wire::Diagnostic(request.into()),
-        ReadRequest::Durable(request) => Wire::Durable(request.into()),
+        CallRequest::Durable(request) => Wire::Durable(request.into()),
     };
     v1::Query {
-        id: query.id,
-        linearizable: query.linearizable,
+        id: call.id,
+        linearizable: true,
         query: Some(wire),
     }
 }
@@ -309,81 +278,57 @@ fn decode_event(event: v1::Event) -> Result<Option<ClusterEvent>, ConvertError> 
     })
 }
 
-/// A malformed reply fails its read, not the stream.
-fn decode_query_response(reply: v1::QueryReply) -> QueryResponse {
-    QueryResponse {
+/// A malformed reply fails its request, not the stream. `decode` returns `None` for a reply of another kind.
+fn decode_response<T>(
+    reply: v1::QueryReply,
+    decode: fn(Reply) -> Result<Option<T>, ConvertError>,
+) -> NodeResponse<T> {
+    let decoded = match reply.reply {
+        None => Ok(Err(NodeRefusal::Invalid)),
+        Some(Reply::Error(error)) => Ok(Err(decode_refusal(error))),
+        Some(Reply::Moved(moved)) => {
+            MovedSlot::try_from(moved).map(|slot| Err(NodeRefusal::Moved(slot)))
+        }
+        Some(reply) => decode(reply).map(|value| value.ok_or(NodeRefusal::WrongReply)),
+    };
+    NodeResponse {
         id: reply.id,
         linearizable: reply.linearizable,
         age: Duration::from_millis(u64::from(reply.age_ms)),
-        result: decode_read_reply(reply.reply),
+        result: decoded.unwrap_or_else(|error| {
+            tracing::warn!(%error, "malformed reply to a read");
+            Err(NodeRefusal::Invalid)
+        }),
     }
 }
 
-fn decode_read_reply(reply: Option<v1::query_reply::Reply>) -> Result<ReadReply, ReadRefusal> {
-    use v1::query_reply::Reply as Wire;
-    let malformed = |error: ConvertError| {
-        tracing::warn!(%error, "malformed reply to a read");
-        ReadRefusal::Invalid
-    };
-    match reply.ok_or(ReadRefusal::Invalid)? {
-        Wire::Lock(lock) => Ok(ReadReply::Lock(
-            LockView::try_from(lock).map_err(malformed)?,
-        )),
-        Wire::Locks(page) => {
-            let items: Result<Vec<LockView>, _> =
-                page.locks.into_iter().map(TryInto::try_into).collect();
-            Ok(ReadReply::Locks(Page {
-                items: items.map_err(malformed)?,
-                next_cursor: Some(page.next_after).filter(|after| !after.is_empty()),
-            }))
-        }
-        Wire::History(page) => {
-            let items: Result<Vec<HistoryView>, _> =
-                page.records.into_iter().map(TryInto::try_into).collect();
-            let next = Some(page.next_before).filter(|before| *before > 0);
-            Ok(ReadReply::History(Page {
-                items: items.map_err(malformed)?,
-                next_cursor: next.map(|before| before.to_string()),
-            }))
-        }
-        Wire::Verified(verified) => {
-            let view = TokenStatus::try_from(verified).map_err(malformed)?;
-            Ok(ReadReply::Verify(view))
-        }
-        Wire::Broken(broken) => {
+fn decode_call_reply(reply: Reply) -> Result<Option<CallReply>, ConvertError> {
+    Ok(match reply {
+        Reply::Broken(broken) => {
             let lease_left = broken.lease_left_ms.map(u64::from);
             let lease_left = lease_left.map(Duration::from_millis);
-            let answer = match BreakReply::try_from(broken).map_err(malformed)? {
+            let answer = match BreakReply::try_from(broken)? {
                 BreakReply::NotHeld => BreakAnswer::NotHeld,
                 BreakReply::Freed => BreakAnswer::Freed,
                 BreakReply::Requested | BreakReply::Partial => {
                     BreakAnswer::Requested { lease_left }
                 }
             };
-            Ok(ReadReply::Break(answer))
+            Some(CallReply::Break(answer))
         }
-        Wire::Diagnostic(found) => {
-            let found = DiagnosticResult::try_from(found).map_err(malformed)?;
-            Ok(ReadReply::Diagnostics(found))
-        }
-        Wire::Durable(reply) => {
-            let reply = DurableReply::try_from(reply).map_err(malformed)?;
-            Ok(ReadReply::Durable(Box::new(reply)))
-        }
-        Wire::Moved(moved) => {
-            let moved = MovedSlot::try_from(moved).map_err(malformed)?;
-            Err(ReadRefusal::Moved(moved))
-        }
-        Wire::Error(error) => Err(match v1::QueryError::try_from(error) {
-            Ok(v1::QueryError::NotLeader) => ReadRefusal::NotLeader,
-            Ok(v1::QueryError::NoQuorum) => ReadRefusal::NoQuorum,
-            Ok(v1::QueryError::Forbidden) => ReadRefusal::Forbidden,
-            Ok(v1::QueryError::DelegateUnreachable) => ReadRefusal::DelegateUnreachable,
-            Ok(v1::QueryError::Overloaded) => ReadRefusal::Overloaded,
-            Ok(v1::QueryError::TooLarge) => ReadRefusal::TooLarge,
-            Ok(v1::QueryError::Invalid | v1::QueryError::Unspecified) | Err(_) => {
-                ReadRefusal::Invalid
-            }
-        }),
+        Reply::Durable(reply) => Some(CallReply::Durable(Box::new(reply.try_into()?))),
+        _another => None,
+    })
+}
+
+fn decode_refusal(error: i32) -> NodeRefusal {
+    match v1::QueryError::try_from(error) {
+        Ok(v1::QueryError::NotLeader) => NodeRefusal::NotLeader,
+        Ok(v1::QueryError::NoQuorum) => NodeRefusal::NoQuorum,
+        Ok(v1::QueryError::Forbidden) => NodeRefusal::Forbidden,
+        Ok(v1::QueryError::DelegateUnreachable) => NodeRefusal::DelegateUnreachable,
+        Ok(v1::QueryError::Overloaded) => NodeRefusal::Overloaded,
+        Ok(v1::QueryError::TooLarge) => NodeRefusal::TooLarge,
+        Ok(v1::QueryError::Invalid | v1::QueryError::Unspecified) | Err(_) => NodeRefusal::Invalid,
     }
 }

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::service::{
-    BreakAnswer, DiagnosticQuery, DiagnosticResult, HistoryRead, HistoryView, LockStateFilter,
-    LockView, Page, TokenStatus, Unavailable,
-};
+use crate::service::{BreakAnswer, Unavailable};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimSummary, EndCause, WaitEdge};
 use sidelock_table::command::PolicySet;
@@ -20,6 +17,8 @@ use sidelock_table::views::contention::FailedAttempts;
 use sidelock_table::views::session_snapshot::SessionSnapshot;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::convert::fleet::FleetView;
+use sidelock_wire::queries::{AnyOutput, AnyQuery};
+use sidelock_wire::query_class::QueryClass;
 
 /// A frame for a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -32,6 +31,8 @@ pub struct OutgoingFrame {
     pub operations: Vec<SequencedOperation>,
     /// The `traceparent` of traced operations that are sent for the first time.
     pub traceparents: Vec<(Seq, Arc<str>)>,
+    /// Calls to the leader, the most urgent first.
+    pub calls: Vec<OutgoingCall>,
     /// Reads in any order.
     pub queries: Vec<OutgoingQuery>,
     /// For the leader's statistics. They only travel with other messages.
@@ -43,6 +44,7 @@ impl OutgoingFrame {
     pub fn is_for_leader(&self) -> bool {
         !self.renewals.is_empty()
             || !self.operations.is_empty()
+            || !self.calls.is_empty()
             || self.queries.iter().any(|query| query.linearizable)
     }
 
@@ -60,6 +62,7 @@ impl OutgoingFrame {
         self.open_session.is_none()
             && self.renewals.is_empty()
             && self.operations.is_empty()
+            && self.calls.is_empty()
             && self.queries.is_empty()
     }
 }
@@ -71,51 +74,21 @@ pub struct OutgoingQuery {
     pub id: u64,
     /// Whether the reply must be linearizable. If not, the node answers from its applied state.
     pub linearizable: bool,
-    /// The read request.
-    pub request: ReadRequest,
+    /// Names have the sidecar's prefix.
+    pub query: AnyQuery,
 }
 
-/// A read, or the break of a lock. Names have the sidecar's prefix.
+/// A call for the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReadRequest {
-    /// One lock, now or after a change.
-    Lock {
-        /// The lock.
-        name: LockName,
-        /// Wait until the lock has a greater revision.
-        after_revision: Option<Revision>,
-        /// Do not wait longer than this.
-        wait: Duration,
-    },
-    /// A page of locks in use.
-    Locks {
-        /// Start of their names.
-        prefix: String,
-        /// Only locks in this state.
-        state: Option<LockStateFilter>,
-        /// Maximum number of items.
-        limit: u32,
-        /// Only names after this one; empty for the first page.
-        after_name: String,
-    },
-    /// A page of a lock's history, newest first.
-    History {
-        /// The lock.
-        name: LockName,
-        /// Maximum number of items.
-        limit: u32,
-        /// Only revisions before this one; 0 for the newest.
-        before_revision: u64,
-    },
-    /// A page of the history of all locks, oldest first.
-    HistoryAfter(HistoryRead),
-    /// Whether a token is current.
-    Verify {
-        /// The lock.
-        name: LockName,
-        /// The token.
-        token: Token,
-    },
+pub struct OutgoingCall {
+    /// The reply has the same id.
+    pub id: u64,
+    pub request: CallRequest,
+}
+
+/// A write that has no number in the session, or a lookup that such writes depend on. Names have the sidecar's prefix.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CallRequest {
     /// An operator breaks a lock.
     Break {
         /// The lock.
@@ -125,20 +98,25 @@ pub enum ReadRequest {
         /// Whether to free the lock without asking its holder.
         force: bool,
     },
-    /// Diagnostics.
-    Diagnostics(DiagnosticQuery),
     /// Anything about a durable claim. The leader carries out a repeated request once.
     Durable(DurableRequest),
 }
 
-impl ReadRequest {
-    /// Whether the read waits for a change.
-    pub fn waits_for_change(&self) -> bool {
+impl CallRequest {
+    pub fn class(&self) -> QueryClass {
         match self {
-            Self::Lock { after_revision, .. } => after_revision.is_some(),
-            Self::Durable(DurableRequest::Get { wait_ms, .. }) => *wait_ms > 0,
-            Self::HistoryAfter(read) => !read.wait.is_zero(),
-            _ => false,
+            Self::Durable(request) => QueryClass::of_request(request),
+            Self::Break { .. } => QueryClass::Claim,
+        }
+    }
+
+    /// How long the leader may wait for a change before it answers.
+    pub fn wait(&self) -> Duration {
+        match self {
+            Self::Durable(DurableRequest::Get { wait_ms, .. }) => {
+                Duration::from_millis((*wait_ms).into())
+            }
+            _ => Duration::ZERO,
         }
     }
 
@@ -165,19 +143,6 @@ impl ReadRequest {
         };
         error.with_unknown_outcome(claim_id.cloned())
     }
-
-    /// The same read, but without waiting for a change.
-    pub fn without_wait(&self) -> Self {
-        let mut request = self.clone();
-        if let Self::Lock {
-            after_revision: after,
-            ..
-        } = &mut request
-        {
-            *after = None;
-        }
-        request
-    }
 }
 
 /// A frame of a node.
@@ -195,6 +160,8 @@ pub struct IncomingFrame {
     pub operation_responses: Vec<OperationResponse>,
     /// Events of claims and of the session.
     pub events: Vec<ClusterEvent>,
+    /// Replies to calls.
+    pub call_responses: Vec<CallResponse>,
     /// Replies to reads.
     pub query_responses: Vec<QueryResponse>,
     /// All policies, if they are new.
@@ -416,55 +383,55 @@ pub enum ClusterEvent {
     },
 }
 
-/// The reply to a read.
+pub type QueryResponse = NodeResponse<AnyOutput>;
+pub type CallResponse = NodeResponse<CallReply>;
+
+/// The reply to a read or a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QueryResponse {
-    /// The id of the read.
+pub struct NodeResponse<T> {
+    /// The id of the request.
     pub id: u64,
     /// Whether the reply is linearizable.
     pub linearizable: bool,
     /// If not: the greatest possible age of the reply.
     pub age: Duration,
     /// The result.
-    pub result: Result<ReadReply, ReadRefusal>,
+    pub result: Result<T, NodeRefusal>,
 }
 
-/// The result of a read.
+/// The result of a [`CallRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReadReply {
-    /// For [`ReadRequest::Lock`].
-    Lock(LockView),
-    /// For [`ReadRequest::Locks`].
-    Locks(Page<LockView>),
-    /// For [`ReadRequest::History`] and [`ReadRequest::HistoryAfter`].
-    History(Page<HistoryView>),
-    /// For [`ReadRequest::Verify`].
-    Verify(TokenStatus),
-    /// For [`ReadRequest::Break`].
+pub enum CallReply {
     Break(BreakAnswer),
-    /// For [`ReadRequest::Diagnostics`].
-    Diagnostics(DiagnosticResult),
-    /// For [`ReadRequest::Durable`].
     Durable(Box<DurableReply>),
 }
 
-/// Why a node did not answer a read.
+/// Why a node did not answer a read or a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReadRefusal {
+pub enum NodeRefusal {
     /// The node is not the leader.
     NotLeader,
     /// The node has no quorum.
     NoQuorum,
-    /// The sidecar has no right to this read.
+    /// The sidecar has no right to this request.
     Forbidden,
     /// The sidecar to which the lock is delegated does not answer.
     DelegateUnreachable,
-    /// Too many reads of this sidecar are pending at the node.
+    /// Too many requests of this sidecar are pending at the node.
     Overloaded,
     /// Another cluster serves the lock.
     Moved(MovedSlot),
     /// The reply is too large for a message.
     TooLarge,
-    /// The node does not understand the read, or its reply was malformed.
+    /// The node does not understand the request, or its reply was malformed.
     Invalid,
+    /// The reply belongs to another kind of request.
+    WrongReply,
+}
+
+impl NodeRefusal {
+    /// Whether a leader with a quorum may answer the same request.
+    pub fn needs_leader(&self) -> bool {
+        matches!(self, Self::NotLeader | Self::NoQuorum)
+    }
 }

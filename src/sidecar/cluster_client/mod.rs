@@ -6,6 +6,7 @@ pub mod connection;
 pub mod frame;
 pub mod links;
 pub mod nodes;
+pub mod pending_requests;
 mod route;
 pub mod stream_error;
 pub mod tunnel;

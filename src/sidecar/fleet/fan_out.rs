@@ -84,7 +84,7 @@ impl FleetSidecar {
         &self,
         consistency: Consistency,
         read: impl Fn(Arc<Member>) -> F,
-        merge: impl FnOnce(Vec<T>) -> T,
+        merge: impl FnMut(T, T) -> T,
     ) -> Result<ReadResult<T>, Unavailable>
     where
         F: Future<Output = Result<ReadResult<T>, Unavailable>>,

@@ -7,16 +7,12 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::members::Member;
-use super::merged_lists::{
-    merge_claims, merge_contention, merge_diagnostics, merge_history, merge_locks, merge_modes,
-    merge_status,
-};
+use super::merged_lists::{merge_claims, merge_contention, merge_modes, merge_status};
 use super::router::FleetSidecar;
 use crate::service::{
     Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
-    Consistency, ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead,
-    HistoryView, LockQuery, LockView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer,
-    Sidecar, SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext, Unavailable,
+    Consistency, ContentionView, DrainView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer,
+    Sidecar, SidecarMode, StatusView, TimeWindow, TraceContext, Unavailable,
 };
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::MemoryBudget;
@@ -26,9 +22,10 @@ use sidelock_table::durable::key_view::KeysReply;
 use sidelock_table::durable::pending_consent::PendingConsent;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::FIRST_CLUSTER;
-use sidelock_table::id::{ClaimId, LockName, Revision, Token};
+use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::reply::VoteReply;
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_wire::queries::{AnyOutput, AnyQuery, Scope};
 
 /// How long a transaction waits for a slot that moves: longer than a slot stays closed by default, and shorter than the Redis
 /// port waits before it assumes an outage.
@@ -222,102 +219,30 @@ impl Sidecar for FleetSidecar {
             .unbind_stream(id, binding, closed_by_app);
     }
 
-    async fn lock(
+    async fn read_any(
         &self,
-        name: &LockName,
+        query: AnyQuery,
         consistency: Consistency,
-        after: Option<Revision>,
-        wait: Duration,
-    ) -> Result<ReadResult<LockView>, Unavailable> {
-        let deadline = self.now() + wait;
-        let mut is_repeated = false;
-        let read = |member: Arc<Member>| {
-            let has_moved = std::mem::replace(&mut is_repeated, true);
-            async move {
-                if has_moved && after.is_some() {
-                    // The next cluster would wait for a change, although the lock has become free before its move.
-                    let read = member
-                        .driver
-                        .lock(name, consistency, None, Duration::ZERO)
-                        .await?;
-                    if Some(read.value.revision) > after {
-                        return Ok(read);
-                    }
-                }
-                let left = deadline.since(self.now());
-                member.driver.lock(name, consistency, after, left).await
+    ) -> Result<ReadResult<AnyOutput>, Unavailable> {
+        let (query, consistency) = (&query, query.consistency(consistency));
+        let read = |member: Arc<Member>| async move {
+            member.driver.read_any(query.clone(), consistency).await
+        };
+        match query.scope() {
+            Scope::Lock(name) => self.read_lock(name, query, consistency).await,
+            Scope::HistoryOf(_) | Scope::AllClusters => {
+                let merge = |one, other| query.merge(one, other);
+                self.read_all(consistency, read, merge).await
             }
-        };
-        self.follow_for(wait + self.outage_timeout(), self.slot_of(name), read)
-            .await
-    }
-
-    async fn locks(&self, query: LockQuery) -> Result<ReadResult<Page<LockView>>, Unavailable> {
-        let query = &query;
-        let read = |member: Arc<Member>| async move { member.driver.locks(query.clone()).await };
-        self.read_all(query.consistency, read, |pages| {
-            merge_locks(pages, query.limit)
-        })
-        .await
-    }
-
-    async fn history(
-        &self,
-        name: &LockName,
-        limit: usize,
-        cursor: Option<String>,
-    ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
-        // Revisions of a lock increase across moves, so one cursor fits all clusters.
-        let cursor = &cursor;
-        let read = |member: Arc<Member>| async move {
-            member.driver.history(name, limit, cursor.clone()).await
-        };
-        self.read_all(Consistency::Available, read, |pages| {
-            merge_history(pages, limit)
-        })
-        .await
-    }
-
-    async fn history_after(
-        &self,
-        read: HistoryRead,
-    ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
-        // Each cluster numbers its records by itself, so a reader can follow only one of them.
-        let member = self.default_member();
-        let mut page = member.driver.history_after(read).await?;
-        let covered = self.cluster_name(&member);
-        page.missing_clusters = self.cluster_names();
-        page.missing_clusters.retain(|name| *name != covered);
-        Ok(page)
-    }
-
-    async fn diagnose(
-        &self,
-        query: DiagnosticQuery,
-        consistency: Consistency,
-    ) -> Result<ReadResult<DiagnosticResult>, Unavailable> {
-        let query = &query;
-        let read = |member: Arc<Member>| async move {
-            member.driver.diagnose(query.clone(), consistency).await
-        };
-        if let DiagnosticQuery::LockExplanation(name) = query {
-            return self.follow(self.slot_of(name), read).await;
+            Scope::OneCluster => {
+                let member = self.default_member();
+                let mut result = read(member.clone()).await?;
+                let covered = self.cluster_name(&member);
+                result.missing_clusters = self.cluster_names();
+                result.missing_clusters.retain(|name| *name != covered);
+                Ok(result)
+            }
         }
-        self.read_all(consistency, read, |results| {
-            merge_diagnostics(results, query)
-        })
-        .await
-    }
-
-    async fn verify_token(
-        &self,
-        name: &LockName,
-        token: Token,
-    ) -> Result<TokenStatus, Unavailable> {
-        self.follow(self.slot_of(name), |member| async move {
-            member.driver.verify_token(name, token).await
-        })
-        .await
     }
 
     async fn break_lock(
@@ -414,6 +339,34 @@ impl Sidecar for FleetSidecar {
 }
 
 impl FleetSidecar {
+    /// Reads at the cluster that serves a lock, and follows the lock if it moves.
+    async fn read_lock(
+        &self,
+        name: &LockName,
+        query: &AnyQuery,
+        consistency: Consistency,
+    ) -> Result<ReadResult<AnyOutput>, Unavailable> {
+        let wait = query.wait();
+        let deadline = self.now() + wait;
+        let mut is_repeated = false;
+        let read = |member: Arc<Member>| {
+            let has_moved = std::mem::replace(&mut is_repeated, true);
+            async move {
+                let read_within = |wait| member.driver.read_any(query.with_wait(wait), consistency);
+                if has_moved && !wait.is_zero() {
+                    // The next cluster would wait for a change, although the lock has become free before its move.
+                    let read = read_within(Duration::ZERO).await?;
+                    if query.is_news(&read.value) {
+                        return Ok(read);
+                    }
+                }
+                read_within(deadline.since(self.now())).await
+            }
+        };
+        self.follow_for(wait + self.outage_timeout(), self.slot_of(name), read)
+            .await
+    }
+
     async fn read_consents(
         &self,
         consistency: Consistency,
@@ -430,8 +383,8 @@ impl FleetSidecar {
                 Err(_) => Err(Unavailable::WRONG_REPLY),
             }
         };
-        self.read_all(consistency, read, |lists: Vec<Vec<PendingConsent>>| {
-            lists.concat()
+        self.read_all(consistency, read, |one: Vec<PendingConsent>, other| {
+            [one, other].concat()
         })
         .await
     }

@@ -16,13 +16,15 @@ use crate::claims::moving::DepartedClaim;
 use crate::recovery::state_dir::StateError;
 use crate::runtime::driver::{Config, FleetObserver};
 use crate::service::{
-    ClaimError, ClaimRequest, Consistency, DrainView, ModeStatus, Sidecar, SidecarMode, Unavailable,
+    ClaimError, ClaimRequest, Consistency, DrainView, ModeStatus, Sidecar, SidecarMode, TypedRead,
+    Unavailable,
 };
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_wire::convert::fleet::FleetView;
+use sidelock_wire::queries::locks::GetLock;
 
 /// How long to wait before a cluster is asked again about a lock that is between two clusters.
 const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -395,7 +397,7 @@ impl FleetSidecar {
             // Some of the locks may have moved since they were last used.
             let reads = names.iter();
             let reads =
-                reads.map(|name| self.lock(name, Consistency::Available, None, Duration::ZERO));
+                reads.map(|&name| self.read(GetLock::now(name.clone()), Consistency::Available));
             for read in join_all(reads).await {
                 read?;
             }

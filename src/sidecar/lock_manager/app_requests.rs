@@ -67,7 +67,7 @@ impl LockManager {
         let trace = trace.into();
         let bytes = self.claims.bytes_for(&id, &request, &trace);
         let admitted = self.check_admission(now, bytes).and_then(|()| {
-            let names = self.name_prefix.prefixed_locks(&request);
+            let names = self.name_prefix.prefixed_locks(&request.locks);
             names.map(drop).map_err(ClaimError::Invalid)
         });
         let result = match admitted {
@@ -161,6 +161,7 @@ impl LockManager {
             self.calls.purpose(caller),
             Some(CallPurpose::Access(_, Access::Release(_)))
         ) {
+            self.reads.cancel(caller);
             self.abandon_call(now, caller);
         }
     }

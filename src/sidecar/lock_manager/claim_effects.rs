@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::refusals::refusal_error;
 use super::responses::{CallerResponse, ClaimResult};
 use super::state::LockManager;
 use crate::claims::claim::{Claim, ClaimPhase, Placement};
@@ -124,7 +125,7 @@ impl LockManager {
         }
         let reason = ClaimReason::of(&refusal);
         let retry_estimator = &mut self.retry_estimator;
-        let error = self.name_prefix.refusal_error(refusal, |waiter_count| {
+        let error = refusal_error(&self.name_prefix, refusal, |waiter_count| {
             retry_estimator.for_held_lock(waiter_count)
         });
         self.respond_to_claim_callers(key, &Err(error));

@@ -1,15 +1,18 @@
-//! Sends requests about durable claims to the leader, and passes each reply to the part that waits for it.
+//! Sends calls (requests about durable claims, and breaks) to the leader, and passes each reply to the part that waits for it.
 //!
-//! These requests have no number in the session, because any sidecar may send them. They travel as queries, but do not
-//! count against the limit of reads.
+//! These requests have no number in the session, because any sidecar may send them. They have their own queue and
+//! limits, and go before the reads of a frame.
 
 use std::time::Duration;
 
+use super::node_responses::QuorumEvidence;
+use super::responses::{CallAnswer, CallerResponse, Completion};
 use super::state::LockManager;
-use crate::cluster_client::frame::{ReadReply, ReadRequest};
+use crate::cluster_client::frame::{CallReply, CallRequest, CallResponse};
+use crate::durable::call_queue::QueuedCall;
 use crate::durable::calls::{Call, CallPurpose, LeaseStep};
-use crate::ids::CallerId;
-use crate::service::{Consistency, ReadResult, Unavailable};
+use crate::ids::{CallerId, StreamRef};
+use crate::service::Unavailable;
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::{ClaimId, Revision};
@@ -25,6 +28,15 @@ pub(super) const LONG_POLL: Duration = Duration::from_secs(30);
 pub(super) type CallResult = Result<DurableReply, Unavailable>;
 
 impl LockManager {
+    /// Sends a call whose reply only its caller needs, such as a vote or a break.
+    pub fn call(&mut self, now: Instant, request: CallRequest) -> Completion<CallAnswer> {
+        let (caller, class) = (self.responses.new_caller(), request.class());
+        match self.queue_call(now, caller, request, class) {
+            Ok(()) => Completion::Pending(caller),
+            Err(error) => Completion::Ready(Err(error)),
+        }
+    }
+
     /// Starts a call. If it cannot start, its failure is handled at once.
     pub(super) fn call_cluster(
         &mut self,
@@ -43,8 +55,7 @@ impl LockManager {
             purpose,
             started_at: now,
         };
-        let request = (ReadRequest::Durable(request), class);
-        match self.start_query(now, caller, request, Consistency::Linearizable) {
+        match self.queue_call(now, caller, CallRequest::Durable(request), class) {
             Ok(()) => {
                 self.calls.insert(caller, call);
                 self.session.set_durable_requests(self.calls.take_count());
@@ -53,32 +64,81 @@ impl LockManager {
         }
     }
 
+    fn queue_call(
+        &mut self,
+        now: Instant,
+        caller: CallerId,
+        request: CallRequest,
+        class: QueryClass,
+    ) -> Result<(), Unavailable> {
+        if self.session.is_quorum_lost(now) {
+            return Err(self.unavailable_error());
+        }
+        let deadline = now + request.wait() + self.session.no_quorum_after();
+        let has_room_for_read = self.has_room_for_read();
+        if !self
+            .call_queue
+            .start(caller, request, class, deadline, has_room_for_read)
+        {
+            return Err(self.overloaded_error());
+        }
+        self.expect_response(now);
+        Ok(())
+    }
+
+    pub(super) fn handle_call_response(
+        &mut self,
+        now: Instant,
+        stream: StreamRef,
+        response: CallResponse,
+    ) {
+        let evidence = QuorumEvidence::of(&response);
+        let finished = self.call_queue.handle_response(stream, response);
+        self.record_evidence(now, evidence);
+        if let Some((queued, result)) = finished {
+            let answer = result.map_err(|refusal| self.node_refusal_error(refusal));
+            self.deliver_answer(now, &queued, answer);
+        }
+    }
+
+    /// The cluster does not answer a call any more.
+    pub(super) fn fail_call(&mut self, now: Instant, queued: &QueuedCall) {
+        let error = self.unavailable_error();
+        self.deliver_answer(now, queued, Err(error));
+    }
+
+    fn deliver_answer(&mut self, now: Instant, queued: &QueuedCall, answer: CallAnswer) {
+        let answer = answer.map_err(|error| match queued.times_sent {
+            0 => error,
+            _ => queued.request.error_after_sending(error),
+        });
+        let caller = queued.caller;
+        match self.remove_call(caller) {
+            Some(call) => self.finish_call(now, caller, call, answer),
+            None => self.responses.respond(caller, CallerResponse::Call(answer)),
+        }
+    }
+
     /// Forgets a call. Its request is not sent any more, and its reply is ignored.
     pub(super) fn remove_call(&mut self, caller: CallerId) -> Option<Call> {
-        self.reads.cancel(caller);
+        self.call_queue.cancel(caller);
         let call = self.calls.remove(caller)?;
         self.session.set_durable_requests(self.calls.take_count());
         Some(call)
     }
 
-    /// The app that waited for a read or a call has left.
+    /// The app that waited for a call has left.
     pub(super) fn abandon_call(&mut self, now: Instant, caller: CallerId) {
-        let was_sent = self.reads.was_sent(caller);
+        let was_sent = self.call_queue.was_sent(caller);
         let purpose = self.remove_call(caller).map(|call| call.purpose);
         if let Some(CallPurpose::Transact(transaction, _)) = purpose {
             self.settle_takes(now, &transaction, was_sent);
         }
     }
 
-    pub(super) fn finish_call(
-        &mut self,
-        now: Instant,
-        caller: CallerId,
-        call: Call,
-        answer: Result<ReadResult<ReadReply>, Unavailable>,
-    ) {
-        let result = answer.and_then(|read| match read.value {
-            ReadReply::Durable(reply) => Ok(*reply),
+    fn finish_call(&mut self, now: Instant, caller: CallerId, call: Call, answer: CallAnswer) {
+        let result = answer.and_then(|reply| match reply {
+            CallReply::Durable(reply) => Ok(*reply),
             _another => Err(Unavailable::WRONG_REPLY),
         });
         let sent = call.started_at;

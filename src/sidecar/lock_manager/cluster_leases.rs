@@ -9,6 +9,7 @@ use super::cluster_calls::{
     CallResult, LONG_POLL, RETRY_INTERVAL, get_request, plain_renewal, whole_ms,
 };
 use super::lock_effects::build_acquire;
+use super::node_responses::NOT_UNDERSTOOD;
 use super::state::LockManager;
 use crate::claims::claim::{Claim, ClaimPhase};
 use crate::claims::lease::ClusterLease;
@@ -16,7 +17,6 @@ use crate::claims::lifecycle::EndOptions;
 use crate::claims::reports::reported_end;
 use crate::durable::calls::{CallPurpose, LeaseStep};
 use crate::ids::ClaimKey;
-use crate::reads::pending::NOT_UNDERSTOOD;
 use crate::service::{ClaimError, ClaimReason, Unavailable};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
@@ -100,7 +100,7 @@ impl LockManager {
     pub(super) fn may_be_at_cluster(&self, key: ClaimKey) -> bool {
         let lease = self.claims.get(key).and_then(|it| it.lease.at_cluster());
         lease.is_some_and(|lease| {
-            let was_sent = lease.call.is_none_or(|call| self.reads.was_sent(call));
+            let was_sent = lease.call.is_none_or(|call| self.call_queue.was_sent(call));
             lease.attempt.is_some() && (lease.is_taken || lease.is_inherited || was_sent)
         })
     }

@@ -50,6 +50,7 @@ impl LockManager {
 
     /// A stream has ended.
     pub fn remove_stream(&mut self, now: Instant, stream: StreamRef) {
+        self.call_queue.remove_stream(stream);
         self.reads.remove_stream(stream);
         self.session.remove_stream(now, stream);
     }
@@ -101,6 +102,9 @@ impl LockManager {
             }
         }
         self.handle_events(now, stream, session_ends);
+        for response in frame.call_responses {
+            self.handle_call_response(now, stream, response);
+        }
         for response in frame.query_responses {
             self.handle_query_response(now, stream, response);
         }
@@ -119,6 +123,7 @@ impl LockManager {
     fn handle_leader_status(&mut self, now: Instant, stream: StreamRef, status: LeaderStatus) {
         self.session.handle_leader_status(now, stream, status);
         if status.is_leader {
+            self.call_queue.allow_retry_on(stream);
             self.reads.allow_retry_on(stream);
         }
     }
@@ -292,7 +297,7 @@ impl LockManager {
 
     /// A majority has just answered something.
     pub(super) fn confirm_quorum(&mut self, now: Instant) {
-        let reads_waiting = self.reads.awaits_quorum();
+        let reads_waiting = self.awaits_response();
         self.session.confirm_quorum(now, reads_waiting);
     }
 

@@ -12,7 +12,6 @@ use crate::delegations::next_action::{Blocker, LockAction, NewWaiter};
 use crate::delegations::retention_policy::FIRST_BLOCK_TOKENS;
 use crate::delegations::store::{Delegations, RequestAgain};
 use crate::ids::{ClaimKey, LocalLockId};
-use crate::name_prefix::NamePrefix;
 use crate::service::{ClaimError, ClaimRequest, LockContention};
 use crate::session::operation_queue::{OperationPurpose, RequestTarget, TracedOperation};
 use sidelock_mutants::{self as mutants, Mutant};
@@ -20,6 +19,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimSummary, Mode};
 use sidelock_table::command::{Acquire, DelegationReturn, Operation, RetainedClaim};
 use sidelock_table::id::{ClaimRef, Seq, SessionId, Token};
+use sidelock_wire::queries::NamePrefix;
 
 impl LockManager {
     /// Does everything that follows from the changes of locks so far.
@@ -341,7 +341,7 @@ pub(super) fn build_acquire(
     Some(Acquire {
         info: claim.info(),
         // The names were checked when the claim was created.
-        locks: name_prefix.prefixed_locks(request).ok()?,
+        locks: name_prefix.prefixed_locks(&request.locks).ok()?,
         wait,
         metadata: request.metadata.clone(),
         value: value.or_else(|| request.value.clone()),

@@ -3,9 +3,12 @@
 use super::lock_effects::build_request;
 use super::state::LockManager;
 use crate::cluster_client::frame::OutgoingFrame;
+use crate::cluster_client::pending_requests::StreamRole;
 use crate::ids::StreamRef;
-use crate::reads::pending::StreamRole;
 use sidelock_platform::clock::Instant;
+
+/// Most calls and queries in one frame.
+const FRAME_REQUESTS_MAX: usize = 1_000;
 
 impl LockManager {
     /// The frame that a new stream starts with, if there is one. The node has not answered yet.
@@ -21,7 +24,9 @@ impl LockManager {
     pub fn has_frame(&self, now: Instant, stream: StreamRef) -> bool {
         let role = self.stream_role(stream);
         self.session.is_current_stream(stream)
-            && (self.session.has_frame(now, stream) || self.reads.has_queries_for(stream, role))
+            && (self.session.has_frame(now, stream)
+                || self.call_queue.has_calls_for(stream, role)
+                || self.reads.has_queries_for(stream, role))
     }
 
     /// The next frame. `now` must be read right before this call, and the frame must be sent after it: the safe
@@ -31,8 +36,11 @@ impl LockManager {
             return None;
         }
         let role = self.stream_role(stream);
+        let calls = self.call_queue.take_calls(stream, role, FRAME_REQUESTS_MAX);
+        let room = FRAME_REQUESTS_MAX - calls.len();
         let mut frame = OutgoingFrame {
-            queries: self.reads.take_queries(stream, role),
+            calls,
+            queries: self.reads.take_queries(stream, role, room),
             ..OutgoingFrame::default()
         };
         let Self {
@@ -55,7 +63,7 @@ impl LockManager {
     /// Whether frames that were taken have long been waiting for the state directory. Their silence then says nothing about
     /// the quorum, and must not hold up the renewals of durable claims.
     pub fn set_frames_delayed(&mut self, now: Instant, are_delayed: bool) {
-        self.reads.let_renewals_pass_barrier(are_delayed);
+        self.call_queue.let_renewals_pass_barrier(are_delayed);
         if are_delayed {
             self.session.probe_quorum(now);
         }

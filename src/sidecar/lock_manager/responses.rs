@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster_client::frame::ReadReply;
+use crate::cluster_client::frame::CallReply;
 use crate::ids::CallerId;
 use crate::service::{
     ClaimAnswer, ClaimError, ClaimEvent, ClaimView, ReadResult, ReleaseAnswer, Unavailable,
 };
 use sidelock_table::durable::key_view::KeysReply;
 use sidelock_table::id::{ClaimId, Seq};
+use sidelock_wire::queries::AnyOutput;
 
 /// The result of a claim request.
 pub type ClaimResult = Result<ClaimAnswer, ClaimError>;
@@ -18,6 +19,10 @@ pub type ReleaseResult = Result<ReleaseAnswer, ClaimError>;
 pub type ViewResult = Result<ClaimView, ClaimError>;
 /// The next events of a claim.
 pub type EventsResult = Result<Vec<ClaimEvent>, ClaimError>;
+/// The result of a query.
+pub type ReadAnswer = Result<ReadResult<AnyOutput>, Unavailable>;
+/// The result of a call to the leader.
+pub type CallAnswer = Result<CallReply, Unavailable>;
 /// The result of a transaction.
 pub type KeysResult = Result<KeysReply, ClaimError>;
 
@@ -43,7 +48,9 @@ pub enum CallerResponse {
     /// The claim that the caller watches has changed.
     ClaimChanged,
     /// To a read.
-    Read(Result<ReadResult<ReadReply>, Unavailable>),
+    Read(ReadAnswer),
+    /// To a vote, a break, or another call that concerns no claim of the lock manager.
+    Call(CallAnswer),
     /// The session is closed.
     SessionClosed,
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::refusals::refusal_error;
 use super::responses::Responses;
 pub use super::responses::{CallerResponse, Completion};
 use super::retry_estimator::RetryEstimator;
@@ -18,13 +19,14 @@ use crate::claims::moving::MovingClaims;
 use crate::claims::store::Claims;
 use crate::claims::view::{ViewContext, claim_view};
 use crate::delegations::store::Delegations;
+use crate::durable::call_queue::CallQueue;
 use crate::durable::calls::Calls;
 use crate::durable::give_backs::GiveBacks;
 use crate::durable::promises::Promises;
 use crate::ids::{CallerId, StreamRef};
-use crate::name_prefix::NamePrefix;
+use crate::reads::cache::ReadCache;
 use crate::reads::local_reads::LocalReads;
-use crate::reads::routing::Reads;
+use crate::reads::pending::PendingReads;
 use crate::recovery::resume::Recovery;
 use crate::service::{ClaimError, ClaimView, Unavailable};
 use crate::session::cluster_session::ClusterSession;
@@ -34,6 +36,7 @@ use crate::telemetry_event::{TelemetryEvent, TelemetryLog};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::reply::Refusal;
+use sidelock_wire::queries::NamePrefix;
 
 /// Settings of the lock manager.
 #[derive(Debug, Clone)]
@@ -69,7 +72,9 @@ pub struct LockManager {
     pub(super) claims: Claims,
     pub(super) delegations: Delegations,
     pub(super) session: ClusterSession,
-    pub(super) reads: Reads,
+    pub(super) call_queue: CallQueue,
+    pub(super) reads: PendingReads,
+    pub(super) read_cache: ReadCache,
     pub(super) calls: Calls,
     pub(super) give_backs: GiveBacks,
     pub(super) promises: Promises,
@@ -106,7 +111,9 @@ impl LockManager {
             claims: Claims::new(config.persist_claims, &config.memory, hash_key),
             delegations: Delegations::new(config.delegations_enabled, &config.memory),
             session: ClusterSession::new(session_config, node_count, no_quorum_after, rng, now),
-            reads: Reads::new(&config.memory),
+            call_queue: CallQueue::default(),
+            reads: PendingReads::default(),
+            read_cache: ReadCache::new(&config.memory),
             calls: Calls::default(),
             give_backs: GiveBacks::new(config.persist_claims),
             promises: Promises::new(&config.memory),
@@ -126,9 +133,9 @@ impl LockManager {
 
     /// When to call [`Self::advance`] again at the latest.
     pub fn next_wake(&self, now: Instant) -> Option<Instant> {
-        let reads = self.reads.next_deadline();
-        let reads = reads.map(|at| at + self.session.timeout_extension());
-        let claims = earliest(self.claims.next_deadline(), reads);
+        let requests = earliest(self.call_queue.next_deadline(), self.reads.next_deadline());
+        let requests = requests.map(|at| at + self.session.timeout_extension());
+        let claims = earliest(self.claims.next_deadline(), requests);
         let claims = earliest(claims, self.moving_claims.next_deadline());
         let claims = earliest(claims, self.give_backs.next_deadline());
         let claims = earliest(
@@ -224,7 +231,7 @@ impl LockManager {
     /// The error for an app whose claim the cluster has refused.
     pub fn refusal_error(&mut self, refusal: Refusal) -> ClaimError {
         let retry_estimator = &mut self.retry_estimator;
-        self.name_prefix.refusal_error(refusal, |waiter_count| {
+        refusal_error(&self.name_prefix, refusal, |waiter_count| {
             retry_estimator.for_held_lock(waiter_count)
         })
     }

@@ -40,6 +40,7 @@ impl LockManager {
             has_other_leader: leader.is_some_and(|leader| leader != stream),
             awaits_answer: self.session.awaits_quorum(now),
             awaits_event: self.claims.queued_count() > 0
+                || self.call_queue.next_deadline().is_some()
                 || self.reads.next_deadline().is_some()
                 || self.delegations.iter().next().is_some(),
         }

@@ -30,6 +30,12 @@ impl LockManager {
             self.handle_claim_timeouts(now, key);
             self.process_local_locks(now);
         }
+        while let Some(call) = self
+            .call_queue
+            .pop_due(now, self.session.timeout_extension())
+        {
+            self.fail_call(now, &call);
+        }
         while let Some(read) = self.reads.pop_due(now, self.session.timeout_extension()) {
             self.respond_from_cache(now, &read);
         }
@@ -198,6 +204,9 @@ impl LockManager {
         }
         self.session.clear_unsent_requests();
         self.responses.finish_all_releases(ReleaseAnswer::Accepted);
+        for call in self.call_queue.handle_quorum_loss() {
+            self.fail_call(now, &call);
+        }
         for read in self.reads.handle_quorum_loss() {
             self.respond_from_cache(now, &read);
         }

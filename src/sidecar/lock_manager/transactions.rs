@@ -9,7 +9,6 @@ use crate::claims::claim::Claim;
 use crate::claims::reports::reported_end;
 use crate::durable::calls::CallPurpose;
 use crate::ids::{CallerId, ClaimKey};
-use crate::name_prefix::NamePrefix;
 use crate::service::{ClaimError, ClaimRequest, TraceContext};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
@@ -19,6 +18,7 @@ use sidelock_table::durable::shown_id::shown_id;
 use sidelock_table::id::{ClaimId, LockName, OwnerId, Revision};
 use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::queries::NamePrefix;
 
 /// About what the claim of a key takes of the memory budget. It has no value and no metadata.
 const KEY_CLAIM_BYTES: usize = 2_560;

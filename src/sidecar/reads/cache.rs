@@ -7,8 +7,11 @@ use std::time::Duration;
 use crate::service::{Page, ReadResult};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
+use sidelock_table::claim::Mode;
 use sidelock_table::id::LockName;
 use sidelock_table::views::locks::{LockStateFilter, LockView};
+use sidelock_wire::queries::locks::{GetLock, ListLocks};
+use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// The cache has at most this many locks, which need some 2 MB. The one that was read longest ago is removed first.
 pub const CACHED_LOCKS_MAX: usize = 4_096;
@@ -39,6 +42,37 @@ impl ReadCache {
             by_age: BTreeSet::new(),
             memory: memory.charge(MemoryUse::Caches, 0),
         }
+    }
+
+    /// Stores the locks that a node's output shows.
+    pub fn insert_output(&mut self, now: Instant, read: &ReadResult<AnyOutput>) {
+        let read_at = Instant::from_boot(now.since_boot().saturating_sub(read.age));
+        let page = read.value.get::<ListLocks>();
+        let listed = page.into_iter().flat_map(|page| &page.items);
+        for view in listed.chain(read.value.get::<GetLock>()) {
+            self.insert(view, read_at);
+        }
+    }
+
+    /// Answers a query for the state of locks. `own` returns what this sidecar knows of a lock that its claims hold.
+    pub fn answer(
+        &self,
+        now: Instant,
+        query: &AnyQuery,
+        own: impl FnOnce(&LockName) -> Option<ReadResult<LockView>>,
+    ) -> Option<ReadResult<AnyOutput>> {
+        if let Some(list) = query.get::<ListLocks>() {
+            let after = list.cursor.as_deref().unwrap_or_default();
+            let page = self.locks(&list.prefix, list.state, list.limit, after, now)?;
+            return Some(page.map(AnyOutput::new::<ListLocks>));
+        }
+        let name = &query.get::<GetLock>()?.name;
+        let cached = self.lock(name, now);
+        let read = match own(name) {
+            Some(own) => merge_cached_view(own, cached),
+            None => cached?,
+        };
+        Some(read.map(AnyOutput::new::<GetLock>))
     }
 
     /// Stores the state that a lock had at this time.
@@ -117,6 +151,29 @@ impl ReadCache {
         let next_cursor = last.filter(|_| found.next().is_some());
         Some(stale_result(Page { items, next_cursor }, age?))
     }
+}
+
+/// Combines this sidecar's own claims, which are current, with the last known claims of others.
+fn merge_cached_view(
+    own: ReadResult<LockView>,
+    cached: Option<ReadResult<LockView>>,
+) -> ReadResult<LockView> {
+    let Some(mut view) = cached else {
+        return own;
+    };
+    let own_session = own.value.holders.first().map(|one| one.claim.session);
+    let is_exclusive = own
+        .value
+        .holders
+        .iter()
+        .any(|one| one.mode == Mode::Exclusive);
+    let others = view.value.holders.drain(..);
+    let others = others.filter(|one| !is_exclusive && Some(one.claim.session) != own_session);
+    let holders: Vec<_> = own.value.holders.into_iter().chain(others).collect();
+    view.value.holder_count = u32::try_from(holders.len()).unwrap_or(u32::MAX);
+    view.value.holders = holders;
+    view.value.revision = view.value.revision.max(own.value.revision);
+    view
 }
 
 fn stale_result<T>(value: T, age: Duration) -> ReadResult<T> {

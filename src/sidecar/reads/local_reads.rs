@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use crate::claims::claim::{Claim, ClaimPhase};
 use crate::claims::store::Claims;
-use crate::cluster_client::frame::{ReadReply, ReadRequest};
 use crate::delegations::local_lock::{Delegation, LocalLock};
 use crate::delegations::store::Delegations;
-use crate::name_prefix::NamePrefix;
 use crate::service::{HolderView, LockView, ReadResult, TokenStatus, WaiterView};
 use crate::session::cluster_session::ClusterSession;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -15,6 +13,9 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::claim::Mode;
 use sidelock_table::id::{ClaimRef, LockName, Revision, SessionId, Token};
 use sidelock_table::views::locks::{HOLDERS_SHOWN_MAX, QUEUE_SHOWN_MAX};
+use sidelock_wire::queries::locks::GetLock;
+use sidelock_wire::queries::token::VerifyToken;
+use sidelock_wire::queries::{AnyOutput, AnyQuery, NamePrefix};
 
 /// Borrows what is needed to answer one read, and changes nothing.
 pub struct LocalReads<'a> {
@@ -32,21 +33,11 @@ pub struct LocalReads<'a> {
 
 impl LocalReads<'_> {
     /// A linearizable answer without a message, if the sidecar has an exclusive delegation for the lock.
-    pub fn read_from_delegation(&self, request: &ReadRequest) -> Option<ReadResult<ReadReply>> {
-        let name = match request {
-            ReadRequest::Lock {
-                name,
-                after_revision: None,
-                ..
-            }
-            | ReadRequest::Verify { name, .. } => name,
-            ReadRequest::Lock { .. }
-            | ReadRequest::Locks { .. }
-            | ReadRequest::History { .. }
-            | ReadRequest::HistoryAfter(_)
-            | ReadRequest::Diagnostics(_)
-            | ReadRequest::Durable(_)
-            | ReadRequest::Break { .. } => return None,
+    pub fn read_from_delegation(&self, query: &AnyQuery) -> Option<ReadResult<AnyOutput>> {
+        let verify = query.get::<VerifyToken>();
+        let name = match query.get::<GetLock>() {
+            Some(get) if get.waits_after().is_none() => &get.name,
+            _ => &verify?.name,
         };
         let lock = self.delegations.find(&self.name_prefix.strip(name))?;
         let delegation = lock.delegation()?;
@@ -55,31 +46,29 @@ impl LocalReads<'_> {
         if !knows_all_claims(delegation) {
             return None;
         }
-        let value = match request {
-            ReadRequest::Verify { token, .. } => {
+        let value = match verify {
+            Some(VerifyToken { token, .. }) => {
                 // The cluster knows more about tokens that nobody holds.
                 let is_held = lock.holders.iter().any(|holder| holder.token == *token);
-                ReadReply::Verify(TokenStatus {
+                AnyOutput::new::<VerifyToken>(TokenStatus {
                     is_current: is_held.then_some(true)?,
                     is_held,
                     newest_token: delegation.newest_token,
                 })
             }
-            _ => ReadReply::Lock(self.delegated_lock_view(name, lock, delegation)),
+            None => AnyOutput::new::<GetLock>(self.delegated_lock_view(name, lock, delegation)),
         };
         Some(linearizable(value))
     }
 
     /// Confirms a token to its holder here while there is no quorum, until the safe deadline. With a quorum, the
     /// cluster answers: only it knows whether an operator has broken the lock.
-    pub fn verify_held_token(&self, request: &ReadRequest) -> Option<ReadResult<ReadReply>> {
-        let ReadRequest::Verify { name, token } = request else {
-            return None;
-        };
+    pub fn verify_held_token(&self, query: &AnyQuery) -> Option<ReadResult<AnyOutput>> {
+        let VerifyToken { name, token } = query.get()?;
         self.session.safe_deadline(self.now)?;
         let mut holders = self.holders(name);
         holders.find(|(_, _, held)| held == token)?;
-        Some(linearizable(ReadReply::Verify(TokenStatus {
+        Some(linearizable(AnyOutput::new::<VerifyToken>(TokenStatus {
             is_current: true,
             is_held: true,
             newest_token: Some(*token),
@@ -192,7 +181,7 @@ fn knows_all_claims(delegation: &Delegation) -> bool {
     delegation.mode == Mode::Exclusive && !is_recalled && delegation.first_token.is_none()
 }
 
-fn linearizable(value: ReadReply) -> ReadResult<ReadReply> {
+fn linearizable(value: AnyOutput) -> ReadResult<AnyOutput> {
     ReadResult {
         value,
         linearizable: true,

@@ -3,4 +3,3 @@
 pub mod cache;
 pub mod local_reads;
 pub mod pending;
-pub mod routing;

@@ -31,7 +31,6 @@ use crate::cluster_client::stream_error::StreamError;
 use crate::cluster_client::{connection, tunnel};
 use crate::ids::{CallerId, StreamRef};
 use crate::lock_manager::state::{CallerResponse, Completion, LockManager, LockManagerConfig};
-use crate::name_prefix::NamePrefix;
 use crate::policies::Policies;
 use crate::recovery::record::SavedState;
 use crate::recovery::state_dir::StateDir;
@@ -48,6 +47,7 @@ use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::credentials::Credentials;
 use sidelock_wire::convert::fleet::FleetView;
+use sidelock_wire::queries::NamePrefix;
 use sidelock_wire::v1;
 
 /// The longest sleep of the timer task. Its timer does not count the time in which the machine was suspended.

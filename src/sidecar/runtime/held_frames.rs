@@ -4,14 +4,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::cluster_client::frame::{OutgoingFrame, ReadRequest};
+use crate::cluster_client::frame::{CallRequest, OutgoingFrame};
 use crate::ids::StreamRef;
 use crate::recovery::state_writer::{Barrier, StateWriter};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_wire::convert::durable::DurableRequest;
 
-/// Further frames with only queries are dropped, and their calls time out. The lock manager bounds the operations.
+/// Further frames with only calls and queries are dropped, and those time out. The lock manager bounds the operations.
 const FRAMES_MAX: usize = 1024;
 /// A working disk takes less for a write without a sync.
 const DELAYED_AFTER: Duration = Duration::from_millis(100);
@@ -34,17 +34,17 @@ impl HeldFrames {
             return Some(frame);
         }
         let is_session_saved = writer.has_passed(writer.session_barrier());
-        let queries = frame
-            .queries
-            .extract_if(.., |query| needs_no_record(&query.request));
+        let calls = frame
+            .calls
+            .extract_if(.., |call| needs_no_record(&call.request));
         let ahead = OutgoingFrame {
-            queries: queries.collect(),
+            calls: calls.collect(),
             open_session: frame.open_session.take_if(|_| is_session_saved),
             renewals: std::mem::take(&mut frame.renewals),
             ..OutgoingFrame::default()
         };
-        let has_only_queries = frame.open_session.is_none() && frame.operations.is_empty();
-        if !(frame.is_empty() || has_only_queries && self.0.len() >= FRAMES_MAX) {
+        let may_be_dropped = frame.open_session.is_none() && frame.operations.is_empty();
+        if !(frame.is_empty() || may_be_dropped && self.0.len() >= FRAMES_MAX) {
             self.0.push_back((stream, barrier, frame));
             writer.step_until(barrier);
         }
@@ -79,10 +79,10 @@ impl HeldFrames {
 }
 
 /// Whether the request only reads or changes a durable claim that exists. The cluster alone keeps those.
-fn needs_no_record(request: &ReadRequest) -> bool {
+fn needs_no_record(request: &CallRequest) -> bool {
     match request {
-        ReadRequest::Durable(DurableRequest::Get { .. } | DurableRequest::Renew { .. }) => true,
-        ReadRequest::Durable(DurableRequest::Transact(it)) => it.takes().next().is_none(),
+        CallRequest::Durable(DurableRequest::Get { .. } | DurableRequest::Renew { .. }) => true,
+        CallRequest::Durable(DurableRequest::Transact(it)) => it.takes().next().is_none(),
         _ => false,
     }
 }

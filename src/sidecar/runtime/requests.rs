@@ -8,14 +8,12 @@ use tokio::sync::watch;
 
 use super::driver::{Driver, DriverState, PendingCall};
 use crate::cluster_client::connection::StreamHost;
-use crate::cluster_client::frame::{ReadReply, ReadRequest};
+use crate::cluster_client::frame::{CallReply, CallRequest};
 use crate::lock_manager::state::CallerResponse;
-use crate::name_prefix::NamePrefix;
 use crate::service::{
     Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
-    Consistency, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead, HistoryView, LockQuery,
-    LockView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar, SidecarMode,
-    StatusView, TokenStatus, TraceContext, Unavailable,
+    Consistency, DrainView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar,
+    SidecarMode, StatusView, TraceContext, Unavailable,
 };
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
@@ -25,11 +23,12 @@ use sidelock_table::claim::{ClaimInfo, LockRequest, Mode};
 use sidelock_table::command::{ConsentVote, PolicySet, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
 use sidelock_table::durable::pending_consent::PendingConsent;
-use sidelock_table::id::{ClaimId, LockName, OwnerId, Revision, Token};
+use sidelock_table::id::{ClaimId, LockName, OwnerId};
 use sidelock_table::reply::{DurableReply, VoteReply};
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
 use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::queries::{AnyOutput, AnyQuery, NamePrefix};
 
 /// How often an event stream looks whether the cluster is back.
 const EVENTS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -242,172 +241,23 @@ impl Sidecar for Driver {
         });
     }
 
-    async fn lock(
+    async fn read_any(
         &self,
-        name: &LockName,
+        query: AnyQuery,
         consistency: Consistency,
-        after: Option<Revision>,
-        wait: Duration,
-    ) -> Result<ReadResult<LockView>, Unavailable> {
-        let end = self.clock.now() + wait;
+    ) -> Result<ReadResult<AnyOutput>, Unavailable> {
+        let consistency = query.consistency(consistency);
+        // A name that is too long cannot be claimed through this sidecar, so it is not shown either.
+        let query = query.add_prefix(&self.name_prefix);
+        let query = query.ok_or(Unavailable::Forbidden)?;
+        let end = self.clock.now() + query.wait();
         loop {
             let left = end.since(self.clock.now()).min(NODE_LONG_POLL_MAX);
-            let prefixed = self.add_name_prefix(name)?;
-            let request = ReadRequest::Lock {
-                name: prefixed,
-                after_revision: after.filter(|_| !left.is_zero()),
-                wait: left,
-            };
-            let read = self.read_from_cluster(request, consistency).await?;
-            let ReadReply::Lock(mut view) = read.value else {
-                return Err(unexpected_reply_error());
-            };
-            view.name = name.clone();
-            let changed = after.is_none_or(|after| view.revision > after);
-            if changed || self.clock.now() >= end {
-                return Ok(ReadResult {
-                    value: view,
-                    linearizable: read.linearizable,
-                    age: read.age,
-                    missing_clusters: Vec::new(),
-                });
+            let mut read = self.read_once(query.with_wait(left), consistency).await?;
+            if query.is_news(&read.value) || self.clock.now() >= end {
+                query.strip_prefix(&mut read.value, &self.name_prefix);
+                return Ok(read);
             }
-        }
-    }
-
-    async fn locks(&self, query: LockQuery) -> Result<ReadResult<Page<LockView>>, Unavailable> {
-        let prefix = self.name_prefix();
-        let after = match query.cursor {
-            Some(cursor) => LockName::parse(&format!("{}{cursor}", prefix.0))
-                .map_err(|_too_long| Unavailable::Forbidden)?
-                .to_string(),
-            None => String::new(),
-        };
-        let request = ReadRequest::Locks {
-            prefix: format!("{}{}", prefix.0, query.prefix),
-            state: query.state,
-            limit: u32::try_from(query.limit).unwrap_or(u32::MAX),
-            after_name: after,
-        };
-        let read = self.read_from_cluster(request, query.consistency).await?;
-        let ReadReply::Locks(mut page) = read.value else {
-            return Err(unexpected_reply_error());
-        };
-        for lock in &mut page.items {
-            lock.name = prefix.strip(&lock.name);
-        }
-        page.next_cursor = page.next_cursor.map(|cursor| {
-            let stripped = cursor.strip_prefix(&*prefix.0).map(str::to_owned);
-            stripped.unwrap_or(cursor)
-        });
-        Ok(ReadResult {
-            value: page,
-            linearizable: read.linearizable,
-            age: read.age,
-            missing_clusters: Vec::new(),
-        })
-    }
-
-    async fn history(
-        &self,
-        name: &LockName,
-        limit: usize,
-        cursor: Option<String>,
-    ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
-        let request = ReadRequest::History {
-            name: self.add_name_prefix(name)?,
-            limit: u32::try_from(limit).unwrap_or(u32::MAX),
-            before_revision: cursor.and_then(|cursor| cursor.parse().ok()).unwrap_or(0),
-        };
-        let read = self
-            .read_from_cluster(request, Consistency::Available)
-            .await?;
-        let ReadReply::History(mut page) = read.value else {
-            return Err(unexpected_reply_error());
-        };
-        let prefix = self.name_prefix();
-        prefix.strip_history(&mut page.items);
-        Ok(ReadResult {
-            value: page,
-            linearizable: read.linearizable,
-            age: read.age,
-            missing_clusters: Vec::new(),
-        })
-    }
-
-    async fn history_after(
-        &self,
-        mut read: HistoryRead,
-    ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
-        let prefix = self.name_prefix();
-        read.query.prefix.insert_str(0, &prefix.0);
-        let request = ReadRequest::HistoryAfter(read);
-        let read = self
-            .read_from_cluster(request, Consistency::Available)
-            .await?;
-        let ReadReply::History(mut page) = read.value else {
-            return Err(unexpected_reply_error());
-        };
-        prefix.strip_history(&mut page.items);
-        Ok(ReadResult {
-            value: page,
-            linearizable: read.linearizable,
-            age: read.age,
-            missing_clusters: Vec::new(),
-        })
-    }
-
-    async fn diagnose(
-        &self,
-        request: DiagnosticQuery,
-        consistency: Consistency,
-    ) -> Result<ReadResult<DiagnosticResult>, Unavailable> {
-        let request = match request {
-            DiagnosticQuery::LockExplanation(name) => {
-                DiagnosticQuery::LockExplanation(self.add_name_prefix(&name)?)
-            }
-            request @ (DiagnosticQuery::Deadlocks { .. }
-            | DiagnosticQuery::LockOrder
-            | DiagnosticQuery::Waits
-            | DiagnosticQuery::Sessions
-            | DiagnosticQuery::Contention { .. }) => request,
-        };
-        let outcome = ReadRequest::Diagnostics(request.clone());
-        let read = self.read_from_cluster(outcome, consistency).await?;
-        let result = match read.value {
-            ReadReply::Diagnostics(result) if result.matches_query(&request) => result,
-            _another => return Err(unexpected_reply_error()),
-        };
-        let prefix = self.name_prefix();
-        Ok(ReadResult {
-            value: prefix.strip_diagnostics(result),
-            linearizable: read.linearizable,
-            age: read.age,
-            missing_clusters: Vec::new(),
-        })
-    }
-
-    async fn verify_token(
-        &self,
-        name: &LockName,
-        token: Token,
-    ) -> Result<TokenStatus, Unavailable> {
-        let request = ReadRequest::Verify {
-            name: self.add_name_prefix(name)?,
-            token,
-        };
-        match self
-            .read_from_cluster(request, Consistency::Linearizable)
-            .await?
-            .value
-        {
-            ReadReply::Verify(view) => Ok(view),
-            ReadReply::Lock(_)
-            | ReadReply::Locks(_)
-            | ReadReply::History(_)
-            | ReadReply::Diagnostics(_)
-            | ReadReply::Durable(_)
-            | ReadReply::Break(_) => Err(unexpected_reply_error()),
         }
     }
 
@@ -417,23 +267,15 @@ impl Sidecar for Driver {
         reason: Arc<str>,
         force: bool,
     ) -> Result<BreakAnswer, Unavailable> {
-        let request = ReadRequest::Break {
-            name: self.add_name_prefix(name)?,
+        let name = self.full_name(name).ok_or(Unavailable::Forbidden)?;
+        let request = CallRequest::Break {
+            name,
             reason,
             force,
         };
-        match self
-            .read_from_cluster(request, Consistency::Linearizable)
-            .await?
-            .value
-        {
-            ReadReply::Break(answer) => Ok(answer),
-            ReadReply::Lock(_)
-            | ReadReply::Locks(_)
-            | ReadReply::History(_)
-            | ReadReply::Diagnostics(_)
-            | ReadReply::Durable(_)
-            | ReadReply::Verify(_) => Err(unexpected_reply_error()),
+        match self.call_leader(request).await? {
+            CallReply::Break(answer) => Ok(answer),
+            CallReply::Durable(_) => Err(unexpected_reply_error()),
         }
     }
 
@@ -639,36 +481,38 @@ impl Driver {
         &self,
         request: DurableRequest,
     ) -> Result<DurableReply, Unavailable> {
-        let read = self.read_from_cluster(ReadRequest::Durable(request), Consistency::Linearizable);
-        match read.await?.value {
-            ReadReply::Durable(reply) => Ok(*reply),
-            _another => Err(unexpected_reply_error()),
+        match self.call_leader(CallRequest::Durable(request)).await? {
+            CallReply::Durable(reply) => Ok(*reply),
+            CallReply::Break(_) => Err(unexpected_reply_error()),
         }
     }
 
-    /// Reads something and waits for the result.
-    pub(crate) async fn read_from_cluster(
+    async fn call_leader(&self, request: CallRequest) -> Result<CallReply, Unavailable> {
+        match self.step_or_wait(None, |state, now| state.lock_manager.call(now, request)) {
+            Ok(done) => done,
+            Err(waiting) => match waiting.response().await {
+                Some(CallerResponse::Call(reply)) => reply.inspect_err(log_wrong_reply),
+                other => Err(missing_response_error(other)),
+            },
+        }
+    }
+
+    /// Names have the sidecar's prefix.
+    async fn read_once(
         &self,
-        request: ReadRequest,
+        query: AnyQuery,
         consistency: Consistency,
-    ) -> Result<ReadResult<ReadReply>, Unavailable> {
-        // The sidecar answers these itself for a delegated lock.
-        let shows_local_grants = matches!(
-            request,
-            ReadRequest::Lock { .. }
-                | ReadRequest::Locks { .. }
-                | ReadRequest::History { .. }
-                | ReadRequest::Verify { .. }
-        );
-        let reserved = list_bytes(&request).map(|it| self.memory.reserve(MemoryUse::Requests, it));
+    ) -> Result<ReadResult<AnyOutput>, Unavailable> {
+        let shows_local_grants = query.shows_local_grants();
+        let reserved = list_bytes(&query).map(|it| self.memory.reserve(MemoryUse::Requests, it));
         let _reply_memory = reserved.transpose().map_err(Unavailable::MemoryFull)?;
         let outcome = |state: &mut DriverState, now: Instant| {
-            state.lock_manager.read(now, request, consistency)
+            state.lock_manager.read(now, query, consistency)
         };
         let read = match self.step_or_wait(None, outcome) {
             Ok(done) => done,
             Err(waiting) => match waiting.response().await {
-                Some(CallerResponse::Read(read)) => read,
+                Some(CallerResponse::Read(read)) => read.inspect_err(log_wrong_reply),
                 other => Err(missing_response_error(other)),
             },
         }?;
@@ -678,12 +522,6 @@ impl Driver {
         Ok(read)
     }
 
-    fn add_name_prefix(&self, name: &LockName) -> Result<LockName, Unavailable> {
-        let prefixed = self.name_prefix.add(name);
-        // A name that is too long cannot be claimed through this sidecar, so it is not shown either.
-        prefixed.map_err(|_too_long| Unavailable::Forbidden)
-    }
-
     /// Waits for a response as long as requests are held without a quorum. `None` if there was none.
     async fn wait_for_response(&self, waiting: PendingCall<'_>) -> Option<CallerResponse> {
         waiting.response_within(self.no_quorum_after).await
@@ -691,17 +529,8 @@ impl Driver {
 }
 
 /// What a list reserves while it waits. That bounds how many large replies arrive at once.
-fn list_bytes(request: &ReadRequest) -> Option<usize> {
-    let items = match request {
-        ReadRequest::Locks { limit, .. } | ReadRequest::History { limit, .. } => *limit as usize,
-        ReadRequest::HistoryAfter(read) => read.query.limit,
-        ReadRequest::Diagnostics(_) => LISTED_ITEMS_MAX,
-        ReadRequest::Lock { .. }
-        | ReadRequest::Verify { .. }
-        | ReadRequest::Durable(_)
-        | ReadRequest::Break { .. } => return None,
-    };
-    Some(items.min(LISTED_ITEMS_MAX) * LISTED_ITEM_BYTES)
+fn list_bytes(query: &AnyQuery) -> Option<usize> {
+    Some(query.items_max()?.min(LISTED_ITEMS_MAX) * LISTED_ITEM_BYTES)
 }
 
 /// The error for a call without a response of the right type: the sidecar stops, or there is a bug.
@@ -714,6 +543,16 @@ fn missing_response_error(answer: Option<CallerResponse>) -> Unavailable {
 
 /// The error for a reply to another request, which no node sends.
 fn unexpected_reply_error() -> Unavailable {
-    tracing::error!("a cluster node sent the reply to another request");
+    log_wrong_reply(&Unavailable::WRONG_REPLY);
     Unavailable::WRONG_REPLY
+}
+
+fn log_wrong_reply(error: &Unavailable) {
+    match error {
+        Unavailable::OutcomeUnknown { cause, .. } => log_wrong_reply(cause),
+        _ if *error == Unavailable::WRONG_REPLY => {
+            tracing::error!("a cluster node sent the reply to another request")
+        }
+        _ => {}
+    }
 }

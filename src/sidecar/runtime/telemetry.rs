@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::name_prefix::NamePrefix;
 use crate::service::QueueEntry;
 use crate::telemetry_event::{TelemetryEvent, TracedHold, WaitedGrant};
 use sidelock_config::limits::ATTEMPTS_REPORTED_MAX;
@@ -17,6 +16,7 @@ use sidelock_telemetry::names;
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
 use sidelock_telemetry::traces::{self, SpanHandle};
 use sidelock_telemetry::wait_budgets::WaitBudgets;
+use sidelock_wire::queries::NamePrefix;
 
 /// Metrics and what is needed to update them.
 pub(crate) struct SidecarTelemetry {

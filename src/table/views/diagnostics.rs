@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::contention::{ContentionTotals, ContentionView, TimeWindow};
 use super::locks::{HistoryView, HolderView, WaiterView};
 use crate::claim::{ClaimSummary, Mode, WaitEdge};
 use crate::collections::lock_queue::QueuePosition;
@@ -32,47 +31,6 @@ const WAITERS_READ_MAX: usize = 50_000;
 pub const BLOCKERS_SHOWN_MAX: usize = 10;
 /// How many history records the explanation of a lock has.
 pub const RECORDS_SHOWN_MAX: usize = 5;
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DiagnosticQuery {
-    /// The newest deadlocks.
-    Deadlocks { limit: u32 },
-    /// The observed orders of lock classes.
-    LockOrder,
-    /// The wait-for graph.
-    Waits,
-    /// The sessions, with the number of their claims.
-    Sessions,
-    /// Why a lock is in its present state.
-    LockExplanation(LockName),
-    /// The locks with the longest total wait time.
-    Contention { window: TimeWindow, limit: u32 },
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DiagnosticResult {
-    /// Newest first.
-    Deadlocks(Vec<DeadlockView>),
-    LockOrder(LockOrderView),
-    Waits(WaitGraphView),
-    Sessions(SessionsView),
-    LockExplanation(Box<LockExplanation>),
-    Contention(ContentionView),
-}
-
-impl DiagnosticResult {
-    /// Whether this is a result of the query's kind.
-    pub fn matches_query(&self, query: &DiagnosticQuery) -> bool {
-        match query {
-            DiagnosticQuery::Deadlocks { .. } => matches!(self, Self::Deadlocks(_)),
-            DiagnosticQuery::LockOrder => matches!(self, Self::LockOrder(_)),
-            DiagnosticQuery::Waits => matches!(self, Self::Waits(_)),
-            DiagnosticQuery::Sessions => matches!(self, Self::Sessions(_)),
-            DiagnosticQuery::LockExplanation(_) => matches!(self, Self::LockExplanation(_)),
-            DiagnosticQuery::Contention { .. } => matches!(self, Self::Contention(_)),
-        }
-    }
-}
 
 /// A deadlock that was resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -201,35 +159,7 @@ pub struct WaiterDetails {
 }
 
 impl Table {
-    /// Answers a query. `age` returns a lower bound for the time since a revision.
-    pub fn diagnose(
-        &self,
-        query: &DiagnosticQuery,
-        age: impl Fn(Revision) -> Duration,
-    ) -> DiagnosticResult {
-        match query {
-            DiagnosticQuery::Deadlocks { limit } => {
-                let limit = usize::try_from(*limit).unwrap_or(DEADLOCKS_SHOWN_MAX);
-                DiagnosticResult::Deadlocks(self.newest_deadlocks(limit.min(DEADLOCKS_SHOWN_MAX)))
-            }
-            DiagnosticQuery::LockOrder => DiagnosticResult::LockOrder(self.lock_order_view()),
-            DiagnosticQuery::Waits => DiagnosticResult::Waits(self.wait_graph_view()),
-            DiagnosticQuery::Sessions => DiagnosticResult::Sessions(self.sessions_view()),
-            DiagnosticQuery::LockExplanation(name) => {
-                DiagnosticResult::LockExplanation(Box::new(self.explain_lock(name, age)))
-            }
-            // The table has no clock. The caller adds the measured contention.
-            DiagnosticQuery::Contention { window, .. } => {
-                DiagnosticResult::Contention(ContentionView {
-                    window: *window,
-                    totals: ContentionTotals::default(),
-                    locks: Vec::new(),
-                })
-            }
-        }
-    }
-
-    fn newest_deadlocks(&self, limit: usize) -> Vec<DeadlockView> {
+    pub fn newest_deadlocks(&self, limit: usize) -> Vec<DeadlockView> {
         let newest = self.deadlock_records.iter().rev().take(limit);
         let deadlocks = newest.filter_map(|revision| {
             let record = self.history.get(revision)?;
@@ -242,7 +172,7 @@ impl Table {
         deadlocks.collect()
     }
 
-    fn lock_order_view(&self) -> LockOrderView {
+    pub fn lock_order_view(&self) -> LockOrderView {
         let edges = self.lock_order_edges();
         let edges =
             edges.map(|(before, after, edge)| (before.clone(), after.clone(), edge.clone()));
@@ -266,7 +196,7 @@ impl Table {
         }
     }
 
-    fn sessions_view(&self) -> SessionsView {
+    pub fn sessions_view(&self) -> SessionsView {
         let mut view = SessionsView::default();
         let mut remaining = CLAIMS_COUNTED_MAX;
         for (id, session) in self.sessions() {
@@ -297,7 +227,7 @@ impl Table {
         view
     }
 
-    fn wait_graph_view(&self) -> WaitGraphView {
+    pub fn wait_graph_view(&self) -> WaitGraphView {
         let mut view = WaitGraphView::default();
         let mut remaining = WAITERS_READ_MAX;
         for (name, lock) in self
@@ -369,7 +299,12 @@ impl Table {
         Some(())
     }
 
-    fn explain_lock(&self, name: &LockName, age: impl Fn(Revision) -> Duration) -> LockExplanation {
+    /// `age` returns a lower bound for the time since a revision.
+    pub fn explain_lock(
+        &self,
+        name: &LockName,
+        age: impl Fn(Revision) -> Duration,
+    ) -> LockExplanation {
         let lock = self.lock_view(name);
         let holders = lock.holders.into_iter().map(|holder| HolderDetails {
             held_for: self.hold_time(holder.claim, &age),

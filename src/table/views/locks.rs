@@ -177,11 +177,11 @@ pub struct HistoryQuery {
     pub limit: usize,
 }
 
-/// The result of [`Table::history_after`].
+/// A page of history records, oldest first or newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryPage {
     pub records: Vec<HistoryView>,
-    /// No record up to this revision is missing.
+    /// No record from the start of the page to this revision is missing.
     pub up_to: Revision,
     /// Whether the next page may have more records.
     pub has_more: bool,

@@ -1,145 +1,51 @@
-//! Diagnostic queries and their results. The disk uses the same message for lock orders.
+//! The outputs of diagnostic queries. The disk uses the same message for lock orders.
 
 use std::time::Duration;
 
 use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_claim_id,
-    parse_lock_name, parse_owner_id, require,
+    parse_lock_name, require,
 };
-use crate::v1;
+use crate::{convert_struct, v1};
 use sidelock_table::claim::ClaimSummary;
-use sidelock_table::id::{ClaimId, LockName, Revision, SessionId};
+use sidelock_table::id::{ClaimId, LockName, Revision};
 use sidelock_table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock_table::views::diagnostics::{
-    DeadlockView, DeclaredOrder, DiagnosticQuery, DiagnosticResult, HolderDetails, LockExplanation,
-    LockOrderView, SessionSummary, SessionsView, WaitGraphView, WaiterDetails,
+    DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView, SessionSummary,
+    SessionsView, WaitGraphView, WaiterDetails,
 };
 use sidelock_table::views::locks::{HolderView, LockView, WaiterView};
 
-impl From<&DiagnosticQuery> for v1::DiagnosticQuery {
-    fn from(query: &DiagnosticQuery) -> Self {
-        use v1::diagnostic_query::Query as Wire;
-        let query = match query {
-            DiagnosticQuery::Deadlocks { limit } => Wire::Deadlocks(*limit),
-            DiagnosticQuery::LockOrder => Wire::LockOrder(v1::LockOrderQuery {}),
-            DiagnosticQuery::Waits => Wire::Waits(v1::WaitsQuery {}),
-            DiagnosticQuery::Sessions => Wire::Sessions(v1::SessionsQuery {}),
-            DiagnosticQuery::LockExplanation(name) => Wire::LockExplanation(name.to_string()),
-            DiagnosticQuery::Contention { window, limit } => {
-                Wire::Contention(v1::ContentionQuery {
-                    window: window.as_str().to_owned(),
-                    limit: *limit,
-                })
-            }
-        };
-        Self { query: Some(query) }
-    }
-}
+convert_struct!(DeadlockView <=> v1::DeadlockView { revision, victim, edges });
 
-impl TryFrom<v1::DiagnosticQuery> for DiagnosticQuery {
-    type Error = ConvertError;
+convert_struct!(WaitGraphView <=> v1::WaitGraph { edges, truncated });
 
-    fn try_from(query: v1::DiagnosticQuery) -> ConvertResult<Self> {
-        use v1::diagnostic_query::Query as Wire;
-        Ok(match require("DiagnosticQuery.query", query.query)? {
-            Wire::Deadlocks(limit) => Self::Deadlocks { limit },
-            Wire::LockOrder(v1::LockOrderQuery {}) => Self::LockOrder,
-            Wire::Waits(v1::WaitsQuery {}) => Self::Waits,
-            Wire::Sessions(v1::SessionsQuery {}) => Self::Sessions,
-            Wire::LockExplanation(name) => {
-                Self::LockExplanation(parse_lock_name("DiagnosticQuery.lock_explanation", &name)?)
-            }
-            Wire::Contention(query) => Self::Contention {
-                window: super::contention::parse_window(&query.window)?,
-                limit: query.limit,
-            },
-        })
-    }
-}
+convert_struct!(SessionsView <=> v1::Sessions { sessions, truncated });
 
-impl From<&DiagnosticResult> for v1::DiagnosticResult {
-    fn from(result: &DiagnosticResult) -> Self {
-        use v1::diagnostic_result::View as Wire;
-        let view = match result {
-            DiagnosticResult::Deadlocks(deadlocks) => Wire::Deadlocks(v1::Deadlocks {
-                deadlocks: encode_all(deadlocks),
-            }),
-            DiagnosticResult::LockOrder(order) => Wire::LockOrder(order.into()),
-            DiagnosticResult::Waits(waits) => Wire::Waits(v1::WaitGraph {
-                edges: encode_all(&waits.edges),
-                truncated: waits.truncated,
-            }),
-            DiagnosticResult::Sessions(sessions) => Wire::Sessions(v1::Sessions {
-                sessions: encode_all(&sessions.sessions),
-                truncated: sessions.truncated,
-            }),
-            DiagnosticResult::LockExplanation(explanation) => {
-                Wire::LockExplanation((&**explanation).into())
-            }
-            DiagnosticResult::Contention(view) => Wire::Contention(view.into()),
-        };
-        Self { view: Some(view) }
-    }
-}
+convert_struct!(SessionSummary <=> v1::SessionSummary {
+    session,
+    identity,
+    ttl_ms,
+    claims,
+    waiting,
+    delegations,
+});
 
-impl TryFrom<v1::DiagnosticResult> for DiagnosticResult {
-    type Error = ConvertError;
+convert_struct!(DeclaredOrder <=> v1::DeclaredOrder { before, after, is_enforced: enforced });
 
-    fn try_from(result: v1::DiagnosticResult) -> ConvertResult<Self> {
-        use v1::diagnostic_result::View as Wire;
-        Ok(match require("DiagnosticResult.view", result.view)? {
-            Wire::Deadlocks(list) => Self::Deadlocks(decode_all(list.deadlocks)?),
-            Wire::LockOrder(order) => Self::LockOrder(order.try_into()?),
-            Wire::Waits(waits) => Self::Waits(WaitGraphView {
-                edges: decode_all(waits.edges)?,
-                truncated: waits.truncated,
-            }),
-            Wire::Sessions(message) => {
-                let sessions = message.sessions.into_iter().map(SessionSummary::from);
-                Self::Sessions(SessionsView {
-                    sessions: sessions.collect(),
-                    truncated: message.truncated,
-                })
-            }
-            Wire::LockExplanation(explanation) => {
-                Self::LockExplanation(Box::new(explanation.try_into()?))
-            }
-            Wire::Contention(view) => Self::Contention(view.try_into()?),
-        })
-    }
-}
-
-impl From<&DeadlockView> for v1::DeadlockView {
-    fn from(view: &DeadlockView) -> Self {
-        Self {
-            revision: view.revision.0,
-            victim: view.victim.to_string(),
-            edges: encode_all(&view.edges),
-        }
-    }
-}
-
-impl TryFrom<v1::DeadlockView> for DeadlockView {
-    type Error = ConvertError;
-
-    fn try_from(message: v1::DeadlockView) -> ConvertResult<Self> {
-        Ok(Self {
-            revision: Revision(message.revision),
-            victim: parse_claim_id("DeadlockView.victim", &message.victim)?,
-            edges: decode_all(message.edges)?,
-        })
-    }
-}
+convert_struct!(LockOrderSample <=> v1::LockOrderSample {
+    held,
+    taken,
+    claim_id,
+    owner,
+    identity,
+    revision,
+});
 
 impl From<&LockOrderView> for v1::LockOrder {
     fn from(order: &LockOrderView) -> Self {
         let edges = order.edges.iter().map(|(before, after, edge)| {
             encode_order_edge((before.as_str(), after.as_str()), edge)
-        });
-        let declared = order.declared.iter().map(|order| v1::DeclaredOrder {
-            before: order.before.to_string(),
-            after: order.after.to_string(),
-            enforced: order.is_enforced,
         });
         let violations = order.violated_policies.iter();
         let violations = violations.map(|((before, after), policy)| v1::OrderViolation {
@@ -150,7 +56,7 @@ impl From<&LockOrderView> for v1::LockOrder {
         Self {
             edges: edges.collect(),
             missed_edges: order.missed_edges,
-            declared: declared.collect(),
+            declared: encode_all(&order.declared),
             violations: violations.collect(),
         }
     }
@@ -165,11 +71,6 @@ impl TryFrom<v1::LockOrder> for LockOrderView {
             let after = parse_lock_class("LockOrderEdge.after", &edge.after)?;
             Ok((before, after, edge.try_into()?))
         });
-        let declared = order.declared.into_iter().map(|order| DeclaredOrder {
-            before: order.before.into(),
-            after: order.after.into(),
-            is_enforced: order.enforced,
-        });
         let violations = order.violations.into_iter().map(|it| {
             let before = parse_lock_class("OrderViolation.before", &it.before)?;
             let after = parse_lock_class("OrderViolation.after", &it.after)?;
@@ -178,7 +79,7 @@ impl TryFrom<v1::LockOrder> for LockOrderView {
         Ok(Self {
             edges: edges.collect::<ConvertResult<_>>()?,
             missed_edges: order.missed_edges,
-            declared: declared.collect(),
+            declared: decode_all(order.declared)?,
             violated_policies: violations.collect::<ConvertResult<_>>()?,
         })
     }
@@ -189,19 +90,11 @@ pub(super) fn encode_order_edge(
     (before, after): (&str, &str),
     edge: &LockOrderEdge,
 ) -> v1::LockOrderEdge {
-    let sample = &edge.sample;
     v1::LockOrderEdge {
         before: before.to_owned(),
         after: after.to_owned(),
         count: edge.count,
-        sample: Some(v1::LockOrderSample {
-            held: sample.held.to_string(),
-            taken: sample.taken.to_string(),
-            claim_id: sample.claim_id.to_string(),
-            owner: sample.owner.stored().to_owned(),
-            identity: sample.identity.to_string(),
-            revision: sample.revision.0,
-        }),
+        sample: Some((&edge.sample).into()),
         closed_cycle: edge.closed_cycle.iter().map(LockClass::to_string).collect(),
     }
 }
@@ -215,14 +108,7 @@ impl TryFrom<v1::LockOrderEdge> for LockOrderEdge {
         let closes = closes.map(|name| parse_lock_class("LockOrderEdge.closed_cycle", name));
         Ok(Self {
             count: edge.count,
-            sample: LockOrderSample {
-                held: parse_lock_name("LockOrderSample.held", &sample.held)?,
-                taken: parse_lock_name("LockOrderSample.taken", &sample.taken)?,
-                claim_id: parse_claim_id("LockOrderSample.claim_id", &sample.claim_id)?,
-                owner: parse_owner_id("LockOrderSample.owner", &sample.owner)?,
-                identity: sample.identity.into(),
-                revision: Revision(sample.revision),
-            },
+            sample: sample.try_into()?,
             closed_cycle: closes.collect::<ConvertResult<_>>()?,
         })
     }
@@ -232,32 +118,6 @@ fn parse_lock_class(field: &'static str, text: &str) -> ConvertResult<LockClass>
     match LockClass::parse(text) {
         Some(class) => Ok(class),
         None => invalid(field, FieldProblem::Range),
-    }
-}
-
-impl From<&SessionSummary> for v1::SessionSummary {
-    fn from(summary: &SessionSummary) -> Self {
-        Self {
-            session: summary.session.0,
-            identity: summary.identity.to_string(),
-            ttl_ms: summary.ttl_ms,
-            claims: summary.claims,
-            waiting: summary.waiting,
-            delegations: summary.delegations,
-        }
-    }
-}
-
-impl From<v1::SessionSummary> for SessionSummary {
-    fn from(summary: v1::SessionSummary) -> Self {
-        Self {
-            session: SessionId(summary.session),
-            identity: summary.identity.into(),
-            ttl_ms: summary.ttl_ms,
-            claims: summary.claims,
-            waiting: summary.waiting,
-            delegations: summary.delegations,
-        }
     }
 }
 

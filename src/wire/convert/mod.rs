@@ -13,7 +13,7 @@ mod delegation;
 mod diagnostics;
 pub mod disk;
 pub mod durable;
-mod error;
+pub(crate) mod error;
 mod event;
 mod field;
 pub mod fleet;
@@ -27,7 +27,6 @@ mod transaction;
 pub use error::{ConvertError, FieldProblem};
 pub use event::{decode_event, encode_event};
 pub use field::{Field, micros, zero_if_none};
-pub use read::{decode_list_query, encode_lock_state};
 pub use reply::{
     NodeAnswer, decode_operation_reply, decode_renewal_reply, encode_applied_reply,
     encode_operation_reply, encode_renewal_reply, operation_not_leader, renewal_not_leader,

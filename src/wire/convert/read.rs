@@ -1,51 +1,18 @@
 //! Reads of locks, history and tokens.
 
-use super::claim::{decode_end_cause, encode_claim_summary};
+use super::claim::encode_claim_summary;
 use super::error::{
-    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, encode_tokens, invalid,
-    parse_lock_name, parse_token, parse_tokens, require,
+    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
+    parse_token, require,
 };
-use crate::v1;
+use super::field::fields;
+use crate::{convert_oneof, convert_struct, v1};
 use sidelock_table::claim::{ClaimSummary, LockRequest, Mode};
 use sidelock_table::id::Revision;
 use sidelock_table::reply::BreakReply;
 use sidelock_table::state::lock_table::{HistoryEvent, HistoryRecord};
 use sidelock_table::state::record_details::{RecordDetails, RecordTime};
-use sidelock_table::views::locks::{
-    HistoryView, HolderView, ListQuery, LockStateFilter, LockView, PAGE_MAX, TokenStatus,
-    WaiterView,
-};
-
-/// The message value of a filter.
-pub fn encode_lock_state(filter: Option<LockStateFilter>) -> v1::LockState {
-    match filter {
-        None => v1::LockState::Unspecified,
-        Some(LockStateFilter::Held) => v1::LockState::Held,
-        Some(LockStateFilter::Contended) => v1::LockState::Contended,
-        Some(LockStateFilter::Closed) => v1::LockState::Closed,
-    }
-}
-
-/// The query of a list. The limit becomes at least 1 and at most [`PAGE_MAX`].
-pub fn decode_list_query(list: v1::ListLocks) -> Result<ListQuery, ConvertError> {
-    let state = match v1::LockState::try_from(list.state) {
-        Ok(v1::LockState::Unspecified) => None,
-        Ok(v1::LockState::Held) => Some(LockStateFilter::Held),
-        Ok(v1::LockState::Contended) => Some(LockStateFilter::Contended),
-        Ok(v1::LockState::Closed) => Some(LockStateFilter::Closed),
-        Err(_) => return invalid("ListLocks.state", FieldProblem::Missing),
-    };
-    let after = match list.after.as_str() {
-        "" => None,
-        name => Some(parse_lock_name("ListLocks.after", name)?),
-    };
-    Ok(ListQuery {
-        prefix: list.prefix,
-        state,
-        limit: (list.limit as usize).clamp(1, PAGE_MAX),
-        after,
-    })
-}
+use sidelock_table::views::locks::{HistoryView, HolderView, LockView, TokenStatus, WaiterView};
 
 impl From<&LockView> for v1::Lock {
     fn from(lock: &LockView) -> Self {
@@ -166,7 +133,7 @@ pub(super) fn encode_history_record(
         hidden_lock_count: 0,
         unix_ms: 0,
         // Without details, the bytes are those of earlier releases.
-        details: (record.details != RecordDetails::default()).then(|| record.details.into()),
+        details: (record.details != RecordDetails::default()).then(|| (&record.details).into()),
     }
 }
 
@@ -182,7 +149,11 @@ impl TryFrom<v1::HistoryRecord> for HistoryView {
             record: HistoryRecord {
                 log_index: record.log_index,
                 event: require("HistoryRecord.event", record.event)?.try_into()?,
-                details: record.details.map(Into::into).unwrap_or_default(),
+                details: record
+                    .details
+                    .map(TryInto::try_into)
+                    .transpose()?
+                    .unwrap_or_default(),
                 locks: decode_all(record.locks)?,
                 claim: claim.claim,
                 info: claim.info,
@@ -192,129 +163,42 @@ impl TryFrom<v1::HistoryRecord> for HistoryView {
     }
 }
 
-impl From<RecordDetails> for v1::RecordDetails {
-    fn from(details: RecordDetails) -> Self {
-        Self {
-            unix_ms: match details.time {
-                RecordTime::Unlogged => None,
-                RecordTime::Unknown => Some(0),
-                RecordTime::At(unix_ms) => Some(unix_ms),
-            },
-            waited_ms: details.waited_ms,
-            unlisted_grants: details.unlisted_grants,
-            refused_tries: details.refused_tries,
-            is_delegation: details.is_delegation,
-        }
-    }
+convert_struct!(RecordDetails <=> v1::RecordDetails {
+    time: unix_ms,
+    waited_ms,
+    unlisted_grants,
+    refused_tries,
+    is_delegation,
+});
+
+fields! {
+    RecordTime as Option<u64>:
+        |time| match *time {
+            RecordTime::Unlogged => None,
+            RecordTime::Unknown => Some(0),
+            RecordTime::At(unix_ms) => Some(unix_ms),
+        },
+        |_, unix_ms| Ok(match unix_ms {
+            None => RecordTime::Unlogged,
+            Some(0) => RecordTime::Unknown,
+            Some(unix_ms) => RecordTime::At(unix_ms),
+        });
 }
 
-impl From<v1::RecordDetails> for RecordDetails {
-    fn from(details: v1::RecordDetails) -> Self {
-        Self {
-            time: match details.unix_ms {
-                None => RecordTime::Unlogged,
-                Some(0) => RecordTime::Unknown,
-                Some(unix_ms) => RecordTime::At(unix_ms),
-            },
-            waited_ms: details.waited_ms,
-            unlisted_grants: details.unlisted_grants,
-            refused_tries: details.refused_tries,
-            is_delegation: details.is_delegation,
-        }
-    }
-}
+convert_oneof!(HistoryEvent <=> v1::history_record::Event, in HistoryRecord {
+    Queued {} <=> Queued(v1::HistoryQueued),
+    Granted { tokens } <=> Granted(v1::HistoryGranted),
+    Ended { tokens, cause, waited_ms, held_ms, note } <=> Ended(v1::HistoryEnded),
+    LeftQueue { cause, cycle } <=> LeftQueue(v1::HistoryLeftQueue),
+    Deadlocked { cycle } <=> Deadlocked(v1::HistoryDeadlocked),
+    BreakRequested { note } <=> BreakRequested(v1::HistoryBreakRequested),
+});
 
-impl From<&HistoryEvent> for v1::history_record::Event {
-    fn from(event: &HistoryEvent) -> Self {
-        match event {
-            HistoryEvent::Queued => Self::Queued(v1::HistoryQueued {}),
-            HistoryEvent::Granted { tokens } => Self::Granted(v1::HistoryGranted {
-                tokens: encode_tokens(tokens),
-            }),
-            HistoryEvent::Ended {
-                tokens,
-                cause,
-                waited_ms,
-                held_ms,
-                note,
-            } => Self::Ended(v1::HistoryEnded {
-                tokens: encode_tokens(tokens),
-                cause: v1::EndCause::from(*cause).into(),
-                waited_ms: *waited_ms,
-                held_ms: *held_ms,
-                note: note.to_string(),
-            }),
-            HistoryEvent::LeftQueue { cause, cycle } => Self::LeftQueue(v1::HistoryLeftQueue {
-                cause: v1::EndCause::from(*cause).into(),
-                cycle: encode_all(cycle),
-            }),
-            HistoryEvent::Deadlocked { cycle } => Self::Deadlocked(v1::HistoryDeadlocked {
-                cycle: encode_all(cycle),
-            }),
-            HistoryEvent::BreakRequested { note } => {
-                Self::BreakRequested(v1::HistoryBreakRequested {
-                    note: note.to_string(),
-                })
-            }
-        }
-    }
-}
-
-impl TryFrom<v1::history_record::Event> for HistoryEvent {
-    type Error = ConvertError;
-
-    fn try_from(event: v1::history_record::Event) -> ConvertResult<Self> {
-        use v1::history_record::Event as Wire;
-        Ok(match event {
-            Wire::Queued(v1::HistoryQueued {}) => Self::Queued,
-            Wire::Granted(granted) => Self::Granted {
-                tokens: parse_tokens("HistoryGranted.tokens", granted.tokens)?,
-            },
-            Wire::Ended(ended) => Self::Ended {
-                tokens: parse_tokens("HistoryEnded.tokens", ended.tokens)?,
-                cause: decode_end_cause("HistoryEnded.cause", ended.cause)?,
-                waited_ms: ended.waited_ms,
-                held_ms: ended.held_ms,
-                note: ended.note.into(),
-            },
-            Wire::LeftQueue(left) => Self::LeftQueue {
-                cause: decode_end_cause("HistoryLeftQueue.cause", left.cause)?,
-                cycle: decode_all(left.cycle)?,
-            },
-            Wire::Deadlocked(deadlocked) => Self::Deadlocked {
-                cycle: decode_all(deadlocked.cycle)?,
-            },
-            Wire::BreakRequested(requested) => Self::BreakRequested {
-                note: requested.note.into(),
-            },
-        })
-    }
-}
-
-impl From<&TokenStatus> for v1::Verified {
-    fn from(view: &TokenStatus) -> Self {
-        Self {
-            current: view.is_current,
-            held: view.is_held,
-            newest: view.newest_token.map(|token| token.get()),
-        }
-    }
-}
-
-impl TryFrom<v1::Verified> for TokenStatus {
-    type Error = ConvertError;
-
-    fn try_from(verified: v1::Verified) -> ConvertResult<Self> {
-        Ok(Self {
-            is_current: verified.current,
-            is_held: verified.held,
-            newest_token: match verified.newest {
-                Some(newest) => Some(parse_token("Verified.newest", newest)?),
-                None => None,
-            },
-        })
-    }
-}
+convert_struct!(TokenStatus <=> v1::Verified {
+    is_current: current,
+    is_held: held,
+    newest_token: newest,
+});
 
 impl From<&BreakReply> for v1::Broken {
     fn from(reply: &BreakReply) -> Self {

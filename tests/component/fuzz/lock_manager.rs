@@ -155,9 +155,9 @@ impl Setup {
             self.received.seqs.extend(seqs);
             let renewals = frame.renewals.iter().map(|renewal| renewal.number.0);
             self.received.renewals.extend(renewals);
-            self.received
-                .queries
-                .extend(frame.queries.iter().map(|query| query.id));
+            let calls = frame.calls.iter().map(|call| call.id);
+            let queries = frame.queries.iter().map(|query| query.id);
+            self.received.queries.extend(calls.chain(queries));
         }
         drop(self.lock_manager.take_responses());
         assert_ne!(

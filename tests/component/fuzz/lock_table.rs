@@ -107,9 +107,7 @@ fn convert_all(frame: &v1::SidecarFrame) {
         .iter()
         .filter_map(|query| query.query.as_ref())
     {
-        if let v1::query::Query::ListLocks(list) = query {
-            drop(convert::decode_list_query(list.clone()));
-        }
+        drop(sidelock::wire::queries::decode_query(query.clone()));
     }
 }
 

@@ -1,8 +1,9 @@
 //! No answer to a Redis client claims more than is true, and no command does more than it says.
 
 use serde_json::{Value, json};
-use sidelock::sidecar::service::Sidecar;
+use sidelock::sidecar::service::{Consistency, TypedRead};
 use sidelock::table::id::{LockName, Token};
+use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::http;
 
 use crate::redis::{Client, RELEASE, Setup};
@@ -236,7 +237,17 @@ async fn a_read_of_a_delegated_lock_grants_nothing() {
         let token = token.expect("the lock is delegated");
         assert_eq!(client.run(commands).await, expected);
         let name = LockName::parse(lock).unwrap();
-        let status = setup.cluster.driver.verify_token(&name, token).await;
-        assert!(status.unwrap().is_current, "{commands}");
+        let status = setup
+            .cluster
+            .driver
+            .read(
+                VerifyToken {
+                    name: name.clone(),
+                    token,
+                },
+                Consistency::Linearizable,
+            )
+            .await;
+        assert!(status.unwrap().value.is_current, "{commands}");
     }
 }

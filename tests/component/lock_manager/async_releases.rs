@@ -1,10 +1,12 @@
 //! Releases that do not wait for the cluster, and the order of what follows them.
 
-use sidelock_sidecar::cluster_client::frame::{ReadRequest, RenewalOutcome};
+use sidelock_sidecar::cluster_client::frame::RenewalOutcome;
 use sidelock_sidecar::service::{ClaimRequest, Consistency, ReleaseAnswer};
 use sidelock_table::command::Operation;
 use sidelock_table::id::{LockName, RenewalNumber};
 use sidelock_table::reply::PreviousState;
+use sidelock_wire::queries::ListedQuery;
+use sidelock_wire::queries::locks::GetLock;
 
 use crate::test_bench::{Bench, id, ms, request};
 
@@ -15,16 +17,21 @@ fn take_and_release(bench: &mut Bench, claim: &str, token: u64) {
 }
 
 fn read(bench: &mut Bench, consistency: Consistency) {
-    let request = ReadRequest::Lock {
+    let request = GetLock {
         name: LockName::parse("a").expect("valid"),
-        after_revision: None,
+        after: None,
         wait: ms(0),
-    };
+    }
+    .erase();
     bench.step(|manager, now| manager.read(now, request, consistency));
 }
 
-fn sent_queries(bench: &mut Bench) -> usize {
-    bench.send().iter().map(|frame| frame.queries.len()).sum()
+fn sent_requests(bench: &mut Bench) -> usize {
+    bench
+        .send()
+        .iter()
+        .map(|frame| frame.calls.len() + frame.queries.len())
+        .sum()
 }
 
 #[test]
@@ -38,15 +45,15 @@ fn later_requests_stay_behind_a_release_that_does_not_wait() {
     };
     bench.claim_later("third", durable);
     read(&mut bench, Consistency::Linearizable);
-    assert_eq!(sent_queries(&mut bench), 0);
+    assert_eq!(sent_requests(&mut bench), 0);
     assert!(matches!(
         bench.operations[1..],
         [(_, Operation::Release(_)), (_, Operation::Acquire(_))]
     ));
     read(&mut bench, Consistency::Cached);
-    assert_eq!(sent_queries(&mut bench), 1, "a cached read may be stale");
+    assert_eq!(sent_requests(&mut bench), 1, "a cached read may be stale");
     bench.applied_release(PreviousState::Held);
-    assert_eq!(sent_queries(&mut bench), 2);
+    assert_eq!(sent_requests(&mut bench), 2);
 }
 
 #[test]
@@ -55,7 +62,7 @@ fn a_read_does_not_wait_for_a_later_release() {
     bench.claim_granted("first", request("a"), 1);
     read(&mut bench, Consistency::Linearizable);
     bench.step(|manager, now| manager.release_async(now, &id("first")));
-    assert_eq!(sent_queries(&mut bench), 1);
+    assert_eq!(sent_requests(&mut bench), 1);
 }
 
 #[test]
@@ -63,7 +70,7 @@ fn a_read_does_not_wait_for_the_release_of_a_lost_session() {
     let mut bench = Bench::open();
     take_and_release(&mut bench, "first", 1);
     read(&mut bench, Consistency::Linearizable);
-    assert_eq!(sent_queries(&mut bench), 0);
+    assert_eq!(sent_requests(&mut bench), 0);
     bench.renewed(RenewalNumber(1), RenewalOutcome::UnknownSession);
-    assert_eq!(sent_queries(&mut bench), 1);
+    assert_eq!(sent_requests(&mut bench), 1);
 }

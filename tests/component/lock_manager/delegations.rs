@@ -2,7 +2,7 @@
 
 use prost::Message;
 use sidelock_sidecar::cluster_client::codec;
-use sidelock_sidecar::cluster_client::frame::{ClusterEvent, ReadRequest};
+use sidelock_sidecar::cluster_client::frame::ClusterEvent;
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion, LockManagerConfig};
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimState, Consistency, ReleaseAnswer, Unavailable,
@@ -12,6 +12,8 @@ use sidelock_table::command::Operation;
 use sidelock_table::id::{ClaimRef, LockName, OwnerId, Revision, Seq, SessionId, TokenBlock};
 use sidelock_table::reply::{DelegationGrant, Grant, OperationReply, PreviousState};
 use sidelock_wire::FRAME_BYTES_MAX;
+use sidelock_wire::queries::ListedQuery;
+use sidelock_wire::queries::locks::GetLock;
 
 use crate::test_bench::{
     Bench, NO_QUORUM_AFTER, SESSION_SAFE, config, id, ms, request, token, waiting,
@@ -497,11 +499,12 @@ fn a_recalled_lock_is_not_read_locally() {
     let (mut bench, seq) = with_delegation();
     let read = |bench: &mut Bench| {
         let name = LockName::parse("a").expect("a name");
-        let request = ReadRequest::Lock {
+        let request = GetLock {
             name,
-            after_revision: None,
+            after: None,
             wait: ms(0),
-        };
+        }
+        .erase();
         bench.step(|manager, now| manager.read(now, request, Consistency::Linearizable))
     };
     assert!(matches!(read(&mut bench), Completion::Ready(Ok(_))));

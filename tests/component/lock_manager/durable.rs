@@ -1,7 +1,7 @@
 //! Durable claims whose request the cluster does not answer.
 
 use sidelock_sidecar::cluster_client::frame::{
-    IncomingFrame, QueryResponse, ReadRefusal, ReadReply, ReadRequest,
+    CallReply, CallRequest, CallResponse, IncomingFrame, NodeRefusal,
 };
 use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
 use sidelock_sidecar::recovery::record::{SavedRecord, SavedState};
@@ -47,13 +47,13 @@ fn open_persistent() -> Bench {
     bench
 }
 
-/// The only query that is sent now, with its id.
+/// The only call that is sent now, with its id.
 fn sent(bench: &mut Bench) -> (u64, DurableRequest) {
-    let mut queries: Vec<_> = bench.send().into_iter().flat_map(|it| it.queries).collect();
-    assert_eq!(queries.len(), 1, "{queries:?}");
-    let query = queries.remove(0);
-    match query.request {
-        ReadRequest::Durable(request) => (query.id, request),
+    let mut calls: Vec<_> = bench.send().into_iter().flat_map(|it| it.calls).collect();
+    assert_eq!(calls.len(), 1, "{calls:?}");
+    let call = calls.remove(0);
+    match call.request {
+        CallRequest::Durable(request) => (call.id, request),
         other => panic!("{other:?}"),
     }
 }
@@ -66,22 +66,22 @@ fn sent_attempt(bench: &mut Bench) -> u64 {
 }
 
 fn apply_give_back(bench: &mut Bench, attempt: u64) {
-    let (query, DurableRequest::Release(release)) = sent(bench) else {
+    let (call, DurableRequest::Release(release)) = sent(bench) else {
         panic!("expected a give-back");
     };
     assert_eq!((release.id, release.attempt), (id(ID), Some(attempt)));
-    respond(bench, query, Ok(DurableReply::Unknown));
+    respond(bench, call, Ok(DurableReply::Unknown));
 }
 
-fn respond(bench: &mut Bench, query: u64, result: Result<DurableReply, ReadRefusal>) {
-    let response = QueryResponse {
-        id: query,
+fn respond(bench: &mut Bench, call: u64, result: Result<DurableReply, NodeRefusal>) {
+    let response = CallResponse {
+        id: call,
         linearizable: true,
         age: ms(0),
-        result: result.map(|reply| ReadReply::Durable(Box::new(reply))),
+        result: result.map(|reply| CallReply::Durable(Box::new(reply))),
     };
     bench.receive(IncomingFrame {
-        query_responses: vec![response],
+        call_responses: vec![response],
         ..IncomingFrame::default()
     });
 }
@@ -257,13 +257,13 @@ fn a_restart_never_shortens_the_extended_lease_of_a_bound_claim() {
 fn a_longest_hold_that_the_nodes_do_not_know_is_refused_with_the_reason() {
     let mut bench = Bench::open();
     let caller = bench.claim_later(ID, durable(limited("a", 2_000)));
-    let (query, request) = sent(&mut bench);
+    let (call, request) = sent(&mut bench);
     let on_wire = sidelock_wire::v1::DurableRequest::from(&request).request;
     assert!(matches!(
         on_wire,
         Some(sidelock_wire::v1::durable_request::Request::LimitedTake(_))
     ));
-    respond(&mut bench, query, Err(ReadRefusal::Invalid));
+    respond(&mut bench, call, Err(NodeRefusal::Invalid));
     let answer = bench.claim_result(caller);
     assert!(
         matches!(&answer, Err(ClaimError::Invalid(text)) if text.contains("upgrade the nodes")),
@@ -306,17 +306,17 @@ fn the_time_in_the_leaders_queue_counts_unless_a_claim_was_resent() {
     for (is_resent, expires_in_ms) in [(false, 9_500), (true, 8_000)] {
         let mut bench = Bench::open();
         let caller = bench.claim_later(ID, durable(request("a")));
-        let mut query = sent(&mut bench);
+        let mut call = sent(&mut bench);
         if is_resent {
             bench.disconnect();
             bench = connect(bench);
-            query = sent(&mut bench);
+            call = sent(&mut bench);
         }
-        let (query, DurableRequest::Take(take)) = query else {
+        let (call, DurableRequest::Take(take)) = call else {
             panic!("expected the request for a claim");
         };
         bench.pass(2_000);
-        respond(&mut bench, query, Ok(granted(*take, 1_500)));
+        respond(&mut bench, call, Ok(granted(*take, 1_500)));
         let Ok(ClaimAnswer::Granted(view)) = bench.claim_result(caller) else {
             panic!("granted");
         };

@@ -11,6 +11,7 @@ mod memory;
 mod min_hold;
 mod outages;
 mod overload;
+mod queries;
 mod restarts;
 mod sessions;
 use sidelock_testkit::sidecar::test_bench;

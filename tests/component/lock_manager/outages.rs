@@ -1,7 +1,7 @@
 //! The modes of a sidecar: which requests it serves without a quorum.
 
 use sidelock_sidecar::cluster_client::frame::{
-    IncomingFrame, LeaderStatus, QueryResponse, ReadRefusal, ReadReply, ReadRequest, Slowness,
+    IncomingFrame, LeaderStatus, NodeRefusal, QueryResponse, Slowness,
 };
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock_sidecar::service::{
@@ -10,6 +10,9 @@ use sidelock_sidecar::service::{
 };
 use sidelock_table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
 use sidelock_table::id::{ClaimRef, LockName, Revision, Seq, SessionId, Token};
+use sidelock_wire::queries::locks::GetLock;
+use sidelock_wire::queries::token::VerifyToken;
+use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery};
 
 use crate::test_bench::{Bench, NO_QUORUM_AFTER, id, ms, request, waiting};
 
@@ -184,12 +187,13 @@ fn waiting_claims_keep_their_place() {
     assert!(bench.claim_result(caller).is_ok());
 }
 
-fn read_request() -> ReadRequest {
-    ReadRequest::Lock {
+fn read_request() -> AnyQuery {
+    GetLock {
         name: LockName::parse("a").expect("valid"),
-        after_revision: None,
+        after: None,
         wait: ms(0),
     }
+    .erase()
 }
 
 fn response(id: u64, linearizable: bool) -> QueryResponse {
@@ -197,7 +201,7 @@ fn response(id: u64, linearizable: bool) -> QueryResponse {
         id,
         linearizable,
         age: ms(5),
-        result: Ok(ReadReply::Lock(LockView {
+        result: Ok(AnyOutput::new::<GetLock>(LockView {
             name: LockName::parse("a").expect("valid"),
             holders: Vec::new(),
             holder_count: 0,
@@ -217,7 +221,7 @@ fn receive_response(bench: &mut Bench, message: QueryResponse) {
 }
 
 /// Refuses the only pending read.
-fn refuse_read(bench: &mut Bench, refusal: ReadRefusal) {
+fn refuse_read(bench: &mut Bench, refusal: NodeRefusal) {
     let query = bench.send().remove(0).queries.remove(0);
     let message = QueryResponse {
         result: Err(refusal),
@@ -266,7 +270,7 @@ fn an_available_read_falls_back_to_any_node_that_answers() {
     let first = bench.send().remove(0).queries.remove(0);
     assert!(first.linearizable);
     let refusal = QueryResponse {
-        result: Err(ReadRefusal::NoQuorum),
+        result: Err(NodeRefusal::NoQuorum),
         ..response(first.id, true)
     };
     receive_response(&mut bench, refusal);
@@ -282,11 +286,12 @@ fn an_available_read_falls_back_to_any_node_that_answers() {
 #[test]
 fn a_long_poll_without_a_change_is_no_outage() {
     let mut bench = Bench::open();
-    let watch = ReadRequest::Lock {
+    let watch = GetLock {
         name: LockName::parse("a").expect("valid"),
-        after_revision: Some(Revision(1)),
+        after: Some(Revision(1)),
         wait: ms(30_000),
-    };
+    }
+    .erase();
     for consistency in [Consistency::Available, Consistency::Linearizable] {
         let watch = watch.clone();
         let read = bench.step(|manager, now| manager.read(now, watch, consistency));
@@ -299,7 +304,7 @@ fn a_long_poll_without_a_change_is_no_outage() {
 
 #[test]
 fn a_refused_read_is_no_outage() {
-    for refusal in [ReadRefusal::Forbidden, ReadRefusal::DelegateUnreachable] {
+    for refusal in [NodeRefusal::Forbidden, NodeRefusal::DelegateUnreachable] {
         let mut bench = Bench::open();
         start_read(&mut bench, Consistency::Linearizable);
         refuse_read(&mut bench, refusal);
@@ -313,7 +318,7 @@ fn a_refused_read_does_not_hide_an_unanswered_claim() {
     let mut bench = Bench::open();
     bench.claim_later("c", request("b"));
     start_read(&mut bench, Consistency::Linearizable);
-    refuse_read(&mut bench, ReadRefusal::Forbidden);
+    refuse_read(&mut bench, NodeRefusal::Forbidden);
     bench.pass(NO_QUORUM_AFTER + 10);
     assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
 }
@@ -409,15 +414,16 @@ fn without_a_quorum_verify_works_for_own_claims_until_the_deadline() {
     bench.disconnect();
     bench.pass(NO_QUORUM_AFTER);
     let verify = |bench: &mut Bench, token: Token| {
-        let request = ReadRequest::Verify {
+        let request = VerifyToken {
             name: LockName::parse("a").expect("a name"),
             token,
-        };
+        }
+        .erase();
         bench.step(|manager, now| manager.read(now, request, Consistency::Linearizable))
     };
     match verify(&mut bench, token) {
-        Completion::Ready(Ok(read)) => match read.value {
-            ReadReply::Verify(view) => assert!(view.is_current && view.is_held),
+        Completion::Ready(Ok(read)) => match read.value.get::<VerifyToken>() {
+            Some(view) => assert!(view.is_current && view.is_held),
             other => panic!("{other:?}"),
         },
         other => panic!("{other:?}"),
@@ -449,10 +455,10 @@ fn without_a_cluster_a_cached_read_shows_own_and_other_holders() {
     start_read(&mut bench, Consistency::Cached);
     let query = bench.send().remove(0).queries.remove(0);
     let mut message = response(query.id, false);
-    if let Ok(ReadReply::Lock(view)) = &mut message.result {
-        view.holders = vec![other_holder()];
-        view.waiter_count = 3;
-    }
+    let mut view = message.result.unwrap().take::<GetLock>();
+    view.holders = vec![other_holder()];
+    view.waiter_count = 3;
+    message.result = Ok(AnyOutput::new::<GetLock>(view));
     receive_response(&mut bench, message);
     bench.disconnect();
     bench.pass(NO_QUORUM_AFTER);
@@ -462,9 +468,7 @@ fn without_a_cluster_a_cached_read_shows_own_and_other_holders() {
         panic!("the earlier response is cached");
     };
     assert!(!read.linearizable && read.age >= ms(NO_QUORUM_AFTER));
-    let ReadReply::Lock(view) = read.value else {
-        panic!("the request reads a lock");
-    };
+    let view = read.value.take::<GetLock>();
     let holders: Vec<_> = view
         .holders
         .iter()
@@ -551,7 +555,7 @@ fn the_bound_counts_from_when_the_leader_lost_its_quorum() {
 #[test]
 fn an_unusable_reply_is_reported_and_is_no_outage() {
     let mut bench = Bench::open();
-    for refusal in [ReadRefusal::Invalid, ReadRefusal::TooLarge] {
+    for refusal in [NodeRefusal::Invalid, NodeRefusal::TooLarge] {
         let Completion::Pending(caller) = start_read(&mut bench, Consistency::Linearizable) else {
             panic!("the leader may still answer");
         };
@@ -568,7 +572,7 @@ fn an_unusable_reply_is_reported_and_is_no_outage() {
     let Completion::Pending(caller) = start_read(&mut bench, Consistency::Linearizable) else {
         panic!("the leader may still answer");
     };
-    refuse_read(&mut bench, ReadRefusal::Overloaded);
+    refuse_read(&mut bench, NodeRefusal::Overloaded);
     assert!(matches!(
         bench.response_to(caller),
         Some(CallerResponse::Read(Err(Unavailable::Overloaded { .. })))

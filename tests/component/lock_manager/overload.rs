@@ -1,11 +1,13 @@
 //! An app floods the sidecar while another one holds durable claims and Redis keys.
 
-use sidelock_sidecar::cluster_client::frame::ReadRequest;
+use sidelock_sidecar::cluster_client::codec::encode;
 use sidelock_sidecar::lock_manager::responses::{CallerResponse, Completion};
 use sidelock_sidecar::reads::pending::READS_MAX;
 use sidelock_sidecar::service::{ClaimError, ClaimRequest, Consistency, TraceContext, Unavailable};
 use sidelock_table::command::{Change, Compare, Transaction};
 use sidelock_table::id::{LockName, Revision, SessionId};
+use sidelock_wire::queries::ListedQuery;
+use sidelock_wire::queries::locks::GetLock;
 use sidelock_wire::query_class::QueryClass;
 
 use crate::test_bench::{Bench, id, ms, request};
@@ -16,11 +18,12 @@ fn lock() -> LockName {
 
 /// Whether the sidecar accepts another long poll for a lock.
 fn poll_lock(bench: &mut Bench) -> bool {
-    let poll = ReadRequest::Lock {
+    let poll = GetLock {
         name: lock(),
-        after_revision: Some(Revision(1)),
+        after: Some(Revision(1)),
         wait: ms(60_000),
-    };
+    }
+    .erase();
     match bench.step(|manager, now| manager.read(now, poll, Consistency::Available)) {
         Completion::Pending(_) => true,
         Completion::Ready(Err(Unavailable::Overloaded { .. })) => false,
@@ -64,11 +67,9 @@ fn readers_and_claims_do_not_crowd_out_renewals_and_releases() {
     transact(&mut bench, vec![Change::Release { id: id("key") }]);
     transact(&mut bench, vec![Change::Renew { id: held, ttl_ms }]);
 
-    let queries = bench.send().into_iter().flat_map(|frame| frame.queries);
-    let classes = queries.map(|query| match &query.request {
-        ReadRequest::Durable(request) => QueryClass::of_request(request),
-        _ => QueryClass::Read,
-    });
+    let frames = bench.send();
+    let queries = frames.iter().flat_map(|frame| encode(frame, "", 0).queries);
+    let classes = queries.map(|query| QueryClass::of_query(&query));
     let classes: Vec<_> = classes.collect();
     let runs = classes.chunk_by(|a, b| a == b);
     let runs: Vec<_> = runs.map(|run| (run[0], run.len())).collect();

@@ -3,7 +3,6 @@
 use sidelock_table::Table;
 use sidelock_table::id::TokenBlock;
 use sidelock_table::id::*;
-use sidelock_table::views::diagnostics::{DiagnosticQuery, DiagnosticResult};
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
 use crate::test_table::{
@@ -499,12 +498,7 @@ fn the_time_held_under_a_delegation_counts_after_its_return() {
     );
     let name = LockName::parse("a").expect("a name");
     let second = |_| std::time::Duration::from_secs(1);
-    let DiagnosticResult::LockExplanation(why) = test
-        .table
-        .diagnose(&DiagnosticQuery::LockExplanation(name.clone()), second)
-    else {
-        panic!("unexpected result")
-    };
+    let why = test.table.explain_lock(&name, second);
     assert_eq!(
         why.holders[0].held_for.as_secs(),
         5,

@@ -1,14 +1,13 @@
 //! The order of lock classes, inversions, and the deadlocks that history keeps.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use sidelock_table::Table;
 use sidelock_table::deadlock::lock_order::ORDER_EDGES_MAX;
 use sidelock_table::id::*;
 use sidelock_table::lock_class::LockOrderInversion;
 use sidelock_table::state::lock_table::{HistoryEvent, StoredKey, StoredObject};
-use sidelock_table::views::diagnostics::{CLAIMS_COUNTED_MAX, DiagnosticQuery, DiagnosticResult};
+use sidelock_table::views::diagnostics::CLAIMS_COUNTED_MAX;
 use sidelock_table::{command::*, effect::*, reply::*};
 
 use crate::delegations::{claim_info, delegate, return_delegation, tokens};
@@ -38,10 +37,6 @@ fn take(test: &mut TestTable, session: SessionId, lock: &str, owner: &'static st
     let (reply, effects) = test.operate(session, acquire(seq, &[(lock, X)], owned(owner)));
     assert!(matches!(reply, OperationReply::Granted(_)), "{reply:?}");
     effects
-}
-
-fn find(test: &TestTable, acquire: &DiagnosticQuery) -> DiagnosticResult {
-    test.table.diagnose(acquire, |_| Duration::ZERO)
 }
 
 #[test]
@@ -77,9 +72,7 @@ fn an_inversion_is_reported_once_and_before_it_deadlocks() {
     assert_eq!(inversion.sample.taken.as_str(), "orders/2");
     assert_eq!(inversion.sample.owner.as_str(), "bert");
     assert!(inversions(&take(&mut test, s[0], "orders/3", "bert")).is_empty());
-    let DiagnosticResult::LockOrder(view) = find(&test, &DiagnosticQuery::LockOrder) else {
-        panic!("unexpected result")
-    };
+    let view = test.table.lock_order_view();
     let closing: Vec<_> = view
         .edges
         .iter()
@@ -101,9 +94,7 @@ fn a_contradiction_of_a_declared_order_is_reported_at_once() {
     take(&mut test, s[0], "prod/migrations/2", "bert");
     let effects = take(&mut test, s[0], "prod/deploy/2", "bert");
     assert_eq!(inversions(&effects).len(), 1);
-    let DiagnosticResult::LockOrder(view) = find(&test, &DiagnosticQuery::LockOrder) else {
-        panic!("unexpected result")
-    };
+    let view = test.table.lock_order_view();
     let [declared] = &view.declared[..] else {
         panic!("one order is declared: {:?}", view.declared)
     };
@@ -194,11 +185,7 @@ fn a_deadlock_is_recorded_with_its_cycle_and_trace_ids() {
     let OperationReply::Refused(Refusal::Deadlock(cycle)) = reply else {
         panic!("no deadlock: {reply:?}")
     };
-    let DiagnosticResult::Deadlocks(deadlocks) =
-        find(&test, &DiagnosticQuery::Deadlocks { limit: 9 })
-    else {
-        panic!("unexpected result")
-    };
+    let deadlocks = test.table.newest_deadlocks(9);
     assert_eq!(deadlocks.len(), 1);
     assert_eq!(*deadlocks[0].edges, *cycle);
     assert!(!deadlocks[0].is_truncated());
@@ -234,11 +221,7 @@ fn only_the_first_claims_of_a_very_long_cycle_are_recorded() {
     for at in 0..40 {
         test.operate(s[0], acquire(at, (at + 1) % 40));
     }
-    let DiagnosticResult::Deadlocks(deadlocks) =
-        find(&test, &DiagnosticQuery::Deadlocks { limit: 9 })
-    else {
-        panic!("unexpected result")
-    };
+    let deadlocks = test.table.newest_deadlocks(9);
     assert_eq!((deadlocks.len(), deadlocks[0].edges.len()), (1, 32));
     assert!(deadlocks[0].is_truncated());
 }
@@ -252,9 +235,7 @@ fn a_list_of_sessions_counts_no_more_claims_than_a_bound() {
         let command = Command::Operate(operate(s[0], seq, operation));
         test.table.apply(seq, &command);
     }
-    let DiagnosticResult::Sessions(view) = find(&test, &DiagnosticQuery::Sessions) else {
-        panic!("unexpected result")
-    };
+    let view = test.table.sessions_view();
     let claims: Vec<u32> = view.sessions.iter().map(|it| it.claims).collect();
     assert_eq!((claims, view.truncated), (vec![20_000, 0], true));
 }

@@ -10,13 +10,19 @@ use sidelock::table::id::*;
 use sidelock::table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock::table::state::lock_table::{HistoryEvent, HistoryRecord};
 use sidelock::table::views::diagnostics::{
-    DeadlockView, DeclaredOrder, DiagnosticQuery, DiagnosticResult, HolderDetails, LockExplanation,
-    LockOrderView, SessionSummary, SessionsView, WaitGraphView, WaiterDetails,
+    DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView, SessionSummary,
+    SessionsView, WaitGraphView, WaiterDetails,
 };
 use sidelock::table::views::locks::{HistoryView, HolderView, LockView, WaiterView};
 use sidelock::table::views::session_snapshot::{ClaimSnapshot, SessionSnapshot};
 use sidelock::table::{claim::*, command::*, effect::*, reply::*};
 use sidelock::wire::convert::{self, ConvertError, FieldProblem, NodeAnswer};
+use sidelock::wire::queries::deadlocks::ListDeadlocks;
+use sidelock::wire::queries::explanation::ExplainLock;
+use sidelock::wire::queries::lock_order::GetLockOrder;
+use sidelock::wire::queries::sessions::ListSessions;
+use sidelock::wire::queries::waits::GetWaits;
+use sidelock::wire::queries::{AnyOutput, AnyQuery, ListedQuery, decode_output, decode_query};
 use sidelock::wire::v1;
 
 /// Encodes a message to bytes and decodes it again.
@@ -575,7 +581,11 @@ fn lock_explanation() -> impl Strategy<Value = LockExplanation> {
         )
 }
 
-fn diagnostic_result() -> impl Strategy<Value = DiagnosticResult> {
+fn answered<Q: ListedQuery>(query: Q, output: Q::Output) -> (AnyQuery, AnyOutput) {
+    (query.erase(), AnyOutput::new::<Q>(output))
+}
+
+fn diagnostic_result() -> impl Strategy<Value = (AnyQuery, AnyOutput)> {
     let deadlock = (any::<u64>(), claim_id(), cycle());
     let deadlock = deadlock.prop_map(|(revision, victim, edges)| DeadlockView {
         revision: Revision(revision),
@@ -594,7 +604,8 @@ fn diagnostic_result() -> impl Strategy<Value = DiagnosticResult> {
         },
     );
     prop_oneof![
-        prop::collection::vec(deadlock, 0..3).prop_map(DiagnosticResult::Deadlocks),
+        prop::collection::vec(deadlock, 0..3)
+            .prop_map(|it| answered(ListDeadlocks { limit: 3 }, it)),
         (prop::collection::vec(order_edge(), 0..3), any::<u64>()).prop_map(
             |(edges, missed_edges)| {
                 let violated = edges.iter().take(1);
@@ -606,24 +617,35 @@ fn diagnostic_result() -> impl Strategy<Value = DiagnosticResult> {
                     after: edge.sample.held.as_str().into(),
                     is_enforced: edge.count % 2 == 0,
                 });
-                DiagnosticResult::LockOrder(LockOrderView {
-                    missed_edges,
-                    declared: declared.collect(),
-                    violated_policies: violated.collect(),
-                    edges,
-                })
+                answered(
+                    GetLockOrder,
+                    LockOrderView {
+                        missed_edges,
+                        declared: declared.collect(),
+                        violated_policies: violated.collect(),
+                        edges,
+                    },
+                )
             }
         ),
         (prop::collection::vec(edge(), 0..3), any::<bool>()).prop_map(|(edges, truncated)| {
-            DiagnosticResult::Waits(WaitGraphView { edges, truncated })
+            answered(GetWaits, WaitGraphView { edges, truncated })
         }),
         (prop::collection::vec(session, 0..3), any::<bool>()).prop_map(|(sessions, truncated)| {
-            DiagnosticResult::Sessions(SessionsView {
-                sessions,
-                truncated,
-            })
+            answered(
+                ListSessions,
+                SessionsView {
+                    sessions,
+                    truncated,
+                },
+            )
         }),
-        lock_explanation().prop_map(|it| DiagnosticResult::LockExplanation(Box::new(it))),
+        lock_explanation().prop_map(|it| answered(
+            ExplainLock {
+                name: it.name.clone()
+            },
+            it
+        )),
     ]
 }
 
@@ -689,17 +711,19 @@ proptest! {
     }
 
     #[test]
-    fn diagnostics_are_decoded_as_encoded(name in lock_name(), limit in any::<u32>(), found in diagnostic_result()) {
+    fn diagnostics_are_decoded_as_encoded(name in lock_name(), limit in any::<u32>(), (asked, found) in diagnostic_result()) {
         for query in [
-            DiagnosticQuery::Deadlocks { limit },
-            DiagnosticQuery::LockOrder,
-            DiagnosticQuery::Waits,
-            DiagnosticQuery::Sessions,
-            DiagnosticQuery::LockExplanation(name),
+            ListDeadlocks { limit }.erase(),
+            GetLockOrder.erase(),
+            GetWaits.erase(),
+            ListSessions.erase(),
+            ExplainLock { name }.erase(),
         ] {
-            prop_assert_eq!(DiagnosticQuery::try_from(through_bytes(v1::DiagnosticQuery::from(&query))), Ok(query));
+            let message = through_bytes(v1::Query { query: Some(query.encode()), ..Default::default() });
+            prop_assert_eq!(decode_query(message.query.unwrap()), Ok(Some(query)));
         }
-        prop_assert_eq!(DiagnosticResult::try_from(through_bytes(v1::DiagnosticResult::from(&found))), Ok(found));
+        let message = through_bytes(v1::QueryReply { reply: Some(asked.encode_output(&found)), ..Default::default() });
+        prop_assert_eq!(decode_output(message.reply.unwrap()), Ok(Some(found)));
     }
 
     #[test]

@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, Consistency, HistoryRead,
-    Sidecar, TraceContext,
+    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, Consistency, Sidecar,
+    TraceContext, TypedRead,
 };
 use sidelock::table::command::{Compare, Transaction};
 use sidelock::table::id::{Revision, SessionId};
+use sidelock::wire::queries::history::ListHistory;
+use sidelock::wire::queries::locks::GetLock;
 use sidelock_testkit::cluster::claims::{exclusive, id, name, waiting};
 use sidelock_testkit::cluster::test_cluster::{TestCluster, clock};
 use sidelock_testkit::cluster::wait::in_time;
@@ -130,17 +132,22 @@ async fn claims_follow_a_lock_that_moves() {
     assert!(report.contains("moved from main to second"), "{report}");
     assert!(after.tokens[0] > before.tokens[0]);
     let (lock, current) = (name("{a}/1"), Consistency::Linearizable);
-    let read = fleet.sidecar.lock(&lock, current, None, Duration::ZERO);
+    let read = fleet.sidecar.read(GetLock::now(lock.clone()), current);
     let view = in_time(read).await.expect("the lock can be read").value;
     assert_eq!(view.holder_count, 1);
     let modes = fleet.sidecar.mode_view().clusters;
     assert_eq!(modes.len(), 2);
     for cluster in ["main", "second"] {
         let part = fleet.sidecar.part_with_cluster(cluster).expect("exists");
-        let mut read = HistoryRead::default();
+        let mut read = ListHistory::default();
         read.query.limit = 10;
-        let page = in_time(part.history_after(read)).await.expect("answers");
-        assert!(!page.value.items.is_empty(), "{cluster} has granted claims");
+        let page = in_time(part.read(read, Consistency::Available))
+            .await
+            .expect("answers");
+        assert!(
+            !page.value.records.is_empty(),
+            "{cluster} has granted claims"
+        );
     }
     assert!(fleet.sidecar.part_with_cluster("third").is_none());
 }

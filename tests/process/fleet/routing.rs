@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sidelock::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency, HistoryRead,
-    LockQuery, ReleaseAnswer, Sidecar, TraceContext,
+    ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency, ReleaseAnswer,
+    Sidecar, TraceContext, TypedRead,
 };
 use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::fleet::last_values::SLOT_VALUES_MAX;
 use sidelock::table::id::ClaimId;
+use sidelock::wire::queries::history::ListHistory;
+use sidelock::wire::queries::locks::{GetLock, ListLocks};
 use sidelock_testkit::cluster::claims::{claim_granted, exclusive, id, name, until};
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::ports::free_port;
@@ -33,11 +35,10 @@ fn durable(lock: &str) -> ClaimRequest {
     }
 }
 
-fn all_locks() -> LockQuery {
-    LockQuery {
+fn all_locks() -> ListLocks {
+    ListLocks {
         limit: 10,
-        consistency: Consistency::Available,
-        ..LockQuery::default()
+        ..ListLocks::default()
     }
 }
 
@@ -49,11 +50,15 @@ async fn the_first_request_of_a_sidecar_covers_the_fleet() {
     let new = || patient_sidecar(&fleet.main, "new", 10 * OUTAGE_TIMEOUT);
     let renewed = in_time(new().renew(&id(ID), None, None)).await.unwrap();
     assert_eq!(renewed.state, ClaimState::Granted);
-    let list = in_time(new().locks(all_locks())).await.unwrap();
+    let list = in_time(new().read(all_locks(), Consistency::Available))
+        .await
+        .unwrap();
     assert_eq!(list.value.items.len(), 1);
-    let mut read = HistoryRead::default();
+    let mut read = ListHistory::default();
     read.query.limit = 10;
-    let history = in_time(new().history_after(read)).await.unwrap();
+    let history = in_time(new().read(read, Consistency::Available))
+        .await
+        .unwrap();
     assert_eq!(history.missing_clusters, [Arc::from("second")]);
     let again = in_time(new().claim(id(ID), durable("b"), TraceContext::default())).await;
     assert_eq!(again, Err(ClaimError::Conflict(id(ID))));
@@ -75,7 +80,7 @@ async fn requests_do_not_wait_out_the_outage_of_another_cluster() {
         .await
         .unwrap();
     let (locks, consents) = tokio::join!(
-        in_time(sidecar.locks(all_locks())),
+        in_time(sidecar.read(all_locks(), Consistency::Available)),
         in_time(sidecar.known_consents())
     );
     let locks = locks.unwrap();
@@ -133,11 +138,13 @@ async fn a_watch_follows_a_free_lock_that_moves() {
     let watch = async {
         let mut after = None;
         loop {
-            let read = sidecar.lock(
-                &lock,
+            let read = sidecar.read(
+                GetLock {
+                    name: lock.clone(),
+                    after,
+                    wait: Duration::from_secs(600),
+                },
                 Consistency::Linearizable,
-                after,
-                Duration::from_secs(600),
             );
             let view = in_time(read).await.unwrap().value;
             if view.holder_count == 1 {

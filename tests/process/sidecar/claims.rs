@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use sidelock::sidecar::service::{
     BreakAnswer, ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency,
-    LockQuery, ReleaseAnswer, Sidecar, SidecarMode,
+    ReleaseAnswer, Sidecar, SidecarMode, TypedRead,
 };
+use sidelock::wire::queries::history::GetHistory;
+use sidelock::wire::queries::locks::{GetLock, ListLocks};
+use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::claims::{
     claim, claim_granted, exclusive, id, name, until, until_waiters, waiting,
 };
@@ -174,7 +177,7 @@ async fn reads_return_holders_values_history_and_the_validity_of_tokens() {
         loop {
             // If no node confirms the read within a second, the sidecar returns a cached one.
             let name = name("a");
-            let read = driver.lock(&name, Consistency::Available, None, Duration::ZERO);
+            let read = driver.read(GetLock::now(name.clone()), Consistency::Available);
             match read.await.expect("the cluster is available") {
                 read if read.linearizable => return read,
                 _ => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -183,27 +186,42 @@ async fn reads_return_holders_values_history_and_the_validity_of_tokens() {
     })
     .await;
     assert_eq!(read.value.holders[0].value.as_deref(), Some("me:80"));
-    let cached = in_time(driver.lock(&name("a"), Consistency::Cached, None, Duration::ZERO)).await;
+    let cached = in_time(driver.read(GetLock::now(name("a")), Consistency::Cached)).await;
     assert!(!cached.expect("a node answers").linearizable);
-    let query = LockQuery {
+    let query = ListLocks {
         prefix: "a".to_owned(),
         limit: 10,
-        ..LockQuery::default()
+        ..ListLocks::default()
     };
-    let page = in_time(driver.locks(query))
+    let page = in_time(driver.read(query, Consistency::Available))
         .await
         .expect("the cluster is available");
     assert_eq!(page.value.items.len(), 1);
-    let history = in_time(driver.history(&name("a"), 10, None)).await;
+    let history = in_time(driver.read(
+        GetHistory {
+            name: name("a"),
+            before: None,
+            limit: 10,
+        },
+        Consistency::Available,
+    ))
+    .await;
     assert!(
         !history
             .expect("the cluster is available")
             .value
-            .items
+            .records
             .is_empty()
     );
-    let verified = in_time(driver.verify_token(&name("a"), view.tokens[0])).await;
-    let verified = verified.expect("the cluster is available");
+    let verified = in_time(driver.read(
+        VerifyToken {
+            name: name("a"),
+            token: view.tokens[0],
+        },
+        Consistency::Linearizable,
+    ))
+    .await;
+    let verified = verified.expect("the cluster is available").value;
     assert!(verified.is_current && verified.is_held);
 }
 

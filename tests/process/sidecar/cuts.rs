@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, Consistency,
-    LockQuery, Outage, ReleaseAnswer, Sidecar, SidecarMode, Unavailable,
+    Outage, ReleaseAnswer, Sidecar, SidecarMode, TypedRead, Unavailable,
 };
+use sidelock::wire::queries::locks::{GetLock, ListLocks};
+use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::claims::{
     claim, claim_granted, exclusive, id, name, until, until_waiters, waiting,
 };
@@ -94,13 +96,12 @@ async fn interruptions_under_load_lose_and_repeat_no_claims() {
         (480, 480),
         "each grant has its own token"
     );
-    let query = LockQuery {
+    let query = ListLocks {
         prefix: "l".to_owned(),
         limit: 10,
-        consistency: Consistency::Linearizable,
-        ..LockQuery::default()
+        ..ListLocks::default()
     };
-    let page = in_time(driver.locks(query))
+    let page = in_time(driver.read(query, Consistency::Linearizable))
         .await
         .expect("the cluster is available");
     assert!(page.value.items.is_empty(), "all locks must be free");
@@ -145,10 +146,24 @@ async fn without_a_connection_claims_are_refused_and_releases_accepted() {
     ));
     assert_eq!(driver.current_mode(), SidecarMode::ReadOnly);
     // The sidecar can verify only the tokens of its own claims.
-    let own = in_time(driver.verify_token(&name("a"), token(1))).await;
-    assert!(own.is_ok_and(|own| own.is_held && own.is_current));
+    let own = in_time(driver.read(
+        VerifyToken {
+            name: name("a"),
+            token: token(1),
+        },
+        Consistency::Linearizable,
+    ))
+    .await;
+    assert!(own.is_ok_and(|own| own.value.is_held && own.value.is_current));
     assert!(matches!(
-        in_time(driver.verify_token(&name("a"), token(2))).await,
+        in_time(driver.read(
+            VerifyToken {
+                name: name("a"),
+                token: token(2)
+            },
+            Consistency::Linearizable
+        ))
+        .await,
         Err(Unavailable::Outage {
             cause: Outage::CoreUnreachable { .. },
             ..
@@ -169,7 +184,7 @@ async fn without_a_connection_claims_are_refused_and_releases_accepted() {
         }
     }
     let lock = name("a");
-    let read = in_time(driver.lock(&lock, Consistency::Linearizable, None, Duration::ZERO));
+    let read = in_time(driver.read(GetLock::now(lock.clone()), Consistency::Linearizable));
     assert!(read.await.is_ok());
 }
 

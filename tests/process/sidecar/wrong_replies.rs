@@ -1,11 +1,10 @@
 //! A node that replies to another query than the sidecar has sent.
 
-use std::time::Duration;
-
 use futures::stream::{self, BoxStream, StreamExt};
 use sidelock::sidecar::runtime::driver::{Config, Driver};
-use sidelock::sidecar::service::{Consistency, Sidecar, Unavailable};
+use sidelock::sidecar::service::{Consistency, TypedRead, Unavailable};
 use sidelock::table::id::LockName;
+use sidelock::wire::queries::locks::GetLock;
 use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_server::{Cluster, ClusterServer};
 use sidelock::wire::v1::query_reply::Reply;
@@ -85,12 +84,12 @@ async fn a_reply_to_another_query_is_reported_as_unusable() {
     let driver = Driver::start(Config::new(vec![address], "asks".into()), clock());
     let lock = LockName::parse("a").expect("a name");
     let mut read = driver
-        .lock(&lock, Consistency::Linearizable, None, Duration::ZERO)
+        .read(GetLock::now(lock.clone()), Consistency::Linearizable)
         .await;
     // Retry until the sidecar is connected.
     while matches!(read, Err(Unavailable::Outage { .. })) {
         read = driver
-            .lock(&lock, Consistency::Linearizable, None, Duration::ZERO)
+            .read(GetLock::now(lock.clone()), Consistency::Linearizable)
             .await;
     }
     assert!(

@@ -7,11 +7,11 @@ use std::time::Duration;
 use rand::Rng;
 use rand::rngs::StdRng;
 use sidelock::platform::clock::Instant;
-use sidelock::sidecar::cluster_client::frame::{ReadReply, ReadRequest};
+use sidelock::sidecar::cluster_client::frame::{CallReply, CallRequest};
 use sidelock::sidecar::durable::promises::Promises;
 use sidelock::sidecar::ids::CallerId;
 use sidelock::sidecar::lock_manager::state::Completion;
-use sidelock::sidecar::service::{Consistency, ReadResult, Unavailable};
+use sidelock::sidecar::service::Unavailable;
 use sidelock::sidecar::session::safe_deadline::ClockMargin;
 use sidelock::table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
 use sidelock::table::command::{Acquire, DurableRelease, Take};
@@ -53,13 +53,13 @@ impl DurableClaims {
         &mut self,
         now: Instant,
         caller: CallerId,
-        reply: Result<ReadResult<ReadReply>, Unavailable>,
+        reply: Result<CallReply, Unavailable>,
         margin: ClockMargin,
     ) {
         let Some(sent) = self.sent.remove(&caller) else {
             return;
         };
-        let Ok(ReadReply::Durable(reply)) = reply.map(|reply| reply.value) else {
+        let Ok(CallReply::Durable(reply)) = reply else {
             return;
         };
         let claim = match *reply {
@@ -248,8 +248,8 @@ impl World {
         let pod = &mut self.pods[pod];
         let at = pod.clock(self.now_us);
         pod.manager.advance(at);
-        let request = ReadRequest::Durable(request);
-        let reply = pod.manager.read(at, request, Consistency::Linearizable);
+        let request = CallRequest::Durable(request);
+        let reply = pod.manager.call(at, request);
         if let Completion::Pending(caller) = reply {
             let sent = SentRequest { id, at, attempt };
             pod.durable_claims.sent.insert(caller, sent);

@@ -8,7 +8,7 @@ use sidelock::sidecar::cluster_client::cluster_identity::{
     ClusterIdentity, ClusterLineage, NodeOrigin,
 };
 use sidelock::sidecar::cluster_client::codec;
-use sidelock::sidecar::cluster_client::frame::{OutgoingFrame, ReadReply};
+use sidelock::sidecar::cluster_client::frame::OutgoingFrame;
 use sidelock::sidecar::ids::{CallerId, StreamRef};
 use sidelock::sidecar::lock_manager::state::{CallerResponse, LockManager, LockManagerConfig};
 use sidelock::sidecar::recovery::record::SavedState;
@@ -17,6 +17,7 @@ use sidelock::sidecar::service::{ClaimAnswer, ClaimError, ClaimState, Unavailabl
 use sidelock::table::fleet::placement::MovedSlot;
 use sidelock::table::id::ClaimId;
 use sidelock::wire::convert::fleet::FleetView;
+use sidelock::wire::queries::AnyOutput;
 use sidelock::wire::v1;
 
 use crate::durable_apps::DurableClaims;
@@ -40,7 +41,7 @@ pub struct Pod {
     pub claims: Vec<ClaimId>,
     pub durable_claims: DurableClaims,
     /// Answers to reads that the simulation has not checked yet.
-    pub read_answers: Vec<(CallerId, ReadReply)>,
+    pub read_answers: Vec<(CallerId, AnyOutput)>,
     /// News about other clusters of the fleet.
     pub fleet_news: Vec<FleetNews>,
     read_only_check: ReadOnlyCheck,
@@ -187,9 +188,8 @@ impl Pod {
                     ClaimState::Granted,
                     "a grant was reported after its deadline"
                 ),
-                CallerResponse::Read(reply) => {
-                    let answer = reply.as_ref().ok().map(|it| (caller, it.value.clone()));
-                    self.read_answers.extend(answer);
+                CallerResponse::Read(Ok(read)) => self.read_answers.push((caller, read.value)),
+                CallerResponse::Call(reply) => {
                     let margin = self.config.clock_margin;
                     self.durable_claims.receive(now, caller, reply, margin);
                 }

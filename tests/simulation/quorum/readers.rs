@@ -6,13 +6,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand::Rng;
-use sidelock::sidecar::cluster_client::frame::{ReadReply, ReadRequest};
 use sidelock::sidecar::ids::CallerId;
 use sidelock::sidecar::lock_manager::state::Completion;
 use sidelock::sidecar::service::{ClaimView, Consistency};
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::durable::view::{DurableStage, DurableView};
 use sidelock::table::id::{ClaimId, LockName, Token};
+use sidelock::wire::queries::locks::GetLock;
+use sidelock::wire::queries::token::VerifyToken;
+use sidelock::wire::queries::{AnyOutput, ListedQuery};
 
 use crate::node::lock;
 use crate::random_claims::LOCKS;
@@ -29,7 +31,7 @@ pub struct Readers {
 }
 
 /// The number is the index of the last entry that the node had applied.
-type NodeAnswer = (Expectation, u64, Vec<ReadReply>);
+type NodeAnswer = (Expectation, u64, Vec<AnyOutput>);
 
 /// What was acknowledged before a read began.
 #[derive(Debug, Clone)]
@@ -44,15 +46,13 @@ struct Expectation {
 }
 
 impl Expectation {
-    fn is_met_by(&self, reply: &ReadReply) -> bool {
-        match reply {
-            ReadReply::Verify(status) => !status.is_current && !status.is_held,
-            ReadReply::Lock(view) => {
-                let mut holders = view.holders.iter();
-                holders.all(|holder| Some(holder.token) >= self.newest_token)
-            }
-            other => panic!("no read has the reply {other:?}"),
+    fn is_met_by(&self, reply: &AnyOutput) -> bool {
+        if let Some(status) = reply.get::<VerifyToken>() {
+            return !status.is_current && !status.is_held;
         }
+        let view = reply.get::<GetLock>().expect("the apps send two queries");
+        let mut holders = view.holders.iter();
+        holders.all(|holder| Some(holder.token) >= self.newest_token)
     }
 }
 
@@ -133,8 +133,15 @@ impl World {
             let names = std::slice::from_ref(name);
             if reader.resolve_delegations(names).await.is_ok() {
                 let verify = |token| reader.read(|table| table.verify_token(name, token));
-                replies.extend(expected.former_token.map(verify).map(ReadReply::Verify));
-                replies.push(ReadReply::Lock(reader.lock_view(name)));
+                replies.extend(
+                    expected
+                        .former_token
+                        .map(verify)
+                        .map(AnyOutput::new::<VerifyToken>),
+                );
+                replies.push(AnyOutput::new::<GetLock>(
+                    reader.read(|table| table.lock_view(name)),
+                ));
             }
             lock(&answers).push((expected, index, replies));
         });
@@ -153,12 +160,13 @@ impl World {
         let expected = self.expectation();
         let name = expected.lock.clone();
         let request = match expected.former_token.filter(|_| self.rng.random_bool(0.5)) {
-            Some(token) => ReadRequest::Verify { name, token },
-            None => ReadRequest::Lock {
+            Some(token) => VerifyToken { name, token }.erase(),
+            None => GetLock {
                 name,
-                after_revision: None,
+                after: None,
                 wait: Duration::ZERO,
-            },
+            }
+            .erase(),
         };
         let pod = &mut self.pods[number];
         let now = pod.clock(self.now_us);
@@ -195,7 +203,7 @@ impl World {
         }
     }
 
-    fn check_sidecar_answer(&mut self, expected: &Expectation, reply: &ReadReply) {
+    fn check_sidecar_answer(&mut self, expected: &Expectation, reply: &AnyOutput) {
         self.coverage.add("reads_at_sidecars", 1);
         assert!(
             expected.is_met_by(reply),

@@ -8,6 +8,7 @@ use sidelock_sidecar::service::{
 };
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::id::{ClaimId, LockName};
+use sidelock_wire::queries::locks::GetLock;
 
 use super::wait::in_time;
 
@@ -75,11 +76,16 @@ pub async fn until(driver: &Driver, claim: &str, kind: ClaimEventKind) -> Vec<Cl
 
 /// Waits until this many claims wait for a lock.
 pub async fn until_waiters(driver: &Driver, lock: &str, waiters: u32) {
-    use sidelock_sidecar::service::Consistency;
+    use sidelock_sidecar::service::{Consistency, TypedRead};
     let mut after = None;
     loop {
         let wait = Duration::from_secs(10);
-        let read = in_time(driver.lock(&name(lock), Consistency::Linearizable, after, wait)).await;
+        let query = GetLock {
+            name: name(lock),
+            after,
+            wait,
+        };
+        let read = in_time(driver.read(query, Consistency::Linearizable)).await;
         let view = read.expect("the cluster is available").value;
         if view.waiter_count == waiters {
             return;

@@ -8,18 +8,19 @@ use async_trait::async_trait;
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_sidecar::service::{
     Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
-    Consistency, ContentionView, DiagnosticQuery, DiagnosticResult, DrainView, HistoryRead,
-    HistoryView, LockQuery, LockView, ModeStatus, ModeView, Outage, Page, ReadResult,
-    ReleaseAnswer, Sidecar, SidecarMode, StatusView, TimeWindow, TokenStatus, TraceContext,
+    Consistency, ContentionView, DrainView, LockView, ModeStatus, ModeView, Outage, Page,
+    ReadResult, ReleaseAnswer, Sidecar, SidecarMode, StatusView, TimeWindow, TraceContext,
     Unavailable,
 };
 use sidelock_table::command::{PolicySet, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
 use sidelock_table::durable::pending_consent::PendingConsent;
-use sidelock_table::id::{ClaimId, LockName, Revision, Token};
+use sidelock_table::id::{ClaimId, LockName, Revision};
 use sidelock_table::reply::VoteReply;
 use sidelock_table::views::contention::ContentionTotals;
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_wire::queries::locks::GetLock;
+use sidelock_wire::queries::{AnyOutput, AnyQuery};
 use tokio::sync::watch;
 
 #[derive(Default)]
@@ -126,16 +127,15 @@ impl Sidecar for Refuser {
 
     fn unbind_stream(&self, _id: &ClaimId, _binding: Binding, _closed_by_app: bool) {}
 
-    async fn lock(
+    async fn read_any(
         &self,
-        name: &LockName,
+        query: AnyQuery,
         _consistency: Consistency,
-        _after: Option<Revision>,
-        _wait: Duration,
-    ) -> Result<ReadResult<LockView>, Unavailable> {
+    ) -> Result<ReadResult<AnyOutput>, Unavailable> {
+        let name = &query.get::<GetLock>().ok_or(NO_QUORUM)?.name;
         // The result shows the parsed name.
         Ok(ReadResult {
-            value: LockView {
+            value: AnyOutput::new::<GetLock>(LockView {
                 name: name.clone(),
                 holders: Vec::new(),
                 holder_count: 0,
@@ -143,47 +143,11 @@ impl Sidecar for Refuser {
                 waiter_count: 0,
                 lock_delay_ms: None,
                 revision: Revision(7),
-            },
+            }),
             linearizable: false,
             age: Duration::from_millis(1500),
             missing_clusters: Vec::new(),
         })
-    }
-
-    async fn locks(&self, _query: LockQuery) -> Result<ReadResult<Page<LockView>>, Unavailable> {
-        Err(NO_QUORUM)
-    }
-
-    async fn history(
-        &self,
-        _name: &LockName,
-        _limit: usize,
-        _cursor: Option<String>,
-    ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
-        Err(NO_QUORUM)
-    }
-
-    async fn history_after(
-        &self,
-        _read: HistoryRead,
-    ) -> Result<ReadResult<Page<HistoryView>>, Unavailable> {
-        Err(NO_QUORUM)
-    }
-
-    async fn diagnose(
-        &self,
-        _query: DiagnosticQuery,
-        _consistency: Consistency,
-    ) -> Result<ReadResult<DiagnosticResult>, Unavailable> {
-        Err(NO_QUORUM)
-    }
-
-    async fn verify_token(
-        &self,
-        _name: &LockName,
-        _token: Token,
-    ) -> Result<TokenStatus, Unavailable> {
-        Err(NO_QUORUM)
     }
 
     async fn break_lock(

@@ -4,7 +4,7 @@
 use sidelock_table::id::*;
 use sidelock_table::lock_class::LockClass;
 use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord};
-use sidelock_table::views::diagnostics::{DeadlockView, DiagnosticResult};
+use sidelock_table::views::diagnostics::DeadlockView;
 use sidelock_table::{claim::*, effect::*, reply::*};
 
 use super::script::Script;
@@ -241,9 +241,10 @@ impl Script {
     }
 
     /// Formats the results of diagnostic queries. A revision is as many seconds old as its number.
-    pub(crate) fn diagnostic(&self, result: &DiagnosticResult) -> (String, Vec<String>) {
-        match result {
-            DiagnosticResult::LockOrder(order) => {
+    pub(crate) fn diagnostic(&self, verb: &str, rest: &str) -> Option<(String, Vec<String>)> {
+        Some(match verb {
+            "order" => {
+                let order = self.table.lock_order_view();
                 let lines = order.edges.iter().map(|(before, after, edge)| {
                     let sample = &edge.sample;
                     let closes = if edge.closed_cycle.is_empty() {
@@ -257,29 +258,34 @@ impl Script {
                 });
                 (format!("missed={}", order.missed_edges), lines.collect())
             }
-            DiagnosticResult::Deadlocks(deadlocks) => {
+            "deadlocks" => {
+                let deadlocks = self.table.newest_deadlocks(3);
                 let line = |it: &DeadlockView| format!("{}: {}", it.victim, self.cycle(&it.edges));
                 ("newest first".into(), deadlocks.iter().map(line).collect())
             }
-            DiagnosticResult::Waits(waits) => {
+            "waits" => {
+                let waits = self.table.wait_graph_view();
                 let line = |edge: &WaitEdge| self.cycle(std::slice::from_ref(edge));
                 let lines = waits.edges.iter().map(line).collect();
                 (format!("truncated={}", waits.truncated), lines)
             }
-            DiagnosticResult::Sessions(sessions) => {
+            "sessions" => {
+                let sessions = self.table.sessions_view();
                 let lines = sessions.sessions.iter().map(|it| {
                     let (claims, waiting) = (it.claims, it.waiting);
                     format!("{}: claims={claims} waiting={waiting}", it.identity)
                 });
                 (format!("truncated={}", sessions.truncated), lines.collect())
             }
-            DiagnosticResult::Contention(_) => ("not measured by the table".to_owned(), Vec::new()),
-            DiagnosticResult::LockExplanation(explanation) => self
-                .explain
-                .expect("scripts with `why` belong to tests/component/explanations")(
-                explanation
-            ),
-        }
+            "why" => {
+                let explain = self
+                    .explain
+                    .expect("scripts with `why` belong to tests/component/explanations");
+                let age = |at: Revision| std::time::Duration::from_secs(at.0);
+                explain(&self.table.explain_lock(&LockName::parse(rest).ok()?, age))
+            }
+            _ => return None,
+        })
     }
 
     fn session_name(&self, session: SessionId) -> &str {

@@ -22,12 +22,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::time::Duration;
 
 use sidelock_table::Table;
 use sidelock_table::id::*;
 use sidelock_table::invariants::checker;
-use sidelock_table::views::diagnostics::DiagnosticQuery;
 use sidelock_table::{claim::*, command::*, reply::*};
 
 use sidelock_table::views::diagnostics::LockExplanation;
@@ -192,11 +190,7 @@ impl Script {
             }
             "show" => without_effects(self.show(&name(rest))),
             "history" => Some((String::from("newest first"), self.history(&name(rest)))),
-            "order" | "deadlocks" | "waits" | "sessions" | "why" => {
-                let query = diagnostic_query(verb, rest)?;
-                let result = self.table.diagnose(&query, |at| Duration::from_secs(at.0));
-                Some(self.diagnostic(&result))
-            }
+            "order" | "deadlocks" | "waits" | "sessions" | "why" => self.diagnostic(verb, rest),
             "resend" => {
                 let (session, seq) = rest.split_once(" seq=")?;
                 let key = (self.sessions[session], seq.parse().ok()?);
@@ -361,17 +355,6 @@ impl Script {
             effects.iter().filter_map(|it| self.effect(it)).collect(),
         )
     }
-}
-
-fn diagnostic_query(verb: &str, rest: &str) -> Option<DiagnosticQuery> {
-    Some(match verb {
-        "order" => DiagnosticQuery::LockOrder,
-        "deadlocks" => DiagnosticQuery::Deadlocks { limit: 3 },
-        "waits" => DiagnosticQuery::Waits,
-        "sessions" => DiagnosticQuery::Sessions,
-        "why" => DiagnosticQuery::LockExplanation(name(rest)),
-        _ => return None,
-    })
 }
 
 fn name(text: &str) -> LockName {

@@ -8,10 +8,13 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, Consistency, LockQuery, Sidecar,
-    TraceContext,
+    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, Consistency, Sidecar,
+    TraceContext, TypedRead,
 };
 use sidelock::table::id::{ClaimId, LockName, OwnerId};
+use sidelock::wire::queries::history::GetHistory;
+use sidelock::wire::queries::locks::ListLocks;
+use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::claims::{exclusive, id};
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
@@ -117,8 +120,15 @@ impl Deployment {
                     claim.token.expect("it was granted"),
                 );
                 self.pods[pod]
-                    .verify_token(lock, token)
+                    .read(
+                        VerifyToken {
+                            name: lock.clone(),
+                            token,
+                        },
+                        Consistency::Linearizable,
+                    )
                     .await?
+                    .value
                     .is_held
                     .to_string()
             }
@@ -161,12 +171,16 @@ impl Deployment {
     }
 
     async fn settled_state(&mut self) -> Option<Vec<String>> {
-        let query = LockQuery {
+        let query = ListLocks {
             limit: 100,
-            consistency: Consistency::Linearizable,
-            ..LockQuery::default()
+            ..ListLocks::default()
         };
-        let locks = self.pods[0].locks(query).await.expect("a list").value.items;
+        let locks = self.pods[0]
+            .read(query, Consistency::Linearizable)
+            .await
+            .expect("a list")
+            .value
+            .items;
         let (mut state, mut holding, mut waiting) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for lock in &locks {
             let holders: BTreeSet<_> = lock.holders.iter().map(|it| &it.info.owner).collect();
@@ -251,9 +265,19 @@ impl Deployment {
 
     /// Arrivals and grants. Moves add requests to leave, and a break ends holders in the order of their sessions.
     async fn history(&self, pod: usize, lock: &LockName) -> Result<String, ClaimError> {
-        let page = self.pods[pod].history(lock, 1_000, None).await?.value;
+        let page = self.pods[pod]
+            .read(
+                GetHistory {
+                    name: lock.clone(),
+                    before: None,
+                    limit: 1_000,
+                },
+                Consistency::Available,
+            )
+            .await?
+            .value;
         let records = page
-            .items
+            .records
             .iter()
             .map(|it| (variant(&it.record.event), &it.record.info.owner));
         let records: Vec<_> = records

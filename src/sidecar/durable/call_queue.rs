@@ -1,0 +1,210 @@
+//! Calls that wait for the leader. Each [`QueryClass`] has its own limit, and the most urgent class goes first in a frame.
+
+use std::time::Duration;
+
+use crate::cluster_client::frame::{
+    CallReply, CallRequest, CallResponse, NodeRefusal, OutgoingCall,
+};
+use crate::cluster_client::pending_requests::{
+    PendingRequest, PendingRequests, RequestKind, StreamRole,
+};
+use crate::ids::{CallerId, StreamRef};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::reply::DurableReply;
+use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::query_class::QueryClass;
+
+/// With this many new durable claims, waits for their grants, or give-backs, further ones are refused as overload.
+pub const DURABLE_REQUESTS_MAX: usize = 10_000;
+/// The same for renewals and releases, and for the reads before them. Room for the give-backs and for a request on each
+/// connection of the sidecar.
+pub const UPKEEP_REQUESTS_MAX: usize = 30_000;
+
+pub type QueuedCall = PendingRequest<QueryClass, CallRequest>;
+
+#[derive(Debug)]
+pub struct CallQueue {
+    requests: PendingRequests<QueryClass, CallRequest>,
+    counts: [usize; QueryClass::ALL.len()],
+    /// Whether lookups, on which a renewal may depend, ignore [`StreamRole::query_barrier`]. Renewals themselves always do.
+    renewals_pass_barrier: bool,
+}
+
+impl Default for CallQueue {
+    fn default() -> Self {
+        Self {
+            requests: PendingRequests::new(RequestKind::Call),
+            counts: Default::default(),
+            renewals_pass_barrier: false,
+        }
+    }
+}
+
+impl CallQueue {
+    /// Adds a call that ends at the deadline. False if too many of its class are pending. Calls on which no claim depends share
+    /// the limit of reads.
+    #[must_use]
+    pub fn start(
+        &mut self,
+        caller: CallerId,
+        request: CallRequest,
+        class: QueryClass,
+        deadline: Instant,
+        has_room_for_read: bool,
+    ) -> bool {
+        let class = own_class(class);
+        let count = self.count(class);
+        let has_room = match (class, &request) {
+            // Each new claim can cause a give-back. Those are repeated, and must leave room for the apps.
+            (_, CallRequest::Durable(DurableRequest::Release(it))) if it.attempt.is_some() => {
+                count < DURABLE_REQUESTS_MAX
+            }
+            (QueryClass::Upkeep | QueryClass::Lookup, _) => count < UPKEEP_REQUESTS_MAX,
+            (QueryClass::Claim | QueryClass::GrantWait, _) => count < DURABLE_REQUESTS_MAX,
+            (QueryClass::Read, _) => has_room_for_read,
+        };
+        if has_room {
+            self.counts[class as usize] += 1;
+            let awaits_quorum = request.wait().is_zero();
+            self.requests
+                .insert(caller, class, request, deadline, awaits_quorum);
+        }
+        has_room
+    }
+
+    pub fn count(&self, class: QueryClass) -> usize {
+        self.counts[class as usize]
+    }
+
+    pub fn let_renewals_pass_barrier(&mut self, is_allowed: bool) {
+        self.renewals_pass_barrier = is_allowed;
+    }
+
+    pub fn has_calls_for(&self, stream: StreamRef, role: StreamRole) -> bool {
+        self.requests.has_unsent() && self.calls_for(stream, role).next().is_some()
+    }
+
+    fn calls_for(&self, stream: StreamRef, role: StreamRole) -> impl Iterator<Item = u64> {
+        let unsent_of = move |class| {
+            let passes = match class {
+                QueryClass::Upkeep => true,
+                QueryClass::Lookup => self.renewals_pass_barrier,
+                QueryClass::Claim | QueryClass::GrantWait | QueryClass::Read => false,
+            };
+
+            let unsent = self.requests.unsent(class);
+            unsent.take_while(move |(_, call)| passes || !role.holds_back(call.caller))
+        };
+        let classes = QueryClass::ALL.into_iter().filter(move |_| role.is_leader);
+        classes
+            .flat_map(unsent_of)
+            .filter(move |(_, call)| call.refused_by != Some(stream))
+            .filter(move |(_, call)| role.is_attached || !call.request.needs_session())
+            .map(|(id, _)| id)
+    }
+
+    /// Takes up to `limit` calls that are to be sent on this stream.
+    pub fn take_calls(
+        &mut self,
+        stream: StreamRef,
+        role: StreamRole,
+        limit: usize,
+    ) -> Vec<OutgoingCall> {
+        let ids: Vec<u64> = self.calls_for(stream, role).take(limit).collect();
+        let calls = ids.into_iter().filter_map(|id| {
+            let request = self.requests.mark_sent(id, stream)?.request.clone();
+            Some(OutgoingCall { id, request })
+        });
+        calls.collect()
+    }
+
+    /// A node has answered. `None` if the call continues at another node.
+    pub fn handle_response(
+        &mut self,
+        stream: StreamRef,
+        response: CallResponse,
+    ) -> Option<(QueuedCall, Result<CallReply, NodeRefusal>)> {
+        self.requests.sent_on(response.id, stream)?;
+        let needs_other_node = match &response.result {
+            Ok(_) => !response.linearizable,
+            Err(refusal) => refusal.needs_leader(),
+        };
+        if needs_other_node {
+            self.requests.retry_elsewhere(response.id);
+            return None;
+        }
+        let call = self.finish(response.id)?;
+        let result = match call.times_sent {
+            1 => response.result,
+            _ => response.result.map(without_queue_time),
+        };
+        Some((call, result))
+    }
+
+    /// There is no quorum, so all calls end.
+    pub fn handle_quorum_loss(&mut self) -> Vec<QueuedCall> {
+        std::iter::from_fn(|| self.finish(self.requests.oldest()?)).collect()
+    }
+
+    /// Whether a node may have received the pending request of this caller.
+    pub fn was_sent(&self, caller: CallerId) -> bool {
+        let id = self.requests.id_of(caller);
+        let call = id.and_then(|id| self.requests.get(id));
+        call.is_some_and(|call| call.times_sent > 0)
+    }
+
+    /// The caller has left.
+    pub fn cancel(&mut self, caller: CallerId) {
+        if let Some(id) = self.requests.id_of(caller) {
+            self.finish(id);
+        }
+    }
+
+    pub fn pop_due(&mut self, now: Instant, extension: Duration) -> Option<QueuedCall> {
+        self.finish(self.requests.next_due(now, extension)?)
+    }
+
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.requests.next_deadline()
+    }
+
+    pub fn awaits_quorum(&self) -> bool {
+        self.requests.awaits_quorum()
+    }
+
+    pub fn remove_stream(&mut self, stream: StreamRef) {
+        self.requests.remove_stream(stream);
+    }
+
+    pub fn allow_retry_on(&mut self, stream: StreamRef) {
+        self.requests.allow_retry_on(stream);
+    }
+
+    fn finish(&mut self, id: u64) -> Option<QueuedCall> {
+        let call = self.requests.remove(id)?;
+        self.counts[call.lane as usize] -= 1;
+        Some(call)
+    }
+}
+
+/// The first copy of a resent request may have begun the lease, before the leader had the copy that it has answered.
+fn without_queue_time(mut reply: CallReply) -> CallReply {
+    if mutants::is_active(Mutant::ResentTakeCredited) {
+        return reply;
+    }
+    if let CallReply::Durable(durable) = &mut reply
+        && let DurableReply::Found(claim) = &mut **durable
+    {
+        claim.queued_ms = 0;
+    }
+    reply
+}
+
+/// Each class has its own limit and its own place in a frame.
+fn own_class(class: QueryClass) -> QueryClass {
+    if mutants::is_active(Mutant::RenewalsCountAsReads) {
+        return QueryClass::Read;
+    }
+    class
+}

@@ -1,0 +1,214 @@
+//! The trait through which the HTTP API and the Redis port call the sidecar.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::sync::watch;
+
+use super::claim_request::{Binding, ClaimRequest, TraceContext};
+use super::claim_view::{BreakAnswer, ClaimAnswer, ClaimEvent, ClaimView, ReleaseAnswer};
+use super::errors::{ClaimError, Unavailable};
+use super::read_result::ReadResult;
+use super::status::{DrainView, ModeStatus, ModeView, SidecarMode, StatusView};
+use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_table::claim::ClaimInfo;
+use sidelock_table::command::{PolicySet, Transaction};
+use sidelock_table::durable::key_view::KeysReply;
+use sidelock_table::durable::pending_consent::PendingConsent;
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::id::{ClaimId, LockName};
+use sidelock_table::reply::VoteReply;
+use sidelock_table::views::contention::{ContentionView, TimeWindow};
+use sidelock_table::views::locks::Consistency;
+use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery, Page};
+
+/// The sidecar. Each call returns after its wait plus the time for which requests are held without a quorum.
+#[async_trait]
+pub trait Sidecar: Send + Sync + 'static {
+    /// Requests a claim. Times in the view count from the grant. An app that counts them from when it sent the request
+    /// stops too early, never too late. If the future is dropped while it waits, the claim is cancelled, unless it has
+    /// `queue` or other callers.
+    async fn claim(
+        &self,
+        id: ClaimId,
+        request: ClaimRequest,
+        trace: TraceContext,
+    ) -> Result<ClaimAnswer, ClaimError>;
+
+    /// The hash slot to name in the id of a new claim, so that every sidecar finds it. `None` if all locks are in one cluster.
+    fn slot_for_id(&self, _request: &ClaimRequest) -> Option<HashSlot> {
+        None
+    }
+
+    /// The policies of the cluster. Waits for the first connection to a leader, who sends them.
+    async fn policies(&self) -> Result<Arc<PolicySet>, Unavailable>;
+
+    /// The claims that await the consent of this sidecar's identity, without their ids.
+    async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError>;
+
+    /// As [`Self::consents`], as far as the clusters of a fleet answer. Also returns the names of the others.
+    async fn known_consents(&self) -> Result<(Vec<PendingConsent>, Vec<Arc<str>>), ClaimError> {
+        Ok((self.consents().await?, Vec::new()))
+    }
+
+    /// Agrees to a claim that awaits consent, or denies it. `id` is the shown id.
+    async fn vote(
+        &self,
+        id: &ClaimId,
+        approves: bool,
+        reason: Arc<str>,
+    ) -> Result<VoteReply, ClaimError>;
+
+    /// The caller has left without reading the response with its grant. The claim ends, unless another caller knows of
+    /// the grant.
+    fn release_unread_grant(&self, id: &ClaimId);
+
+    /// Reads a claim. Waits up to `wait` for a revision greater than `after`.
+    async fn claim_view(
+        &self,
+        id: &ClaimId,
+        after: Option<u64>,
+        wait: Duration,
+    ) -> Result<ClaimView, ClaimError>;
+
+    /// Renews the app's lease, and publishes a value if there is one. Only the value needs the cluster.
+    async fn renew(
+        &self,
+        id: &ClaimId,
+        ttl: Option<Duration>,
+        value: Option<Arc<str>>,
+    ) -> Result<ClaimView, ClaimError>;
+
+    /// Reads and changes keys; see [`Transaction`]. The node sets the session. If the call fails or its future is dropped,
+    /// the keys that it may have taken are given back.
+    ///
+    /// # Errors
+    /// The cluster refuses a change, or does not answer.
+    async fn transact(&self, transaction: Transaction) -> Result<KeysReply, ClaimError>;
+
+    /// As [`Self::transact`]. The keys that it takes get their spans in this trace.
+    async fn transact_traced(
+        &self,
+        transaction: Transaction,
+        _trace: TraceContext,
+    ) -> Result<KeysReply, ClaimError> {
+        self.transact(transaction).await
+    }
+
+    /// Releases or cancels.
+    async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError>;
+
+    /// As [`Self::release`], but does not wait for the cluster unless the claim is durable. Later requests of this sidecar take
+    /// effect after the release.
+    async fn release_async(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
+        self.release(id).await
+    }
+
+    /// As [`Self::release`], for a claim whose grant has not reached the app. Its minimum hold does not apply.
+    async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError>;
+
+    /// The live claims of this sidecar, by id. Durable claims have their shown id, because the whole one is a secret.
+    fn claims(&self, limit: usize, cursor: Option<&str>) -> Page<ClaimView>;
+
+    /// The events of a claim after `after`, oldest first. Waits until there is one. If `after` is `None`, returns the
+    /// present state at once. An empty result means that the claim has ended and no events are left.
+    async fn claim_events(
+        &self,
+        id: &ClaimId,
+        after: Option<u64>,
+    ) -> Result<Vec<ClaimEvent>, ClaimError>;
+
+    /// Binds the claim to an open stream. Durable claims count as not found.
+    fn bind_stream(&self, id: &ClaimId, binding: Binding) -> Result<(), ClaimError>;
+
+    /// Starts the lease of a bound claim anew. Unlike a renewal, this makes no event and no state record.
+    fn extend_bound_lease(&self, id: &ClaimId);
+
+    /// A bound stream has ended. If the app has closed it, the claim ends. If the connection broke, the claim keeps its
+    /// whole lease from now on.
+    fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool);
+
+    /// Answers a query, with the app's lock names. [`TypedRead::read`] keeps the type of the output.
+    async fn read_any(
+        &self,
+        query: AnyQuery,
+        consistency: Consistency,
+    ) -> Result<ReadResult<AnyOutput>, Unavailable>;
+
+    /// Breaks a lock for an operator.
+    async fn break_lock(
+        &self,
+        name: &LockName,
+        reason: Arc<str>,
+        force: bool,
+    ) -> Result<BreakAnswer, Unavailable>;
+
+    /// The mode.
+    fn mode_view(&self) -> ModeView;
+
+    /// The mode alone. Each response has it in a header, so this must be cheap.
+    fn current_mode(&self) -> SidecarMode {
+        self.mode_view().status.mode
+    }
+
+    /// The part of the sidecar that serves a claim, if there are several clusters. Its mode is the one that counts for the claim.
+    fn part_with_claim(&self, _id: &ClaimId) -> Option<Arc<dyn Sidecar>> {
+        None
+    }
+
+    /// The part of the sidecar that uses one cluster of a fleet. `None` if the fleet has no cluster of this name.
+    fn part_with_cluster(&self, _name: &str) -> Option<Arc<dyn Sidecar>> {
+        None
+    }
+
+    /// Whether a node has reported which clusters there are.
+    fn knows_clusters(&self) -> bool {
+        true
+    }
+
+    /// Reports the mode and its reason after every change.
+    fn subscribe_mode(&self) -> watch::Receiver<ModeStatus>;
+
+    /// Whether the sidecar accepts no new claims because it stops.
+    fn is_draining(&self) -> bool;
+
+    /// Accepts no new claims from now on, refuses those that wait, and stops when no claim holds or the drain timeout
+    /// has passed. Further calls return the progress.
+    fn drain(&self) -> DrainView;
+
+    /// The mode, counts and connections, for operators.
+    fn status(&self) -> StatusView;
+
+    /// The locks for which claims of this sidecar have waited most.
+    fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView;
+
+    /// Counts as contention that a Redis client could not take a key. `token` is that of the holder, or 0.
+    fn record_refused_key(&self, _lock: &LockName, _info: ClaimInfo, _token: u64) {}
+
+    /// The name that the cluster uses for an app's lock. `None` if it would be too long.
+    fn full_name(&self, name: &LockName) -> Option<LockName> {
+        Some(name.clone())
+    }
+
+    /// Everything that apps can make the sidecar keep counts against this budget.
+    fn memory_budget(&self) -> &MemoryBudget;
+
+    /// The metrics.
+    fn metrics(&self) -> &SidecarMetrics;
+}
+
+/// Apart from [`Sidecar`], because a trait object has no generic methods.
+pub trait TypedRead: Sidecar {
+    fn read<Q: ListedQuery>(
+        &self,
+        query: Q,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<ReadResult<Q::Output>, Unavailable>> + Send {
+        let read = self.read_any(query.erase(), consistency);
+        async { Ok(read.await?.map(AnyOutput::take::<Q>)) }
+    }
+}
+
+impl<S: Sidecar + ?Sized> TypedRead for S {}

@@ -1,0 +1,80 @@
+//! Why a lock is in its present state.
+
+use super::history::{redact_records, strip_records};
+use super::name_prefix::NamePrefix;
+use super::query::{LIST_BYTES_MAX, MayRead, Query, QuerySource, Scope};
+use crate::convert::error::{ConvertResult, parse_lock_name};
+use crate::{truncate_to_bytes, v1};
+use sidelock_table::id::LockName;
+use sidelock_table::views::diagnostics::LockExplanation;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExplainLock {
+    pub name: LockName,
+}
+
+impl Query for ExplainLock {
+    type Output = LockExplanation;
+    type Request = String;
+    type Reply = v1::LockExplanation;
+
+    fn scope(&self) -> Scope<'_> {
+        Scope::Lock(&self.name)
+    }
+
+    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
+        self.name = prefix.add(&self.name).ok()?;
+        Some(self)
+    }
+
+    fn encode(&self) -> Self::Request {
+        self.name.to_string()
+    }
+
+    fn decode(request: Self::Request) -> ConvertResult<Self> {
+        let name = parse_lock_name("DiagnosticQuery.lock_explanation", &request)?;
+        Ok(Self { name })
+    }
+
+    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+        let age = |revision| source.min_age(revision);
+        let mut explanation = source.read(|table| table.explain_lock(&self.name, age));
+        source.fill_times(&mut explanation.history);
+        explanation
+    }
+
+    fn redact(&self, output: &mut Self::Output, may_read: MayRead<'_>) {
+        redact_records(&mut output.history, may_read);
+        for waiter in &mut output.queue {
+            let all = waiter.other_blocked_locks.len();
+            waiter.other_blocked_locks.retain(may_read);
+            let hidden = all - waiter.other_blocked_locks.len();
+            waiter.hidden_lock_count = u32::try_from(hidden).unwrap_or(u32::MAX);
+        }
+    }
+
+    fn encode_output(output: &Self::Output) -> Self::Reply {
+        let mut reply = v1::LockExplanation::from(output);
+        truncate_to_bytes(&mut reply.holders, LIST_BYTES_MAX / 2);
+        truncate_to_bytes(&mut reply.queue, LIST_BYTES_MAX / 2);
+        reply
+    }
+
+    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
+        reply.try_into()
+    }
+
+    fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
+        output.name = prefix.strip(&output.name);
+        for waiter in &mut output.queue {
+            for name in &mut waiter.other_blocked_locks {
+                *name = prefix.strip(name);
+            }
+        }
+        strip_records(&mut output.history, prefix);
+    }
+
+    fn merge(&self, one: Self::Output, _other: Self::Output) -> Self::Output {
+        one
+    }
+}

@@ -1,0 +1,299 @@
+//! The history of one lock, and of all locks.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::name_prefix::NamePrefix;
+use super::page::merge_sorted;
+use super::query::{Access, LIST_BYTES_MAX, MayRead, Query, QuerySource, Scope};
+use crate::convert::error::{ConvertResult, decode_all, encode_all, parse_lock_name};
+use crate::{truncate_to_bytes, v1};
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::state::lock_table::HistoryEvent;
+use sidelock_table::views::locks::{
+    Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, ListQuery, PAGE_MAX,
+};
+
+/// A page of a lock's history, newest first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GetHistory {
+    pub name: LockName,
+    pub before: Option<Revision>,
+    pub limit: usize,
+}
+
+impl Query for GetHistory {
+    type Output = HistoryPage;
+    type Request = v1::GetHistory;
+    type Reply = v1::History;
+
+    fn scope(&self) -> Scope<'_> {
+        Scope::HistoryOf(&self.name)
+    }
+
+    /// A sidecar has no cache of the history: it always reads the most current one that it can get.
+    fn consistency(&self, _requested: Consistency) -> Consistency {
+        Consistency::Available
+    }
+
+    fn items_max(&self) -> Option<usize> {
+        Some(self.limit)
+    }
+
+    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
+        self.name = prefix.add(&self.name).ok()?;
+        Some(self)
+    }
+
+    fn encode(&self) -> Self::Request {
+        v1::GetHistory {
+            name: self.name.to_string(),
+            limit: u32::try_from(self.limit).unwrap_or(u32::MAX),
+            before: self.before.unwrap_or_default().0,
+        }
+    }
+
+    fn decode(request: Self::Request) -> ConvertResult<Self> {
+        Ok(Self {
+            name: parse_lock_name("GetHistory.name", &request.name)?,
+            before: (request.before > 0).then_some(Revision(request.before)),
+            limit: (request.limit as usize).clamp(1, PAGE_MAX),
+        })
+    }
+
+    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+        let (mut records, next) =
+            source.read(|table| table.lock_history(&self.name, self.before, self.limit));
+        source.fill_times(&mut records);
+        page_of(records, next)
+    }
+
+    fn redact(&self, output: &mut Self::Output, may_read: MayRead<'_>) {
+        redact_records(&mut output.records, may_read);
+    }
+
+    fn encode_output(output: &Self::Output) -> Self::Reply {
+        let mut records: Vec<v1::HistoryRecord> = encode_all(&output.records);
+        let next_before = match truncate_to_bytes(&mut records, LIST_BYTES_MAX) {
+            true => records.last().map_or(0, |record| record.revision),
+            false => output.next().unwrap_or_default().0,
+        };
+        v1::History {
+            records,
+            next_before,
+        }
+    }
+
+    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
+        let next = (reply.next_before > 0).then_some(Revision(reply.next_before));
+        Ok(page_of(decode_all(reply.records)?, next))
+    }
+
+    fn shows_local_grants(&self) -> bool {
+        true
+    }
+
+    fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
+        strip_records(&mut output.records, prefix);
+    }
+
+    /// Revisions of a lock increase across moves, so one cursor fits all clusters.
+    fn merge(&self, one: Self::Output, other: Self::Output) -> Self::Output {
+        let pages = [one, other].map(|page| (page.records, page.has_more));
+        let (records, has_more) = merge_sorted(pages, self.limit, |view| Reverse(view.revision));
+        let next = records.last().filter(|_| has_more).map(|it| it.revision);
+        page_of(records, next)
+    }
+}
+
+/// A page of the history of all locks, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ListHistory {
+    pub query: HistoryQuery,
+    /// Leaves out records that are certainly older than this.
+    pub since: Option<Duration>,
+    /// How long to wait for the first record.
+    pub wait: Duration,
+}
+
+impl Query for ListHistory {
+    type Output = HistoryPage;
+    type Request = v1::ListHistory;
+    type Reply = v1::History;
+
+    /// Each cluster numbers its records by itself, so a reader can follow only one of them.
+    fn scope(&self) -> Scope<'_> {
+        Scope::OneCluster
+    }
+
+    /// As for [`GetHistory`].
+    fn consistency(&self, _requested: Consistency) -> Consistency {
+        Consistency::Available
+    }
+
+    fn wait(&self) -> Duration {
+        match self.query.source {
+            HistorySource::Table => self.wait,
+            HistorySource::Attempts => Duration::ZERO,
+        }
+    }
+
+    fn set_wait(&mut self, wait: Duration) {
+        self.wait = wait;
+    }
+
+    fn items_max(&self) -> Option<usize> {
+        Some(self.query.limit)
+    }
+
+    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
+        self.query.prefix.insert_str(0, &prefix.0);
+        Some(self)
+    }
+
+    fn encode(&self) -> Self::Request {
+        v1::ListHistory {
+            prefix: self.query.prefix.clone(),
+            limit: u32::try_from(self.query.limit).unwrap_or(u32::MAX),
+            after: self.query.after.0,
+            attempts: self.query.source == HistorySource::Attempts,
+            since_ms: self.since.map_or(0, |since| {
+                u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1)
+            }),
+            wait_ms: u32::try_from(self.wait.as_millis()).unwrap_or(u32::MAX),
+        }
+    }
+
+    fn decode(request: Self::Request) -> ConvertResult<Self> {
+        let query = HistoryQuery {
+            source: match request.attempts {
+                true => HistorySource::Attempts,
+                false => HistorySource::Table,
+            },
+            prefix: request.prefix,
+            after: Revision(request.after),
+            limit: (request.limit as usize).clamp(1, PAGE_MAX),
+        };
+        Ok(Self {
+            query,
+            since: (request.since_ms > 0).then(|| Duration::from_millis(request.since_ms)),
+            wait: Duration::from_millis(request.wait_ms.into()),
+        })
+    }
+
+    fn access(&self) -> Access<'_> {
+        Access::Filtered(&self.query.prefix)
+    }
+
+    /// The first page gets the local claims of some locks under the prefix.
+    fn locks_to_resolve(&self, source: &dyn QuerySource, may_read: MayRead<'_>) -> Vec<LockName> {
+        if self.query.after != Revision(0) || self.query.source != HistorySource::Table {
+            return Vec::new();
+        }
+        let list = ListQuery {
+            prefix: self.query.prefix.clone(),
+            state: None,
+            limit: PAGE_MAX,
+            after: None,
+        };
+        let (locks, _) = source.read(|table| table.list_locks(&list));
+        let names = locks.into_iter().map(|lock| lock.name);
+        names.filter(may_read).collect()
+    }
+
+    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+        let mut query = self.query.clone();
+        if let Some(age) = self.since {
+            let older = source.newest_older_than(query.source, age);
+            query.after = query.after.max(older.unwrap_or_default());
+        }
+        if query.source == HistorySource::Attempts {
+            return source.attempts_after(&query);
+        }
+        let mut page = source.read(|table| table.history_after(&query));
+        source.fill_times(&mut page.records);
+        page
+    }
+
+    /// Also removes the records without a readable lock under the prefix.
+    fn redact(&self, output: &mut Self::Output, may_read: MayRead<'_>) {
+        redact_records(&mut output.records, may_read);
+        output.records.retain(|view| {
+            let mut locks = view.record.locks.iter();
+            locks.any(|lock| lock.name.as_str().starts_with(&self.query.prefix))
+        });
+    }
+
+    fn encode_output(output: &Self::Output) -> Self::Reply {
+        GetHistory::encode_output(output)
+    }
+
+    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
+        GetHistory::decode_output(reply)
+    }
+
+    fn is_news(&self, output: &Self::Output) -> bool {
+        !output.records.is_empty() || output.has_more
+    }
+
+    fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
+        strip_records(&mut output.records, prefix);
+    }
+
+    fn merge(&self, one: Self::Output, _other: Self::Output) -> Self::Output {
+        one
+    }
+}
+
+fn page_of(records: Vec<HistoryView>, next: Option<Revision>) -> HistoryPage {
+    let last = records.last().map(|record| record.revision);
+    HistoryPage {
+        up_to: next.or(last).unwrap_or_default(),
+        has_more: next.is_some(),
+        records,
+    }
+}
+
+pub(super) fn strip_records(records: &mut [HistoryView], prefix: &NamePrefix) {
+    for view in records {
+        for lock in Arc::make_mut(&mut view.record.locks) {
+            lock.name = prefix.strip(&lock.name);
+        }
+    }
+}
+
+/// Removes the names that the caller may not read. They appear because one claim can cover several locks.
+pub(super) fn redact_records(records: &mut [HistoryView], may_read: MayRead<'_>) {
+    for view in records {
+        let record = &mut view.record;
+        let names = record.locks.iter().map(|lock| &lock.name);
+        let visible: Vec<bool> = names.map(may_read).collect();
+        let hidden = visible.iter().filter(|visible| !**visible).count();
+        if hidden > 0 {
+            view.hidden_lock_count = u32::try_from(hidden).unwrap_or(u32::MAX);
+            record.locks = filter_visible(&record.locks, &visible);
+        }
+        match &mut record.event {
+            HistoryEvent::Granted { tokens } | HistoryEvent::Ended { tokens, .. } => {
+                if hidden > 0 {
+                    *tokens = filter_visible(tokens, &visible);
+                }
+            }
+            HistoryEvent::LeftQueue { cycle, .. } | HistoryEvent::Deadlocked { cycle } => {
+                let edges = cycle.iter();
+                let edges = edges.filter(|edge| may_read(&edge.lock));
+                *cycle = edges.cloned().collect();
+            }
+            HistoryEvent::Queued | HistoryEvent::BreakRequested { .. } => {}
+        }
+    }
+}
+
+fn filter_visible<T: Clone>(items: &Arc<[T]>, visible: &[bool]) -> Arc<[T]> {
+    let items = items.iter().zip(visible);
+    items
+        .filter(|(_, visible)| **visible)
+        .map(|(item, _)| item.clone())
+        .collect()
+}

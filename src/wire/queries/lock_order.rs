@@ -1,0 +1,71 @@
+//! The observed orders of lock classes, and the orders that policies declare.
+
+use super::name_prefix::NamePrefix;
+use super::query::{LIST_BYTES_MAX, Query, QuerySource};
+use crate::convert::error::ConvertResult;
+use crate::{truncate_to_bytes, v1};
+use sidelock_table::Table;
+use sidelock_table::views::diagnostics::LockOrderView;
+
+/// Lock classes of one reported cycle.
+const CYCLE_CLASSES_MAX: usize = 64;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GetLockOrder;
+
+impl Query for GetLockOrder {
+    type Output = LockOrderView;
+    type Request = v1::LockOrderQuery;
+    type Reply = v1::LockOrder;
+
+    fn encode(&self) -> Self::Request {
+        v1::LockOrderQuery {}
+    }
+
+    fn decode(_request: Self::Request) -> ConvertResult<Self> {
+        Ok(Self)
+    }
+
+    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+        source.read(Table::lock_order_view)
+    }
+
+    fn encode_output(output: &Self::Output) -> Self::Reply {
+        let mut reply = v1::LockOrder::from(output);
+        for edge in &mut reply.edges {
+            edge.closed_cycle.truncate(CYCLE_CLASSES_MAX);
+        }
+        truncate_to_bytes(&mut reply.edges, LIST_BYTES_MAX);
+        reply.missed_edges += (output.edges.len() - reply.edges.len()) as u64;
+        reply
+    }
+
+    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
+        reply.try_into()
+    }
+
+    /// Classes keep the cluster's names: all locks under a prefix are one class.
+    fn strip_prefix(_output: &mut Self::Output, _prefix: &NamePrefix) {}
+
+    /// Clusters observe the same classes and have the same policies, so each edge and declaration appears once.
+    fn merge(&self, mut one: Self::Output, mut other: Self::Output) -> Self::Output {
+        one.edges.append(&mut other.edges);
+        one.edges.sort_by(|a, b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
+        one.edges.dedup_by(|next, kept| {
+            let is_same = next.0 == kept.0 && next.1 == kept.1;
+            if is_same {
+                if kept.2.closed_cycle.is_empty() {
+                    std::mem::swap(next, kept);
+                }
+                kept.2.count += next.2.count;
+            }
+            is_same
+        });
+        one.missed_edges += other.missed_edges;
+        other.declared.retain(|it| !one.declared.contains(it));
+        one.declared.append(&mut other.declared);
+        one.declared.sort_by(|a, b| a.after.cmp(&b.after));
+        one.violated_policies.append(&mut other.violated_policies);
+        one
+    }
+}

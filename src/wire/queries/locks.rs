@@ -1,0 +1,246 @@
+//! The state of one lock, and the list of the locks in use.
+
+use std::time::Duration;
+
+use super::name_prefix::NamePrefix;
+use super::page::Page;
+use super::query::{Access, LIST_BYTES_MAX, MayRead, Query, QuerySource, Scope};
+use crate::convert::error::{ConvertResult, FieldProblem, decode_all, invalid, parse_lock_name};
+use crate::{truncate_to_bytes, v1};
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::views::locks::{ListQuery, LockStateFilter, LockView, PAGE_MAX};
+
+/// Reads a lock. With `after`, waits up to `wait` for a greater revision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GetLock {
+    pub name: LockName,
+    pub after: Option<Revision>,
+    pub wait: Duration,
+}
+
+impl GetLock {
+    /// Reads the lock without waiting.
+    pub fn now(name: LockName) -> Self {
+        Self {
+            name,
+            after: None,
+            wait: Duration::ZERO,
+        }
+    }
+
+    /// `None` unless this is a long poll.
+    pub fn waits_after(&self) -> Option<Revision> {
+        self.after.filter(|_| !self.wait.is_zero())
+    }
+}
+
+impl Query for GetLock {
+    type Output = LockView;
+    type Request = v1::GetLock;
+    type Reply = v1::Lock;
+
+    fn scope(&self) -> Scope<'_> {
+        Scope::Lock(&self.name)
+    }
+
+    fn wait(&self) -> Duration {
+        self.after.map_or(Duration::ZERO, |_| self.wait)
+    }
+
+    fn set_wait(&mut self, wait: Duration) {
+        self.wait = wait;
+    }
+
+    fn items_max(&self) -> Option<usize> {
+        None
+    }
+
+    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
+        self.name = prefix.add(&self.name).ok()?;
+        Some(self)
+    }
+
+    fn encode(&self) -> Self::Request {
+        v1::GetLock {
+            name: self.name.to_string(),
+            after_revision: self.waits_after().unwrap_or_default().0,
+            wait_ms: u32::try_from(self.wait().as_millis()).unwrap_or(u32::MAX),
+        }
+    }
+
+    fn decode(request: Self::Request) -> ConvertResult<Self> {
+        Ok(Self {
+            name: parse_lock_name("GetLock.name", &request.name)?,
+            after: (request.wait_ms > 0).then_some(Revision(request.after_revision)),
+            wait: Duration::from_millis(request.wait_ms.into()),
+        })
+    }
+
+    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+        source.read(|table| table.lock_view(&self.name))
+    }
+
+    fn encode_output(output: &Self::Output) -> Self::Reply {
+        let mut lock = v1::Lock::from(output);
+        truncate_to_bytes(&mut lock.holders, LIST_BYTES_MAX / 2);
+        truncate_to_bytes(&mut lock.queue, LIST_BYTES_MAX / 2);
+        lock
+    }
+
+    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
+        reply.try_into()
+    }
+
+    fn shows_local_grants(&self) -> bool {
+        true
+    }
+
+    fn is_news(&self, output: &Self::Output) -> bool {
+        self.after.is_none_or(|after| output.revision > after)
+    }
+
+    fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
+        output.name = prefix.strip(&output.name);
+    }
+
+    fn merge(&self, one: Self::Output, _other: Self::Output) -> Self::Output {
+        one
+    }
+}
+
+/// A page of the locks in use, by name.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ListLocks {
+    /// Only names that start with this.
+    pub prefix: String,
+    pub state: Option<LockStateFilter>,
+    pub limit: usize,
+    /// From an earlier page. Without the sidecar's prefix, it need not be a valid name.
+    pub cursor: Option<String>,
+}
+
+impl From<ListQuery> for ListLocks {
+    fn from(query: ListQuery) -> Self {
+        Self {
+            prefix: query.prefix,
+            state: query.state,
+            limit: query.limit,
+            cursor: query.after.as_ref().map(LockName::to_string),
+        }
+    }
+}
+
+impl Query for ListLocks {
+    type Output = Page<LockView>;
+    type Request = v1::ListLocks;
+    type Reply = v1::Locks;
+
+    fn items_max(&self) -> Option<usize> {
+        Some(self.limit)
+    }
+
+    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
+        self.prefix.insert_str(0, &prefix.0);
+        if let Some(cursor) = &mut self.cursor {
+            cursor.insert_str(0, &prefix.0);
+            LockName::parse(cursor).ok()?;
+        }
+        Some(self)
+    }
+
+    fn encode(&self) -> Self::Request {
+        let state = match self.state {
+            None => v1::LockState::Unspecified,
+            Some(LockStateFilter::Held) => v1::LockState::Held,
+            Some(LockStateFilter::Contended) => v1::LockState::Contended,
+            Some(LockStateFilter::Closed) => v1::LockState::Closed,
+        };
+        v1::ListLocks {
+            prefix: self.prefix.clone(),
+            state: state.into(),
+            limit: u32::try_from(self.limit).unwrap_or(u32::MAX),
+            after: self.cursor.clone().unwrap_or_default(),
+        }
+    }
+
+    fn decode(request: Self::Request) -> ConvertResult<Self> {
+        let state = match v1::LockState::try_from(request.state) {
+            Ok(v1::LockState::Unspecified) => None,
+            Ok(v1::LockState::Held) => Some(LockStateFilter::Held),
+            Ok(v1::LockState::Contended) => Some(LockStateFilter::Contended),
+            Ok(v1::LockState::Closed) => Some(LockStateFilter::Closed),
+            Err(_) => return invalid("ListLocks.state", FieldProblem::Missing),
+        };
+        let cursor = match request.after.as_str() {
+            "" => None,
+            name => Some(parse_lock_name("ListLocks.after", name)?.to_string()),
+        };
+        Ok(Self {
+            prefix: request.prefix,
+            state,
+            limit: (request.limit as usize).clamp(1, PAGE_MAX),
+            cursor,
+        })
+    }
+
+    fn access(&self) -> Access<'_> {
+        Access::All(&self.prefix)
+    }
+
+    fn locks_to_resolve(&self, source: &dyn QuerySource, _may_read: MayRead<'_>) -> Vec<LockName> {
+        self.shown_locks(&self.run(source))
+    }
+
+    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+        let cursor = self.cursor.as_deref();
+        let query = ListQuery {
+            prefix: self.prefix.clone(),
+            state: self.state,
+            limit: self.limit,
+            after: cursor.and_then(|name| LockName::parse(name).ok()),
+        };
+        let (items, next) = source.read(|table| table.list_locks(&query));
+        let next_cursor = next.map(|name| name.to_string());
+        Page { items, next_cursor }
+    }
+
+    fn shown_locks(&self, output: &Self::Output) -> Vec<LockName> {
+        output.items.iter().map(|lock| lock.name.clone()).collect()
+    }
+
+    fn encode_output(output: &Self::Output) -> Self::Reply {
+        let mut locks: Vec<v1::Lock> = output.items.iter().map(GetLock::encode_output).collect();
+        let next = match truncate_to_bytes(&mut locks, LIST_BYTES_MAX) {
+            true => locks.last().map(|lock| lock.name.clone()),
+            false => output.next_cursor.clone(),
+        };
+        let next_after = next.unwrap_or_default();
+        v1::Locks { locks, next_after }
+    }
+
+    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
+        Ok(Page {
+            items: decode_all(reply.locks)?,
+            next_cursor: Some(reply.next_after).filter(|after| !after.is_empty()),
+        })
+    }
+
+    fn shows_local_grants(&self) -> bool {
+        true
+    }
+
+    fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
+        for lock in &mut output.items {
+            GetLock::strip_prefix(lock, prefix);
+        }
+        if let Some(cursor) = &mut output.next_cursor
+            && let Some(rest) = cursor.strip_prefix(&*prefix.0)
+        {
+            *cursor = rest.to_owned();
+        }
+    }
+
+    fn merge(&self, one: Self::Output, other: Self::Output) -> Self::Output {
+        one.merge(other, self.limit, |lock| lock.name.clone())
+    }
+}

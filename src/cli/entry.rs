@@ -149,8 +149,8 @@ fn run_server(
     if let Err(error) = file_descriptors::raise_limit() {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
-    let result = runtime.block_on(command);
-    runtime.block_on(crate::telemetry::exit_flush::flush());
+    let result = runtime_thread::block_on(&runtime, command);
+    runtime_thread::block_on(&runtime, crate::telemetry::exit_flush::flush());
     // Dropping the runtime would wait without a limit for a thread that hangs on a disk.
     runtime.shutdown_timeout(std::time::Duration::from_secs(5));
     result
@@ -165,7 +165,7 @@ fn run_holder(command: impl Future<Output = CommandResult>) -> CommandResult {
         .worker_threads(1)
         .enable_all()
         .build()?;
-    runtime.block_on(command)
+    runtime_thread::block_on(&runtime, command)
 }
 
 fn queue_output(streams: &[&'static output::Output]) -> std::io::Result<()> {
@@ -180,7 +180,7 @@ fn run_cluster_test(command: impl Future<Output = CommandResult>) -> CommandResu
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(command)
+    runtime_thread::block_on(&runtime, command)
 }
 
 /// Runs a command that sends some requests and ends. It prints to stderr itself, so there are no logs.
@@ -188,5 +188,5 @@ fn run_client(command: impl Future<Output = CommandResult>) -> CommandResult {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(command)
+    runtime_thread::block_on(&runtime, command)
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -63,7 +64,16 @@ impl CoreNode {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn start(config: Config, clock: SharedClock) -> Result<Self, StartError> {
+    // Boxed: the body of an `async fn` would be compiled with each caller, and without optimisation.
+    #[inline(never)]
+    pub fn start(
+        config: Config,
+        clock: SharedClock,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::open(config, clock))
+    }
+
+    async fn open(config: Config, clock: SharedClock) -> Result<Self, StartError> {
         check_plaintext(&config)?;
         check_peers(&config)?;
         let threads = NodeThreads::start().map_err(StartError::Thread)?;

@@ -1,12 +1,13 @@
 //! A tokio runtime on a thread of its own, and the priority of threads.
 
 use std::io;
+use std::pin::{Pin, pin};
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use rustix::process::{getpriority_process, setpriority_process};
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
 /// Time for a thread to end. It needs more only while a disk hangs, which must not keep the process from exiting.
@@ -71,6 +72,18 @@ impl Drop for RuntimeThread {
             thread.join().ok(); // the panic hook has reported a panic
         }
     }
+}
+
+/// As [`Runtime::block_on`]. The loop that runs the tasks of a runtime with one thread is generic over the future. This way, it
+/// is compiled here and not with the caller, which may not be optimised.
+pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
+    #[inline(never)]
+    fn run_tasks(runtime: &Runtime, future: Pin<&mut dyn Future<Output = ()>>) {
+        runtime.block_on(future);
+    }
+    let (future, mut output) = (pin!(future), None);
+    run_tasks(runtime, pin!(async { output = Some(future.await) }));
+    output.expect("the future has completed")
 }
 
 /// Returns a function that gives its calling thread a lower priority than the current thread has. Lowering needs no

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use futures::future::join_all;
+use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -36,13 +36,14 @@ const NO_ROOM: &[u8] =
 
 /// Serves until `closing` is cancelled. All listeners together have at most `sockets_max` connections. Clients must send the
 /// token as their password, if there is one.
-pub async fn serve(
+// Boxed: the body of an `async fn` would be compiled with its caller, which is not optimised.
+pub fn serve(
     listeners: Vec<TcpListener>,
     sockets_max: usize,
     sidecar: Arc<dyn Sidecar>,
     token: Option<Arc<WatchedFile<ApiToken>>>,
     closing: CancellationToken,
-) {
+) -> BoxFuture<'static, ()> {
     let listing = Arc::new(Listing::new(sidecar.clone()));
     let memory = sidecar.memory_budget().clone();
     let executor = Arc::new(Executor::new(sidecar));
@@ -59,7 +60,7 @@ pub async fn serve(
         };
         accept_connections(listener, slots.clone(), SHUTDOWN_GRACE, closing, serve)
     });
-    join_all(accepting).await;
+    join_all(accepting).map(drop).boxed()
 }
 
 /// The connection may have watched keys or queued commands, so it is not closed to make room for another one. The exception is a

@@ -1,5 +1,6 @@
 //! Sends metrics to an OTLP collector. The numbers come from the same registry that Prometheus scrapes.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use opentelemetry::trace::TraceId;
@@ -26,10 +27,14 @@ pub type ReadMetrics = Arc<dyn Fn() -> Vec<prom::MetricFamily> + Send + Sync>;
 
 /// Sends the metrics at each interval, and once more when this future is dropped. Returns at once if the environment names no
 /// collector. `name` is the command.
-pub async fn run(name: &'static str, read: ReadMetrics) {
-    if let Some(sender) = OtlpSender::from_environment(Signal::Metrics) {
-        exit_flush::run_exporter(|stopping| push(sender, resource(name), read, stopping)).await;
-    }
+// Boxed, so that the exporter is compiled once, in this crate.
+#[inline(never)]
+pub fn run(name: &'static str, read: ReadMetrics) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(async move {
+        if let Some(sender) = OtlpSender::from_environment(Signal::Metrics) {
+            exit_flush::run_exporter(|stopping| push(sender, resource(name), read, stopping)).await;
+        }
+    })
 }
 
 async fn push(

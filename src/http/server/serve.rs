@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -54,13 +55,23 @@ pub struct ServerTls {
 
 impl Server {
     /// Returns when the shutdown is complete.
-    pub async fn serve(self, listeners: Vec<impl Into<Listener>>) {
+    pub fn serve(self, listeners: Vec<impl Into<Listener>>) -> BoxFuture<'static, ()> {
+        self.serve_boxed(listeners.into_iter().map(Into::into).collect())
+    }
+
+    /// Not generic, so that hyper's server is compiled once, in this crate.
+    #[inline(never)]
+    fn serve_boxed(self, listeners: Vec<Listener>) -> BoxFuture<'static, ()> {
+        Box::pin(self.accept(listeners))
+    }
+
+    async fn accept(self, listeners: Vec<Listener>) {
         let (memory, bytes) = (self.memory.clone(), limits::CONNECTION_BYTES);
         let slots = ConnectionLimit::with_budget(self.sockets_max, PROBE_RESERVE, memory, bytes);
         let server = Arc::new(self);
         let mut accepting = JoinSet::new();
         for listener in listeners {
-            let (listener, server): (Listener, _) = (listener.into(), Arc::clone(&server));
+            let server = Arc::clone(&server);
             accepting.spawn(accept_connections(
                 listener,
                 slots.clone(),

@@ -150,7 +150,7 @@ pub const DEADLOCKS_MAX: u32 = DEADLOCKS_SHOWN_MAX as u32;
 
 /// Default number of contended locks in a response: they fit on a screen.
 pub const CONTENDED_DEFAULT: u32 = 20;
-/// Most contended locks in a response. [`sidelock_telemetry::contention`] reports no more.
+/// Most contended locks in a response.
 pub const CONTENDED_MAX: u32 = CONTENDED_LOCKS_MAX as u32;
 
 /// The longest time for which history can be kept. The nodes remember for a day more when they applied which entry.

@@ -9,6 +9,7 @@ use jsonwebtoken::jwk::{AlgorithmParameters, JwkSet};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde::Deserialize;
 
+use super::jwt_signature;
 use sidelock_tls::identity::IDENTITY_BYTES_MAX;
 
 /// Kubernetes uses RS256 or ES256. Algorithms with a shared secret are never accepted.
@@ -48,6 +49,7 @@ impl JwtVerifier {
         if keys.keys.is_empty() {
             return Err("it contains no key".to_owned());
         }
+        jwt_signature::install();
         Ok(Self { keys, issuer })
     }
 
@@ -109,6 +111,50 @@ impl JwtVerifier {
         match has_valid_length && !claims.sub.contains(char::is_control) {
             true => Ok(claims.sub.into()),
             false => Err("its subject is not a valid identity".to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Public keys of each accepted kind, with a token that PyJWT has signed. The tokens expire in the year 2200.
+    fn samples() -> Vec<(String, JwtVerifier, String)> {
+        let samples: Vec<Value> = serde_json::from_str(include_str!("jwt_samples.json")).unwrap();
+        let samples = samples.iter().map(|sample| {
+            let issuer = JwtIssuer {
+                issuer: "issuer".to_owned(),
+                audience: "sidelock".to_owned(),
+            };
+            let keys = json!({"keys": [sample["key"]]}).to_string();
+            let verifier = JwtVerifier::parse(keys.as_bytes(), issuer).unwrap();
+            let token = sample["token"].as_str().unwrap().to_owned();
+            (sample["name"].to_string(), verifier, token)
+        });
+        samples.collect()
+    }
+
+    #[test]
+    fn each_key_accepts_only_its_own_token() {
+        for (key, verifier, _) in samples() {
+            for (signer, _, token) in samples() {
+                let subject = verifier.verify(&token).ok();
+                let expected = (key == signer).then_some("till");
+                assert_eq!(subject.as_deref(), expected, "{key} and {signer}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_token_with_changed_claims_is_refused() {
+        for (key, verifier, token) in samples() {
+            // Three spaces before the claims.
+            let changed = token.replacen('.', ".ICAg", 1);
+            let error = verifier.verify(&changed).unwrap_err();
+            assert_eq!(error, "InvalidSignature", "{key}");
         }
     }
 }

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod issuer_keys;
 pub mod jwt;
+mod jwt_signature;
 pub mod redact;
 pub mod rules;
 pub(crate) mod stored_keys;

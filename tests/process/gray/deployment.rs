@@ -4,13 +4,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use jsonwebtoken::jwk::{Jwk, JwkSet};
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::json;
 use sidelock::platform::clock;
 use sidelock::tls::http_client;
 use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::test_cluster::{Place, TestCluster};
+use sidelock_testkit::cluster::token_signer::Signer;
 use sidelock_testkit::faults::host::Host;
 use sidelock_testkit::faults::site::Site;
 
@@ -90,17 +89,11 @@ pub fn start_sidecars(
 }
 
 fn write_token(dir: &Path) -> Fallible<()> {
-    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-    let key = EncodingKey::from_ec_der(pair.serialized_der());
-    let mut public = Jwk::from_encoding_key(&key, Algorithm::ES256)?;
-    let mut header = Header::new(Algorithm::ES256);
-    header.kid = Some("gray".to_owned());
-    public.common.key_id = header.kid.clone();
-    let keys = serde_json::to_string(&JwkSet { keys: vec![public] })?;
-    std::fs::write(dir.join("jwks.json"), keys)?;
+    let signer = Signer::new("gray");
+    std::fs::write(dir.join("jwks.json"), &signer.jwks)?;
     let expiry = clock::unix_nanos() / 1_000_000_000 + u64::from(VALID_DAYS) * 86_400;
     let claims = json!({"iss": ISSUER, "aud": ["sidelock"], "sub": SERVICE_ACCOUNT, "exp": expiry});
-    let token = jsonwebtoken::encode(&header, &claims, &key)?;
+    let token = signer.sign(&claims);
     Ok(std::fs::write(dir.join("token"), token)?)
 }
 

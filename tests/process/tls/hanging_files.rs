@@ -8,7 +8,7 @@ use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::{WAIT_MAX, until};
 
 use crate::issuer::sidecar_with;
-use crate::tokens::{ISSUER, Signer};
+use sidelock_testkit::cluster::token_signer::{ISSUER, Signer};
 
 fn make_hang(path: &Path) {
     let fifo = path.with_extension("fifo");

@@ -23,7 +23,7 @@ use tokio_rustls::server::TlsStream;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use crate::tokens::Signer;
+use sidelock_testkit::cluster::token_signer::Signer;
 
 const NO_KEYS: &str = "this node has no keys to check them";
 

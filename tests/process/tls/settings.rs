@@ -11,7 +11,7 @@ use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::until;
 
-use crate::tokens::{ISSUER, Signer};
+use sidelock_testkit::cluster::token_signer::{ISSUER, Signer};
 
 const RULES: &str = r#"
 rules:

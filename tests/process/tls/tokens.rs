@@ -1,48 +1,11 @@
 //! Sidecars that identify themselves with a token instead of a certificate.
 
-use jsonwebtoken::jwk::{Jwk, JwkSet};
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use reqwest::Method;
 use serde_json::json;
-use sidelock::platform::clock;
 use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::token_signer::{ISSUER, POD, Signer};
 use sidelock_testkit::cluster::wait::until;
-
-pub const ISSUER: &str = "https://kubernetes.default.svc";
-pub const POD: &str = "system:serviceaccount:shop:till";
-
-/// Signs tokens like a Kubernetes API server.
-pub struct Signer {
-    key: EncodingKey,
-    key_id: &'static str,
-    pub jwks: String,
-}
-
-impl Signer {
-    pub fn new(key_id: &'static str) -> Self {
-        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
-        let key = EncodingKey::from_ec_der(pair.serialized_der());
-        let mut jwk = Jwk::from_encoding_key(&key, Algorithm::ES256).expect("a public key");
-        jwk.common.key_id = Some(key_id.to_owned());
-        let set = JwkSet { keys: vec![jwk] };
-        Self {
-            key,
-            key_id,
-            jwks: serde_json::to_string(&set).expect("JSON"),
-        }
-    }
-
-    pub fn token(&self, issuer: &str, audience: &str, valid_s: i64) -> String {
-        let now = i64::try_from(clock::unix_nanos() / 1_000_000_000).expect("before 2262");
-        let mut header = Header::new(Algorithm::ES256);
-        header.kid = Some(self.key_id.to_owned());
-        let claims = json!({
-            "iss": issuer, "aud": [audience], "sub": POD, "exp": now + valid_s, "nbf": now - 3_600,
-        });
-        encode(&header, &claims, &self.key).expect("a token")
-    }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_projected_token_identifies_a_sidecar() {

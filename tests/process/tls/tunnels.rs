@@ -19,7 +19,7 @@ use tonic::Code;
 use tonic::transport::Endpoint;
 
 use crate::network::{Fault, Networks, Way};
-use crate::tokens::{ISSUER, POD, Signer};
+use sidelock_testkit::cluster::token_signer::{ISSUER, POD, Signer};
 
 /// Three nodes with rules and tokens, and the way of the first sidecar to each of them.
 struct Site {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use sidelock_sidecar::runtime::driver::Driver;
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimView, Sidecar, TraceContext,
+    TypedRead,
 };
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::id::{ClaimId, LockName};
@@ -76,7 +77,7 @@ pub async fn until(driver: &Driver, claim: &str, kind: ClaimEventKind) -> Vec<Cl
 
 /// Waits until this many claims wait for a lock.
 pub async fn until_waiters(driver: &Driver, lock: &str, waiters: u32) {
-    use sidelock_sidecar::service::{Consistency, TypedRead};
+    use sidelock_sidecar::service::Consistency;
     let mut after = None;
     loop {
         let wait = Duration::from_secs(10);

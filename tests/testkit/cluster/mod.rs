@@ -15,4 +15,5 @@ pub mod proxy;
 pub mod sidecars;
 pub mod storage;
 pub mod test_cluster;
+pub mod token_signer;
 pub mod wait;

@@ -225,6 +225,11 @@ pub async fn run(args: Args) -> CommandResult {
         }
         _ = signals.next() => {}
     }
+    // The signal can arrive while the node is already stopping by itself.
+    if node.has_failed_disk() {
+        let text = "the node stopped: the disk failed";
+        return Err(Failure::new(exit::FAILED, text));
+    }
     Ok(signals.run_shutdown(node.shutdown()).await)
 }
 

@@ -429,8 +429,9 @@ mod tests {
 
     #[test]
     fn the_chart_accepts_the_same_fields_and_bounds() {
-        let chart = include_str!("../../helm/sidelock/values.schema.json");
-        let chart: Value = serde_json::from_str(chart).expect("valid JSON");
+        let package = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        let chart = std::fs::read(package.join("../../helm/sidelock/values.schema.json")).unwrap();
+        let chart: Value = serde_json::from_slice(&chart).expect("valid JSON");
         let policy = &chart["properties"]["policies"]["items"];
         for (in_chart, in_api) in [
             (policy, PolicyBody::schema()),

@@ -46,6 +46,7 @@ impl TestTable {
             identity: "bench".into(),
             generation: Generation(1),
             principal: None,
+            name_prefix: "".into(),
         });
         let Reply::SessionOpened { session, .. } = table.apply(1, &open).0 else {
             unreachable!("the reply to `OpenSession` has a session");

@@ -33,7 +33,7 @@ use sidelock_views::problem::{ProblemBody, ProblemCode};
     tags(
         (name = "claims", description = "Request, renew and release locks"),
         (name = "locks", description = "Look at locks, check fencing tokens, and break locks"),
-        (name = "cluster", description = "Look at deadlocks, waits and sessions in the whole cluster"),
+        (name = "cluster", description = "Look at deadlocks, waits and sessions in the cluster, as far as they concern the locks that this sidecar may read"),
         (name = "sidecar", description = "Look at the sidecar itself, and stop it"),
     ),
     paths(
@@ -145,6 +145,7 @@ mod tests {
             ("/v1/claims", limits::PAGE_MAX),
             ("/v1/locks", limits::PAGE_MAX),
             ("/v1/locks/{name}/history", limits::PAGE_MAX),
+            ("/v1/held-locks", limits::PAGE_MAX),
             ("/v1/history", limits::PAGE_MAX),
             ("/v1/deadlocks", limits::DEADLOCKS_MAX.into()),
             ("/v1/contention", limits::CONTENDED_MAX.into()),

@@ -1,6 +1,8 @@
 //! Finds the mistakes that people make in a prefix of lock names. Such a prefix is valid, because a name may contain a `*`
 //! or a space, but it hardly matches the locks that its author means.
 
+use sidelock_table::id::LockName;
+
 /// Why a prefix hardly means what its author intended. The chart and the web page have the same rules.
 pub fn mistake(prefix: &str) -> Option<&'static str> {
     if prefix.contains('*') {
@@ -20,9 +22,28 @@ pub fn warning(prefix: &str) -> Option<String> {
     ))
 }
 
+/// # Errors
+/// If no lock name can follow this prefix.
+pub fn parse_name_prefix(prefix: &str) -> Result<String, String> {
+    match LockName::parse(&format!("{prefix}a")) {
+        Ok(_) => Ok(prefix.to_owned()),
+        Err(error) => Err(format!("a lock name with this prefix {error}")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_prefix_leaves_room_for_a_name() {
+        for prefix in ["", "shop/", &"p".repeat(511)] {
+            assert_eq!(parse_name_prefix(prefix).as_deref(), Ok(prefix));
+        }
+        for prefix in ["shop\n", &"p".repeat(512)] {
+            assert!(parse_name_prefix(prefix).is_err(), "{prefix}");
+        }
+    }
 
     #[test]
     fn stars_and_outer_spaces_are_mistakes() {

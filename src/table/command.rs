@@ -274,6 +274,8 @@ pub struct OpenSession {
     pub generation: Generation,
     /// The verified identity of the sidecar. Only the same identity finds the session again. `None` without TLS.
     pub principal: Option<Arc<str>>,
+    /// The sidecar puts this before every lock name. Ignored without [`crate::version::Feature::NamePrefixes`].
+    pub name_prefix: Arc<str>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::id::{ClaimId, LockName, OwnerId, Revision};
 
 /// The first path segment of a lock's name, such as `orders` in `orders/42`. If a policy orders the locks of a prefix, all
-/// segments that the prefix touches, such as `prod/deploy`.
+/// segments that the prefix touches, such as `prod/deploy`. A sidecar's name prefix comes before the first segment:
+/// `shop/orders`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockClass(Arc<str>);
 
@@ -30,6 +31,17 @@ impl LockClass {
             .find('/')
             .map_or(name.len(), |at| covered + at);
         Self(name[start..end].into())
+    }
+
+    /// The class of a lock whose name a sidecar has prefixed.
+    pub(crate) fn after(lock: &LockName, name_prefix: &str) -> Self {
+        let name = lock.as_str();
+        let Some(rest) = name.strip_prefix(name_prefix) else {
+            return Self::of(lock);
+        };
+        let rest = rest.trim_start_matches('/');
+        let end = name.len() - rest.len() + rest.find('/').unwrap_or(rest.len());
+        Self::under(lock, &name[..end])
     }
 
     /// `None` if no lock can have this class.
@@ -113,10 +125,27 @@ mod tests {
         ] {
             let lock = LockName::parse(name).expect("a valid name");
             assert_eq!(LockClass::of(&lock).as_str(), class, "{name}");
+            assert_eq!(LockClass::after(&lock, ""), LockClass::of(&lock));
             assert_eq!(LockClass::parse(class), Some(LockClass::of(&lock)));
         }
         for text in ["", "/a", "a/", "a\u{0}b"] {
             assert_eq!(LockClass::parse(text), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_name_prefix_comes_before_the_first_segment() {
+        for (name, prefix, class) in [
+            ("shop/stock/1", "shop/", "shop/stock"),
+            ("shop/stock", "shop/", "shop/stock"),
+            ("eu/shop-stock/1", "eu/shop-", "eu/shop-stock"),
+            ("shop//stock/1", "shop/", "shop//stock"),
+            ("shop//", "shop/", "shop"),
+            ("bank/stock/1", "shop/", "bank"),
+        ] {
+            let found = LockClass::after(&LockName::parse(name).unwrap(), prefix);
+            assert_eq!(found.as_str(), class, "{name} after {prefix:?}");
+            assert_eq!(LockClass::parse(class), Some(found));
         }
     }
 

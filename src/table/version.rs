@@ -73,6 +73,8 @@ pub enum Feature {
     Quota,
     /// The operation [`crate::command::Operation::KeepMinHold`].
     KeptMinHolds,
+    /// The field [`crate::command::OpenSession::name_prefix`]. The class of a lock includes the first segment after the prefix.
+    NamePrefixes,
 }
 
 impl Feature {
@@ -100,7 +102,8 @@ impl Feature {
             | Self::UnusedReleases
             | Self::ClaimHoldLimits
             | Self::Quota
-            | Self::KeptMinHolds => 3,
+            | Self::KeptMinHolds
+            | Self::NamePrefixes => 3,
         }
     }
 }

@@ -9,6 +9,7 @@ use super::contention_window::{ContentionWindow, Interval, LockStats};
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{CONTENDED_LOCKS_MAX, ContentionView, TimeWindow};
+use sidelock_table::views::name_filter::NameFilter;
 
 #[derive(Debug)]
 pub struct ContentionTracker {
@@ -147,6 +148,17 @@ impl ContentionTracker {
     /// The locks with the most waiting time in a window, at most `limit`. Claims that still wait count from the start of
     /// their wait, even if that was before the window.
     pub fn report(&mut self, now: Instant, window: TimeWindow, limit: usize) -> ContentionView {
+        self.report_of(now, window, limit, &NameFilter::all())
+    }
+
+    /// As [`Self::report`]. Unless all locks are visible, the totals are those of the visible locks that had contention.
+    pub fn report_of(
+        &mut self,
+        now: Instant,
+        window: TimeWindow,
+        limit: usize,
+        visible: &NameFilter,
+    ) -> ContentionView {
         let index = TimeWindow::ALL.iter().position(|one| *one == window);
         let index = index.expect("`ALL` contains every window");
         let (mut totals, mut locks) = self.windows[index].sum(now);
@@ -156,6 +168,10 @@ impl ContentionTracker {
             totals.waits += count;
             let stats = locks.entry(lock.clone()).or_default();
             stats.add_waiters(count, wait_time, waiting.longest_wait(now));
+        }
+        if !visible.covers("") {
+            locks.retain(|name, _| visible.contains(name));
+            totals = LockStats::totals(locks.values());
         }
         let mut locks: Vec<(LockName, LockStats)> = locks.into_iter().collect();
         locks.sort_by_key(|(_, stats)| std::cmp::Reverse((stats.wait_time, stats.refused_tries)));

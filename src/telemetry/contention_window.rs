@@ -236,6 +236,18 @@ pub(super) struct LockStats {
 }
 
 impl LockStats {
+    pub(super) fn totals<'a>(locks: impl Iterator<Item = &'a Self>) -> ContentionTotals {
+        let mut totals = ContentionTotals::default();
+        for stats in locks {
+            totals.wait_time += stats.wait_time.saturating_sub(stats.overcount);
+            totals.waits += stats.waits;
+            totals.holds += stats.holds;
+            totals.recalls += stats.recalls;
+            totals.refused_tries += stats.refused_tries;
+        }
+        totals
+    }
+
     /// Adds the claims that still wait.
     pub(super) fn add_waiters(&mut self, count: u64, wait_time: Duration, longest: Duration) {
         self.wait_time += wait_time;

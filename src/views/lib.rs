@@ -11,6 +11,7 @@ pub mod explanation;
 mod explanation_text;
 pub mod fleet;
 pub mod freshness;
+pub mod held_locks;
 pub mod history;
 pub mod json_values;
 pub mod lock_order;

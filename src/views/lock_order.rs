@@ -16,7 +16,7 @@ use sidelock_table::views::diagnostics::{DeclaredOrder, LockOrderView};
 #[schema(as = LockOrderItem)]
 pub struct OrderEdgeBody<'a> {
     /// The class of the held lock. The class is the first part of a lock's name, up to the slash. If a policy orders the locks
-    /// of a prefix, the class is the prefix.
+    /// of a prefix, the class is the prefix. It begins with the name prefix of the sidecar that took the lock.
     #[schema(example = "orders")]
     before: &'a str,
     /// The class of the lock that was taken.

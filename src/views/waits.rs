@@ -5,6 +5,7 @@ use utoipa::ToSchema;
 
 use super::app::AppBody;
 use super::freshness::{Freshness, FreshnessBody};
+use super::history::format_time;
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, WaitEdge};
 pub use sidelock_table::views::diagnostics::is_complete_cycle;
 use sidelock_table::views::diagnostics::{DeadlockView, WaitGraphView};
@@ -108,12 +109,23 @@ pub struct DeadlockBody<'a> {
     /// The revision of the lock table at which the deadlock was resolved.
     #[schema(example = 881)]
     revision: u64,
+    /// When the deadlock was resolved; absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(
+        nullable = false,
+        format = "date-time",
+        example = "2026-03-01T12:00:00.250Z"
+    )]
+    time: Option<String>,
+    /// With `group=cycle`, how many of the last 1000 deadlocks had this cycle. Otherwise 1.
+    #[schema(minimum = 1, example = 1)]
+    count: u32,
     /// The claim that was refused or ended to resolve the deadlock: the youngest waiting claim of the cycle.
     #[schema(example = "c-7f3a")]
     victim: &'a str,
     /// The cycle. Each edge starts at the owner where the previous edge ends.
     edges: Vec<WaitEdgeBody<'a>>,
-    /// True if some edges of the cycle are missing, because there are too many; absent otherwise.
+    /// True if some edges of the cycle are missing, because there are too many or the caller may not read them; absent otherwise.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     truncated: bool,
@@ -134,6 +146,8 @@ impl<'a> DeadlockList<'a> {
     pub fn new(freshness: Freshness, deadlocks: &'a [DeadlockView]) -> Self {
         let items = deadlocks.iter().map(|deadlock| DeadlockBody {
             revision: deadlock.revision.0,
+            time: deadlock.unix_ms.and_then(format_time),
+            count: deadlock.count(),
             victim: deadlock.victim.as_str(),
             edges: deadlock.edges.iter().map(WaitEdgeBody::from).collect(),
             truncated: deadlock.is_truncated(),

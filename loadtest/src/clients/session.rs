@@ -256,6 +256,7 @@ impl Stream {
             identity: format!("idle-{}", self.number),
             generation: 1,
             principal: String::new(),
+            name_prefix: "".into(),
         })
     }
 

@@ -25,6 +25,7 @@ use crate::core::replay_server;
 use crate::table::fleet::hash_slot::HashSlot;
 use crate::table::id::{LockName, Revision};
 use crate::table::views::locks::{HistoryQuery, HistoryView, ListQuery, PAGE_MAX};
+use crate::table::views::name_filter::NameFilter;
 use crate::views::explanation::LockExplanationBody;
 use crate::views::history::HistoryItemBody;
 use crate::wire::queries::Query;
@@ -168,7 +169,7 @@ fn print_all_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
 }
 
 fn print_lock(args: &Args, table: &ReplayedTable, name: LockName) -> CommandResult {
-    let explanation = ExplainLock { name }.run(table);
+    let explanation = ExplainLock { name }.run(table, &NameFilter::all());
     let mut lock = to_json(&LockExplanationBody::new(table.freshness(), &explanation));
     if let Some(members) = lock.as_object_mut() {
         // Its events are printed already.

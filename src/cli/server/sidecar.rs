@@ -86,7 +86,8 @@ pub struct Args {
         long,
         value_name = "TEXT",
         env = "SIDELOCK_NAME_PREFIX",
-        default_value = ""
+        default_value = "",
+        value_parser = prefix::parse_name_prefix
     )]
     name_prefix: String,
     /// Send every claim to the cluster. By default, the sidecar may keep a released lock and grant it again itself

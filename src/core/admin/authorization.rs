@@ -29,6 +29,19 @@ use sidelock_wire::queries::Access;
 /// Probes and scrapers need no certificate for these.
 pub(crate) const PUBLIC_PATHS: &[&str] = &["/livez", "/readyz", "/metrics"];
 
+/// The handlers of these leave out what the caller may not read.
+const FILTERED_PATHS: &[&str] = &[
+    "/v1/contention",
+    "/v1/deadlocks",
+    "/v1/fleet/clusters",
+    "/v1/held-locks",
+    "/v1/history",
+    "/v1/lock-order",
+    "/v1/locks",
+    "/v1/sessions",
+    "/v1/waits",
+];
+
 /// Checks requests that read the state of the whole cluster. The handlers check reads of single locks, and changes. Turns
 /// the problems of all of them into responses.
 pub(super) async fn authorize(
@@ -132,12 +145,18 @@ fn check_request(admin: &AdminContext, request: &Request) -> Result<(), Problem>
     let caller = request.extensions().get::<ConnectionInfo>();
     // Handlers check changes and reads of locks, because they know the lock. Everything else shows the whole cluster, also
     // to HEAD requests, whose response has the length of the body.
-    let is_about_locks = ["/v1/locks", "/v1/history", "/v1/fleet/clusters"].contains(&path)
-        || path.starts_with("/v1/locks/");
+    let is_about_locks = FILTERED_PATHS.contains(&path) || path.starts_with("/v1/locks/");
     if is_about_locks || !request.method().is_safe() {
         return Ok(());
     }
-    authorize_read(&admin.access_control.rights(caller), caller, "")
+    let rights = admin.access_control.rights(caller);
+    authorize_read(&rights, caller, "").map_err(|problem| match path {
+        "/" | "/ui" | "/ui/" if rights.identity().is_none() => forbidden(
+            caller,
+            "see this; `sidelock ui` opens the page with the operator's certificate",
+        ),
+        _ => problem,
+    })
 }
 
 /// A request with the rights of its caller.

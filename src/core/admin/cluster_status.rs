@@ -69,6 +69,9 @@ async fn add_group(body: &mut ClusterStatusBody, local_node: &LocalNode, group: 
     body.members = members
         .map(|(node, report)| member_body(node, report.as_ref(), committed, leader_id))
         .collect();
+    // A request is remembered for some seconds after the node was admitted.
+    let is_member = |disk: &str| body.members.iter().any(|it| it.disk == disk);
+    body.applicants.retain(|it| !is_member(&it.disk));
     if !body.members.is_empty() {
         body.state = "formed".to_owned();
     }

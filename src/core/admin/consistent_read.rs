@@ -67,7 +67,7 @@ impl ConsistentRead {
         if let Some(name) = query.scope().lock() {
             read.reader.read(|table| check_served(table, name))?;
         }
-        let locks = read.reader.locks_to_resolve(query, &request.rights);
+        let locks = read.reader.locks_to_resolve(query, &request.rights).await;
         read.resolve_delegations(&locks).await
     }
 

@@ -63,7 +63,9 @@ impl AdminRequest {
             let (table, pause) = (node.table()?, sleep(POLL_INTERVAL_MIN.min(left)));
             let change = table.reader().wait_for_change(&poll.name, after, left);
             match node.shutdown_token.run_until_cancelled(change).await {
-                Some(()) if !poll.is_news(&poll.run(table.reader())) => pause.await,
+                Some(()) if !poll.is_news(&poll.run(table.reader(), &self.rights.readable())) => {
+                    pause.await
+                }
                 Some(()) | None => break,
             }
         }

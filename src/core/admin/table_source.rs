@@ -6,10 +6,12 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::auth::access::Rights;
 use crate::backup::replayed_table::ReplayedTable;
+use crate::sessions::scanner::Scanner;
 use crate::sessions::table_reader::{TableReader, copy_closures, copy_policies};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, PolicySet};
 use sidelock_table::id::LockName;
+use sidelock_table::views::name_filter::NameFilter;
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// Every client of a replay may read all of it, so only a node needs the rights of the caller.
@@ -36,9 +38,13 @@ impl TableSource {
     }
 
     /// A replay has no sidecars to ask.
-    pub(super) fn locks_to_resolve(&self, query: &AnyQuery, rights: &Rights) -> Vec<LockName> {
+    pub(super) async fn locks_to_resolve(
+        &self,
+        query: &AnyQuery,
+        rights: &Rights,
+    ) -> Vec<LockName> {
         match self {
-            Self::Node(reader) => query.locks_to_resolve(reader, &|name| rights.may_read(name)),
+            Self::Node(reader) => reader.locks_to_resolve(query, rights).await,
             Self::Replay(_) => Vec::new(),
         }
     }
@@ -47,7 +53,11 @@ impl TableSource {
     pub(super) async fn answer(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
         match self {
             Self::Node(reader) => reader.poll_query(query, rights).await,
-            Self::Replay(replayed) => query.run(&**replayed, &|_name| true),
+            Self::Replay(replayed) => {
+                Scanner::default()
+                    .run(query, &**replayed, &NameFilter::all())
+                    .await
+            }
         }
     }
 }

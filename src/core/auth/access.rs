@@ -11,7 +11,7 @@ use super::jwt::{JwtIssuer, JwtVerifier};
 use super::rules::{AccessRules, Right};
 use sidelock_config::watched_file::WatchedFile;
 use sidelock_mutants::{self as mutants, Mutant};
-use sidelock_table::id::LockName;
+use sidelock_table::views::name_filter::NameFilter;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::listener::ClientAuth;
@@ -172,8 +172,13 @@ impl Rights {
         })
     }
 
-    pub fn may_read(&self, name: &LockName) -> bool {
-        self.allows(Right::Read, name.as_str())
+    /// The names that the caller may read under the current rules.
+    pub fn readable(&self) -> NameFilter {
+        match (&self.identity, &self.rules) {
+            _ if self.allows(Right::Read, "") => NameFilter::all(),
+            (Some(identity), Some(rules)) => rules.current().readable(identity),
+            _ => NameFilter::new([]),
+        }
     }
 
     /// Whether the caller may run a query that needs this access.

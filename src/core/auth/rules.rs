@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use sidelock_config::prefix;
 use sidelock_config::yaml::Document;
+use sidelock_table::views::name_filter::NameFilter;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -102,6 +103,11 @@ impl AccessRules {
                 .prefixes(identity, right)
                 .flatten()
                 .any(|all| all.iter().any(|it| it.starts_with(prefix)))
+    }
+
+    pub(crate) fn readable(&self, identity: &str) -> NameFilter {
+        let prefixes = self.prefixes(identity, Right::Read).flatten().flatten();
+        NameFilter::new(prefixes.map(String::as_str))
     }
 
     /// Each rule in a form that does not depend on how the file was written.

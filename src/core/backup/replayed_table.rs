@@ -12,6 +12,7 @@ use sidelock_table::id::Revision;
 use sidelock_table::state::record_details::RecordTime;
 use sidelock_table::views::contention::{ContentionTotals, ContentionView, TimeWindow};
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
+use sidelock_table::views::name_filter::NameFilter;
 use sidelock_views::freshness::Freshness;
 use sidelock_wire::queries::QuerySource;
 
@@ -96,7 +97,12 @@ impl QuerySource for ReplayedTable {
         self.table().history_after(query)
     }
 
-    fn contention(&self, window: TimeWindow, _limit: usize) -> ContentionView {
+    fn contention(
+        &self,
+        window: TimeWindow,
+        _limit: usize,
+        _visible: &NameFilter,
+    ) -> ContentionView {
         ContentionView {
             window,
             totals: ContentionTotals::default(),

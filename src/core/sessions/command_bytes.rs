@@ -31,6 +31,7 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
         },
         Command::OpenSession(open) => {
             open.identity.len()
+                + open.name_prefix.len()
                 + open
                     .principal
                     .as_ref()

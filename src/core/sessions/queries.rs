@@ -57,7 +57,7 @@ async fn read(
     }
     check_served(reader, query)?;
     if linearizable {
-        let locks = query.locks_to_resolve(reader, &|name| rights.may_read(name));
+        let locks = reader.locks_to_resolve(query, rights).await;
         let resolved = reader.resolve_delegations(&locks).await;
         resolved.map_err(|_unresolved| v1::QueryError::DelegateUnreachable)?;
     }

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::attempt_log::first_number_at;
 use super::effect_dispatcher::{ChangeWatch, EffectDispatcher, Watched};
+use super::scanner::Scanner;
 use crate::auth::access::Rights;
 use crate::raft::group::{RaftGroup, ReadError};
 use crate::raft::leadership::Slowness;
@@ -27,6 +28,7 @@ use sidelock_table::reply::{DurableReply, RenewedLease};
 use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent};
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
+use sidelock_table::views::name_filter::NameFilter;
 use sidelock_telemetry::contention::ContentionTracker;
 use sidelock_views::freshness::UNKNOWN_AGE_MS;
 use sidelock_wire::queries::history::ListHistory;
@@ -105,6 +107,7 @@ struct TableReaderInner {
     waiters: mpsc::Sender<WaitingRead>,
     /// The table contains everything that was acknowledged before this moment.
     complete_until: Mutex<Option<Instant>>,
+    scanner: Scanner,
 }
 
 impl TableReader {
@@ -121,6 +124,7 @@ impl TableReader {
             clock,
             waiters,
             complete_until: Mutex::default(),
+            scanner: Scanner::default(),
         }));
         (reader.clone(), reader.run(queue))
     }
@@ -545,12 +549,19 @@ impl TableReader {
         table.read(|table, _| table.renewal_reply(id, renewed))
     }
 
-    /// Runs a query without waiting. The caller has checked its access.
-    pub fn run_query(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
-        query.run(self, &|name| rights.may_read(name))
+    /// See [`Query::locks_to_resolve`].
+    pub async fn locks_to_resolve(&self, query: &AnyQuery, rights: &Rights) -> Vec<LockName> {
+        match query.is_scan() {
+            true => query.shown_locks(&self.run_query(query, rights).await),
+            false => query.locks_to_resolve(self, &rights.readable()),
+        }
     }
 
-    /// As [`Self::run_query`], but a long poll waits for its change.
+    async fn run_query(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
+        self.0.scanner.run(query, self, &rights.readable()).await
+    }
+
+    /// Runs a query whose access the caller has checked. A long poll waits for its change.
     pub async fn poll_query(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
         if let Some(poll) = query.get::<GetLock>()
             && let Some(after) = poll.waits_after()
@@ -561,7 +572,7 @@ impl TableReader {
         {
             return AnyOutput::new::<ListHistory>(self.poll_history(poll.clone(), rights).await);
         }
-        self.run_query(query, rights)
+        self.run_query(query, rights).await
     }
 
     /// Waits for the first record that the caller may read.
@@ -571,8 +582,9 @@ impl TableReader {
             let remaining = deadline.since(self.0.clock.now());
             // The watch begins before the read, so it misses no record.
             let watch = self.read(|_table| self.0.dispatcher.watch(Watched::History));
-            let mut page = poll.run(self);
-            poll.redact(&mut page, &|name| rights.may_read(name));
+            let visible = rights.readable();
+            let mut page = poll.run(self, &visible);
+            poll.redact(&mut page, &visible);
             let is_over = poll.is_news(&page) || remaining.is_zero();
             let Some(mut watch) = watch.filter(|_| !is_over) else {
                 return page;
@@ -615,9 +627,10 @@ impl QuerySource for TableReader {
         self.0.dispatcher.telemetry().attempts_after(query)
     }
 
-    fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView {
+    fn contention(&self, window: TimeWindow, limit: usize, visible: &NameFilter) -> ContentionView {
         let now = self.0.clock.now();
-        let report = |tracker: &mut ContentionTracker| tracker.report(now, window, limit);
+        let report =
+            |tracker: &mut ContentionTracker| tracker.report_of(now, window, limit, visible);
         self.0.dispatcher.telemetry().with_contention(report)
     }
 }

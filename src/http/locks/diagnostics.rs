@@ -8,23 +8,29 @@ use axum::routing::get;
 use utoipa::OpenApi;
 
 use super::backend::{Backend, LockServer};
-use super::openapi_params::{ConsistencyParam, LockNamePath, ScopeParam, WindowParam};
+use super::openapi_params::{
+    ConsistencyParam, GroupParam, LockNamePath, OrderParam, ScopeParam, SortParam, WindowParam,
+};
 use crate::json::read_response;
 use crate::route::{ResponseFormat, Route};
 use sidelock_config::limits;
+use sidelock_table::id::LOCK_NAME_BYTES_MAX;
 use sidelock_table::views::contention::TimeWindow;
+use sidelock_table::views::held_locks::SortKey;
 use sidelock_table::views::locks::Consistency;
 use sidelock_views::contention::{ContentionBody, ContentionScope};
 use sidelock_views::explanation::LockExplanationBody;
 use sidelock_views::freshness::Freshness;
+use sidelock_views::held_locks::HeldLockList;
 use sidelock_views::lock_order::LockOrderBody;
 use sidelock_views::problem::Problem;
 use sidelock_views::query::{QueryParams, lock_name};
 use sidelock_views::sessions::SessionList;
 use sidelock_views::waits::{DeadlockList, WaitGraphBody};
 use sidelock_wire::queries::contention::GetContention;
-use sidelock_wire::queries::deadlocks::ListDeadlocks;
+use sidelock_wire::queries::deadlocks::{ListDeadlockCycles, ListDeadlocks};
 use sidelock_wire::queries::explanation::ExplainLock;
+use sidelock_wire::queries::held_locks::ListHeldLocks;
 use sidelock_wire::queries::lock_order::GetLockOrder;
 use sidelock_wire::queries::sessions::ListSessions;
 use sidelock_wire::queries::waits::GetWaits;
@@ -36,6 +42,7 @@ pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
             ResponseFormat::Json,
             get(explain_lock),
         ),
+        ("/v1/held-locks", ResponseFormat::Json, get(list_held_locks)),
         ("/v1/deadlocks", ResponseFormat::Json, get(list_deadlocks)),
         ("/v1/lock-order", ResponseFormat::Json, get(get_lock_order)),
         ("/v1/waits", ResponseFormat::Json, get(get_waits)),
@@ -47,6 +54,7 @@ pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
 #[derive(OpenApi)]
 #[openapi(paths(
     explain_lock,
+    list_held_locks,
     list_deadlocks,
     get_lock_order,
     get_waits,
@@ -76,6 +84,39 @@ async fn explain_lock(Backend(backend): Backend, request: Request) -> Result<Res
     Ok(read_response(freshness, &body))
 }
 
+/// Search and sort the held locks
+///
+/// The response has one row for each lock, with a holder, its age and the number of waiters. Many locks are read in
+/// parts, so the rows need not be from the same moment.
+#[utoipa::path(
+    get, path = "/v1/held-locks", operation_id = "listHeldLocks", tag = "locks",
+    params(
+        ("search" = inline(Option<String>), Query, description = "List only locks with this text in their name, or in the claim id, owner, identity, service, program or call site of their first holder. Case matters", max_length = 512),
+        ("sort" = inline(Option<SortParam>), Query, description = "The column to sort by; `age` if absent"),
+        ("order" = inline(Option<OrderParam>), Query, description = "The direction; if absent, `desc` for `age` and `waiters`, and otherwise `asc`"),
+        ("limit" = inline(Option<u64>), Query, description = "Maximum number of locks; 100 if absent", minimum = 1, maximum = 1000),
+        ("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent"),
+    ),
+    responses((status = 200, description = "The first locks in this order", body = HeldLockList)),
+)]
+async fn list_held_locks(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
+    let known = &["search", "sort", "order", "limit", "consistency"];
+    let params = QueryParams::parse(request.uri(), known)?;
+    drop(request);
+    let short = |text: &str| (text.len() <= LOCK_NAME_BYTES_MAX).then(|| text.to_owned());
+    let search = params.parse_with("search", "at most 512 bytes long", short)?;
+    let sort = params.parse_with("sort", "age, waiters, name or holder", SortKey::parse)?;
+    let sort = sort.unwrap_or(SortKey::Age);
+    let direction = |word: &str| matches!(word, "asc" | "desc").then_some(word == "desc");
+    let is_descending = params.parse_with("order", "asc or desc", direction)?;
+    let is_descending = is_descending.unwrap_or(matches!(sort, SortKey::Age | SortKey::Waiters));
+    let limit = params.limit(limits::PAGE_DEFAULT as u32, limits::PAGE_MAX as u32)?;
+    let query = ListHeldLocks::new(search.unwrap_or_default(), sort, is_descending, limit);
+    let (view, freshness) = backend.read(query, params.consistency()?).await?;
+    let body = HeldLockList::new(freshness.clone(), &view);
+    Ok(read_response(freshness, &body))
+}
+
 /// List recent deadlocks
 ///
 /// Each deadlock has its whole cycle and the claim that was ended to resolve it.
@@ -84,15 +125,24 @@ async fn explain_lock(Backend(backend): Backend, request: Request) -> Result<Res
     params(
         ("limit" = inline(Option<u64>), Query, description = "Maximum number of deadlocks; 20 if absent", minimum = 1, maximum = 100),
         ("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent"),
+        ("group" = inline(Option<GroupParam>), Query, description = "List only the newest deadlock of each cycle. Cycles are equal if their call sites and lock names are, apart from an id with a digit at the end of a name"),
     ),
     responses((status = 200, description = "The deadlocks, newest first", body = DeadlockList)),
 )]
 async fn list_deadlocks(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
-    let params = QueryParams::parse(request.uri(), &["limit", "consistency"])?;
+    let params = QueryParams::parse(request.uri(), &["limit", "group", "consistency"])?;
+    let by_cycle = params.parse_with("group", "cycle", |it| (it == "cycle").then_some(()))?;
     let limit = params.limit(limits::DEADLOCKS_DEFAULT, limits::DEADLOCKS_MAX)?;
     let consistency = params.consistency()?;
     drop(request);
-    let (view, freshness) = backend.read(ListDeadlocks { limit }, consistency).await?;
+    let (view, freshness) = match by_cycle {
+        Some(()) => {
+            backend
+                .read(ListDeadlockCycles { limit }, consistency)
+                .await?
+        }
+        None => backend.read(ListDeadlocks { limit }, consistency).await?,
+    };
     let body = DeadlockList::new(freshness.clone(), &view);
     Ok(read_response(freshness, &body))
 }
@@ -102,7 +152,7 @@ async fn list_deadlocks(Backend(backend): Backend, request: Request) -> Result<R
 /// The class of a lock is the first part of its name, up to the slash. The response lists which class was held while a
 /// lock of another class was taken. Orders that contradict each other are inversions: they can lead to a deadlock,
 /// even if there has been none so far. If the sidecar adds a prefix to lock names, the classes are those of the cluster,
-/// with the prefix.
+/// with the prefix: `shop/orders`.
 #[utoipa::path(
     get, path = "/v1/lock-order", operation_id = "getLockOrder", tag = "cluster",
     params(("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent")),
@@ -130,7 +180,8 @@ async fn get_waits(Backend(backend): Backend, request: Request) -> Result<Respon
 
 /// List the sidecars of the cluster
 ///
-/// Each sidecar is listed with its session and the number of its claims.
+/// Each sidecar is listed with its session and the number of its claims. A caller who may read only some locks sees the
+/// sidecars that claim one of them, or whose name prefix leads only to such locks.
 #[utoipa::path(
     get, path = "/v1/sessions", operation_id = "listSessions", tag = "cluster",
     params(("consistency" = inline(Option<ConsistencyParam>), Query, description = "How current the result must be; `available` if absent")),

@@ -49,3 +49,28 @@ pub(super) enum ScopeParam {
     Pod,
     Cluster,
 }
+
+/// By what deadlocks are grouped.
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+pub(super) enum GroupParam {
+    Cycle,
+}
+
+/// The columns by which held locks can be sorted.
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+pub(super) enum SortParam {
+    Age,
+    Waiters,
+    Name,
+    Holder,
+}
+
+/// Ascending or descending.
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+pub(super) enum OrderParam {
+    Asc,
+    Desc,
+}

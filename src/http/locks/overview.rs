@@ -10,7 +10,7 @@ use sidelock_views::lock_order::LockOrderBody;
 use sidelock_views::sessions::SessionList;
 use sidelock_views::waits::{DeadlockList, WaitGraphBody};
 use sidelock_wire::queries::contention::GetContention;
-use sidelock_wire::queries::deadlocks::ListDeadlocks;
+use sidelock_wire::queries::deadlocks::ListDeadlockCycles;
 use sidelock_wire::queries::lock_order::GetLockOrder;
 use sidelock_wire::queries::sessions::ListSessions;
 use sidelock_wire::queries::waits::GetWaits;
@@ -47,7 +47,7 @@ pub fn overview_panels() -> [Panel; 5] {
         window: TimeWindow::Minute,
         limit: limits::CONTENDED_DEFAULT,
     };
-    let deadlocks = ListDeadlocks {
+    let deadlocks = ListDeadlockCycles {
         limit: limits::DEADLOCKS_DEFAULT,
     };
     [

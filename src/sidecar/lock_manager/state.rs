@@ -99,6 +99,7 @@ impl LockManager {
         let session_config = SessionConfig {
             ttl: config.session_ttl,
             identity: config.identity,
+            name_prefix: config.name_prefix.clone(),
             clock_margin: config.clock_margin,
             // Two renewals in a row may get lost.
             renew_interval: config.session_ttl / 3,

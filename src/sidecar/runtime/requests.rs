@@ -63,7 +63,9 @@ impl Sidecar for Driver {
             SidecarMode::Jeopardy | SidecarMode::ReadOnly => Duration::ZERO,
         };
         let known = tokio::time::timeout(bound, self.policies.known()).await;
-        known.map_err(|_elapsed| self.step(|state, _| state.lock_manager.unavailable_error()))
+        let known = known
+            .map_err(|_elapsed| self.step(|state, _| state.lock_manager.unavailable_error()))?;
+        Ok(self.name_prefix.own_policies(known))
     }
 
     async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError> {

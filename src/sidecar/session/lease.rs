@@ -24,6 +24,7 @@ pub struct SessionConfig {
     pub ttl: Duration,
     /// Name of the sidecar, for people.
     pub identity: std::sync::Arc<str>,
+    pub name_prefix: std::sync::Arc<str>,
     /// How much clocks may differ.
     pub clock_margin: ClockMargin,
     /// Time between two renewals: a third of the TTL, or less to notice a lost quorum in time.
@@ -201,6 +202,7 @@ impl SessionLease {
             identity: self.config.identity.clone(),
             generation: self.generation,
             principal: None,
+            name_prefix: self.config.name_prefix.clone(),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::id::{ClaimRef, Generation, RenewalNumber, Seq, SessionId, SessionKey}
 use crate::reply::{OperationReply, Refusal, RenewalReply, Reply, SequencedReply};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{ClaimRecord, ClaimStage, Session, StoredKey, Table};
+use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many replies are kept for resends. A sidecar must have fewer operations without an acknowledged reply. Beyond
@@ -40,6 +41,7 @@ impl Table {
             key: open.key,
             identity: open.identity.clone(),
             principal: open.principal.clone(),
+            name_prefix: self.name_prefix_of(open),
             ttl_ms: open.ttl_ms,
             generation,
             last_renewal: RenewalNumber(0),
@@ -77,12 +79,21 @@ impl Table {
     pub fn unchanged_by_open(&self, open: &OpenSession) -> Option<Reply> {
         let id = *self.sessions_by_key.get(&open.key)?;
         let session = self.sessions.get(&id)?;
-        let is_same = session.generation == open.generation && session.principal == open.principal;
+        let is_same = session.generation == open.generation
+            && session.principal == open.principal
+            && session.name_prefix == self.name_prefix_of(open);
         is_same.then_some(Reply::SessionOpened {
             session: id,
             generation: session.generation,
             ttl_ms: session.ttl_ms,
         })
+    }
+
+    fn name_prefix_of(&self, open: &OpenSession) -> Arc<str> {
+        match self.has(Feature::NamePrefixes) {
+            true => open.name_prefix.clone(),
+            false => Arc::default(),
+        }
     }
 
     /// Attaches a process to an existing session.
@@ -93,6 +104,7 @@ impl Table {
         open: &OpenSession,
     ) -> Reply {
         let generation = open.generation;
+        let name_prefix = self.name_prefix_of(open);
         let session = self.sessions.get_mut(&id).expect("keys lead to sessions");
         if belongs_to_another(session, open) {
             return Reply::PrincipalMismatch;
@@ -100,7 +112,8 @@ impl Table {
         if generation < session.generation {
             return Reply::SessionTakenOver;
         }
-        if session.principal != open.principal {
+        if session.principal != open.principal || session.name_prefix != name_prefix {
+            session.name_prefix = name_prefix;
             session.principal.clone_from(&open.principal);
             self.dirty_keys.insert(StoredKey::Session(id));
         }

@@ -11,7 +11,7 @@ use crate::apply::policy::longest_prefix;
 use crate::claim::LockRequest;
 use crate::collections::work_budget::WorkBudget;
 use crate::effect::Effect;
-use crate::id::{ClaimRef, LockName, Revision};
+use crate::id::{ClaimRef, LockName, Revision, SessionId};
 use crate::lock_class::{LockClass, LockOrderEdge, LockOrderInversion, LockOrderSample};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::CLAIM_IS_LIVE;
@@ -54,7 +54,7 @@ impl Table {
         let held = held.take(CHECKED_LOCKS_MAX);
         let held = held.filter(|held| !self.is_delegated(*held) && !self.is_min_hold(*held));
         let held = held.flat_map(|held| self.claims[&held].locks.iter());
-        let held = self.locks_by_class(held.take(CHECKED_LOCKS_MAX));
+        let held = self.locks_by_class(claim_ref.session, held.take(CHECKED_LOCKS_MAX));
         if held.is_empty() {
             return;
         }
@@ -72,7 +72,7 @@ impl Table {
             identity: self.identity_of(claim_ref),
             revision,
         };
-        let taken = self.locks_by_class(requests.iter());
+        let taken = self.locks_by_class(claim_ref.session, requests.iter());
         let pairs = held.iter().flat_map(|held| {
             let others = taken.iter().filter(move |taken| taken.0 != held.0);
             others.map(move |taken| (held, taken))
@@ -185,13 +185,17 @@ impl Table {
     /// The first lock of each class.
     fn locks_by_class<'a>(
         &self,
+        session: SessionId,
         requests: impl Iterator<Item = &'a LockRequest>,
     ) -> BTreeMap<LockClass, LockName> {
         let mut classes = BTreeMap::new();
         for LockRequest { name, .. } in requests {
+            let name_prefix = self.sessions.get(&session).map_or("", |it| &it.name_prefix);
             let class = match longest_prefix(&self.declared_prefixes, name.as_str()) {
-                Some((prefix, ())) => LockClass::under(name, prefix),
-                None => LockClass::of(name),
+                Some((prefix, ())) if prefix.len() > name_prefix.len() => {
+                    LockClass::under(name, prefix)
+                }
+                _ => LockClass::after(name, name_prefix),
             };
             classes.entry(class).or_insert_with(|| name.clone());
         }

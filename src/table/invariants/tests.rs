@@ -64,6 +64,7 @@ fn session(id: u64, seq: u64) -> Session {
         key: SessionKey(u128::from(id)),
         identity: "pod".into(),
         principal: None,
+        name_prefix: "".into(),
         ttl_ms: 10_000,
         generation: Generation(1),
         last_renewal: RenewalNumber(0),

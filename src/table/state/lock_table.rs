@@ -186,6 +186,8 @@ pub struct Session {
     pub identity: Arc<str>,
     /// The verified identity of the sidecar. Only the same identity finds the session again. `None` without TLS.
     pub principal: Option<Arc<str>>,
+    /// The sidecar puts this before every lock name. Empty if it has none, or has not reported it.
+    pub name_prefix: Arc<str>,
     /// How long the session stays valid without renewal, in milliseconds.
     pub ttl_ms: u32,
     /// The generation of the process that uses the session now.

@@ -2,11 +2,12 @@
 //!
 //! Every query reads a limited number of objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::locks::{HistoryView, HolderView, WaiterView};
+use super::locks::{HistoryView, HolderView, SCAN_MAX, WaiterView};
+use super::name_filter::NameFilter;
 use crate::claim::{ClaimSummary, Mode, WaitEdge};
 use crate::collections::lock_queue::QueuePosition;
 use crate::id::{ClaimId, ClaimRef, LockName, Revision, SessionId};
@@ -40,9 +41,18 @@ pub struct DeadlockView {
     pub victim: ClaimId,
     /// The first edges of the cycle.
     pub edges: Arc<[WaitEdge]>,
+    /// When it was resolved, in milliseconds since 1970. `None` if the record has no time.
+    pub unix_ms: Option<u64>,
+    /// For how many earlier deadlocks with the same cycle this one stands.
+    pub repeats: u32,
 }
 
 impl DeadlockView {
+    /// This deadlock and its repeats.
+    pub fn count(&self) -> u32 {
+        self.repeats.saturating_add(1)
+    }
+
     /// Whether some edges of the cycle are missing.
     pub fn is_truncated(&self) -> bool {
         !is_complete_cycle(&self.edges)
@@ -159,24 +169,43 @@ pub struct WaiterDetails {
 }
 
 impl Table {
-    pub fn newest_deadlocks(&self, limit: usize) -> Vec<DeadlockView> {
-        let newest = self.deadlock_records.iter().rev().take(limit);
+    /// A deadlock is visible if a lock of its victim is. Some of its edges may be hidden.
+    pub fn newest_deadlocks(&self, limit: usize, visible: &NameFilter) -> Vec<DeadlockView> {
+        let newest = self.deadlock_records.iter().rev().take(SCAN_MAX);
         let deadlocks = newest.filter_map(|revision| {
             let record = self.history.get(revision)?;
-            Some(DeadlockView {
+            let mut edges = record.event.cycle()?.clone();
+            let is_visible = |edge: &WaitEdge| visible.contains(&edge.lock);
+            if !edges.iter().all(is_visible) {
+                edges = edges.iter().filter(|it| is_visible(it)).cloned().collect();
+            }
+            let shows_victim = record.locks.iter().any(|it| visible.contains(&it.name));
+            (shows_victim && !edges.is_empty()).then(|| DeadlockView {
                 revision: *revision,
                 victim: record.info.claim_id.clone(),
-                edges: record.event.cycle()?.clone(),
+                edges,
+                unix_ms: record.details.time.unix_ms(),
+                repeats: 0,
             })
         });
-        deadlocks.collect()
+        deadlocks.take(limit).collect()
     }
 
-    pub fn lock_order_view(&self) -> LockOrderView {
-        let edges = self.lock_order_edges();
-        let edges =
-            edges.map(|(before, after, edge)| (before.clone(), after.clone(), edge.clone()));
-        let violations = self.lock_order_edges().filter_map(|(before, after, edge)| {
+    /// An order is visible if both locks of its sample are, and an inversion if all its classes have visible orders.
+    pub fn lock_order_view(&self, visible: &NameFilter) -> LockOrderView {
+        let is_visible = |edge: &LockOrderEdge| {
+            visible.contains(&edge.sample.held) && visible.contains(&edge.sample.taken)
+        };
+        let visible_edges = || self.lock_order_edges().filter(|it| is_visible(it.2));
+        let classes: BTreeSet<&LockClass> = visible_edges().flat_map(|it| [it.0, it.1]).collect();
+        let edges = visible_edges().map(|(before, after, edge)| {
+            let mut edge = edge.clone();
+            if !visible.covers("") && !edge.closed_cycle.iter().all(|it| classes.contains(it)) {
+                edge.closed_cycle = Arc::default();
+            }
+            (before.clone(), after.clone(), edge)
+        });
+        let violations = visible_edges().filter_map(|(before, after, edge)| {
             let policy = self.violated_order(&edge.sample.held, &edge.sample.taken)?;
             Some(((before.clone(), after.clone()), policy.clone()))
         });
@@ -188,6 +217,8 @@ impl Table {
                 is_enforced: policy.order_enforced,
             })
         });
+        let declared =
+            declared.filter(|it| visible.overlaps(&it.before) && visible.overlaps(&it.after));
         LockOrderView {
             edges: edges.collect(),
             missed_edges: self.counters.missed_order_edges,
@@ -196,10 +227,12 @@ impl Table {
         }
     }
 
-    pub fn sessions_view(&self) -> SessionsView {
+    /// A session is visible if all names with its prefix are, or if it has a claim on a visible lock. Only such claims count.
+    pub fn sessions_view(&self, visible: &NameFilter) -> SessionsView {
         let mut view = SessionsView::default();
         let mut remaining = CLAIMS_COUNTED_MAX;
-        for (id, session) in self.sessions() {
+        let sessions = self.sessions();
+        for (id, session) in sessions.filter(|(_, it)| visible.overlaps(&it.name_prefix)) {
             if view.sessions.len() >= SESSIONS_SHOWN_MAX {
                 view.truncated = true;
                 break;
@@ -218,21 +251,25 @@ impl Table {
                     break;
                 }
                 remaining -= 1;
+                if !claim.locks.iter().any(|it| visible.contains(&it.name)) {
+                    continue;
+                }
                 summary.claims += 1;
                 summary.waiting += u32::from(matches!(claim.stage, ClaimStage::Waiting { .. }));
                 summary.delegations += u32::from(self.is_delegated(name));
             }
-            view.sessions.push(summary);
+            if summary.claims > 0 || visible.covers(&session.name_prefix) {
+                view.sessions.push(summary);
+            }
         }
         view
     }
 
-    pub fn wait_graph_view(&self) -> WaitGraphView {
+    pub fn wait_graph_view(&self, visible: &NameFilter) -> WaitGraphView {
         let mut view = WaitGraphView::default();
         let mut remaining = WAITERS_READ_MAX;
-        for (name, lock) in self
-            .contended_locks
-            .iter()
+        for (name, lock) in visible
+            .names(&self.contended_locks)
             .filter_map(|name| self.locks.get_key_value(name))
         {
             if self
@@ -325,7 +362,11 @@ impl Table {
         }
     }
 
-    fn hold_time(&self, holder: ClaimRef, age: impl Fn(Revision) -> Duration) -> Duration {
+    pub(super) fn hold_time(
+        &self,
+        holder: ClaimRef,
+        age: impl Fn(Revision) -> Duration,
+    ) -> Duration {
         match self.claims.get(&holder).expect(CLAIM_IS_LIVE).stage {
             ClaimStage::Holding {
                 granted_at,

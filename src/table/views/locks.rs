@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::name_filter::NameFilter;
 use crate::claim::{ClaimInfo, Mode};
 use crate::id::{ClaimRef, LockName, Revision, Token};
 use crate::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord, Lock, Table};
@@ -236,21 +237,21 @@ impl Table {
 
     /// Locks in use, by name. The second value is the cursor for the next call, or `None` after the last lock.
     pub fn list_locks(&self, query: &ListQuery) -> (Vec<LockView>, Option<LockName>) {
-        let prefix = query.prefix.as_str();
-        let after = query.after.as_ref().map(LockName::as_str);
-        let from = match after.filter(|after| *after >= prefix) {
-            Some(after) => Bound::Excluded(after),
-            None => Bound::Included(prefix),
-        };
+        self.list_visible_locks(query, &NameFilter::all())
+    }
+
+    /// As [`Self::list_locks`]. The cursor is a visible name too.
+    pub fn list_visible_locks(
+        &self,
+        query: &ListQuery,
+        visible: &NameFilter,
+    ) -> (Vec<LockView>, Option<LockName>) {
+        let visible = visible.under(&query.prefix);
         let mut found = Vec::new();
         let mut shown = 0; // one lock can list a hundred waiters and a thousand holders
         let mut bytes = 0;
-        let locks = self.locks.range::<str, _>((from, Bound::Unbounded));
+        let locks = visible.entries(&self.locks, query.after.as_ref());
         for (walked, (name, lock)) in locks.enumerate() {
-            // Names are sorted, so no later name has the prefix. A cursor always has it.
-            if !name.as_str().starts_with(prefix) {
-                return (found, None);
-            }
             if is_listed(lock, query.state) {
                 let view = self.build_lock_view(name, lock);
                 bytes += view.footprint();

@@ -1,5 +1,7 @@
 pub mod contention;
 pub mod diagnostics;
+pub mod held_locks;
 pub mod locks;
+pub mod name_filter;
 pub mod session_snapshot;
 pub mod verify_token;

@@ -16,7 +16,7 @@ use sidelock_table::views::diagnostics::{
 };
 use sidelock_table::views::locks::{HolderView, LockView, WaiterView};
 
-convert_struct!(DeadlockView <=> v1::DeadlockView { revision, victim, edges });
+convert_struct!(DeadlockView <=> v1::DeadlockView { revision, victim, edges, unix_ms, repeats });
 
 convert_struct!(WaitGraphView <=> v1::WaitGraph { edges, truncated });
 

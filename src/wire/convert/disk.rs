@@ -341,6 +341,7 @@ convert_struct!(Session <=> disk::Session {
     key,
     identity,
     principal as zero_if_none,
+    name_prefix,
     ttl_ms,
     generation,
     last_renewal,

@@ -6,7 +6,7 @@ use crate::{convert_oneof, convert_struct, message_field, v1};
 use sidelock_table::command::{
     Acquire, KeepMinHold, OpenSession, Operation, Release, Renewal, SequencedOperation,
 };
-use sidelock_table::id::{Generation, RenewalNumber, Seq, SessionId};
+use sidelock_table::id::{Generation, LOCK_NAME_BYTES_MAX, RenewalNumber, Seq, SessionId};
 
 convert_struct!(OpenSession <=> v1::OpenSession, before_decode = prepare_open_session {
     key,
@@ -14,11 +14,15 @@ convert_struct!(OpenSession <=> v1::OpenSession, before_decode = prepare_open_se
     identity,
     generation,
     principal as zero_if_none,
+    name_prefix,
 });
 
 fn prepare_open_session(open: &mut v1::OpenSession) -> ConvertResult<()> {
     if open.ttl_ms == 0 {
         return invalid("OpenSession.ttl_ms", FieldProblem::Range);
+    }
+    if open.name_prefix.len() > LOCK_NAME_BYTES_MAX {
+        return invalid("OpenSession.name_prefix", FieldProblem::Length);
     }
     open.generation = open.generation.max(1);
     Ok(())

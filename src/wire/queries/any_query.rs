@@ -7,17 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::name_prefix::NamePrefix;
-use super::query::{Access, MayRead, Query, QuerySource, Scope};
+use super::query::{Access, Query, QuerySource, Scope};
 use crate::v1;
 use sidelock_table::id::LockName;
 use sidelock_table::views::locks::Consistency;
+use sidelock_table::views::name_filter::NameFilter;
 
 const OWN_OUTPUT: &str = "the query has made or accepted this output";
 
 /// A query with a place in the protobuf messages. The list of queries implements this.
 pub trait ListedQuery: Query {
     fn erase(self) -> AnyQuery;
-    fn request_field(request: Self::Request) -> v1::query::Query;
+    fn request_field(request: Self::Request, name_prefix: &str) -> v1::query::Query;
     fn reply_field(reply: Self::Reply) -> v1::query_reply::Reply;
 }
 
@@ -26,13 +27,18 @@ pub struct AnyQuery(Arc<dyn ErasedQuery>);
 
 impl AnyQuery {
     pub(super) fn new(query: impl ListedQuery) -> Self {
-        Self(Arc::new(Erased(query)))
+        Self::under(query, Arc::default())
+    }
+
+    /// A query of a sidecar with this name prefix. Its output shows no other locks.
+    pub(super) fn under(query: impl ListedQuery, name_prefix: Arc<str>) -> Self {
+        Self(Arc::new(Erased { query, name_prefix }))
     }
 
     /// For caches and other code that serves only certain queries.
     pub fn get<Q: Query>(&self) -> Option<&Q> {
         let query: &dyn Any = &*self.0;
-        Some(&query.downcast_ref::<Erased<Q>>()?.0)
+        Some(&query.downcast_ref::<Erased<Q>>()?.query)
     }
 }
 
@@ -63,9 +69,11 @@ pub trait ErasedQuery: Any + Debug + Send + Sync {
     fn add_prefix(&self, prefix: &NamePrefix) -> Option<AnyQuery>;
     fn encode(&self) -> v1::query::Query;
     fn access(&self) -> Access<'_>;
-    fn locks_to_resolve(&self, source: &dyn QuerySource, may_read: MayRead<'_>) -> Vec<LockName>;
+    fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName>;
     /// Runs the query, and redacts its output.
-    fn run(&self, source: &dyn QuerySource, may_read: MayRead<'_>) -> AnyOutput;
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> AnyOutput;
+    fn is_scan(&self) -> bool;
+    fn next_part(&self, output: &AnyOutput) -> Option<AnyQuery>;
     fn shown_locks(&self, output: &AnyOutput) -> Vec<LockName>;
     fn encode_output(&self, output: &AnyOutput) -> v1::query_reply::Reply;
     /// Whether an output that a node has sent is of this query's type.
@@ -77,59 +85,76 @@ pub trait ErasedQuery: Any + Debug + Send + Sync {
 }
 
 #[derive(Debug)]
-struct Erased<Q>(Q);
+struct Erased<Q> {
+    query: Q,
+    name_prefix: Arc<str>,
+}
 
 impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
     fn is_same(&self, other: &AnyQuery) -> bool {
-        other.get() == Some(&self.0)
+        other.get() == Some(&self.query)
     }
 
     fn scope(&self) -> Scope<'_> {
-        self.0.scope()
+        self.query.scope()
     }
 
     fn consistency(&self, requested: Consistency) -> Consistency {
-        self.0.consistency(requested)
+        self.query.consistency(requested)
     }
 
     fn wait(&self) -> Duration {
-        self.0.wait()
+        self.query.wait()
     }
 
     fn with_wait(&self, wait: Duration) -> AnyQuery {
-        let mut query = self.0.clone();
+        let mut query = self.query.clone();
         query.set_wait(wait);
-        query.erase()
+        AnyQuery::under(query, self.name_prefix.clone())
     }
 
     fn items_max(&self) -> Option<usize> {
-        self.0.items_max()
+        self.query.items_max()
     }
 
     fn add_prefix(&self, prefix: &NamePrefix) -> Option<AnyQuery> {
-        Some(self.0.clone().add_prefix(prefix)?.erase())
+        let query = self.query.clone().add_prefix(prefix)?;
+        Some(AnyQuery::under(query, prefix.0.clone()))
     }
 
     fn encode(&self) -> v1::query::Query {
-        Q::request_field(self.0.encode())
+        Q::request_field(self.query.encode(), &self.name_prefix)
     }
 
     fn access(&self) -> Access<'_> {
-        self.0.access()
+        match self.query.access() {
+            Access::Filtered("") => Access::Filtered(&self.name_prefix),
+            access => access,
+        }
     }
 
-    fn locks_to_resolve(&self, source: &dyn QuerySource, may_read: MayRead<'_>) -> Vec<LockName> {
-        self.0.locks_to_resolve(source, may_read)
+    fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName> {
+        self.query.locks_to_resolve(source, visible)
     }
 
-    fn run(&self, source: &dyn QuerySource, may_read: MayRead<'_>) -> AnyOutput {
-        let mut output = self.0.run(source);
-        self.0.redact(&mut output, may_read);
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> AnyOutput {
+        let visible = visible.under(&self.name_prefix);
+        let mut output = self.query.run(source, &visible);
+        self.query.redact(&mut output, &visible);
         AnyOutput::new::<Q>(output)
     }
 
+    fn is_scan(&self) -> bool {
+        self.query.is_scan()
+    }
+
+    fn next_part(&self, output: &AnyOutput) -> Option<AnyQuery> {
+        let part = self.query.next_part(output.get::<Q>().expect(OWN_OUTPUT))?;
+        Some(AnyQuery::under(part, self.name_prefix.clone()))
+    }
+
     fn shown_locks(&self, output: &AnyOutput) -> Vec<LockName> {
-        self.0.shown_locks(output.get::<Q>().expect(OWN_OUTPUT))
+        self.query.shown_locks(output.get::<Q>().expect(OWN_OUTPUT))
     }
 
     fn encode_output(&self, output: &AnyOutput) -> v1::query_reply::Reply {
@@ -141,11 +166,11 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
     }
 
     fn shows_local_grants(&self) -> bool {
-        self.0.shows_local_grants()
+        self.query.shows_local_grants()
     }
 
     fn is_news(&self, output: &AnyOutput) -> bool {
-        self.0.is_news(output.get::<Q>().expect(OWN_OUTPUT))
+        self.query.is_news(output.get::<Q>().expect(OWN_OUTPUT))
     }
 
     fn strip_prefix(&self, output: &mut AnyOutput, prefix: &NamePrefix) {
@@ -154,7 +179,7 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
     }
 
     fn merge(&self, one: AnyOutput, other: AnyOutput) -> AnyOutput {
-        AnyOutput::new::<Q>(self.0.merge(one.take::<Q>(), other.take::<Q>()))
+        AnyOutput::new::<Q>(self.query.merge(one.take::<Q>(), other.take::<Q>()))
     }
 }
 
@@ -227,7 +252,7 @@ macro_rules! list_queries {
                 AnyQuery::new(self)
             }
 
-            fn request_field(request: Self::Request) -> RequestField {
+            fn request_field(request: Self::Request, _name_prefix: &str) -> RequestField {
                 RequestField::$request(request)
             }
 
@@ -241,9 +266,10 @@ macro_rules! list_queries {
                 AnyQuery::new(self)
             }
 
-            fn request_field(request: Self::Request) -> RequestField {
+            fn request_field(request: Self::Request, name_prefix: &str) -> RequestField {
+                let name_prefix = name_prefix.to_owned();
                 let query = Some(DiagnosticField::$field(request));
-                RequestField::Diagnostic($crate::v1::DiagnosticQuery { query })
+                RequestField::Diagnostic($crate::v1::DiagnosticQuery { query, name_prefix })
             }
 
             fn reply_field(reply: Self::Reply) -> ReplyField {
@@ -257,7 +283,9 @@ macro_rules! list_queries {
             Ok(Some(match request {
                 $(RequestField::$request(it) => <$plain>::decode(it)?.erase(),)*
                 RequestField::Diagnostic(it) => match require("DiagnosticQuery.query", it.query)? {
-                    $(DiagnosticField::$field(it) => <$diagnostic>::decode(it)?.erase(),)*
+                    $(DiagnosticField::$field(request) => {
+                        AnyQuery::under(<$diagnostic>::decode(request)?, it.name_prefix.into())
+                    })*
                 },
                 RequestField::BreakLock(_) | RequestField::Durable(_) => return Ok(None),
             }))

@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 
 use super::name_prefix::NamePrefix;
-use super::query::{LIST_BYTES_MAX, Query, QuerySource};
+use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use crate::convert::error::{ConvertResult, require};
 use crate::{truncate_to_bytes, v1};
 use sidelock_table::views::contention::{ContendedLock, ContentionView, TimeWindow};
+use sidelock_table::views::name_filter::NameFilter;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetContention {
@@ -33,8 +34,12 @@ impl Query for GetContention {
         })
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
-        source.contention(self.window, self.limit as usize)
+    fn access(&self) -> Access<'_> {
+        Access::Filtered("")
+    }
+
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
+        source.contention(self.window, self.limit as usize, visible)
     }
 
     fn encode_output(output: &Self::Output) -> Self::Reply {

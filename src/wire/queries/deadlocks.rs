@@ -1,12 +1,18 @@
-//! The deadlocks that were resolved, newest first.
+//! The deadlocks that were resolved, newest first: each by itself, or grouped by cycle.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::name_prefix::NamePrefix;
-use super::query::{LIST_BYTES_MAX, Query, QuerySource};
+use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use crate::convert::error::{ConvertResult, decode_all, encode_all};
 use crate::{truncate_to_bytes, v1};
 use sidelock_table::views::diagnostics::{DEADLOCKS_SHOWN_MAX, DeadlockView};
+use sidelock_table::views::name_filter::NameFilter;
+
+/// How many of the newest deadlocks are grouped.
+const GROUPED_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListDeadlocks {
@@ -26,9 +32,13 @@ impl Query for ListDeadlocks {
         Ok(Self { limit: request })
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+    fn access(&self) -> Access<'_> {
+        Access::Filtered("")
+    }
+
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let limit = DEADLOCKS_SHOWN_MAX.min(self.limit as usize);
-        source.read(|table| table.newest_deadlocks(limit))
+        source.read(|table| table.newest_deadlocks(limit, visible))
     }
 
     fn encode_output(output: &Self::Output) -> Self::Reply {
@@ -49,7 +59,99 @@ impl Query for ListDeadlocks {
 
     fn merge(&self, mut one: Self::Output, other: Self::Output) -> Self::Output {
         one.extend(other);
+        one.sort_by_key(|deadlock| Reverse(deadlock.unix_ms));
         one.truncate(self.limit as usize);
         one
     }
+}
+
+/// The newest deadlock of each cycle.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListDeadlockCycles {
+    pub limit: u32,
+}
+
+impl ListDeadlockCycles {
+    fn group(&self, newest_first: Vec<DeadlockView>) -> Vec<DeadlockView> {
+        let mut groups: Vec<DeadlockView> = Vec::new();
+        let mut places = BTreeMap::new();
+        for deadlock in newest_first {
+            let key = cycle_key(&deadlock);
+            if let Some(group) = places.get(&key).and_then(|at: &usize| groups.get_mut(*at)) {
+                group.repeats = group.repeats.saturating_add(deadlock.count());
+            } else if groups.len() < DEADLOCKS_SHOWN_MAX.min(self.limit as usize) {
+                places.insert(key, groups.len());
+                groups.push(deadlock);
+            }
+        }
+        groups
+    }
+}
+
+impl Query for ListDeadlockCycles {
+    type Output = Vec<DeadlockView>;
+    type Request = u32;
+    type Reply = v1::Deadlocks;
+
+    fn encode(&self) -> Self::Request {
+        self.limit
+    }
+
+    fn decode(request: Self::Request) -> ConvertResult<Self> {
+        Ok(Self { limit: request })
+    }
+
+    fn access(&self) -> Access<'_> {
+        Access::Filtered("")
+    }
+
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
+        self.group(source.read(|table| table.newest_deadlocks(GROUPED_MAX, visible)))
+    }
+
+    fn encode_output(output: &Self::Output) -> Self::Reply {
+        ListDeadlocks::encode_output(output)
+    }
+
+    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
+        ListDeadlocks::decode_output(reply)
+    }
+
+    fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
+        ListDeadlocks::strip_prefix(output, prefix);
+    }
+
+    fn merge(&self, one: Self::Output, other: Self::Output) -> Self::Output {
+        self.group(ListDeadlocks { limit: u32::MAX }.merge(one, other))
+    }
+}
+
+/// Equal for deadlocks that the same code has caused, whichever claim was the victim.
+fn cycle_key(deadlock: &DeadlockView) -> Vec<(String, Box<str>)> {
+    let edges = deadlock.edges.iter().map(|edge| {
+        let call_site = edge
+            .waiter
+            .info
+            .app
+            .as_ref()
+            .map(|app| app.call_site.clone());
+        (
+            without_id(edge.lock.as_str()),
+            call_site.unwrap_or_default(),
+        )
+    });
+    let mut key: Vec<_> = edges.collect();
+    key.sort_unstable();
+    key
+}
+
+/// `orders/42` and `order-7f3a` become `orders/` and `order-`: the id begins with the first word of the last segment that has a
+/// digit.
+fn without_id(name: &str) -> String {
+    let segment = name.rfind('/').map_or(0, |slash| slash + 1);
+    match name[segment..].find(|it: char| it.is_ascii_digit()) {
+        Some(digit) => name[..segment + digit].trim_end_matches(char::is_alphanumeric),
+        None => name,
+    }
+    .to_owned()
 }

@@ -2,11 +2,12 @@
 
 use super::history::{redact_records, strip_records};
 use super::name_prefix::NamePrefix;
-use super::query::{LIST_BYTES_MAX, MayRead, Query, QuerySource, Scope};
+use super::query::{LIST_BYTES_MAX, Query, QuerySource, Scope};
 use crate::convert::error::{ConvertResult, parse_lock_name};
 use crate::{truncate_to_bytes, v1};
 use sidelock_table::id::LockName;
 use sidelock_table::views::diagnostics::LockExplanation;
+use sidelock_table::views::name_filter::NameFilter;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExplainLock {
@@ -36,18 +37,20 @@ impl Query for ExplainLock {
         Ok(Self { name })
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
         let age = |revision| source.min_age(revision);
         let mut explanation = source.read(|table| table.explain_lock(&self.name, age));
         source.fill_times(&mut explanation.history);
         explanation
     }
 
-    fn redact(&self, output: &mut Self::Output, may_read: MayRead<'_>) {
-        redact_records(&mut output.history, may_read);
+    fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
+        redact_records(&mut output.history, visible);
         for waiter in &mut output.queue {
             let all = waiter.other_blocked_locks.len();
-            waiter.other_blocked_locks.retain(may_read);
+            waiter
+                .other_blocked_locks
+                .retain(|name| visible.contains(name));
             let hidden = all - waiter.other_blocked_locks.len();
             waiter.hidden_lock_count = u32::try_from(hidden).unwrap_or(u32::MAX);
         }

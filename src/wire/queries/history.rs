@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::name_prefix::NamePrefix;
 use super::page::merge_sorted;
-use super::query::{Access, LIST_BYTES_MAX, MayRead, Query, QuerySource, Scope};
+use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
 use crate::convert::error::{ConvertResult, decode_all, encode_all, parse_lock_name};
 use crate::{truncate_to_bytes, v1};
 use sidelock_table::id::{LockName, Revision};
@@ -14,6 +14,7 @@ use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::locks::{
     Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, ListQuery, PAGE_MAX,
 };
+use sidelock_table::views::name_filter::NameFilter;
 
 /// A page of a lock's history, newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,15 +63,15 @@ impl Query for GetHistory {
         })
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
         let (mut records, next) =
             source.read(|table| table.lock_history(&self.name, self.before, self.limit));
         source.fill_times(&mut records);
         page_of(records, next)
     }
 
-    fn redact(&self, output: &mut Self::Output, may_read: MayRead<'_>) {
-        redact_records(&mut output.records, may_read);
+    fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
+        redact_records(&mut output.records, visible);
     }
 
     fn encode_output(output: &Self::Output) -> Self::Reply {
@@ -187,7 +188,7 @@ impl Query for ListHistory {
     }
 
     /// The first page gets the local claims of some locks under the prefix.
-    fn locks_to_resolve(&self, source: &dyn QuerySource, may_read: MayRead<'_>) -> Vec<LockName> {
+    fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName> {
         if self.query.after != Revision(0) || self.query.source != HistorySource::Table {
             return Vec::new();
         }
@@ -197,12 +198,11 @@ impl Query for ListHistory {
             limit: PAGE_MAX,
             after: None,
         };
-        let (locks, _) = source.read(|table| table.list_locks(&list));
-        let names = locks.into_iter().map(|lock| lock.name);
-        names.filter(may_read).collect()
+        let (locks, _) = source.read(|table| table.list_visible_locks(&list, visible));
+        locks.into_iter().map(|lock| lock.name).collect()
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
         let mut query = self.query.clone();
         if let Some(age) = self.since {
             let older = source.newest_older_than(query.source, age);
@@ -217,8 +217,8 @@ impl Query for ListHistory {
     }
 
     /// Also removes the records without a readable lock under the prefix.
-    fn redact(&self, output: &mut Self::Output, may_read: MayRead<'_>) {
-        redact_records(&mut output.records, may_read);
+    fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
+        redact_records(&mut output.records, visible);
         output.records.retain(|view| {
             let mut locks = view.record.locks.iter();
             locks.any(|lock| lock.name.as_str().starts_with(&self.query.prefix))
@@ -264,25 +264,25 @@ pub(super) fn strip_records(records: &mut [HistoryView], prefix: &NamePrefix) {
 }
 
 /// Removes the names that the caller may not read. They appear because one claim can cover several locks.
-pub(super) fn redact_records(records: &mut [HistoryView], may_read: MayRead<'_>) {
+pub(super) fn redact_records(records: &mut [HistoryView], visible: &NameFilter) {
     for view in records {
         let record = &mut view.record;
         let names = record.locks.iter().map(|lock| &lock.name);
-        let visible: Vec<bool> = names.map(may_read).collect();
-        let hidden = visible.iter().filter(|visible| !**visible).count();
+        let is_shown: Vec<bool> = names.map(|name| visible.contains(name)).collect();
+        let hidden = is_shown.iter().filter(|visible| !**visible).count();
         if hidden > 0 {
             view.hidden_lock_count = u32::try_from(hidden).unwrap_or(u32::MAX);
-            record.locks = filter_visible(&record.locks, &visible);
+            record.locks = filter_visible(&record.locks, &is_shown);
         }
         match &mut record.event {
             HistoryEvent::Granted { tokens } | HistoryEvent::Ended { tokens, .. } => {
                 if hidden > 0 {
-                    *tokens = filter_visible(tokens, &visible);
+                    *tokens = filter_visible(tokens, &is_shown);
                 }
             }
             HistoryEvent::LeftQueue { cycle, .. } | HistoryEvent::Deadlocked { cycle } => {
                 let edges = cycle.iter();
-                let edges = edges.filter(|edge| may_read(&edge.lock));
+                let edges = edges.filter(|edge| visible.contains(&edge.lock));
                 *cycle = edges.cloned().collect();
             }
             HistoryEvent::Queued | HistoryEvent::BreakRequested { .. } => {}

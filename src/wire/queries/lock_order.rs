@@ -1,11 +1,11 @@
 //! The observed orders of lock classes, and the orders that policies declare.
 
 use super::name_prefix::NamePrefix;
-use super::query::{LIST_BYTES_MAX, Query, QuerySource};
+use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use crate::convert::error::ConvertResult;
 use crate::{truncate_to_bytes, v1};
-use sidelock_table::Table;
 use sidelock_table::views::diagnostics::LockOrderView;
+use sidelock_table::views::name_filter::NameFilter;
 
 /// Lock classes of one reported cycle.
 const CYCLE_CLASSES_MAX: usize = 64;
@@ -26,8 +26,12 @@ impl Query for GetLockOrder {
         Ok(Self)
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
-        source.read(Table::lock_order_view)
+    fn access(&self) -> Access<'_> {
+        Access::Filtered("")
+    }
+
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
+        source.read(|table| table.lock_order_view(visible))
     }
 
     fn encode_output(output: &Self::Output) -> Self::Reply {
@@ -44,8 +48,13 @@ impl Query for GetLockOrder {
         reply.try_into()
     }
 
-    /// Classes keep the cluster's names: all locks under a prefix are one class.
-    fn strip_prefix(_output: &mut Self::Output, _prefix: &NamePrefix) {}
+    /// Classes keep the cluster's names, as the prefixes of policies do.
+    fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
+        for (_, _, edge) in &mut output.edges {
+            edge.sample.held = prefix.strip(&edge.sample.held);
+            edge.sample.taken = prefix.strip(&edge.sample.taken);
+        }
+    }
 
     /// Clusters observe the same classes and have the same policies, so each edge and declaration appears once.
     fn merge(&self, mut one: Self::Output, mut other: Self::Output) -> Self::Output {

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use super::name_prefix::NamePrefix;
 use super::page::Page;
-use super::query::{Access, LIST_BYTES_MAX, MayRead, Query, QuerySource, Scope};
+use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
 use crate::convert::error::{ConvertResult, FieldProblem, decode_all, invalid, parse_lock_name};
 use crate::{truncate_to_bytes, v1};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::views::locks::{ListQuery, LockStateFilter, LockView, PAGE_MAX};
+use sidelock_table::views::name_filter::NameFilter;
 
 /// Reads a lock. With `after`, waits up to `wait` for a greater revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,7 +77,7 @@ impl Query for GetLock {
         })
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
         source.read(|table| table.lock_view(&self.name))
     }
 
@@ -184,14 +185,14 @@ impl Query for ListLocks {
     }
 
     fn access(&self) -> Access<'_> {
-        Access::All(&self.prefix)
+        Access::Filtered(&self.prefix)
     }
 
-    fn locks_to_resolve(&self, source: &dyn QuerySource, _may_read: MayRead<'_>) -> Vec<LockName> {
-        self.shown_locks(&self.run(source))
+    fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName> {
+        self.shown_locks(&self.run(source, visible))
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let cursor = self.cursor.as_deref();
         let query = ListQuery {
             prefix: self.prefix.clone(),
@@ -199,7 +200,7 @@ impl Query for ListLocks {
             limit: self.limit,
             after: cursor.and_then(|name| LockName::parse(name).ok()),
         };
-        let (items, next) = source.read(|table| table.list_locks(&query));
+        let (items, next) = source.read(|table| table.list_visible_locks(&query, visible));
         let next_cursor = next.map(|name| name.to_string());
         Page { items, next_cursor }
     }

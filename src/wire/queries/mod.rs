@@ -9,6 +9,7 @@ mod query;
 pub mod contention;
 pub mod deadlocks;
 pub mod explanation;
+pub mod held_locks;
 pub mod history;
 pub mod lock_order;
 pub mod locks;
@@ -19,7 +20,7 @@ pub mod waits;
 pub use any_query::{AnyOutput, AnyQuery, ErasedQuery, ListedQuery};
 pub use name_prefix::NamePrefix;
 pub use page::Page;
-pub use query::{Access, MayRead, Query, QuerySource, Scope};
+pub use query::{Access, Query, QuerySource, Scope};
 
 any_query::list_queries! {
     // Each type with its field in the messages `Query` and `QueryReply`.
@@ -34,7 +35,9 @@ any_query::list_queries! {
     diagnostic {
         contention::GetContention: Contention,
         deadlocks::ListDeadlocks: Deadlocks,
+        deadlocks::ListDeadlockCycles: DeadlockCycles,
         explanation::ExplainLock: LockExplanation,
+        held_locks::ListHeldLocks: HeldLocks,
         lock_order::GetLockOrder: LockOrder,
         sessions::ListSessions: Sessions,
         waits::GetWaits: Waits,

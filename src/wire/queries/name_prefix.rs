@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use sidelock_table::claim::{LockRequest, WaitEdge};
+use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
+use sidelock_table::views::name_filter::NameFilter;
 
 /// The prefix; empty by default.
 #[derive(Debug, Clone)]
@@ -42,6 +44,13 @@ impl NamePrefix {
             })
         });
         locks.collect()
+    }
+
+    /// The policies that can apply to the locks of this sidecar.
+    pub fn own_policies(&self, mut policies: Arc<PolicySet>) -> Arc<PolicySet> {
+        let own = NameFilter::new([&*self.0]);
+        Arc::make_mut(&mut policies).retain(|prefix, _| own.overlaps(prefix));
+        policies
     }
 
     /// A deadlock, with the app's lock names.

@@ -12,12 +12,10 @@ use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{
     Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, PAGE_MAX,
 };
+use sidelock_table::views::name_filter::NameFilter;
 
 /// Bytes of a list in a reply, unless its first item alone is larger.
 pub(super) const LIST_BYTES_MAX: usize = ITEM_BYTES_MAX / 2;
-
-/// Returns whether the caller may read a lock.
-pub type MayRead<'a> = &'a dyn Fn(&LockName) -> bool;
 
 /// A read of the lock table. The methods are in the order of its path from a sidecar to a node and back. The defaults fit a
 /// query about all locks that does not wait.
@@ -63,15 +61,25 @@ pub trait Query: Debug + Clone + Eq + Send + Sync + 'static {
     }
 
     /// Before a linearizable read, sidecars with a delegation for one of these locks report their local claims.
-    fn locks_to_resolve(&self, _source: &dyn QuerySource, _may_read: MayRead<'_>) -> Vec<LockName> {
+    fn locks_to_resolve(&self, _source: &dyn QuerySource, _visible: &NameFilter) -> Vec<LockName> {
         Vec::from_iter(self.scope().lock().cloned())
     }
 
-    /// Must look at a limited number of objects, because a node applies no command while its table is read.
-    fn run(&self, source: &dyn QuerySource) -> Self::Output;
+    /// Whether the query can have a [next part](Self::next_part). The locks to resolve are then those that it shows.
+    fn is_scan(&self) -> bool {
+        false
+    }
 
-    /// Removes what the caller may not read. Needed if the output can name locks that [`Self::access`] does not cover.
-    fn redact(&self, _output: &mut Self::Output, _may_read: MayRead<'_>) {}
+    /// Must look at a limited number of objects, because a node applies no command while its table is read.
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output;
+
+    /// Continues a scan after this output. The node [merges](Self::merge) the parts.
+    fn next_part(&self, _output: &Self::Output) -> Option<Self> {
+        None
+    }
+
+    /// Removes what the caller may not read, if [`Self::run`] has not left it out.
+    fn redact(&self, _output: &mut Self::Output, _visible: &NameFilter) {}
 
     /// If one of these locks is delegated, an output that is not linearizable may be older than the table.
     fn shown_locks(&self, _output: &Self::Output) -> Vec<LockName> {
@@ -127,7 +135,7 @@ impl<'a> Scope<'a> {
 pub enum Access<'a> {
     /// To read the lock with this name, or all locks with this prefix.
     All(&'a str),
-    /// To read some locks with this prefix. [`Query::redact`] removes the others.
+    /// To read some locks with this prefix. The query leaves out the others.
     Filtered(&'a str),
     /// To read or to claim this lock.
     ReadOrClaim(&'a str),
@@ -150,7 +158,7 @@ pub trait QuerySource {
     /// The records of [`HistorySource::Attempts`].
     fn attempts_after(&self, query: &HistoryQuery) -> HistoryPage;
 
-    fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView;
+    fn contention(&self, window: TimeWindow, limit: usize, visible: &NameFilter) -> ContentionView;
 }
 
 impl dyn QuerySource + '_ {

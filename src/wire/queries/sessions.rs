@@ -1,11 +1,11 @@
 //! The sessions, with the number of their claims.
 
 use super::name_prefix::NamePrefix;
-use super::query::{LIST_BYTES_MAX, Query, QuerySource};
+use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use crate::convert::error::ConvertResult;
 use crate::{truncate_to_bytes, v1};
-use sidelock_table::Table;
 use sidelock_table::views::diagnostics::SessionsView;
+use sidelock_table::views::name_filter::NameFilter;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListSessions;
@@ -23,8 +23,12 @@ impl Query for ListSessions {
         Ok(Self)
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
-        source.read(Table::sessions_view)
+    fn access(&self) -> Access<'_> {
+        Access::Filtered("")
+    }
+
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
+        source.read(|table| table.sessions_view(visible))
     }
 
     fn encode_output(output: &Self::Output) -> Self::Reply {

@@ -6,6 +6,7 @@ use crate::convert::error::{ConvertResult, parse_lock_name, parse_token};
 use crate::v1;
 use sidelock_table::id::{LockName, Token};
 use sidelock_table::views::locks::{Consistency, TokenStatus};
+use sidelock_table::views::name_filter::NameFilter;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifyToken {
@@ -55,7 +56,7 @@ impl Query for VerifyToken {
         Access::ReadOrClaim(self.name.as_str())
     }
 
-    fn run(&self, source: &dyn QuerySource) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
         source.read(|table| table.verify_token(&self.name, self.token))
     }
 

@@ -30,6 +30,7 @@ fn readers_behind_a_writer() -> Table {
         identity: "pod".into(),
         generation: Generation(1),
         principal: None,
+        name_prefix: "".into(),
     };
     table.apply(0, &Command::OpenSession(open));
     for seq in 1..=READERS + 1 {

@@ -151,6 +151,7 @@ impl Leader {
                 identity: format!("pod-{sidecar}"),
                 generation: 1,
                 principal: String::new(),
+                name_prefix: "".into(),
             };
             leader.open(sidecar, open);
         }

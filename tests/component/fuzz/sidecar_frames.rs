@@ -81,6 +81,7 @@ pub fn open(dice: &mut Dice, key: u8, generation: u32) -> v1::OpenSession {
             generation.saturating_add(1),
         ]),
         principal: String::new(),
+        name_prefix: "".into(),
     }
 }
 

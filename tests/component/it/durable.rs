@@ -152,6 +152,7 @@ async fn others_see_only_the_beginning_of_the_id() {
         "/v1/locks/a%2F1/history",
         "/v1/locks/a%2F1/why",
         "/v1/waits",
+        "/v1/held-locks",
     ] {
         for addr in [one.addr, two.addr, node] {
             let read = current(|| get_from(addr, path)).await;

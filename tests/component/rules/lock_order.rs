@@ -8,6 +8,7 @@ use sidelock_table::id::*;
 use sidelock_table::lock_class::LockOrderInversion;
 use sidelock_table::state::lock_table::{HistoryEvent, StoredKey, StoredObject};
 use sidelock_table::views::diagnostics::CLAIMS_COUNTED_MAX;
+use sidelock_table::views::name_filter::NameFilter;
 use sidelock_table::{command::*, effect::*, reply::*};
 
 use crate::delegations::{claim_info, delegate, return_delegation, tokens};
@@ -72,13 +73,44 @@ fn an_inversion_is_reported_once_and_before_it_deadlocks() {
     assert_eq!(inversion.sample.taken.as_str(), "orders/2");
     assert_eq!(inversion.sample.owner.as_str(), "bert");
     assert!(inversions(&take(&mut test, s[0], "orders/3", "bert")).is_empty());
-    let view = test.table.lock_order_view();
+    let view = test.table.lock_order_view(&NameFilter::all());
     let closing: Vec<_> = view
         .edges
         .iter()
         .filter(|it| !it.2.closed_cycle.is_empty())
         .collect();
     assert_eq!((closing.len(), closing[0].2.count), (1, 2));
+}
+
+#[test]
+fn classes_begin_after_the_name_prefix_from_table_version_3_on() {
+    let open = OpenSession {
+        key: SessionKey(1),
+        ttl_ms: 10_000,
+        identity: "pod-1".into(),
+        generation: Generation(1),
+        principal: None,
+        name_prefix: "shop/".into(),
+    };
+    let mut test = TestTable::default();
+    test.apply(Command::SetTableVersion(2));
+    let (Reply::SessionOpened { session, .. }, _) = test.apply(Command::OpenSession(open.clone()))
+    else {
+        panic!("no session")
+    };
+    take(&mut test, session, "shop/orders/1", "anna");
+    take(&mut test, session, "shop/stock/1", "anna");
+    assert_eq!(edges(&test), []);
+    assert!(test.table.unchanged_by_open(&open).is_some());
+
+    test.apply(Command::SetTableVersion(3));
+    assert!(test.table.unchanged_by_open(&open).is_none());
+    test.apply(Command::OpenSession(open));
+    take(&mut test, session, "shop/stock/2", "anna");
+    assert_eq!(edges(&test), [edge("shop/orders", "shop/stock", 1)]);
+    take(&mut test, session, "shop/stock/3", "bert");
+    let effects = take(&mut test, session, "shop/orders/2", "bert");
+    assert_eq!(inversions(&effects).len(), 1);
 }
 
 #[test]
@@ -94,7 +126,7 @@ fn a_contradiction_of_a_declared_order_is_reported_at_once() {
     take(&mut test, s[0], "prod/migrations/2", "bert");
     let effects = take(&mut test, s[0], "prod/deploy/2", "bert");
     assert_eq!(inversions(&effects).len(), 1);
-    let view = test.table.lock_order_view();
+    let view = test.table.lock_order_view(&NameFilter::all());
     let [declared] = &view.declared[..] else {
         panic!("one order is declared: {:?}", view.declared)
     };
@@ -185,7 +217,7 @@ fn a_deadlock_is_recorded_with_its_cycle_and_trace_ids() {
     let OperationReply::Refused(Refusal::Deadlock(cycle)) = reply else {
         panic!("no deadlock: {reply:?}")
     };
-    let deadlocks = test.table.newest_deadlocks(9);
+    let deadlocks = test.table.newest_deadlocks(9, &NameFilter::all());
     assert_eq!(deadlocks.len(), 1);
     assert_eq!(*deadlocks[0].edges, *cycle);
     assert!(!deadlocks[0].is_truncated());
@@ -221,7 +253,7 @@ fn only_the_first_claims_of_a_very_long_cycle_are_recorded() {
     for at in 0..40 {
         test.operate(s[0], acquire(at, (at + 1) % 40));
     }
-    let deadlocks = test.table.newest_deadlocks(9);
+    let deadlocks = test.table.newest_deadlocks(9, &NameFilter::all());
     assert_eq!((deadlocks.len(), deadlocks[0].edges.len()), (1, 32));
     assert!(deadlocks[0].is_truncated());
 }
@@ -235,7 +267,7 @@ fn a_list_of_sessions_counts_no_more_claims_than_a_bound() {
         let command = Command::Operate(operate(s[0], seq, operation));
         test.table.apply(seq, &command);
     }
-    let view = test.table.sessions_view();
+    let view = test.table.sessions_view(&NameFilter::all());
     let claims: Vec<u32> = view.sessions.iter().map(|it| it.claims).collect();
     assert_eq!((claims, view.truncated), (vec![20_000, 0], true));
 }

@@ -64,6 +64,7 @@ impl TestTable {
             identity: format!("pod-{key}").into(),
             generation: Generation(1),
             principal: None,
+            name_prefix: "".into(),
         };
         match self.apply(Command::OpenSession(open)).0 {
             Reply::SessionOpened { session, .. } => session,

@@ -196,6 +196,7 @@ fn a_repeated_open_finds_the_session_and_starts_no_timer() {
         identity: "again".into(),
         generation: Generation(1),
         principal: None,
+        name_prefix: "".into(),
     };
     let (reply, effects) = test.apply(Command::OpenSession(open));
     let generation = Generation(1);
@@ -287,6 +288,7 @@ fn a_restarted_sidecar_shuts_out_its_predecessors() {
             identity: "again".into(),
             generation: Generation(generation),
             principal: None,
+            name_prefix: "".into(),
         })
     };
     let taken_over = Reply::SessionOpened {
@@ -326,6 +328,7 @@ fn only_the_owner_of_a_session_can_attach_to_it() {
             identity: "pod".into(),
             generation: Generation(1),
             principal: principal.map(Into::into),
+            name_prefix: "".into(),
         })
     };
     let (first, _) = test.apply(open(None));

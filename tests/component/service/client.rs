@@ -104,6 +104,7 @@ impl Client {
                 identity: format!("test-{key}"),
                 generation: 1,
                 principal: String::new(),
+                name_prefix: "".into(),
             }),
             ..v1::SidecarFrame::default()
         })

@@ -586,12 +586,22 @@ fn answered<Q: ListedQuery>(query: Q, output: Q::Output) -> (AnyQuery, AnyOutput
 }
 
 fn diagnostic_result() -> impl Strategy<Value = (AnyQuery, AnyOutput)> {
-    let deadlock = (any::<u64>(), claim_id(), cycle());
-    let deadlock = deadlock.prop_map(|(revision, victim, edges)| DeadlockView {
-        revision: Revision(revision),
-        victim,
-        edges,
-    });
+    let deadlock = (
+        any::<u64>(),
+        claim_id(),
+        cycle(),
+        any::<(Option<u64>, u32)>(),
+    );
+    let deadlock =
+        deadlock.prop_map(
+            |(revision, victim, edges, (unix_ms, repeats))| DeadlockView {
+                unix_ms,
+                repeats,
+                revision: Revision(revision),
+                victim,
+                edges,
+            },
+        );
     let session = (any::<u64>(), text(), any::<(u32, u32, u32, u32)>());
     let session = session.prop_map(
         |(session, identity, (ttl_ms, claims, waiting, delegations))| SessionSummary {
@@ -653,7 +663,7 @@ proptest! {
     #[test]
     fn opens_are_decoded_as_encoded(key in any::<u128>(), ttl_ms in 1..u32::MAX, identity in text(), generation in 1..u32::MAX) {
         let generation = Generation(generation);
-        let open = OpenSession { key: SessionKey(key), ttl_ms, identity, generation, principal: None };
+        let open = OpenSession { key: SessionKey(key), ttl_ms, identity, generation, principal: None, name_prefix: "".into() };
         prop_assert_eq!(OpenSession::try_from(through_bytes(v1::OpenSession::from(&open))), Ok(open));
     }
 
@@ -831,6 +841,7 @@ fn an_error_names_the_invalid_field() {
         identity: String::new(),
         generation: 1,
         principal: String::new(),
+        name_prefix: "".into(),
     };
     let problem = FieldProblem::Length;
     let field = "OpenSession.key";

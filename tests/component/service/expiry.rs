@@ -117,6 +117,7 @@ fn after_a_reload_every_session_has_its_full_ttl() {
             identity: "test".into(),
             generation: Generation(1),
             principal: None,
+            name_prefix: "".into(),
         })
     };
     let mut opened = Vec::new();
@@ -376,6 +377,7 @@ fn the_leader_finishes_deferred_work_also_after_a_restart() {
             identity: "pod".into(),
             generation: Generation(1),
             principal: None,
+            name_prefix: "".into(),
         })
     };
     let Reply::SessionOpened { session, .. } = table.apply(1, &open(1)).0 else {

@@ -51,6 +51,7 @@ impl Node {
             identity: "pod".into(),
             generation: Generation(1),
             principal: None,
+            name_prefix: "".into(),
         });
         let Reply::SessionOpened { session, .. } = node.apply(now_ms, &open) else {
             panic!("no session");

@@ -146,6 +146,7 @@ async fn every_read_of_large_claims_fits_into_a_message_and_reports_if_there_is_
 
     for diagnostic in [
         DiagnosticQuery::Deadlocks(100),
+        DiagnosticQuery::DeadlockCycles(100),
         DiagnosticQuery::LockOrder(v1::LockOrderQuery {}),
         DiagnosticQuery::Waits(v1::WaitsQuery {}),
         DiagnosticQuery::Sessions(v1::SessionsQuery {}),
@@ -157,6 +158,7 @@ async fn every_read_of_large_claims_fits_into_a_message_and_reports_if_there_is_
     ] {
         let query = v1::DiagnosticQuery {
             query: Some(diagnostic),
+            name_prefix: String::new(),
         };
         run_query(&mut one, Query::Diagnostic(query)).await;
     }

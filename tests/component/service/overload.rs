@@ -233,6 +233,7 @@ fn a_session_keeps_its_order_and_a_new_stream_follows_the_older_ones() {
         identity: "pod".into(),
         generation: Generation(1),
         principal: None,
+        name_prefix: "".into(),
     });
     leader.push(BUSY, "open", open);
     assert_eq!(leader.log()[100..], ["claim", "release", "open"]);

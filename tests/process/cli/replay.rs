@@ -151,6 +151,7 @@ fn check_served_revisions(backup: &str, [first, second]: &[Value; 2]) {
     for path in [
         "/v1/deadlocks",
         "/v1/waits",
+        "/v1/held-locks",
         "/v1/lock-order",
         "/v1/policies",
         "/v1/closures",

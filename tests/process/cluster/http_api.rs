@@ -63,6 +63,8 @@ async fn sidecar_and_node_answer_the_same_reads_alike() {
         (200, "/v1/deadlocks?limit=5"),
         (200, "/v1/lock-order"),
         (200, "/v1/waits"),
+        (200, "/v1/held-locks?sort=name&order=desc&search=a&limit=5"),
+        (200, "/v1/deadlocks?group=cycle"),
         (200, "/v1/sessions?consistency=cached"),
         (
             200,

@@ -39,6 +39,7 @@ BEFORE = {
     "getClaim": [OWN], "renewClaim": [OWN], "releaseClaim": [OWN], "listClaims": [OWN], "streamClaimEvents": [OWN],
     "listLocks": [OWN], "getLock": [OWN], "streamLockEvents": [OWN], "getLockHistory": [OWN], "listHistory": [OWN], "explainLock": [OTHERS, WAITING],
     "verifyToken": [OWN], "breakLock": [OWN], "getWaits": [OTHERS, WAITING], "listSessions": [OWN], "getContention": [OTHERS, WAITING],
+    "listHeldLocks": [OTHERS, WAITING],
 }
 
 # Scenes with another result.

@@ -53,6 +53,7 @@ async fn open(
                 generation: 1,
                 // The node must ignore this and use the certificate.
                 principal: SHOP.to_owned(),
+                name_prefix: "".into(),
             }),
             ..v1::SidecarFrame::default()
         };

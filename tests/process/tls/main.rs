@@ -12,5 +12,6 @@ mod rules;
 mod saturation;
 mod settings;
 mod stale_names;
+mod teams;
 mod tokens;
 mod tunnels;

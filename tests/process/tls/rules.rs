@@ -224,8 +224,8 @@ async fn no_response_names_a_lock_that_its_reader_may_not_read() {
         ("prefix=c%2B", 200),
         ("prefix=c+", 403),
         ("prefix=c%20", 403),
-        ("prefix=", 403),
-        ("state=held", 403),
+        ("prefix=", 200),
+        ("state=held", 200),
         ("prefix=shop/&prefix=", 400),
         ("prefix=shop/&pre%66ix=", 400),
     ] {

@@ -34,6 +34,7 @@ impl TestSession {
             identity,
             generation: Generation(1),
             principal: None,
+            name_prefix: "".into(),
         });
         let Reply::SessionOpened { session, .. } = run.step(&open) else {
             panic!("a session opens");

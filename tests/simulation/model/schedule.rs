@@ -282,6 +282,7 @@ fn open(profile: &Profile, random: &mut RandomNumbers) -> Command {
         // Rarely a second process, or its outdated predecessor.
         generation: Generation(1 + u32::try_from(random.below(40) / 38).unwrap_or(0)),
         principal: None,
+        name_prefix: "".into(),
     })
 }
 

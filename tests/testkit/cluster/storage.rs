@@ -74,6 +74,7 @@ impl Workload {
             identity: format!("host-{index}").into(),
             generation: Generation(1),
             principal: None,
+            name_prefix: "".into(),
         });
         let (reply, _) = self.table.apply(index, &command);
         let Reply::SessionOpened {

@@ -80,6 +80,7 @@ fn open_session() -> LargestCommand {
         identity: "pod-1".into(),
         generation: Generation(2),
         principal: None,
+        name_prefix: "".into(),
     };
     LargestCommand::new(test, Command::OpenSession(open))
 }

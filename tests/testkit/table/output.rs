@@ -5,6 +5,7 @@ use sidelock_table::id::*;
 use sidelock_table::lock_class::LockClass;
 use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord};
 use sidelock_table::views::diagnostics::DeadlockView;
+use sidelock_table::views::name_filter::NameFilter;
 use sidelock_table::{claim::*, effect::*, reply::*};
 
 use super::script::Script;
@@ -244,7 +245,7 @@ impl Script {
     pub(crate) fn diagnostic(&self, verb: &str, rest: &str) -> Option<(String, Vec<String>)> {
         Some(match verb {
             "order" => {
-                let order = self.table.lock_order_view();
+                let order = self.table.lock_order_view(&NameFilter::all());
                 let lines = order.edges.iter().map(|(before, after, edge)| {
                     let sample = &edge.sample;
                     let closes = if edge.closed_cycle.is_empty() {
@@ -259,18 +260,18 @@ impl Script {
                 (format!("missed={}", order.missed_edges), lines.collect())
             }
             "deadlocks" => {
-                let deadlocks = self.table.newest_deadlocks(3);
+                let deadlocks = self.table.newest_deadlocks(3, &NameFilter::all());
                 let line = |it: &DeadlockView| format!("{}: {}", it.victim, self.cycle(&it.edges));
                 ("newest first".into(), deadlocks.iter().map(line).collect())
             }
             "waits" => {
-                let waits = self.table.wait_graph_view();
+                let waits = self.table.wait_graph_view(&NameFilter::all());
                 let line = |edge: &WaitEdge| self.cycle(std::slice::from_ref(edge));
                 let lines = waits.edges.iter().map(line).collect();
                 (format!("truncated={}", waits.truncated), lines)
             }
             "sessions" => {
-                let sessions = self.table.sessions_view();
+                let sessions = self.table.sessions_view(&NameFilter::all());
                 let lines = sessions.sessions.iter().map(|it| {
                     let (claims, waiting) = (it.claims, it.waiting);
                     format!("{}: claims={claims} waiting={waiting}", it.identity)

@@ -225,6 +225,7 @@ impl Script {
                     identity: session.into(),
                     generation: Generation(1),
                     principal: None,
+                    name_prefix: "".into(),
                 })
             }
             "renew" => Command::Renew(vec![Renewal {

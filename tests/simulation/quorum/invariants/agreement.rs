@@ -47,6 +47,7 @@ mod tests {
             identity: Arc::from("pod"),
             generation: Generation(1),
             principal: None,
+            name_prefix: "".into(),
         }
     }
 

@@ -82,15 +82,21 @@ async fn claims_beyond_the_budget_are_refused_with_the_reason() {
         client.call(&["SET", "k", "v", "NX", "PX", "60000"]).await,
         "OK"
     );
+    let of_client = memory.used(MemoryUse::Connections);
     hold(&api).await;
 
-    // Closed connections keep their part of the budget for a moment.
-    until(async || {
-        leak(&api).await.problem(429, "overloaded");
-        memory.used(MemoryUse::Claims) > BUDGET * 3 / 4 - 2_000
-    })
-    .await;
-    let problem = leak(&api).await.problem(429, "overloaded");
+    let mut number = 0;
+    let problem = loop {
+        // Closed connections keep their part of the budget for a moment, and would get the next one refused.
+        until(async || memory.used(MemoryUse::Connections) <= of_client + BUDGET / 16).await;
+        let answer = claim(&api, &format!("leak{number}"), false).await;
+        if answer.status >= 400 {
+            break answer.problem(429, "overloaded");
+        }
+        number += 1;
+        assert!(number < 1_000, "no claim was refused");
+    };
+    assert!(memory.used(MemoryUse::Claims) > BUDGET * 3 / 4 - 2_000);
     assert_eq!(problem["largest_use"], "claims");
     assert_eq!(problem["budget_bytes"], BUDGET);
     claim(&api, "further", true)

@@ -129,6 +129,10 @@ async fn a_wiped_disk_neither_votes_nor_stores_until_it_is_replaced() {
         })
         .await;
     cluster.change(now, "replace", wiped).await;
+    assert_eq!(
+        cluster.status(now).await.unwrap()["applicants"].get(0),
+        None
+    );
     let members = cluster.members(now).await;
     assert_eq!(members.len(), 3, "{members:?}");
     assert!(members.contains(&voter(wiped.into(), 2)), "{members:?}");

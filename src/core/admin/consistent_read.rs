@@ -67,7 +67,7 @@ impl ConsistentRead {
         if let Some(name) = query.scope().lock() {
             read.reader.read(|table| check_served(table, name))?;
         }
-        let locks = read.reader.locks_to_resolve(query, &request.rights).await;
+        let locks = read.reader.locks_to_resolve(query, &request.rights);
         read.resolve_delegations(&locks).await
     }
 
@@ -130,7 +130,7 @@ impl ConsistentRead {
     }
 
     /// Makes local claims of delegated locks known to the table, so that the answer contains them.
-    async fn resolve_delegations(mut self, locks: &[LockName]) -> Result<Self, Problem> {
+    pub(super) async fn resolve_delegations(mut self, locks: &[LockName]) -> Result<Self, Problem> {
         let TableSource::Node(reader) = &self.reader else {
             return Ok(self);
         };

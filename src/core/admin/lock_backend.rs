@@ -89,7 +89,14 @@ impl LockBackend for AdminRequest {
         }
         let mut read = ConsistentRead::begin_query(self, &query, consistency).await?;
         let pause = sleep(POLL_INTERVAL_MIN.min(query.wait()));
-        let output = read.reader.answer(&query, &self.rights).await;
+        let mut output = read.reader.answer(&query, &self.rights).await?;
+        let unresolved = query.unresolved_locks(&output);
+        if !unresolved.is_empty() {
+            read = read.resolve_delegations(&unresolved).await?;
+            if read.freshness.linearizable {
+                output = read.reader.answer(&query, &self.rights).await?;
+            }
+        }
         if let Scope::Lock(name) = query.scope() {
             // The lock may have left while sidecars reported their claims. Otherwise other clusters can add nothing.
             read.reader.read(|table| check_served(table, name))?;

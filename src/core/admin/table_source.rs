@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedMutexGuard;
 
+use super::problem::unavailable;
 use crate::auth::access::Rights;
 use crate::backup::replayed_table::ReplayedTable;
-use crate::sessions::scanner::Scanner;
+use crate::sessions::scanner::read_rest;
 use crate::sessions::table_reader::{TableReader, copy_closures, copy_policies};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, PolicySet};
 use sidelock_table::id::LockName;
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// Every client of a replay may read all of it, so only a node needs the rights of the caller.
@@ -38,25 +40,27 @@ impl TableSource {
     }
 
     /// A replay has no sidecars to ask.
-    pub(super) async fn locks_to_resolve(
-        &self,
-        query: &AnyQuery,
-        rights: &Rights,
-    ) -> Vec<LockName> {
+    pub(super) fn locks_to_resolve(&self, query: &AnyQuery, rights: &Rights) -> Vec<LockName> {
         match self {
-            Self::Node(reader) => reader.locks_to_resolve(query, rights).await,
+            Self::Node(reader) => query.locks_to_resolve(reader, &rights.readable()),
             Self::Replay(_) => Vec::new(),
         }
     }
 
     /// Only a node lets a long poll wait.
-    pub(super) async fn answer(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
+    pub(super) async fn answer(
+        &self,
+        query: &AnyQuery,
+        rights: &Rights,
+    ) -> Result<AnyOutput, Problem> {
         match self {
-            Self::Node(reader) => reader.poll_query(query, rights).await,
+            Self::Node(reader) => {
+                let output = reader.poll_query(query, rights).await;
+                output.map_err(|busy| unavailable(ProblemCode::NotReady, busy))
+            }
             Self::Replay(replayed) => {
-                Scanner::default()
-                    .run(query, &**replayed, &NameFilter::all())
-                    .await
+                let (table, all) = (&**replayed, NameFilter::all());
+                Ok(read_rest(query.clone(), query.run(table, &all), table, &all).await)
             }
         }
     }

@@ -99,7 +99,9 @@ async fn page_data(request: &AdminRequest) -> Value {
             data.insert(MISSING_FIELD.to_owned(), missing.into());
         }
         for panel in overview_panels() {
-            let output = read.reader.answer(&panel.query, &request.rights).await;
+            let Ok(output) = read.reader.answer(&panel.query, &request.rights).await else {
+                continue;
+            };
             let json = panel.json(read.freshness.clone(), output);
             data.insert(panel.key.to_owned(), json);
         }

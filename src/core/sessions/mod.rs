@@ -17,7 +17,7 @@ mod queries;
 pub mod replicated_table;
 mod replies;
 mod running_queries;
-pub(crate) mod scanner;
+pub mod scanner;
 pub mod service;
 pub mod sidecar_stream;
 mod stream_outbox;

@@ -1,7 +1,8 @@
 //! Answers the queries of a sidecar's stream. They only read, so any node can answer them.
 
 use super::replies::{error_reply, read_error, reply_message};
-use super::table_reader::TableReader;
+use super::scanner::ScannerBusy;
+use super::table_reader::{TableReader, UnresolvedDelegation};
 use crate::auth::access::Rights;
 use sidelock_table::views::locks::Consistency;
 use sidelock_wire::queries::{AnyOutput, AnyQuery, Scope, decode_query};
@@ -16,6 +17,18 @@ enum QueryFailure {
 impl From<v1::QueryError> for QueryFailure {
     fn from(error: v1::QueryError) -> Self {
         Self::Refused(error)
+    }
+}
+
+impl From<UnresolvedDelegation> for QueryFailure {
+    fn from(_unresolved: UnresolvedDelegation) -> Self {
+        Self::Refused(v1::QueryError::DelegateUnreachable)
+    }
+}
+
+impl From<ScannerBusy> for QueryFailure {
+    fn from(_busy: ScannerBusy) -> Self {
+        Self::Refused(v1::QueryError::Overloaded)
     }
 }
 
@@ -57,11 +70,15 @@ async fn read(
     }
     check_served(reader, query)?;
     if linearizable {
-        let locks = reader.locks_to_resolve(query, rights).await;
-        let resolved = reader.resolve_delegations(&locks).await;
-        resolved.map_err(|_unresolved| v1::QueryError::DelegateUnreachable)?;
+        let locks = query.locks_to_resolve(reader, &rights.readable());
+        reader.resolve_delegations(&locks).await?;
     }
-    let output = reader.poll_query(query, rights).await;
+    let mut output = reader.poll_query(query, rights).await?;
+    let unresolved = query.unresolved_locks(&output);
+    if linearizable && !unresolved.is_empty() {
+        reader.resolve_delegations(&unresolved).await?;
+        output = reader.poll_query(query, rights).await?;
+    }
     // The lock may have left during the wait.
     check_served(reader, query)?;
     Ok(output)

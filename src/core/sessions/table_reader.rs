@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::attempt_log::first_number_at;
 use super::effect_dispatcher::{ChangeWatch, EffectDispatcher, Watched};
-use super::scanner::Scanner;
+use super::scanner::{Scanner, ScannerBusy};
 use crate::auth::access::Rights;
 use crate::raft::group::{RaftGroup, ReadError};
 use crate::raft::leadership::Slowness;
@@ -549,20 +549,12 @@ impl TableReader {
         table.read(|table, _| table.renewal_reply(id, renewed))
     }
 
-    /// See [`Query::locks_to_resolve`].
-    pub async fn locks_to_resolve(&self, query: &AnyQuery, rights: &Rights) -> Vec<LockName> {
-        match query.is_scan() {
-            true => query.shown_locks(&self.run_query(query, rights).await),
-            false => query.locks_to_resolve(self, &rights.readable()),
-        }
-    }
-
-    async fn run_query(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
-        self.0.scanner.run(query, self, &rights.readable()).await
-    }
-
     /// Runs a query whose access the caller has checked. A long poll waits for its change.
-    pub async fn poll_query(&self, query: &AnyQuery, rights: &Rights) -> AnyOutput {
+    pub async fn poll_query(
+        &self,
+        query: &AnyQuery,
+        rights: &Rights,
+    ) -> Result<AnyOutput, ScannerBusy> {
         if let Some(poll) = query.get::<GetLock>()
             && let Some(after) = poll.waits_after()
         {
@@ -570,9 +562,10 @@ impl TableReader {
         } else if let Some(poll) = query.get::<ListHistory>()
             && !query.wait().is_zero()
         {
-            return AnyOutput::new::<ListHistory>(self.poll_history(poll.clone(), rights).await);
+            let page = self.poll_history(poll.clone(), rights).await;
+            return Ok(AnyOutput::new::<ListHistory>(page));
         }
-        self.run_query(query, rights).await
+        self.0.scanner.run(query, self, rights.readable()).await
     }
 
     /// Waits for the first record that the caller may read.

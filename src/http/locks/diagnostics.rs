@@ -87,7 +87,7 @@ async fn explain_lock(Backend(backend): Backend, request: Request) -> Result<Res
 /// Search and sort the held locks
 ///
 /// The response has one row for each lock, with a holder, its age and the number of waiters. Many locks are read in
-/// parts, so the rows need not be from the same moment.
+/// parts, so the rows need not be from the same moment. A node runs one such search at a time, and refuses others that would wait long.
 #[utoipa::path(
     get, path = "/v1/held-locks", operation_id = "listHeldLocks", tag = "locks",
     params(

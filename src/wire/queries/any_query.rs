@@ -72,7 +72,7 @@ pub trait ErasedQuery: Any + Debug + Send + Sync {
     fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName>;
     /// Runs the query, and redacts its output.
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> AnyOutput;
-    fn is_scan(&self) -> bool;
+    fn unresolved_locks(&self, output: &AnyOutput) -> Vec<LockName>;
     fn next_part(&self, output: &AnyOutput) -> Option<AnyQuery>;
     fn shown_locks(&self, output: &AnyOutput) -> Vec<LockName>;
     fn encode_output(&self, output: &AnyOutput) -> v1::query_reply::Reply;
@@ -144,8 +144,9 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
         AnyOutput::new::<Q>(output)
     }
 
-    fn is_scan(&self) -> bool {
-        self.query.is_scan()
+    fn unresolved_locks(&self, output: &AnyOutput) -> Vec<LockName> {
+        self.query
+            .unresolved_locks(output.get::<Q>().expect(OWN_OUTPUT))
     }
 
     fn next_part(&self, output: &AnyOutput) -> Option<AnyQuery> {

@@ -92,10 +92,6 @@ impl Query for ListHeldLocks {
         Access::Filtered("")
     }
 
-    fn is_scan(&self) -> bool {
-        true
-    }
-
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let age = |revision| source.min_age(revision);
         let after = self.after.as_ref();
@@ -118,6 +114,11 @@ impl Query for ListHeldLocks {
             parts_left: self.parts_left - 1,
             ..self.clone()
         })
+    }
+
+    fn unresolved_locks(&self, output: &Self::Output) -> Vec<LockName> {
+        let delegated = output.locks.iter().filter(|lock| lock.is_delegated);
+        delegated.map(|lock| lock.name.clone()).collect()
     }
 
     fn shown_locks(&self, output: &Self::Output) -> Vec<LockName> {

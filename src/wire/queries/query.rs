@@ -65,17 +65,17 @@ pub trait Query: Debug + Clone + Eq + Send + Sync + 'static {
         Vec::from_iter(self.scope().lock().cloned())
     }
 
-    /// Whether the query can have a [next part](Self::next_part). The locks to resolve are then those that it shows.
-    fn is_scan(&self) -> bool {
-        false
-    }
-
     /// Must look at a limited number of objects, because a node applies no command while its table is read.
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output;
 
     /// Continues a scan after this output. The node [merges](Self::merge) the parts.
     fn next_part(&self, _output: &Self::Output) -> Option<Self> {
         None
+    }
+
+    /// In place of [`Self::locks_to_resolve`], for a query that is costly to run. If there are any, it runs once more.
+    fn unresolved_locks(&self, _output: &Self::Output) -> Vec<LockName> {
+        Vec::new()
     }
 
     /// Removes what the caller may not read, if [`Self::run`] has not left it out.

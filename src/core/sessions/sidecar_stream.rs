@@ -27,6 +27,7 @@ use sidelock_table::command::{Command, OpenSession, Operation, Renewal, Sequence
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{Revision, SessionId, SessionKey};
 use sidelock_table::reply::{Reply, SequencedReply};
+use sidelock_table::version::Feature;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_telemetry::names;
 use sidelock_telemetry::traces::SpanHandle;
@@ -70,6 +71,8 @@ pub struct SidecarStream {
     leader_due: bool,
     /// A request for a session had no effect, and the sidecar does not know it yet.
     open_failed: bool,
+    /// The sidecar has a name prefix, which the table's version did not keep when the session was opened.
+    name_prefix_due: bool,
     /// Key of the session that this stream has asked for.
     session_key: Option<SessionKey>,
     /// Name and verified identity of the sidecar.
@@ -103,6 +106,7 @@ impl SidecarStream {
             sidecar,
             leader_due: true,
             open_failed: false,
+            name_prefix_due: false,
             session_key: None,
             identity: Arc::from(""),
             session: None,
@@ -174,6 +178,10 @@ impl SidecarStream {
     /// A frame can have thousands of requests. Other streams get turns in between.
     async fn receive_frame(&mut self, frame: v1::SidecarFrame) -> Result<(), Status> {
         self.check_route(&frame)?;
+        if self.name_prefix_due && self.keeps_name_prefixes() {
+            let text = "the table version was raised: connect again to report the name prefix";
+            return Err(Status::unavailable(text));
+        }
         let serving = self.leadership.borrow().serving;
         for renewal in frame.renewals {
             self.renew(serving, renewal.into());
@@ -342,6 +350,7 @@ impl SidecarStream {
         }
         self.detach();
         self.session_key = Some(open.key);
+        self.name_prefix_due = !open.name_prefix.is_empty() && !self.keeps_name_prefixes();
         self.identity = Arc::clone(&open.identity);
         self.table
             .dispatcher()
@@ -350,6 +359,11 @@ impl SidecarStream {
         let opened = find_or_open(self.table.clone(), open, self.origin());
         self.pending_open = Some(Box::pin(opened));
         Ok(())
+    }
+
+    fn keeps_name_prefixes(&self) -> bool {
+        let reader = self.table.reader();
+        reader.read(|table| table.has(Feature::NamePrefixes))
     }
 
     fn finish_open(&mut self, opened: Result<Reply, RequestFailure>) -> Result<(), Status> {

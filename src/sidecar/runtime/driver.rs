@@ -611,7 +611,8 @@ impl StreamHost for Driver {
 
     fn receive_frame(&self, stream: StreamRef, mut frame: IncomingFrame) {
         if let Some(policies) = frame.policies.take() {
-            self.telemetry.set_wait_budgets(&policies);
+            let own = self.name_prefix.own_policies(&policies);
+            self.telemetry.set_wait_budgets(&own);
             self.policies.replace(policies);
         }
         if let Some(fleet) = frame.fleet.take()

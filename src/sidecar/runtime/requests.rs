@@ -65,7 +65,7 @@ impl Sidecar for Driver {
         let known = tokio::time::timeout(bound, self.policies.known()).await;
         let known = known
             .map_err(|_elapsed| self.step(|state, _| state.lock_manager.unavailable_error()))?;
-        Ok(self.name_prefix.own_policies(known))
+        Ok(Arc::new(self.name_prefix.own_policies(&known)))
     }
 
     async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError> {

@@ -47,9 +47,10 @@ impl NamePrefix {
     }
 
     /// The policies that can apply to the locks of this sidecar.
-    pub fn own_policies(&self, mut policies: Arc<PolicySet>) -> Arc<PolicySet> {
+    pub fn own_policies(&self, policies: &PolicySet) -> PolicySet {
         let own = NameFilter::new([&*self.0]);
-        Arc::make_mut(&mut policies).retain(|prefix, _| own.overlaps(prefix));
+        let mut policies = policies.clone();
+        policies.retain(|prefix, _| own.overlaps(prefix));
         policies
     }
 

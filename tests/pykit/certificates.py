@@ -13,6 +13,10 @@ class Certificates:
         certificate, key = self._files(who)
         return ["--tls-cert", certificate, "--tls-key", key, "--tls-ca", self.ca]
 
+    def environment(self, who=None):
+        certificate, key = self._files(who)
+        return {"SIDELOCK_TLS_CERT": certificate, "SIDELOCK_TLS_KEY": key, "SIDELOCK_TLS_CA": self.ca}
+
     def context(self, who=None):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(self.ca)

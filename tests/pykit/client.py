@@ -35,9 +35,9 @@ def expect(expected_status, response):
     return body
 
 
-def read(address, path):
+def read(address, path, **options):
     """Returns the JSON of a GET, which must succeed."""
-    status, body = call(address, "GET", path)
+    status, body = call(address, "GET", path, **options)
     assert status == 200, f"GET {path} at {address}: {status} {body}"
     return body
 

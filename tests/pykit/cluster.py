@@ -56,13 +56,14 @@ class Cluster:
                                   http=http, grpc=grpc, data=data, tls=self._tls)
         return self.nodes[number]
 
-    def add_sidecar(self, name, *flags, core=None, name_prefix=None, keeps_state=False, serves_redis=False):
+    def add_sidecar(self, name, *flags, core=None, name_prefix=None, keeps_state=False, serves_redis=False, credential_flags=None):
         """Returns a sidecar that has not started. `name` is its identity; with TLS, it names its certificate.
-        `core` lists the addresses that the sidecar calls; default: those of all nodes."""
+        `core` lists the addresses that the sidecar calls; default: those of all nodes.
+        `credential_flags` replace the flags for the identity or certificate."""
         http, redis = reserve_address(), reserve_address() if serves_redis else None
         core = core or [node.grpc for node in self.nodes.values()]
         command = [self.binary, "sidecar", "--core", ",".join(core), "--http", http, *flags]
-        command += self._tls.flags(name) if self._tls else ["--identity", name]
+        command += credential_flags or (self._tls.flags(name) if self._tls else ["--identity", name])
         if name_prefix:
             command += ["--name-prefix", name_prefix]
         if keeps_state:

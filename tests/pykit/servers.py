@@ -21,6 +21,12 @@ class Server(Process):
     def url(self):
         return f"{'https' if self.tls else 'http'}://{self.http}"
 
+    def call(self, method, path, body=None, headers=()):
+        return call(self.http, method, path, body, headers, tls=self.tls and self.tls.context())
+
+    def read(self, path):
+        return read(self.http, path, tls=self.tls and self.tls.context())
+
     def get(self, path):
         """The JSON of a GET, or an empty dict if it fails."""
         return get(self.http, path, tls=self.tls and self.tls.context()) or {}
@@ -74,21 +80,17 @@ class Node(Server):
 
 
 class Sidecar(Server):
+    """A ProductionCluster sets `identity` to the text that views show, and `admin` to the address of probes and metrics."""
+
     def __init__(self, name, command, log, env=None, *, http, redis=None):
         super().__init__(name, command, log, env, http=http)
-        self.redis = redis
+        self.redis, self.identity, self.admin = redis, None, None
 
     def wait_until_normal(self):
         self.wait_for("normal mode", lambda: self.get("/v1/mode").get("mode") == "normal")
 
     def wait_for_session(self):
         self.wait_for("a session", lambda: any(it.get("session") for it in self.get("/v1/mode").get("sessions", [])))
-
-    def call(self, method, path, body=None, headers=()):
-        return call(self.http, method, path, body, headers)
-
-    def read(self, path):
-        return read(self.http, path)
 
 
 class DevServer(Sidecar):

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from deployment import eventually
 from kinds import KINDS, HttpClaim, equal
 from pykit import lock_path
+from pykit.production import NAME_PREFIX
 
 
 @dataclasses.dataclass
@@ -31,6 +32,7 @@ class Cell(contextlib.ExitStack):
         self.a, self.b = deployment.a, deployment.b
         self.prefix = f"app/{{eu}}/{uuid.uuid4().hex[:8]}/"
         self.lock, self.other_lock = f"{self.prefix}x", f"{self.prefix}y"
+        self.prefix_at_node, self.lock_at_node = NAME_PREFIX + self.prefix, NAME_PREFIX + self.lock
         self.differences = []
 
     def differs(self, difference):

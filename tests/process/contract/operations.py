@@ -16,7 +16,7 @@ from differences import (
     OUTLIVES_SIDECAR,
 )
 from kinds import equal
-from pykit import call, expect, lock_path
+from pykit import expect, lock_path
 
 UNAVAILABLE = ("no-quorum", "core-unreachable")
 
@@ -28,8 +28,8 @@ def break_lock(cell, force):
 
 def close(cell, node):
     """Closes the locks of the cell. Returns the function that opens them."""
-    expect(201, call(node.http, "POST", "/v1/closures", {"prefix": cell.prefix, "reason": "repair", "grace_ms": 60_000}))
-    return lambda: expect(204, call(node.http, "DELETE", f"/v1/closures/{urllib.parse.quote(cell.prefix, safe='')}"))
+    expect(201, node.call("POST", "/v1/closures", {"prefix": cell.prefix_at_node, "reason": "repair", "grace_ms": 60_000}))
+    return lambda: expect(204, node.call("DELETE", f"/v1/closures/{urllib.parse.quote(cell.prefix_at_node, safe='')}"))
 
 
 @promise("break")
@@ -90,8 +90,8 @@ def closure_notice(cell):
 @promise("policy change")
 def policy_change(cell):
     holder = cell.take()
-    path = f"/v1/policies/{urllib.parse.quote(cell.prefix, safe='')}"
-    expect(204, call(cell.deployment.first_node.http, "PUT", path, {"ttl_ms": {"max": 60_000}}))
+    path = f"/v1/policies/{urllib.parse.quote(cell.prefix_at_node, safe='')}"
+    expect(204, cell.deployment.first_node.call("PUT", path, {"ttl_ms": {"max": 60_000}}))
     becomes(lambda: cell.a.call("GET", path)[0], 200)
     equal((cell.owners("holders"), holder.release()), ([holder.owner], "released"))
     equal((cell.claim().request(), cell.claim(ttl_ms=60_000).request()), ("invalid-request", "granted"))
@@ -134,11 +134,12 @@ def sidecar_restart(cell):
 def sidecar_loss(cell):
     sidecar = cell.deployment.new_sidecar("pod-lost", session_ttl="4s")
     holder, _, waiter = cell.take(sidecar), cell.queue(sidecar), cell.queue(cell.b)
+    eventually(lambda: sidecar.name in str(cell.b.read("/v1/sessions")))
     sidecar.kill()
     eventually(lambda: sidecar.name not in str(cell.b.read("/v1/sessions")))
     if cell.differs(OUTLIVES_SIDECAR):
         equal((cell.owners("holders"), cell.owners("queue")), ([holder.owner], [waiter.owner]))
-        equal(cell.b.read(lock_path(cell.lock))["holders"][0]["identity"], sidecar.name)
+        equal(cell.b.read(lock_path(cell.lock))["holders"][0]["identity"], sidecar.identity)
         equal(cell.claim(cell.b, claim_id=holder.id).release(), "released")
     becomes(waiter.state, ("granted", None))
 

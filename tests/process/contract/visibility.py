@@ -10,7 +10,7 @@ from claims import waiting_promise
 from deployment import eventually
 from differences import LOCAL_WAITS, PUBLIC_VALUE, SECRET_ID
 from kinds import equal
-from pykit import call, lock_path, read
+from pykit import lock_path, read
 
 HOLD_MS = 200
 # Sidecar and node start their measurements at different moments.
@@ -46,23 +46,23 @@ def lists(cell):
 @promise("why")
 def why(cell):
     holder, waiter = cell.take(), cell.queue()
-    for address in (cell.b.http, cell.a.http, cell.deployment.serving_node.http):
-        answer = read(address, f"{lock_path(cell.lock)}/why?consistency=linearizable")
+    for server, lock in ((cell.b, cell.lock), (cell.a, cell.lock), (cell.deployment.serving_node, cell.lock_at_node)):
+        answer = server.read(f"{lock_path(lock)}/why?consistency=linearizable")
         equal([(it["owner"], it["identity"], it["token"]) for it in answer["holders"]],
-              [(holder.owner, cell.a.name, holder.token())])
-        equal([(it["owner"], it["identity"]) for it in answer["queue"]], [(waiter.owner, cell.a.name)])
-        assert cell.a.name in answer["why"], answer["why"]
+              [(holder.owner, cell.a.identity, holder.token())])
+        equal([(it["owner"], it["identity"]) for it in answer["queue"]], [(waiter.owner, cell.a.identity)])
+        assert cell.a.identity in answer["why"], answer["why"]
 
 
 @promise("reads at a node")
 def reads_at_a_node(cell):
     holder = cell.take()
-    deployment, path = cell.deployment, f"{lock_path(cell.lock)}?consistency=linearizable"
-    status, answer = call(deployment.first_node.http, "GET", path)
+    deployment, path = cell.deployment, f"{lock_path(cell.lock_at_node)}?consistency=linearizable"
+    status, answer = deployment.first_node.call("GET", path)
     if deployment.first_node is not deployment.serving_node:
         equal((status, answer["code"], answer["cluster"]), (421, "wrong-cluster", "eu"))
-        answer = read(answer["addresses"][0], path)
-    equal(json.loads(deployment.operate("locks", "get", cell.lock, "--json"))["holders"][0]["owner"], holder.owner)
+        answer = read(answer["addresses"][0], path, tls=deployment.credentials.context())
+    equal(json.loads(deployment.operate("locks", "get", cell.lock_at_node, "--json"))["holders"][0]["owner"], holder.owner)
     equal((answer["state"], [it["owner"] for it in answer["holders"]]), ("held", [holder.owner]))
 
 
@@ -71,7 +71,7 @@ def history(cell):
     holder, waiter = contend(cell)
     records = [cell.record(claim, event) for claim in (holder, waiter) for event in ("granted", "ended")]
     equal(records, sorted(records, key=lambda record: record["revision"]))
-    equal({record.get("identity") for record in records}, {cell.a.name})
+    equal({record.get("identity") for record in records}, {cell.a.identity})
     equal([record.get("cause") for record in records], [None, "released"] * 2)
     tokens = [record["locks"][0]["token"] for record in records]
     assert tokens[0] == tokens[1] < tokens[2] == tokens[3], tokens
@@ -122,8 +122,8 @@ def refused_tries(cell):
     equal([it.request() for it in tries], ["lock-held"] * 3)
     equal((counted(cell.a, "pod"), counted(cell.b, "pod")), ([2], [1]))
     becomes(lambda: (counted(cell.a, "cluster"), counted(cell.b, "cluster")), ([3], [3]))
-    path = f"/v1/history?source=attempts&prefix={urllib.parse.quote(cell.lock)}"
-    listed = read(cell.deployment.serving_node.http, path)["items"]
+    path = f"/v1/history?source=attempts&prefix={urllib.parse.quote(cell.lock_at_node)}"
+    listed = cell.deployment.serving_node.read(path)["items"]
     equal(sum(it["refused_tries"] for it in listed), 3)
     assert not any(it.id in str(listed) for it in tries), listed
 

@@ -7,7 +7,7 @@ import os
 
 import pykit
 from collector import Collector
-from pykit.production import NAME_PREFIX, OTHER_TEAM, TEAM, TEAM_RULES, Credentials, ProductionCluster
+from pykit.production import NAME_PREFIX, TEAM, TEAM_RULES, Credentials, ProductionCluster
 
 PATIENCE = 20.0  # seconds; only a cell that fails waits for so long
 WAITERS_MAX = 6
@@ -24,7 +24,6 @@ POLICIES = [
         "wait_budget_ms": 100,
     },
     {"prefix": f"{NAME_PREFIX}quota/", "max_claims": CLAIMS_MAX},
-    {"prefix": f"{OTHER_TEAM}/stock/", "owner": f"team-{OTHER_TEAM}", "after": [f"{OTHER_TEAM}/carts/"]},
 ]
 
 eventually = functools.partial(pykit.eventually, seconds=PATIENCE, pause=0.01, pause_max=0.25)

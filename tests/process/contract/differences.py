@@ -54,6 +54,9 @@ NEEDS_QUORUM = Difference(
 OUTLIVES_DRAIN = Difference(
     ["durable"], ["drain"],
     "A sidecar that stops does not wait for the release. The claim keeps its lock.")
+ID_CROSSES_PREFIXES = Difference(
+    ["durable"], ["own team only"],
+    "Whoever knows the id finds the claim also from under another name prefix, unless access rules forbid it.")
 PUBLIC_VALUE = Difference(
     ["Redis"], ["lists"],
     "The value of a key is the published `value` of its holder: readers of the lock see it, as with `GET`.")
@@ -70,6 +73,9 @@ CLOSED_IS_TAKEN = Difference(
 NO_REASONS = Difference(
     ["Redis"], ["lease timeout", "break", "forced break", "closure notice"],
     "A client gets no notice to leave, and no reason for a lost lock. The history has the reason.")
+NO_COMMON_OWNER = Difference(
+    ["Redis"], ["lock order"],
+    "Each key has an owner of its own, because threads can share a connection. So no order is recorded.")
 NO_OWN_HOLD_LIMIT = Difference(
     ["Redis"], ["longest hold"],
     "Only a policy can set `max_hold_ms`.")

@@ -1,4 +1,4 @@
 policies:
-  - prefix: orders/
+  - prefix: shop/orders/
     owner: the test of the dashboard
     wait_budget_ms: 1

@@ -12,16 +12,18 @@ CHART_LABELS = {"cluster": "test", "cell": "test"}
 
 
 class Prometheus:
-    """Scrapes `jobs`, a dict of job name and addresses, and evaluates `rules`."""
+    """Scrapes `jobs`, a dict of job name and addresses, and evaluates `rules`. `ca_files` has the CA of each job with TLS."""
 
-    def __init__(self, directory, rules, jobs):
+    def __init__(self, directory, rules, jobs, ca_files):
         self.address = reserve_address()
         # Prometheus reads YAML, and JSON is valid YAML.
         config = {
             "global": {"scrape_interval": f"{SCRAPE_SECONDS}s", "evaluation_interval": f"{SCRAPE_SECONDS}s"},
             "rule_files": [rules],
             "scrape_configs": [
-                {"job_name": job, "static_configs": [{"targets": list(targets), "labels": CHART_LABELS}]} for job, targets in jobs.items()
+                {"job_name": job, "static_configs": [{"targets": list(targets), "labels": CHART_LABELS}]}
+                | ({"scheme": "https", "tls_config": {"ca_file": ca_files[job]}} if job in ca_files else {})
+                for job, targets in jobs.items()
             ],
         }
         with open(f"{directory}/prometheus.yaml", "w") as file:

@@ -6,8 +6,8 @@ from typing import NamedTuple
 # Grafana's variables. The test scrapes every second, so 10 seconds contain ten scrapes.
 VARIABLES = {"$__rate_interval": "10s", "$cluster": ".*"}
 
-# The first exists only with certificates, which this test does not use. The chart records the others.
-ABSENT = {"sidelock_certificate_valid_seconds", "sidelock:backup_overdue:seconds", "sidelock:drill_overdue:seconds"}
+# The chart records these.
+ABSENT = {"sidelock:backup_overdue:seconds", "sidelock:drill_overdue:seconds"}
 
 SELECTOR = re.compile(r"\b(?:up|sidelock[a-z0-9_:]*)(?:\{[^}]*\})?")
 

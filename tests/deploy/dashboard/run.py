@@ -5,7 +5,7 @@
 
 Starts three nodes, two sidecars, and a Prometheus that scrapes them every second with the rules of helm/. The test
 waits until every query of the dashboard and every selector of the alerts returns a number, and lists those that do not
-within DATA_TIMEOUT. Then it runs each `sh` block of the runbooks.
+within DATA_TIMEOUT. Then it runs each `sh` block of the runbooks. Nodes and sidecars have the settings of production.
 """
 
 import contextlib
@@ -22,7 +22,8 @@ import load
 import queries
 import runbooks
 from prometheus import Prometheus
-from pykit import ROOT, Cluster, Failed, Report, wait_for
+from pykit import ROOT, Failed, Report, wait_for
+from pykit.production import Credentials, ProductionCluster
 
 FILES = os.path.join(ROOT, "helm", "sidelock", "files")
 DATA_TIMEOUT = 60.0  # seconds; after a rare event, a rate needs two more scrapes
@@ -69,19 +70,21 @@ def set_policy(cluster):
 
 def check(binary, directory, report):
     with contextlib.ExitStack() as running:
+        credentials = Credentials(binary, f"{directory}/tls")
         # Without these limits, the ratios of the row "Memory" have no data.
-        cluster = running.enter_context(Cluster(binary, directory, flags=["--table-quota=256Mi"]))
+        cluster = running.enter_context(ProductionCluster(binary, directory, credentials, flags=["--table-quota=256Mi"]))
         for name in ("pod-1", "pod-2"):
-            cluster.add_sidecar(name, "--memory-budget=80Mi")
+            cluster.add_pod(name, "--memory-budget=80Mi")
         cluster.start()
         set_policy(cluster)
-        jobs = {"sidelock-core": cluster.nodes_http, "sidelock-sidecar": cluster.sidecars_http}
-        prometheus = Prometheus(directory, os.path.join(FILES, "rules.yaml"), jobs)
+        jobs = {"sidelock-core": cluster.nodes_http, "sidelock-sidecar": [it.admin for it in cluster.sidecars]}
+        prometheus = Prometheus(directory, os.path.join(FILES, "rules.yaml"), jobs, {"sidelock-core": credentials.ca})
         running.callback(prometheus.stop)
         prometheus.start()
         report.say(f"three nodes, two sidecars and Prometheus at {prometheus.address} are up; logs: {directory}")
         running.enter_context(load.Load(cluster.sidecars_http))
-        environment = {
+        # With `kubectl exec`, commands have the certificate of the nodes.
+        environment = credentials.environment("core") | {
             "PATH": os.pathsep.join([os.path.dirname(binary), os.environ["PATH"]]),
             "SIDELOCK_URL": "http://" + cluster.sidecars_http[0],
             "SIDELOCK_DATA_DIR": cluster.nodes[1].data,

@@ -1,21 +1,21 @@
 """Runs the commands of docs/operate, docs/reference/policies.md and docs/guide/migrating.md, as their reader would paste them, one block after the other."""
 
 import contextlib
-import functools
 import os
 import shutil
 
 import pages
 from copies import Copy, Wrong, living
-from pykit import Certificates, Cluster, call, clean_environment, wait_for
+from pykit import Certificates, Cluster, call, clean_environment, run, wait_for
+from pykit.production import Credentials, ProductionCluster
 from sidecar import Sidecar
 
 NEW, LOST = 4, 2  # the node that the guide adds, and the one that it replaces
 HELD = "orders/42"  # the lock that it looks at and takes away
-OF_TLS = ("SIDELOCK_TLS_CERT", "bank/42")  # what the blocks say that are for a cluster with certificates
 # The pages of each run, in the order in which their commands are pasted.
 PAGES = {
-    "operators": [f"operate/{page}" for page in ("cluster", "backup", "tls", "monitoring", "history", "maintenance")],
+    "operators": [f"operate/{page}" for page in ("cluster", "backup", "monitoring", "history", "maintenance")],
+    "tls": ["operate/tls"],
     "policies": ["reference/policies"],
     "coming-from": ["guide/migrating"],
 }
@@ -24,7 +24,7 @@ PAGES = {
 def play(binary, work, document):
     directory = f"{work}/{document}"
     os.mkdir(directory)
-    {"operators": operators, "policies": policies, "coming-from": coming_from}[document](binary, directory)
+    {"operators": operators, "tls": own_certificates, "policies": policies, "coming-from": coming_from}[document](binary, directory)
 
 
 def paste(document, directory, prepare):
@@ -44,38 +44,49 @@ def paste(document, directory, prepare):
             raise Wrong(f"\n{block}{wrong}") from None
 
 
+def variables(node, sidecar):
+    """What the first block of docs/operate/cluster.md exports. Only the addresses are replaced."""
+    block = pages.commands(f"{pages.ROOT}/docs/operate/cluster.md")[0]
+    block = block.replace("core-1.example:5627", node.http).replace("127.0.0.1:5625", sidecar.http)
+    lines = run("bash", "-euc", f"{block}env", env=clean_environment()).stdout.splitlines()
+    return dict(line.split("=", 1) for line in lines if line.startswith("SIDELOCK_"))
+
+
+def own_certificates(binary, directory):
+    """One node and one sidecar with the certificates that docs/operate/tls.md makes, and its rules."""
+    tls = Certificates(f"{directory}/tls", operator="ops")
+    rules = pages.only_block(f"{pages.ROOT}/docs/operate/tls.md", "yaml")
+    with Cluster(binary, directory, size=1, tls=tls, rules=rules) as cluster:
+        living.add(cluster)
+        sidecar = cluster.add_sidecar("cart", keeps_state=True)
+
+        def prepare(block):
+            if "sidelock certs" not in block:
+                cluster.start()
+            return {"SIDELOCK_CORE_URL": cluster.nodes[1].url, "SIDELOCK_URL": sidecar.url}
+
+        paste("tls", directory, prepare)
+
+
 def coming_from(binary, directory):
     with contextlib.ExitStack() as stack:
         sidecar = Sidecar(binary, directory)
-        stack.callback(sidecar.kill)
-        paste("coming-from", directory, lambda _: {"SIDELOCK_URL": sidecar.url})
+        stack.callback(sidecar.cluster.kill)
+        paste("coming-from", directory, lambda _: {"SIDELOCK_URL": sidecar.pod.url})
 
 
 class Site(contextlib.ExitStack):
-    """What the reader has: a cluster that grows and loses a disk, as the guide wants it, and later one with TLS."""
+    """What the reader has: a cluster that grows and loses a disk, as the guide wants it."""
 
     def __init__(self, binary, directory):
         super().__init__()
-        self.binary, self.directory = binary, directory
-        self.cluster = Cluster(binary, directory)
-        self.cluster.add_sidecar("pod-1", "--operator-routes")
-        self.cluster.add_sidecar("pod-2")
+        self.cluster = ProductionCluster(binary, directory, Credentials(binary, f"{directory}/tls"))
+        self.cluster.add_pod("pod-1")
+        self.cluster.add_pod("pod-2")
 
     def start(self, cluster):
         living.add(self.enter_context(cluster))
         cluster.start()
-        return cluster
-
-    @functools.cached_property
-    def secure(self):
-        """One node and one sidecar with the certificates that docs/operate/tls.md makes, and its rules."""
-        tls = Certificates(f"{self.directory}/tls", operator="ops")
-        rules = pages.only_block(f"{pages.ROOT}/docs/operate/tls.md", "yaml")
-        cluster = Cluster(self.binary, f"{self.directory}/secure", size=1, tls=tls, rules=rules)
-        sidecar = cluster.add_sidecar("cart")
-        self.start(cluster)
-        # Only the core can answer that.
-        wait_for("the sidecar with TLS", lambda: sidecar.get("/v1/locks/shop%2Fready?consistency=linearizable"))
         return cluster
 
     def disks(self):
@@ -95,9 +106,7 @@ class Site(contextlib.ExitStack):
             self.enter(NEW)
         if f"cluster replace {LOST}" in block:
             self.enter(LOST)
-        if any(mark in block for mark in OF_TLS):
-            return {"SIDELOCK_CORE_URL": self.secure.nodes[1].url, "SIDELOCK_URL": self.secure.sidecars[0].url}
-        return {"SIDELOCK_CORE_URL": self.cluster.wait_for_leader().url, "SIDELOCK_URL": self.cluster.sidecars[0].url}
+        return variables(self.cluster.wait_for_leader(), self.cluster.sidecars[0])
 
 
 def operators(binary, directory):

@@ -188,12 +188,12 @@ def plain_http(stage):
     same("after a break", copy.finish(1)[1:], ["failed: claim-lost"])
 
     copy = endless_worker(stage)
-    with stage.sidecar.frozen():
+    with stage.sidecar.pod.frozen():
         stops_within_the_lease(stage, copy)
 
     stage.new_sidecar()
     copy = endless_worker(stage)
-    stage.sidecar.kill()
+    stage.sidecar.pod.kill()
     stops_within_the_lease(stage, copy)
 
 

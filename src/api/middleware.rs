@@ -217,7 +217,8 @@ impl RouteLayer {
             headers.insert(SIDELOCK_MODE, mode_value(self.state.sidecar.current_mode()));
         }
         let status = response.status();
-        info.trace.record_status(&response);
+        info.trace
+            .record_status(&info.method, self.route, &response);
         metrics::count_request(
             self.state.sidecar.metrics(),
             self.route,

@@ -5,23 +5,28 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName};
+use axum::http::{HeaderMap, HeaderName, Method};
 use axum::response::Response;
 use opentelemetry::propagation::Extractor;
 
-use sidelock_sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, ClaimView, TraceContext};
+use sidelock_sidecar::service::{
+    ClaimAnswer, ClaimError, ClaimRequest, ClaimView, Sampling, TraceContext,
+};
 use sidelock_table::claim::ClaimSummary;
 use sidelock_table::id::{ClaimId, OwnerId};
-use sidelock_telemetry::traces::{self, SpanHandle};
+use sidelock_telemetry::traces::{self, PendingSpan, SpanHandle};
 use sidelock_telemetry::{names, propagation};
-use sidelock_views::problem::Problem;
+use sidelock_views::problem::{Problem, ProblemCode};
 
 /// The trace of a request.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RequestTrace {
     /// The W3C trace id: the client's, or a new one.
     pub(super) trace_id: Arc<str>,
+    sampling: Sampling,
     span: SpanHandle,
+    /// In place of `span`, for a request that starts a trace only if it fails.
+    deferred: Option<Arc<PendingSpan>>,
 }
 
 impl RequestTrace {
@@ -38,24 +43,35 @@ impl RequestTrace {
     }
 
     fn with_span(request: &Request, route: &'static str) -> Self {
-        let method = request.method().as_str();
-        let span = SpanHandle::from_request(method, route, &HeaderExtractor(request.headers()));
-        let Some(trace_id) = span.trace_id() else {
+        let Some(pending) = PendingSpan::sample(route, &HeaderExtractor(request.headers())) else {
             return Self::without_span(request.headers());
         };
-        span.set_attribute("http.request.method", method.to_owned());
-        span.set_attribute("http.route", route);
+        let trace_id = pending.trace_id().into();
+        let (span, deferred) = match is_routine(request.method(), route) && !pending.has_parent() {
+            true => (SpanHandle::default(), Some(Arc::new(pending))),
+            false => (start_request_span(&pending, request.method(), route), None),
+        };
         Self {
-            trace_id: trace_id.into(),
+            trace_id,
+            sampling: Sampling::Sampled,
             span,
+            deferred,
         }
     }
 
     pub(super) fn without_span(headers: &HeaderMap) -> Self {
-        let trace_id = propagation::trace_id(&HeaderExtractor(headers));
+        let caller = propagation::caller_span(&HeaderExtractor(headers));
+        let sampling = match &caller {
+            Some(span) if span.is_sampled() => Sampling::Sampled,
+            _ if traces::is_enabled() => Sampling::NotSampled,
+            _ => Sampling::Unknown,
+        };
+        let trace_id = caller.map_or_else(random_id, |span| span.trace_id().to_string());
         Self {
-            trace_id: trace_id.unwrap_or_else(random_id).into(),
+            trace_id: trace_id.into(),
+            sampling,
             span: SpanHandle::default(),
+            deferred: None,
         }
     }
 
@@ -65,14 +81,44 @@ impl RequestTrace {
         trace.unwrap_or_default()
     }
 
-    pub(super) fn record_status(&self, response: &Response) {
+    pub(super) fn record_status(&self, method: &Method, route: &'static str, response: &Response) {
         let status = response.status();
-        let code = i64::from(status.as_u16());
-        self.span.set_attribute("http.response.status_code", code);
+        let has_lost_claims = || response.extensions().get::<LostClaims>().is_some();
+        let span = match &self.deferred {
+            None if self.span.is_recording() => &self.span,
+            Some(pending) if status.as_u16() >= 400 || has_lost_claims() => {
+                &start_request_span(pending, method, route)
+            }
+            _ => return,
+        };
+        span.set_integer("http.response.status_code", status.as_u16());
         if status.is_server_error() {
-            self.span.set_error("");
+            span.set_error("");
+        } else if has_lost_claims() {
+            span.set_error(ProblemCode::ClaimLost.as_str());
         }
     }
+}
+
+/// Marks a response with status 200 to a renewal of many claims, of which some have failed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LostClaims;
+
+/// Whether a timer sends such requests: renewals, and the reads and streams of client packages, commands and the web page.
+/// One held lock would start 39,000 traces a day.
+fn is_routine(method: &Method, route: &str) -> bool {
+    match route {
+        "/v1/claims/{claim_id}/renew" | "/v1/clients/{client_id}/renew" => true,
+        "/v1/locks/{name}" => false,
+        _ => method.is_safe(),
+    }
+}
+
+fn start_request_span(pending: &PendingSpan, method: &Method, route: &'static str) -> SpanHandle {
+    let span = pending.start(&format!("{method} {route}"));
+    span.set_attribute("http.request.method", method.to_string());
+    span.set_attribute("http.route", route);
+    span
 }
 
 /// 128 random bits as 32 hexadecimal digits, for trace ids and claim ids.
@@ -151,6 +197,7 @@ impl ClaimSpan {
         let context = TraceContext {
             trace_id: Arc::clone(&trace.trace_id),
             traceparent: span.traceparent(),
+            sampling: trace.sampling,
         };
         Self {
             span,
@@ -243,9 +290,7 @@ impl ClaimSpan {
     /// Links the span to the span of a claim that blocks this one.
     fn link_blocker(&self, blocker: Option<&ClaimSummary>) {
         if let Some(blocker) = blocker {
-            let info = &blocker.info;
-            self.span
-                .set_blocker(info.claim_id.as_str(), &blocker.identity, &info.trace_id);
+            self.span.set_blocker(blocker);
         }
     }
 }

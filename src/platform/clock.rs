@@ -94,6 +94,11 @@ pub fn unix_nanos() -> u64 {
     seconds * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
 }
 
+/// [`unix_nanos`] for libraries of telemetry.
+pub fn system_time() -> std::time::SystemTime {
+    std::time::UNIX_EPOCH + Duration::from_nanos(unix_nanos())
+}
+
 /// Converts instants to Unix times, for people. An instant always has the same Unix time, until somebody sets the wall clock.
 #[derive(Debug, Default)]
 pub struct WallTime {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::command_span::CommandSpan;
 use super::recent::Recent;
 use super::reply::Reply;
 use sidelock_table::claim::{AppInfo, ClaimInfo};
@@ -21,9 +22,8 @@ pub struct Caller {
     pub prefix: Arc<str>,
     /// The name that the client has given to its connection. Empty: none.
     pub name: Arc<str>,
-    pub trace_id: Arc<str>,
     /// The span of the command, if it is sampled.
-    pub traceparent: Option<Arc<str>>,
+    pub span: Option<Arc<CommandSpan>>,
     pub own_claims: OwnClaims,
     /// Of all connections: a client repeats a request on another one.
     pub finished_unlocks: Arc<FinishedUnlocks>,
@@ -61,6 +61,13 @@ impl OwnClaims {
 const OWNER_NAME_CHARS_MAX: usize = 64;
 
 impl Caller {
+    /// See [`CommandSpan::record_outcome`].
+    pub(super) fn record_outcome(&self, is_renewal: bool) {
+        if let Some(span) = &self.span {
+            span.record_outcome(is_renewal);
+        }
+    }
+
     pub(super) fn new_claim_info(&self) -> ClaimInfo {
         let random: u128 = rand::random();
         let info = ClaimInfo::new(claim_id(random));
@@ -74,7 +81,11 @@ impl Caller {
         };
         ClaimInfo {
             owner: owner.and_then(Result::ok).unwrap_or(info.owner),
-            trace_id: self.trace_id.clone(),
+            trace_id: self
+                .span
+                .as_ref()
+                .map(|span| span.trace_id())
+                .unwrap_or_default(),
             app: (!self.name.is_empty()).then(|| Arc::new(app)),
             ..info
         }

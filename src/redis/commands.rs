@@ -35,6 +35,20 @@ pub enum Action {
     EvalSha,
 }
 
+impl Action {
+    /// Whether clients send the command to keep a connection alive, to poll, or before a renewal. It changes no key.
+    pub fn is_routine(self) -> bool {
+        use OnKeys::{Echo, Exists, Get, Hash, MGet, PTtl, Ping, Time, Ttl};
+        matches!(
+            self,
+            Self::OnKeys(Ping | Echo | Time | Get | MGet | Exists | Ttl | PTtl | Hash)
+                | Self::Keyless(Keyless::Info | Keyless::Unwatch)
+                | Self::Watch
+                | Self::Multi
+        )
+    }
+}
+
 /// A command that runs on the copy of the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnKeys {

@@ -1,6 +1,5 @@
 //! The state of a connection, and the commands that need it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -8,6 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::arguments::unknown_subcommand;
+use super::command_span::CommandSpan;
 use super::commands::{
     self, Action, Alone, Command, Keyless, OnKeys, Place, parse_integer, syntax_error,
 };
@@ -25,8 +25,6 @@ use sidelock_config::api_token::ApiToken;
 use sidelock_config::limits::REDIS_ARGUMENTS_MAX;
 use sidelock_config::watched_file::WatchedFile;
 use sidelock_table::durable::key_view::KEYS_MAX;
-use sidelock_telemetry::names;
-use sidelock_telemetry::traces::SpanHandle;
 
 static LAST_ID: AtomicI64 = AtomicI64::new(0);
 
@@ -148,14 +146,12 @@ impl Connection {
                 return error;
             }
         };
-        // The protocol has no place for a trace context.
-        let no_parent = HashMap::new();
-        let span = SpanHandle::from_request("redis", command.name, &no_parent);
-        self.caller.traceparent = span.traceparent();
-        self.caller.trace_id = span.trace_id().unwrap_or_default().into();
-        let reply = self.run(command, request, &span).await;
+        let is_queued = self.queued.is_some() && command.action != Action::Exec;
+        self.caller.span =
+            CommandSpan::begin(command.name, is_queued || command.action.is_routine());
+        let reply = self.run(command, request).await;
         let reply = reply.unwrap_or_else(|error| error);
-        if let Reply::Error(text) = &reply {
+        if let (Some(span), Reply::Error(text)) = (self.caller.span.take(), &reply) {
             span.set_error(error_code(text));
         }
         self.count(command.name, &reply);
@@ -172,12 +168,7 @@ impl Connection {
         metrics.record_redis_command(command, outcome);
     }
 
-    async fn run(
-        &mut self,
-        command: &'static Command,
-        request: Request,
-        span: &SpanHandle,
-    ) -> Result<Reply, Reply> {
+    async fn run(&mut self, command: &'static Command, request: Request) -> Result<Reply, Reply> {
         let arguments = &request[1..];
         if !self.is_authenticated
             && !matches!(
@@ -216,7 +207,7 @@ impl Connection {
             }
             Action::Exec => return self.execute_queue().await,
             Action::OnKeys(_) | Action::Keyless(_) | Action::Eval | Action::EvalSha => {
-                return self.run_step(command, request, span).await;
+                return self.run_step(command, request).await;
             }
         }
         Ok(Reply::OK)
@@ -274,7 +265,6 @@ impl Connection {
         &mut self,
         command: &'static Command,
         mut request: Request,
-        span: &SpanHandle,
     ) -> Result<Reply, Reply> {
         if self.queued.is_some() {
             // Otherwise each argument would keep a whole buffer of the connection alive.
@@ -305,11 +295,10 @@ impl Connection {
         if let Step::Deferred(command, request) = &step {
             return self.run_keyless(*command, &request[1..]);
         }
-        if span.is_recording()
+        if let Some(span) = &self.caller.span
             && let Some(key) = step.first_key()
         {
-            let key = String::from_utf8_lossy(key).into_owned();
-            span.set_attribute(names::LOCK_NAME, key);
+            span.set_key(key);
         }
         self.executor.run_one(&self.caller, step).await
     }

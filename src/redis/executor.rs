@@ -18,7 +18,7 @@ use super::remembered_keys::RememberedKeys;
 use super::reply::Reply;
 use super::request::Request;
 use super::script_cache::{Script, ScriptCache};
-use super::spans::TakeSpan;
+use super::spans::{self, TakeSpan};
 use super::waiting::watchers::Watchers;
 use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
 use sidelock_platform::clock::{BootClock, Clock};
@@ -187,6 +187,7 @@ impl Executor {
             let is_read = transaction.changes.is_empty();
             if is_read && !must_read && keyspace.is_fresh() && are_watched_current {
                 self.record_refusals(&keyspace, caller, steps);
+                caller.record_outcome(false);
                 return Ok(replies);
             }
             compare_watched(&mut transaction, watched);
@@ -287,6 +288,7 @@ impl Executor {
     async fn send(&self, caller: &Caller, transaction: Transaction) -> Result<Sent, Abort> {
         let is_read = transaction.changes.is_empty();
         let takes_keys = transaction.takes().next().is_some();
+        let is_renewal = spans::is_renewal(&transaction);
         let leases = transaction.leases();
         let span = TakeSpan::begin(caller, &transaction);
         let trace = span.as_ref().map(|span| span.context.clone());
@@ -305,6 +307,7 @@ impl Executor {
                 let tokens = tokens.collect();
                 self.remember(reply.keys);
                 caller.own_claims.record(leases);
+                caller.record_outcome(is_renewal);
                 if takes_keys {
                     self.record(DecisionOutcome::Granted);
                     self.sidecar.metrics().record_grant();

@@ -5,6 +5,7 @@
 
 mod arguments;
 mod caller;
+mod command_span;
 pub mod commands;
 mod connection;
 mod executor;

@@ -2,8 +2,8 @@
 
 use super::keyspace::Caller;
 use sidelock_sidecar::lock_manager::transactions::shown_key_id;
-use sidelock_sidecar::service::{ClaimError, TraceContext};
-use sidelock_table::command::Transaction;
+use sidelock_sidecar::service::{ClaimError, Sampling, TraceContext};
+use sidelock_table::command::{Change, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
 use sidelock_table::id::{ClaimId, OwnerId};
 use sidelock_telemetry::names;
@@ -20,10 +20,10 @@ pub struct TakeSpan {
 impl TakeSpan {
     /// `None` if the command is not sampled, or takes no key.
     pub fn begin(caller: &Caller, transaction: &Transaction) -> Option<Self> {
-        let parent = caller.traceparent.as_deref()?;
+        let parent = caller.span.as_ref()?;
         let take = transaction.takes().next()?;
         let (lock, owner) = (take.acquire.locks.first()?, &take.acquire.info.owner);
-        let span = SpanHandle::remote_child("lock.acquire", Some(parent), None);
+        let span = SpanHandle::remote_child("lock.acquire", Some(&parent.adopt_child()), None);
         span.set_attribute(names::LOCK_NAME, lock.name.to_string());
         span.set_attribute(names::LOCK_MODE, lock.mode.as_str());
         span.set_integer(names::LOCK_COUNT, transaction.takes().count());
@@ -32,8 +32,9 @@ impl TakeSpan {
             span.set_attribute(names::LOCK_OWNER, owner.to_string());
         }
         let context = TraceContext {
-            trace_id: caller.trace_id.clone(),
+            trace_id: parent.trace_id(),
             traceparent: span.traceparent(),
+            sampling: Sampling::Sampled,
         };
         Some(Self {
             span,
@@ -62,4 +63,13 @@ impl TakeSpan {
         };
         self.span.set_attribute(names::LOCK_OUTCOME, outcome);
     }
+}
+
+/// Whether the transaction only extends leases. Some libraries keep the time of expiry in the value, and replace that.
+pub fn is_renewal(transaction: &Transaction) -> bool {
+    transaction.changes.iter().all(|change| match change {
+        Change::Renew { .. } => true,
+        Change::Replace { keeps_token, .. } => *keeps_token,
+        Change::Take(_) | Change::Release { .. } => false,
+    })
 }

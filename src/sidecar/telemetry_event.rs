@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::claims::claim::Claim;
 use super::claims::lifecycle::EndOptions;
 use super::service::{ClaimError, ClaimReason, ClaimState, QueueEntry, TraceContext};
-use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, LockRequest, Mode};
 use sidelock_table::id::{ClaimId, LockName, OwnerId, Token};
 use sidelock_table::views::contention::FailedAttempts;
@@ -18,18 +17,11 @@ pub enum TelemetryEvent {
     /// A claim has to wait for this lock.
     ClaimQueued(LockName),
     /// A claim has waited and was not granted.
-    WaitAbandoned {
-        /// The first lock of the claim.
-        lock: LockName,
-        /// The other locks of the claim.
-        other_locks: Vec<LockName>,
-        /// Since when it waited.
-        queued_at: Instant,
-    },
+    WaitAbandoned(Box<EndedWait>),
     /// A try was refused, or a wait that the cluster may not know has ended without a grant.
     AttemptFailed(Box<FailedAttempts>),
     /// A claim was granted after it had waited.
-    GrantedAfterWait(Box<WaitedGrant>),
+    GrantedAfterWait(Box<EndedWait>),
     /// A claim with a sampled trace was granted.
     TracedHoldStarted(Box<TracedHold>),
     /// A claim has ended.
@@ -93,9 +85,9 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// See [`TelemetryEvent::GrantedAfterWait`].
+/// A wait that has ended, with or without a grant.
 #[derive(Debug, Clone, PartialEq)]
-pub struct WaitedGrant {
+pub struct EndedWait {
     /// The first lock of the claim.
     pub lock: LockName,
     /// The other locks of the claim.
@@ -110,8 +102,30 @@ pub struct WaitedGrant {
     pub handover_time: Option<Duration>,
     /// The reason why it waited.
     pub queue_entry: Arc<QueueEntry>,
-    /// The trace id.
-    pub trace_id: Arc<str>,
+    /// `granted`, or why the claim has ended.
+    pub outcome: &'static str,
+    pub trace: TraceContext,
+}
+
+impl EndedWait {
+    fn new(
+        claim: &Claim,
+        lock: &LockRequest,
+        queue_entry: &Arc<QueueEntry>,
+        outcome: &'static str,
+    ) -> Self {
+        Self {
+            lock: lock.name.clone(),
+            other_locks: other_locks(claim),
+            claim_id: claim.shown_id().clone(),
+            owner: claim.shown_owner(),
+            waited: claim.waited.unwrap_or_default(),
+            handover_time: claim.handover_time,
+            queue_entry: Arc::clone(queue_entry),
+            outcome,
+            trace: claim.trace.clone(),
+        }
+    }
 }
 
 /// See [`TelemetryEvent::TracedHoldStarted`].
@@ -157,16 +171,8 @@ impl TelemetryLog {
             return;
         };
         if let Some(queue_entry) = &claim.queue_entry {
-            events.push(TelemetryEvent::GrantedAfterWait(Box::new(WaitedGrant {
-                lock: lock.name.clone(),
-                other_locks: other_locks(claim),
-                claim_id: claim.shown_id().clone(),
-                owner: claim.shown_owner(),
-                waited: claim.waited.unwrap_or_default(),
-                handover_time: claim.handover_time,
-                queue_entry: Arc::clone(queue_entry),
-                trace_id: Arc::clone(&claim.trace.trace_id),
-            })));
+            let wait = EndedWait::new(claim, lock, queue_entry, "granted");
+            events.push(TelemetryEvent::GrantedAfterWait(Box::new(wait)));
         }
         if let Some(token) = token.filter(|_| claim.trace.traceparent.is_some()) {
             events.push(TelemetryEvent::TracedHoldStarted(Box::new(TracedHold {
@@ -216,11 +222,11 @@ impl TelemetryLog {
             return;
         };
         match &claim.queue_entry {
-            Some(queue_entry) if held.is_none() => events.push(TelemetryEvent::WaitAbandoned {
-                lock: lock.name.clone(),
-                other_locks: other_locks(claim),
-                queued_at: queue_entry.queued_at,
-            }),
+            Some(queue_entry) if held.is_none() => {
+                let outcome = how.reason.map_or(how.state.as_str(), ClaimReason::as_str);
+                let wait = EndedWait::new(claim, lock, queue_entry, outcome);
+                events.push(TelemetryEvent::WaitAbandoned(Box::new(wait)));
+            }
             // The claim neither waited nor held.
             None if held.is_none() => return,
             _ => {}

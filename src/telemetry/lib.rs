@@ -2,12 +2,14 @@
 
 pub mod names;
 
+pub mod attribute_limits;
 pub mod contention;
 mod contention_window;
 pub mod core_metrics;
 pub mod exit_flush;
 mod log_rate_limit;
 pub mod logs;
+pub mod long_waits;
 pub mod metrics_push;
 pub mod otlp_config;
 mod otlp_failure;
@@ -19,5 +21,9 @@ pub mod propagation;
 pub mod registry;
 mod resource;
 pub mod sidecar_metrics;
+mod span_export;
+mod span_presets;
+mod token_bucket;
 pub mod traces;
+pub mod variables;
 pub mod wait_budgets;

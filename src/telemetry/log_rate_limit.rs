@@ -11,11 +11,10 @@ use tracing::callsite::Identifier;
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Filter};
 
-use sidelock_platform::clock::{Instant, SharedClock};
+use super::token_bucket::TokenBucket;
+use sidelock_platform::clock::SharedClock;
 
-/// Lines that may be logged at once.
-const BURST: u32 = 50;
-/// Afterwards, one line for each interval.
+/// After a burst, one line for each interval.
 const REFILL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval for warnings and errors: a problem that lasts need not be repeated often.
 const WARNING_REFILL_INTERVAL: Duration = Duration::from_secs(10);
@@ -23,13 +22,6 @@ const WARNING_REFILL_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct LogRateLimit {
     clock: SharedClock,
     buckets: Mutex<HashMap<Identifier, TokenBucket>>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct TokenBucket {
-    tokens: u32,
-    filled_at: Instant,
-    suppressed: u64,
 }
 
 impl LogRateLimit {
@@ -48,29 +40,10 @@ impl LogRateLimit {
             _ => REFILL_INTERVAL,
         };
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
-        let bucket = buckets.entry(metadata.callsite()).or_insert(TokenBucket {
-            tokens: BURST,
-            filled_at: now,
-            suppressed: 0,
-        });
-        bucket.refill(now, interval);
-        if bucket.tokens == 0 {
-            bucket.suppressed += 1;
-            return None;
-        }
-        bucket.tokens -= 1;
-        Some(std::mem::take(&mut bucket.suppressed))
-    }
-}
-
-impl TokenBucket {
-    fn refill(&mut self, now: Instant, interval: Duration) {
-        let passed = now.since(self.filled_at).as_millis() / interval.as_millis();
-        let passed = u32::try_from(passed).unwrap_or(u32::MAX);
-        if passed > 0 {
-            self.tokens = self.tokens.saturating_add(passed).min(BURST);
-            self.filled_at = self.filled_at + interval * passed;
-        }
+        let bucket = buckets.entry(metadata.callsite());
+        bucket
+            .or_insert(TokenBucket::full(now))
+            .admit(now, interval)
     }
 }
 
@@ -103,7 +76,8 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use sidelock_platform::clock::Clock;
+    use crate::token_bucket::BURST;
+    use sidelock_platform::clock::{Clock, Instant};
 
     #[derive(Default)]
     struct ManualClock(AtomicU64);

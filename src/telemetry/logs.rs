@@ -4,13 +4,15 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
 use super::log_rate_limit::LogRateLimit;
 use super::otlp_transport::Destination;
-use super::{output, propagation, resource, traces};
+use super::{output, propagation, resource, traces, variables};
 use sidelock_platform::clock::BootClock;
 
 /// Hides openraft's own lines: it logs each step at `info`, and at `warn` ten calls per second to a node that is down. Its
@@ -50,9 +52,18 @@ pub fn start(name: &str, options: LogOptions) {
     };
     let lines = fmt::layer().with_writer(|| &output::STDERR);
     let lines = if quiet {
-        lines.compact().with_target(false).without_time().boxed()
+        lines
+            .fmt_fields(InertFields)
+            .compact()
+            .with_target(false)
+            .without_time()
+            .boxed()
     } else if readable {
-        lines.compact().with_target(false).boxed()
+        lines
+            .fmt_fields(InertFields)
+            .compact()
+            .with_target(false)
+            .boxed()
     } else {
         lines.json().flatten_event(true).boxed()
     };
@@ -73,8 +84,28 @@ pub fn start(name: &str, options: LogOptions) {
     if let Some(error) = export_error {
         tracing::warn!(error, "cannot export traces");
     }
+    variables::warn_about_unsupported();
     Destination::preload();
     propagation::check_configuration();
+}
+
+/// Escapes ASCII's control characters in the fields of readable lines. In a whole line, `output` could not tell them from
+/// colours and line breaks.
+struct InertFields;
+
+impl<'w> FormatFields<'w> for InertFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'w>,
+        fields: R,
+    ) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        text.chars().try_for_each(|c| match c.is_ascii_control() {
+            true => write!(writer, "{}", c.escape_default()),
+            false => writer.write_char(c),
+        })
+    }
 }
 
 /// The filter of `SIDELOCK_LOG`, if the variable is set.

@@ -169,8 +169,10 @@ fn histogram_point(
             .label
             .iter()
             .find(|label| label.name == "trace_id")?;
+        let time = exemplar.timestamp?;
+        let nanos = i128::from(time.seconds) * 1_000_000_000 + i128::from(time.nanos);
         Some(Exemplar {
-            time_unix_nano: now,
+            time_unix_nano: nanos.try_into().ok()?,
             trace_id: TraceId::from_hex(&trace.value).ok()?.to_bytes().into(),
             value: Some(ExemplarNumber::AsDouble(exemplar.value)),
             ..Exemplar::default()

@@ -168,20 +168,24 @@ macro_rules! attributes {
 }
 
 attributes! {
-    LOCK_NAME = "lock.name", "string", "lock.acquire, lock.hold, lock.wait, log records", "Name of the lock; the first one if the claim has several";
+    LOCK_NAME = "lock.name", "string", "lock.acquire, lock.long_wait, lock.hold, lock.wait, log records", "Name of the lock; the first one if the claim has several";
     LOCK_COUNT = "lock.count", "int", "lock.acquire, log records", "Number of locks in the claim";
     LOCK_MODE = "lock.mode", "string", "lock.acquire, lock.hold, log records", "exclusive, shared or semaphore";
-    LOCK_CLAIM_ID = "lock.claim.id", "string", "lock.acquire, lock.hold, lock.wait, log records", "Id of the claim";
-    LOCK_OWNER = "lock.owner", "string", "lock.acquire, log records", "Owner, if the claim names one";
-    LOCK_OUTCOME = "lock.outcome", "string", "lock.acquire, lock.wait", "granted, queued, or the code of the problem that the app received";
+    LOCK_CLAIM_ID = "lock.claim.id", "string", "lock.acquire, lock.long_wait, lock.hold, lock.wait, log records", "Id of the claim";
+    LOCK_OWNER = "lock.owner", "string", "lock.acquire, lock.long_wait, log records", "Owner, if the claim names one";
+    LOCK_OUTCOME = "lock.outcome", "string", "lock.acquire, lock.long_wait, lock.wait", "granted, queued, the code of the problem that the app received, or why a wait ended";
     LOCK_TOKEN = "lock.token", "int", "lock.acquire, lock.hold, log records", "Fencing token of the first lock";
     LOCK_CACHED = "lock.cached", "boolean", "lock.acquire", "Whether the sidecar granted the claim under a delegation, without calling the cluster";
     LOCK_CONTENDED = "lock.contended", "boolean", "lock.acquire", "Whether another claim was in the way";
-    LOCK_WAIT_DURATION = "lock.wait.duration", "double", "lock.acquire, log records", "Seconds from the request to the decision";
-    LOCK_QUEUE_POSITION = "lock.queue.position", "int", "lock.acquire, lock.wait", "Number of claims ahead in the queue when the claim was queued";
+    LOCK_WAIT_DURATION = "lock.wait.duration", "double", "lock.acquire, lock.long_wait, log records", "Seconds from the request to the decision";
+    LOCK_WAIT_OMITTED = "lock.wait.omitted", "int", "lock.long_wait", "Similar waits since the previous span that the rate limit left out";
+    LOCK_QUEUE_POSITION = "lock.queue.position", "int", "lock.acquire, lock.long_wait, lock.wait", "Number of claims ahead in the queue when the claim was queued";
     LOCK_QUEUE_WAITERS = "lock.queue.waiters", "int", "lock.acquire", "Number of waiting claims, if this one was refused";
-    LOCK_HOLDER_CLAIM_ID = "lock.holder.claim.id", "string", "lock.acquire, lock.wait", "A claim that was in the way; the span links to its span";
-    LOCK_HOLDER_IDENTITY = "lock.holder.identity", "string", "lock.acquire, lock.wait", "Identity of the sidecar of that claim";
+    LOCK_HOLDER_CLAIM_ID = "lock.holder.claim.id", "string", "lock.acquire, lock.long_wait, lock.wait", "A claim that was in the way when the request arrived; the span links to its span, if that is sampled";
+    LOCK_HOLDER_IDENTITY = "lock.holder.identity", "string", "lock.acquire, lock.long_wait, lock.wait", "Identity of the sidecar of that claim";
+    LOCK_HOLDER_OWNER = "lock.holder.owner", "string", "lock.acquire, lock.long_wait, lock.wait", "Owner of that claim";
+    LOCK_HOLDER_SERVICE = "lock.holder.service", "string", "lock.acquire, lock.long_wait, lock.wait", "Service that made that claim";
+    LOCK_HOLDER_CALL_SITE = "lock.holder.call_site", "string", "lock.acquire, lock.long_wait, lock.wait", "Call site of that claim";
     LOCK_RECALL = "lock.recall", "boolean", "lock.hold", "Whether the lock was recalled while the claim held it; the span links to the spans of the waiting claims";
     LOCK_HOLD_DURATION = "lock.hold.duration", "double", "lock.hold, log records", "Seconds from the grant to the end";
     LOCK_END_STATE = "lock.end.state", "string", "lock.hold", "released, expired, lost, cancelled or revoked";

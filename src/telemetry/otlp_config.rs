@@ -1,9 +1,14 @@
 //! Reads the standard `OTEL_` variables: whether, where, how often and by which protocol to send traces, metrics and log
 //! records.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+
+use super::variables::{
+    METRIC_INTERVAL_MS_MIN, parse_pairs, read_millis, read_valid, read_variable,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
@@ -43,10 +48,8 @@ impl Signal {
         let is_enabled = match read(&exporter).as_deref() {
             Some("none") => return Ok(None),
             Some("otlp") => true,
-            Some(other) => {
-                return Err(format!(
-                    "{exporter}={other} is not supported; use otlp or none"
-                ));
+            Some(_) => {
+                return Err(format!("{exporter} must be otlp or none"));
             }
             None => false,
         };
@@ -60,9 +63,7 @@ impl Signal {
         match own_or_common("PROTOCOL").as_deref() {
             Some("grpc") => Ok(Some(Protocol::Grpc)),
             Some("http/protobuf") | None => Ok(Some(Protocol::HttpProtobuf)),
-            Some(other) => Err(format!(
-                "OTEL_EXPORTER_OTLP_PROTOCOL={other} is not supported; use grpc or http/protobuf"
-            )),
+            Some(_) => Err("the OTLP protocol must be grpc or http/protobuf".to_owned()),
         }
     }
 
@@ -88,6 +89,11 @@ impl Signal {
         let own = format!("OTEL_EXPORTER_OTLP_{}_{suffix}", self.env_name());
         let mut names = [own, format!("OTEL_EXPORTER_OTLP_{suffix}")].into_iter();
         names.find_map(|name| read_variable(&name).map(|value| (name, value)))
+    }
+
+    fn valid_setting<T: FromStr>(self, suffix: &str) -> Option<T> {
+        read_valid(&format!("OTEL_EXPORTER_OTLP_{}_{suffix}", self.env_name()))
+            .or_else(|| read_valid(&format!("OTEL_EXPORTER_OTLP_{suffix}")))
     }
 
     /// The whole URL to which this signal is sent.
@@ -116,10 +122,13 @@ impl Signal {
 
     /// How long the collector may take to answer.
     pub(crate) fn timeout(self) -> Duration {
-        let millis = self
-            .setting("TIMEOUT")
-            .and_then(|(_, text)| text.parse().ok());
-        Duration::from_millis(millis.filter(|millis| *millis > 0).unwrap_or(10_000))
+        let attempt = self.valid_setting("TIMEOUT").unwrap_or(10_000);
+        let export = read_valid(match self {
+            Self::Traces => "OTEL_BSP_EXPORT_TIMEOUT",
+            Self::Metrics => "OTEL_METRIC_EXPORT_TIMEOUT",
+            Self::Logs => "OTEL_BLRP_EXPORT_TIMEOUT",
+        });
+        Duration::from_millis(export.unwrap_or(u64::MAX).min(attempt))
     }
 
     /// Headers for each export, from a list `key=value,...` with percent-encoded values.
@@ -142,35 +151,39 @@ impl Signal {
     }
 
     pub(crate) fn uses_gzip(self) -> bool {
-        let (variable, text) = self.setting("COMPRESSION").unwrap_or_default();
-        let text = text.to_lowercase();
-        if !matches!(text.as_str(), "gzip" | "none" | "") {
-            tracing::warn!(variable, "compression ignored: expected gzip or none");
-        }
-        text == "gzip"
+        self.valid_setting::<String>("COMPRESSION")
+            .is_some_and(|text| text == "gzip")
     }
 }
 
-/// An environment variable, unless it is blank.
-pub(crate) fn read_variable(name: &str) -> Option<String> {
-    let text = std::env::var(name).ok()?;
-    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+/// How spans or log records are batched.
+#[derive(Debug, Clone, Copy)]
+pub struct BatchLimits {
+    /// Items that wait for the collector.
+    pub queue_size: usize,
+    /// Items in one request.
+    pub batch_size: usize,
+    /// The pause between two requests, unless a batch is full.
+    pub delay: Duration,
 }
 
-/// The entries of a list `key=value,...` with percent-encoded values. `None` stands for an invalid entry.
-pub(crate) fn parse_pairs(text: &str) -> impl Iterator<Item = Option<(String, String)>> {
-    let entries = text.split(',').filter(|entry| !entry.trim().is_empty());
-    entries.map(|entry| {
-        let (key, value) = entry.split_once('=')?;
-        let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8();
-        Some((key.trim().to_owned(), value.ok()?.into_owned()))
-    })
+impl BatchLimits {
+    /// Overrides these defaults with the variables that begin with `prefix`.
+    pub fn with_variables(self, prefix: &str) -> Self {
+        let queue_size = read_valid(&format!("{prefix}_MAX_QUEUE_SIZE")).unwrap_or(self.queue_size);
+        let batch_size = read_valid(&format!("{prefix}_MAX_EXPORT_BATCH_SIZE"));
+        Self {
+            queue_size,
+            batch_size: batch_size.unwrap_or(self.batch_size).min(queue_size),
+            delay: read_millis(&format!("{prefix}_SCHEDULE_DELAY")).unwrap_or(self.delay),
+        }
+    }
 }
 
 /// How often metrics are sent.
 pub fn metrics_interval() -> Duration {
-    let text = std::env::var("OTEL_METRIC_EXPORT_INTERVAL").unwrap_or_default();
-    Duration::from_millis(text.parse().unwrap_or(60_000).max(100))
+    let text = read_variable("OTEL_METRIC_EXPORT_INTERVAL").unwrap_or_default();
+    Duration::from_millis(text.parse().unwrap_or(60_000).max(METRIC_INTERVAL_MS_MIN))
 }
 
 #[cfg(test)]

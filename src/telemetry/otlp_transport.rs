@@ -46,8 +46,10 @@ impl Destination {
         let uri = signal.endpoint(protocol).trim().parse::<Uri>().ok();
         let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
         let mut destination = Self {
-            uri: uri
-                .ok_or("the OTLP endpoint must be a URL that begins with http:// or https://")?,
+            uri: uri.ok_or_else(|| {
+                let (variable, _) = signal.setting("ENDPOINT").unwrap_or_default();
+                format!("{variable} must be a URL that begins with http:// or https://")
+            })?,
             timeout: signal.timeout(),
             roots: RootCertStore::empty(),
             certificate_and_key: None,

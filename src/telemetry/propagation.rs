@@ -8,7 +8,7 @@ use opentelemetry::propagation::{Extractor, TextMapPropagator};
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 
-use super::otlp_config::read_variable;
+use super::variables::read_variable;
 
 /// W3C asks to pass on at least this much. Each traced operation carries it to the cluster.
 const TRACESTATE_BYTES_MAX: usize = 512;
@@ -59,10 +59,9 @@ pub(crate) fn extract(headers: &dyn Extractor) -> Option<CallerTrace> {
     })
 }
 
-/// The id of the caller's trace, sampled or not.
-pub fn trace_id(headers: &dyn Extractor) -> Option<String> {
-    let span = extract(headers)?.span;
-    span.is_valid().then(|| span.trace_id().to_string())
+/// The caller's span, sampled or not.
+pub fn caller_span(headers: &dyn Extractor) -> Option<SpanContext> {
+    Some(extract(headers)?.span).filter(SpanContext::is_valid)
 }
 
 fn extract_w3c(headers: &dyn Extractor) -> Option<CallerTrace> {

@@ -1,5 +1,6 @@
 //! The registry of metrics. Each metric must be listed in `names.rs`.
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -12,7 +13,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{self, Metric};
 
-use super::{names, output, panics};
+use super::{names, output, panics, variables};
+use sidelock_platform::clock::system_time;
 
 /// The media type of [`Registry::encode_text`].
 pub const OPENMETRICS_MEDIA_TYPE: &str =
@@ -27,6 +29,11 @@ const SECONDS_BUCKETS: [f64; 18] = [
 const SIZE_BUCKETS: [f64; 13] = [
     1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0, 2048.0, 4096.0,
 ];
+
+static HAS_EXEMPLARS: LazyLock<bool> = LazyLock::new(|| {
+    variables::read_valid::<String>("OTEL_METRICS_EXEMPLAR_FILTER")
+        .is_none_or(|it| it != "always_off")
+});
 
 pub type IntegerGauge = Gauge<u64, AtomicU64>;
 pub type FloatGauge = Gauge<f64, AtomicU64>;
@@ -60,12 +67,13 @@ pub struct TraceLabel {
 pub struct TracedHistogram(HistogramWithExemplars<TraceLabel>);
 
 impl TracedHistogram {
-    /// `trace_id` may be empty.
+    /// `trace_id` must name an exported trace, or be empty.
     pub fn observe(&self, took: std::time::Duration, trace_id: &str) {
-        let trace = (!trace_id.is_empty()).then(|| TraceLabel {
+        let trace = (!trace_id.is_empty() && *HAS_EXEMPLARS).then(|| TraceLabel {
             trace_id: trace_id.to_owned(),
         });
-        self.0.observe(took.as_secs_f64(), trace, None);
+        let time = trace.is_some().then(system_time);
+        self.0.observe(took.as_secs_f64(), trace, time);
     }
 }
 

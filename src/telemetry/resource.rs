@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use opentelemetry::KeyValue;
 use opentelemetry_sdk::Resource;
 
-use super::otlp_config::{parse_pairs, read_variable};
+use super::variables::{parse_pairs, read_variable};
 
 /// Without it, a back end would take the counters of all processes for one series.
 static INSTANCE_ID: LazyLock<String> = LazyLock::new(|| format!("{:032x}", rand::random::<u128>()));

@@ -1,12 +1,11 @@
-//! Creates spans for sampled requests and exports them over OTLP. Requests that are not sampled create no spans.
+//! Creates spans for sampled requests and exports them over OTLP. Other requests get a span only for a long wait.
 //!
 //! The sampler decides once, when a request arrives, and all later spans follow that decision. The span ids of waiting and
 //! holding claims are computed from the trace id and the claim id. So each side can link to the span of the other one
 //! without receiving its id.
 
-use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use opentelemetry::propagation::Extractor;
 use opentelemetry::trace::{
@@ -14,13 +13,9 @@ use opentelemetry::trace::{
     TracerProvider,
 };
 use opentelemetry::{Context, Key, Value};
-use opentelemetry_otlp::{
-    RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig,
-};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{
-    Config, IdGenerator, RandomIdGenerator, Sampler, SamplingDecision, SdkTracerProvider,
-    ShouldSample,
+    IdGenerator, RandomIdGenerator, Sampler, SamplingDecision, SdkTracerProvider, ShouldSample,
 };
 use tracing::Span;
 use tracing::level_filters::LevelFilter;
@@ -29,23 +24,23 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::registry::LookupSpan;
 
-use super::otlp_config::{Protocol, Signal};
-use super::otlp_sender::{BACKOFF_MAX, BACKOFF_MIN};
-use super::otlp_transport::Destination;
-use super::propagation;
+use super::attribute_limits::AttributeLimits;
+use super::otlp_config::Signal;
+use super::span_presets::{Preset, PresetTracer};
+use super::{names, propagation, span_export};
+use sidelock_platform::clock::system_time;
+use sidelock_table::claim::ClaimSummary;
 
 /// All spans of Sidelock have this target. The exporting layer sends only these spans.
 const SPAN_TARGET: &str = "sidelock::trace";
-
-/// How long a batch of spans is retried: enough for a collector to restart. The connection limits each single attempt.
-const RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 /// Set if the environment variables enable traces.
 static TRACING: OnceLock<Tracing> = OnceLock::new();
 
 struct Tracing {
     provider: SdkTracerProvider,
-    sampler: Box<dyn ShouldSample>,
+    sampler: Sampler,
+    limits: AttributeLimits,
 }
 
 /// Creates the layer that exports spans, if the environment variables enable it. Fails with a text if the variables are
@@ -59,38 +54,12 @@ where
     let Some(protocol) = Signal::Traces.protocol()? else {
         return Ok(None);
     };
-    let destination = Destination::from_environment(Signal::Traces, protocol)?;
-    let retries = RetryPolicy::default()
-        .with_max_retries(usize::MAX)
-        .with_initial_delay(BACKOFF_MIN)
-        .with_max_delay(BACKOFF_MAX);
-    let exporter = match protocol {
-        Protocol::Grpc => SpanExporter::builder()
-            .with_tonic()
-            .with_retry_policy(retries)
-            .with_timeout(RETRY_PERIOD)
-            .with_channel(destination.grpc_channel()?)
-            .build(),
-        Protocol::HttpProtobuf => SpanExporter::builder()
-            .with_http()
-            .with_retry_policy(retries)
-            .with_timeout(RETRY_PERIOD)
-            .with_http_client(destination.blocking_http_client()?)
-            .build(),
-    };
-    let exporter = exporter.map_err(|error| error.to_string())?;
-    let provider = SdkTracerProvider::builder()
-        .with_batch_exporter(exporter)
-        .with_id_generator(PresetIdGenerator::default())
-        // Only sampled requests create spans.
-        .with_sampler(Sampler::AlwaysOn)
-        .with_resource(resource.clone())
-        .build();
-    let tracer = provider.tracer("sidelock");
+    let provider = span_export::provider(protocol, resource)?;
+    let tracer = PresetTracer(provider.tracer("sidelock"));
     let tracing = Tracing {
         provider,
-        // The sampler that the environment selects.
-        sampler: Config::default().sampler,
+        sampler: span_export::sampler(),
+        limits: AttributeLimits::of_spans(),
     };
     if TRACING.set(tracing).is_err() {
         return Ok(None); // A second server in this process uses the layer of the first one.
@@ -119,23 +88,21 @@ pub(super) fn shutdown(timeout: Duration) {
     }
 }
 
-/// The span of a sampled request or of a part of it. It does nothing if the request is not sampled.
-#[derive(Debug, Clone)]
-pub struct SpanHandle(Span);
-
-impl Default for SpanHandle {
-    fn default() -> Self {
-        Self(Span::none())
-    }
+/// The ids and the start time of a span. Nothing is exported without [`Self::start`], so the outcome of a request can decide.
+#[derive(Debug)]
+pub struct PendingSpan {
+    kind: &'static str,
+    parent: Context,
+    trace: TraceId,
+    span: SpanId,
+    start: SystemTime,
 }
 
-impl SpanHandle {
-    /// The span of an HTTP request, if the request is sampled. Its parent is the span that the headers name. Without
-    /// one, it starts a new trace.
-    pub fn from_request(method: &str, route: &str, carrier: &dyn Extractor) -> Self {
-        let Some(tracing) = TRACING.get() else {
-            return Self::default();
-        };
+impl PendingSpan {
+    /// The span of a request, if the request is sampled. Its parent is the span that the headers name. Without one, it
+    /// starts a new trace.
+    pub fn sample(route: &str, carrier: &dyn Extractor) -> Option<Self> {
+        let tracing = TRACING.get()?;
         // Most requests have no `traceparent` and are not sampled. They cost only a random number.
         let caller = propagation::extract(carrier);
         let decided = caller.as_ref().filter(|caller| caller.is_decided);
@@ -154,16 +121,72 @@ impl SpanHandle {
                 .sampler
                 .should_sample(decided.as_ref(), trace, route, &kind, &[], &[]);
         if sampled.decision != SamplingDecision::RecordAndSample {
-            return Self::default();
+            return None;
         }
-        let parent = given.cloned().map(remote_context).unwrap_or_default();
-        let preset = Preset {
-            trace: Some(trace),
-            span: None,
-        };
-        Self::start(&format!("{method} {route}"), "server", &parent, preset)
+        Some(Self {
+            kind: "server",
+            parent: given.cloned().map(remote_context).unwrap_or_default(),
+            trace,
+            span: RandomIdGenerator::default().new_span_id(),
+            start: system_time(),
+        })
     }
 
+    /// A span that began `age` ago, below `traceparent` or else at the root of a trace. Of the samplers, only `always_off`
+    /// prevents it.
+    pub(crate) fn in_retrospect(
+        age: Duration,
+        trace_id: &str,
+        traceparent: Option<&str>,
+    ) -> Option<Self> {
+        if matches!(TRACING.get()?.sampler, Sampler::AlwaysOff) {
+            return None;
+        }
+        let (traceparent, tracestate) = split_traceparent(traceparent.unwrap_or_default());
+        let random = RandomIdGenerator::default();
+        Some(Self {
+            kind: "internal",
+            parent: sampled_context(traceparent, tracestate).unwrap_or_default(),
+            trace: TraceId::from_hex(trace_id).unwrap_or_else(|_| random.new_trace_id()),
+            span: random.new_span_id(),
+            start: system_time().checked_sub(age)?,
+        })
+    }
+
+    pub fn has_parent(&self) -> bool {
+        self.parent.has_active_span()
+    }
+
+    pub fn trace_id(&self) -> String {
+        self.trace.to_string()
+    }
+
+    pub fn traceparent(&self) -> String {
+        format!("00-{}-{}-01", self.trace, self.span)
+    }
+
+    /// Call it at most once.
+    pub fn start(&self, name: &str) -> SpanHandle {
+        let preset = Preset {
+            trace: Some(self.trace),
+            span: Some(self.span),
+            start: Some(self.start),
+        };
+        SpanHandle::start(name, self.kind, &self.parent, preset)
+    }
+}
+
+/// The span of a sampled request or of a part of it. It does nothing if the request is not sampled.
+#[derive(Debug, Clone)]
+pub struct SpanHandle(Span);
+
+impl Default for SpanHandle {
+    fn default() -> Self {
+        Self(Span::none())
+    }
+}
+
+impl SpanHandle {
     /// A child of the span whose [`Self::traceparent`] this is.
     pub fn remote_child(name: &str, traceparent: Option<&str>, id: Option<SpanId>) -> Self {
         let (traceparent, tracestate) = split_traceparent(traceparent.unwrap_or_default());
@@ -178,15 +201,7 @@ impl SpanHandle {
         else {
             return Self::default();
         };
-        Self::start(
-            name,
-            "internal",
-            &parent,
-            Preset {
-                trace: None,
-                span: id,
-            },
-        )
+        Self::start(name, "internal", &parent, Preset::with_span_id(id))
     }
 
     /// A child of this span.
@@ -198,10 +213,7 @@ impl SpanHandle {
             name,
             "internal",
             &self.0.context(),
-            Preset {
-                trace: None,
-                span: id,
-            },
+            Preset::with_span_id(id),
         )
     }
 
@@ -229,10 +241,8 @@ impl SpanHandle {
         if span.set_parent(parent.clone()).is_err() {
             return Self::default(); // The exporting layer is not installed.
         }
-        PRESET.set(preset);
-        // Reading the context starts the span at once, with the preset ids.
-        drop(span.context());
-        PRESET.set(Preset::default());
+        // Reading the context starts the span at once.
+        preset.apply(|| drop(span.context()));
         Self(span)
     }
 
@@ -244,7 +254,8 @@ impl SpanHandle {
     /// Sets an attribute. `names.rs` lists the keys.
     pub fn set_attribute(&self, key: &'static str, value: impl Into<Value>) {
         if self.is_recording() {
-            self.0.set_attribute(Key::from_static_str(key), value);
+            self.0
+                .set_attribute(Key::from_static_str(key), limit_length(value.into()));
         }
     }
 
@@ -253,13 +264,31 @@ impl SpanHandle {
         self.set_attribute(key, number.try_into().unwrap_or(i64::MAX));
     }
 
-    /// Names the claim that blocks this one, and links to its span `lock.hold`.
-    pub fn set_blocker(&self, claim_id: &str, identity: &str, trace_id: &str) {
-        if self.is_recording() {
-            self.set_attribute(super::names::LOCK_HOLDER_CLAIM_ID, claim_id.to_owned());
-            self.set_attribute(super::names::LOCK_HOLDER_IDENTITY, identity.to_owned());
-            self.add_link(hold_span(trace_id, claim_id));
+    /// Names the claim that blocks this one, and links to its span `lock.hold` if it is sampled.
+    pub fn set_blocker(&self, blocker: &ClaimSummary) {
+        if !self.is_recording() {
+            return;
         }
+        let info = &blocker.info;
+        let app = info.app.as_deref();
+        for (key, text) in [
+            (names::LOCK_HOLDER_CLAIM_ID, info.claim_id.as_str()),
+            (names::LOCK_HOLDER_IDENTITY, &blocker.identity),
+            (names::LOCK_HOLDER_OWNER, info.owner.as_str()),
+            (
+                names::LOCK_HOLDER_SERVICE,
+                app.map_or("", |app| &app.service),
+            ),
+            (
+                names::LOCK_HOLDER_CALL_SITE,
+                app.map_or("", |app| &app.call_site),
+            ),
+        ] {
+            if !text.is_empty() {
+                self.set_attribute(key, text.to_owned());
+            }
+        }
+        self.add_link(hold_span(&info.trace_id, info.claim_id.as_str()));
     }
 
     /// Links to a span, if there is one.
@@ -300,6 +329,16 @@ impl SpanHandle {
     fn span_context(&self) -> Option<SpanContext> {
         self.is_recording()
             .then(|| self.0.context().span().span_context().clone())
+    }
+}
+
+fn limit_length(value: Value) -> Value {
+    match (&value, TRACING.get()) {
+        (Value::String(text), Some(tracing)) => tracing
+            .limits
+            .shortened(text.as_str())
+            .map_or(value, Value::from),
+        _ => value,
     }
 }
 
@@ -347,31 +386,6 @@ fn remote_context(span: SpanContext) -> Context {
 /// The two W3C headers in a [`SpanHandle::traceparent`].
 pub fn split_traceparent(text: &str) -> (&str, &str) {
     text.split_once(' ').unwrap_or((text, ""))
-}
-
-thread_local! {
-    /// Ids for the span that this thread starts next.
-    static PRESET: Cell<Preset> = const { Cell::new(Preset { trace: None, span: None }) };
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Preset {
-    trace: Option<TraceId>,
-    span: Option<SpanId>,
-}
-
-/// Uses the preset ids, else random ones. The SDK offers no other way to choose the id of a span.
-#[derive(Debug, Default)]
-struct PresetIdGenerator(RandomIdGenerator);
-
-impl IdGenerator for PresetIdGenerator {
-    fn new_trace_id(&self) -> TraceId {
-        PRESET.get().trace.unwrap_or_else(|| self.0.new_trace_id())
-    }
-
-    fn new_span_id(&self) -> SpanId {
-        PRESET.get().span.unwrap_or_else(|| self.0.new_span_id())
-    }
 }
 
 #[cfg(test)]

@@ -61,7 +61,8 @@ impl WaitBudgets {
     }
 
     /// Counts a finished wait, once for each policy whose budget it exceeds. `locks` are names in the cluster.
-    pub fn record_wait<'a>(&self, locks: impl Iterator<Item = &'a str>, waited: Duration) {
+    /// Returns whether it exceeds any.
+    pub fn record_wait<'a>(&self, locks: impl Iterator<Item = &'a str>, waited: Duration) -> bool {
         let mut counted = BTreeSet::new();
         for lock in locks {
             if let Some((prefix, Some(budget))) = longest_prefix(&self.by_prefix, lock)
@@ -71,6 +72,7 @@ impl WaitBudgets {
                 budget.exceeded.inc();
             }
         }
+        !counted.is_empty()
     }
 }
 

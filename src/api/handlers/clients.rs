@@ -16,6 +16,7 @@ use crate::requests::query::{QueryParams, client_id};
 use crate::responses::claims::ClaimBody;
 use crate::responses::clients::ClientRenewalBody;
 use crate::responses::event_stream::event_stream_response;
+use crate::spans::LostClaims;
 use sidelock_http::event_stream::json_event;
 use sidelock_http::json::{OK, json_response};
 use sidelock_http::server::ClientConnection;
@@ -111,5 +112,9 @@ pub(crate) async fn renew_client(
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(json_response(OK, &body))
+    let mut response = json_response(OK, &body);
+    if body.has_lost_claims() {
+        response.extensions_mut().insert(LostClaims);
+    }
+    Ok(response)
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::claims::has_ended;
-use sidelock_sidecar::service::{ClaimReason, ClaimView};
+use sidelock_sidecar::service::{ClaimReason, ClaimState, ClaimView};
 use sidelock_table::id::ClaimId;
 use sidelock_views::json_values::ms;
 
@@ -30,6 +30,13 @@ impl ClientRenewalBody {
         } else {
             self.safe_for_ms.insert(id, view.safe_for.map_or(0, ms));
         }
+    }
+
+    /// A release that has overtaken the renewal is not a loss.
+    pub(crate) fn has_lost_claims(&self) -> bool {
+        self.ended
+            .values()
+            .any(|why| why != ClaimState::Released.as_str())
     }
 
     pub(crate) fn add_unknown(&mut self, id: &ClaimId) {

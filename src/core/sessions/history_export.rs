@@ -19,18 +19,19 @@ use tokio_util::sync::CancellationToken;
 
 use sidelock_platform::clock::unix_nanos;
 use sidelock_table::views::locks::HistoryView;
+use sidelock_telemetry::attribute_limits::AttributeLimits;
 use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
-use sidelock_telemetry::otlp_config::Signal;
+use sidelock_telemetry::otlp_config::{BatchLimits, Signal};
 use sidelock_telemetry::otlp_sender::{Delivery, OtlpSender, attribute, resource, scope};
 use sidelock_telemetry::{exit_flush, names};
 use sidelock_views::history::HistoryItemBody;
 
-/// Records that wait for the collector, some 10 MB.
-const QUEUE_MAX: usize = 16_384;
-/// Records in one request.
-const BATCH_MAX: usize = 1_024;
-/// Pause between two requests, so that they contain more than one record.
-const BATCH_INTERVAL: Duration = Duration::from_millis(200);
+/// A full queue takes some 10 MB.
+const BATCH_DEFAULTS: BatchLimits = BatchLimits {
+    queue_size: 16_384,
+    batch_size: 1_024,
+    delay: Duration::from_millis(200),
+};
 
 /// Where the leader puts new records.
 #[derive(Clone)]
@@ -51,14 +52,15 @@ impl HistoryExport {
         let Some(sender) = OtlpSender::from_environment(Signal::Logs) else {
             return (None, Box::pin(pending()));
         };
-        let (queue, records) = mpsc::channel(QUEUE_MAX);
+        let limits = BATCH_DEFAULTS.with_variables("OTEL_BLRP");
+        let (queue, records) = mpsc::channel(limits.queue_size);
         let export = Self {
             queue,
             metrics: Arc::clone(metrics),
         };
         let metrics = Arc::clone(metrics);
         let task = exit_flush::run_exporter(move |stopping| {
-            send_records(sender, records, metrics, stopping)
+            send_records(sender, records, limits, metrics, stopping)
         });
         (Some(export), Box::pin(task))
     }
@@ -79,16 +81,18 @@ impl HistoryExport {
 async fn send_records(
     mut sender: OtlpSender,
     mut records: mpsc::Receiver<ExportedRecord>,
+    limits: BatchLimits,
     metrics: Arc<CoreMetrics>,
     stopping: CancellationToken,
 ) {
     let resource = resource("core");
     let mut batch = Vec::new();
     loop {
-        let received = stopping.run_until_cancelled(records.recv_many(&mut batch, BATCH_MAX));
+        let received =
+            stopping.run_until_cancelled(records.recv_many(&mut batch, limits.batch_size));
         if received.await.is_none() {
             records.close();
-            records.recv_many(&mut batch, BATCH_MAX).await;
+            records.recv_many(&mut batch, limits.batch_size).await;
         }
         if batch.is_empty() {
             return;
@@ -104,21 +108,25 @@ async fn send_records(
         };
         (0..lost).for_each(|_| metrics.count_event(CountedEvent::LostLogRecord));
         batch.clear();
-        if records.len() < BATCH_MAX {
+        if records.len() < limits.batch_size {
             stopping
-                .run_until_cancelled(tokio::time::sleep(BATCH_INTERVAL))
+                .run_until_cancelled(tokio::time::sleep(limits.delay))
                 .await;
         }
     }
 }
 
 fn export_request(resource: &Resource, records: &[ExportedRecord]) -> ExportLogsServiceRequest {
+    let limits = AttributeLimits::of_log_records();
     ExportLogsServiceRequest {
         resource_logs: vec![ResourceLogs {
             resource: Some(resource.clone()),
             scope_logs: vec![ScopeLogs {
                 scope: Some(scope()),
-                log_records: records.iter().map(log_record).collect(),
+                log_records: records
+                    .iter()
+                    .map(|it| limits.apply(log_record(it)))
+                    .collect(),
                 ..ScopeLogs::default()
             }],
             ..ResourceLogs::default()

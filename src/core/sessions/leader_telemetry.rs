@@ -345,13 +345,13 @@ impl LeaderTelemetry {
             return;
         };
         let waited = now.since(wait.since);
-        self.0.metrics.record_wait(waited, &record.info.trace_id);
+        // Not the id of the record: a sidecar of an earlier release sends that of a trace that is not sampled.
+        let exemplar = wait.span.trace_id().unwrap_or_default();
+        self.0.metrics.record_wait(waited, &exemplar);
         // The lock became free when the release arrived, but not before the claim was queued.
         let free_since = state.oldest_arrival.unwrap_or(wait.since).max(wait.since);
         let handover = now.since(free_since);
-        self.0
-            .metrics
-            .record_handover(handover, &record.info.trace_id);
+        self.0.metrics.record_handover(handover, &exemplar);
         wait.span.set_attribute(names::LOCK_OUTCOME, "granted");
         let sample = finished_wait(record, waited, wait.blocked_by, now);
         if state.measured_waits.len() < MEASURED_WAITS_MAX {
@@ -453,11 +453,7 @@ impl LeaderTelemetryState {
             }
         }
         if let Some(claim) = blocker {
-            span.set_blocker(
-                claim.info.claim_id.as_str(),
-                &claim.identity,
-                &claim.info.trace_id,
-            );
+            span.set_blocker(claim);
         }
         span
     }

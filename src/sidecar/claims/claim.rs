@@ -321,7 +321,7 @@ impl Claim {
 
     /// The claim as the cluster shows it.
     pub fn info(&self) -> ClaimInfo {
-        self.request.claim_info(&self.id, &self.trace.trace_id)
+        self.request.claim_info(&self.id, &self.trace.linkable_id())
     }
 
     /// The claim's number in the cluster, if it has one.

@@ -1,7 +1,5 @@
 //! The record of a claim in the state directory, and the claim that a later process makes of it.
 
-use std::sync::Arc;
-
 use super::record::{SavedClaim, SavedPhase};
 use crate::claims::claim::{Claim, ClaimEventLog, ClaimPhase, Placement};
 use crate::claims::lease::ClaimLease;
@@ -42,7 +40,7 @@ pub fn save_claim(claim: &Claim) -> Option<SavedClaim> {
     Some(SavedClaim {
         id: claim.id.clone(),
         request: (*claim.request).clone(),
-        trace_id: Arc::clone(&claim.trace.trace_id),
+        trace_id: claim.trace.linkable_id(),
         ttl: claim.ttl,
         queue,
         requested_at: claim.requested_at,

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::service::QueueEntry;
-use crate::telemetry_event::{TelemetryEvent, TracedHold, WaitedGrant};
+use crate::service::{QueueEntry, Sampling};
+use crate::telemetry_event::{EndedWait, TelemetryEvent, TracedHold};
 use sidelock_config::limits::ATTEMPTS_REPORTED_MAX;
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
+use sidelock_telemetry::long_waits::{self, LONG_WAIT};
 use sidelock_telemetry::names;
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
 use sidelock_telemetry::traces::{self, SpanHandle};
@@ -101,33 +102,28 @@ impl SidecarTelemetry {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn check_wait_budget(
-        &self,
-        budgets: &WaitBudgets,
-        lock: &LockName,
-        other_locks: &[LockName],
-        waited: Duration,
-    ) {
+    /// Returns whether the wait exceeds a budget.
+    fn check_wait_budget(&self, budgets: &WaitBudgets, wait: &EndedWait, waited: Duration) -> bool {
         if budgets.is_empty() {
-            return;
+            return false;
         }
-        let names = std::iter::once(lock).chain(other_locks);
+        let names = std::iter::once(&wait.lock).chain(&wait.other_locks);
         let names: Vec<LockName> = names.flat_map(|name| self.name_prefix.add(name)).collect();
-        budgets.record_wait(names.iter().map(LockName::as_str), waited);
+        budgets.record_wait(names.iter().map(LockName::as_str), waited)
     }
 
     fn record_event(&self, tracked: &mut TelemetryState, now: Instant, event: TelemetryEvent) {
         match event {
             TelemetryEvent::ClaimQueued(lock) => tracked.contention.record_queued(now, &lock),
             TelemetryEvent::AttemptFailed(attempt) => tracked.record_attempt(now, *attempt),
-            TelemetryEvent::WaitAbandoned {
-                lock,
-                other_locks,
-                queued_at: since,
-            } => {
-                let waited = now.since(since);
-                self.check_wait_budget(&tracked.wait_budgets, &lock, &other_locks, waited);
-                tracked.contention.record_dequeued(now, &lock, since, None);
+            TelemetryEvent::WaitAbandoned(wait) => {
+                let since = wait.queue_entry.queued_at;
+                let is_over_budget =
+                    self.check_wait_budget(&tracked.wait_budgets, &wait, now.since(since));
+                export_if_long(now, &wait, is_over_budget);
+                tracked
+                    .contention
+                    .record_dequeued(now, &wait.lock, since, None);
             }
             TelemetryEvent::GrantedAfterWait(waited) => self.record_wait(tracked, now, &waited),
             TelemetryEvent::TracedHoldStarted(held) => {
@@ -177,12 +173,15 @@ impl SidecarTelemetry {
         }
     }
 
-    fn record_wait(&self, tracked: &mut TelemetryState, now: Instant, waited: &WaitedGrant) {
-        self.metrics.record_wait(waited.waited, &waited.trace_id);
-        let (budgets, others) = (&tracked.wait_budgets, &waited.other_locks);
-        self.check_wait_budget(budgets, &waited.lock, others, waited.waited);
+    fn record_wait(&self, tracked: &mut TelemetryState, now: Instant, waited: &EndedWait) {
+        let is_over_budget = self.check_wait_budget(&tracked.wait_budgets, waited, waited.waited);
+        let exported = export_if_long(now, waited, is_over_budget);
+        let has_trace = exported.is_some() || waited.trace.sampling == Sampling::Sampled;
+        let trace_id = exported.unwrap_or_else(|| waited.trace.linkable_id());
+        let exemplar = if has_trace { &*trace_id } else { "" };
+        self.metrics.record_wait(waited.waited, exemplar);
         if let Some(took) = waited.handover_time {
-            self.metrics.record_handover(took, &waited.trace_id);
+            self.metrics.record_handover(took, exemplar);
         }
         let sample = FinishedWait {
             claim_id: waited.claim_id.as_str().into(),
@@ -190,7 +189,7 @@ impl SidecarTelemetry {
             identity: Arc::clone(&self.identity),
             waited: waited.waited,
             blocked_by: blocking_claim_id(&waited.queue_entry),
-            trace_id: Arc::clone(&waited.trace_id),
+            trace_id,
             ended_at: now,
         };
         let since = waited.queue_entry.queued_at;
@@ -198,6 +197,24 @@ impl SidecarTelemetry {
             .contention
             .record_dequeued(now, &waited.lock, since, Some(sample));
     }
+}
+
+/// Returns the trace id if the wait gets a span.
+fn export_if_long(now: Instant, wait: &EndedWait, is_over_budget: bool) -> Option<Arc<str>> {
+    if wait.waited < LONG_WAIT && !is_over_budget {
+        return None;
+    }
+    let (trace_id, parent) = (&wait.trace.trace_id, wait.trace.traceparent.as_deref());
+    let span = long_waits::start_span(now, wait.waited, trace_id, parent)?;
+    span.set_attribute(names::LOCK_NAME, wait.lock.to_string());
+    span.set_attribute(names::LOCK_CLAIM_ID, wait.claim_id.to_string());
+    span.set_attribute(names::LOCK_OWNER, wait.owner.to_string());
+    span.set_attribute(names::LOCK_OUTCOME, wait.outcome);
+    span.set_integer(names::LOCK_QUEUE_POSITION, wait.queue_entry.claims_ahead);
+    if let Some(blocker) = &wait.queue_entry.blocked_by {
+        span.set_blocker(blocker);
+    }
+    span.trace_id().map(Arc::from)
 }
 
 fn blocking_claim_id(queue_entry: &QueueEntry) -> Option<Arc<str>> {

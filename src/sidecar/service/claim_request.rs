@@ -147,14 +147,37 @@ pub struct TraceContext {
     pub trace_id: Arc<str>,
     /// The `traceparent` for operations that the request causes, if the trace is sampled.
     pub traceparent: Option<Arc<str>>,
+    pub sampling: Sampling,
+}
+
+/// Whether the trace of a request reaches a back end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Sampling {
+    /// This sidecar exports no traces, or has restored the claim from its state directory.
+    #[default]
+    Unknown,
+    /// The app or this sidecar exports the trace.
+    Sampled,
+    NotSampled,
+}
+
+impl TraceContext {
+    /// The id that the cluster gets. Others link to it, so it is empty if the trace is known not to exist.
+    pub fn linkable_id(&self) -> Arc<str> {
+        match self.sampling {
+            Sampling::Unknown | Sampling::Sampled => Arc::clone(&self.trace_id),
+            Sampling::NotSampled => Arc::default(),
+        }
+    }
 }
 
 impl From<Arc<str>> for TraceContext {
-    /// A trace that is not sampled.
+    /// A trace to which this sidecar adds no spans.
     fn from(id: Arc<str>) -> Self {
         Self {
             trace_id: id,
             traceparent: None,
+            sampling: Sampling::Unknown,
         }
     }
 }

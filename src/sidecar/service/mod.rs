@@ -8,7 +8,7 @@ mod interface;
 mod read_result;
 mod status;
 
-pub use claim_request::{Binding, ClaimRequest, TraceContext};
+pub use claim_request::{Binding, ClaimRequest, Sampling, TraceContext};
 pub use claim_view::{
     BreakAnswer, ClaimAnswer, ClaimEvent, ClaimEventKind, ClaimView, LeaveNotice, QueueEntry,
     ReleaseAnswer,

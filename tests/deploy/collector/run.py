@@ -18,6 +18,7 @@ import signal
 import sys
 import tempfile
 import time
+from types import ModuleType
 
 sys.dont_write_bytecode = True
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -26,7 +27,10 @@ sys.path.append(f"{HERE}/../..")
 import injected
 import judge
 import received
+import routine
+import sampling
 from pykit import Cluster, Failed, Process, Report, call, clean_environment, expect, lock_path, reserve_port, stop_all, wait_for, watch
+from pykit.production import Credentials, ProductionCluster
 
 WAIT_MS = 20_000  # how long the second may wait for the first
 PATIENCE = 60.0  # seconds, for anything waited for
@@ -181,6 +185,23 @@ def play(binary, program, directory, protocol):
     )
 
 
+def check_in_production(suite: ModuleType, binary: str, program: str, directory: str, report: Report) -> None:
+    """Runs the suite's `Scenario` with TLS, rules and a name prefix, and judges it once all processes have sent the rest."""
+    os.mkdir(directory)
+    collector = Collector(program, directory)
+    env = exporting_to(collector, "grpc") | suite.ENVIRONMENT
+    with contextlib.ExitStack() as running:
+        running.callback(stop_all, [collector], patience=5.0)
+        collector.start()
+        collector.wait_for("readiness", collector.ready)
+        cluster = running.enter_context(ProductionCluster(binary, directory, Credentials(binary, f"{directory}/tls"), size=1, env=env))
+        scenario = suite.Scenario(cluster, collector)
+        for part in (*cluster.sidecars, cluster.nodes[1], collector):
+            part.terminate()
+    for statement, seen, right in scenario.judge():
+        report.ok(f"{suite.__name__}: {statement}", seen == right, f"got {seen}, expected {right}")
+
+
 def main():
     binary, program, go_app = (os.path.abspath(path) for path in sys.argv[1:4])
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
@@ -198,6 +219,8 @@ def main():
             report.ok(statement, holds)
         for statement, holds in injected.check(binary, go_app, f"{directory}/injected", functools.partial(Collector, program)):
             report.ok(f"injected: {statement}", holds)
+        for suite in (sampling, routine):
+            check_in_production(suite, binary, program, f"{directory}/{suite.__name__}", report)
     except (Failed, OSError) as failure:
         report.ok(repr(failure), False)
         for log in sorted(glob.glob(f"{directory}/*/*.log")):

@@ -8,3 +8,4 @@ mod propagation;
 mod secrets;
 mod tls;
 mod traces;
+mod variables;

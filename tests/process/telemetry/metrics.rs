@@ -86,7 +86,7 @@ async fn wait_times_have_trace_ids_as_exemplars() {
     ];
     let mut processes = Processes::start(&env).await;
     let url = processes.sidecar("pod").await;
-    let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00";
+    let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     processes.claim(&url, "holds", waiting("a", 0), "").await;
     let (waiter, _) = tokio::join!(
         processes.claim(&url, "waits", waiting("a", 20_000), trace),

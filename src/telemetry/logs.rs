@@ -13,6 +13,7 @@ use tracing_subscriber::{Layer, fmt, registry};
 use super::log_rate_limit::LogRateLimit;
 use super::otlp_transport::Destination;
 use super::{output, propagation, resource, traces, variables};
+use sidelock_config::inert_text;
 use sidelock_platform::clock::BootClock;
 
 /// Hides openraft's own lines: it logs each step at `info`, and at `warn` ten calls per second to a node that is down. Its
@@ -89,7 +90,7 @@ pub fn start(name: &str, options: LogOptions) {
     propagation::check_configuration();
 }
 
-/// Escapes ASCII's control characters in the fields of readable lines. In a whole line, `output` could not tell them from
+/// Escapes control characters in the fields of readable lines. In a whole line, `output` could not tell them from
 /// colours and line breaks.
 struct InertFields;
 
@@ -101,10 +102,7 @@ impl<'w> FormatFields<'w> for InertFields {
     ) -> std::fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        text.chars().try_for_each(|c| match c.is_ascii_control() {
-            true => write!(writer, "{}", c.escape_default()),
-            false => writer.write_char(c),
-        })
+        writer.write_str(&inert_text::escape(&text))
     }
 }
 
@@ -125,9 +123,31 @@ fn with_crate_names(filter: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::BufRead;
+
     use tracing::{Level, enabled};
 
     use super::*;
+
+    #[test]
+    fn fields_of_a_readable_line_are_inert() {
+        let (reader, writer) = std::io::pipe().unwrap();
+        let lines = fmt::layer()
+            .fmt_fields(InertFields)
+            .compact()
+            .with_writer(Arc::new(writer));
+        let guard = registry().with(lines).set_default();
+        tracing::info!(identity = %"a\u{1b}[2J\n\u{9b}\u{202e}b", "attached");
+        drop(guard);
+        let mut line = String::new();
+        std::io::BufReader::new(reader)
+            .read_line(&mut line)
+            .unwrap();
+        assert!(
+            line.contains(r"attached identity=a\u001b[2J\u000a\u009b\u202eb"),
+            "{line:?}"
+        );
+    }
 
     #[test]
     fn a_filter_may_name_a_layer_by_its_public_path() {

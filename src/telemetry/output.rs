@@ -10,6 +10,7 @@ use std::os::fd::AsFd;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use sidelock_config::inert_text::escape_serialized;
 use sidelock_config::limits::LOG_QUEUE_BYTES_MAX;
 
 /// What a queued line costs in addition to its text: its slot in the queue, and the allocator's rounding.
@@ -96,6 +97,7 @@ impl Output {
     }
 
     fn write_whole(&self, line: &[u8]) -> io::Result<()> {
+        let line = &*escape_serialized(line);
         if let Some(queue) = &mut *self.lock() {
             queue.push(line);
             self.has_lines.notify_one();

@@ -81,7 +81,7 @@ class Scenario:
         expect(204, self.node.call("PUT", policy, {"wait_budget_ms": 1}))
         wait_for("the policy", lambda: "urgent" in exchange(self.two.http, "GET", "/metrics")[1])
         holder, waiter = Claim(self.one, "urgent", False), Claim(self.two, "urgent", False, 202)
-        Claim(self.two, "urgent", False, 409, wait_ms=20)  # outlasts the budget
+        self.two.call("PUT", "/v1/claims/brief", {"lock": "urgent", "ttl_ms": 60_000, "wait_ms": 20})  # outlasts the budget
         holder.release()
         waiter.release_when_granted()
         return waiter

@@ -2,6 +2,7 @@
 
 mod answers;
 mod collector;
+mod logs;
 mod metrics;
 mod processes;
 mod propagation;

@@ -272,7 +272,7 @@ mesh:
   ambient: false
 
 networkPolicy:
-  # -- Allow only these connections: sidecars and nodes to port 5626, keeper, jobs and `operators` to 5627, the API server to the webhook
+  # -- Allow only these connections: sidecars and nodes to port 5626, nodes, keeper, jobs and `operators` to 5627, the API server to the webhook
   enabled: true
   # -- Additional peers that may call port 5626. Pods with a sidecar may always call it
   sidecars: []

@@ -74,16 +74,14 @@ ingress:
       {{- end }}
     {{- $http | nindent 4 }}
   {{- end }}
-  {{- with include "sidelock.adminComponents" . | fromJsonArray }}
-  # From the keeper and the jobs.
+  # From the keeper, the jobs, and commands in a node's pod, which call the leader.
   - from:
-      {{- range . }}
+      {{- range append (include "sidelock.adminComponents" . | fromJsonArray) "core" }}
       - podSelector:
           matchLabels:
             {{- include "sidelock.selector" (dict "root" $ "component" .) | nindent 12 }}
       {{- end }}
     {{- $http | nindent 4 }}
-  {{- end }}
   {{- if (.Values.mesh).ambient }}
   # In ambient mode, the kubelet's probes come from these addresses.
   - from:

@@ -105,8 +105,8 @@ def callers(world):
     selectors = [peer["podSelector"]["matchLabels"] for rule in rules for peer in rule["from"] if set(peer) == {"podSelector"}]
     pods = list(pod_templates(objects))
     admitted = {name for name, _, metadata in pods if any(within(selector, metadata["labels"]) for selector in selectors)}
-    calling = {name for name, spec, _ in pods if spec["containers"][0]["args"][0] in ("keeper", "backup", "drill")}
-    world.report.ok("the keeper and all jobs may call the nodes, and no other pod", calling and admitted == calling, str(admitted ^ calling))
+    calling = {name for name, spec, _ in pods if spec["containers"][0]["args"][0] in ("core", "keeper", "backup", "drill")}
+    world.report.ok("nodes, keeper and jobs may call the nodes, and no other pod", calling and admitted == calling, str(admitted ^ calling))
     world.report.ok("the hook's policy cuts off nobody", find(objects, "NetworkPolicy", "sidelock-hook-nodes")["spec"] == policy)
 
 

@@ -13,7 +13,7 @@
 - {name: operators may call 5627 only, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].ports', is: [{port: 5627, protocol: TCP}]}
 - {name: the monitoring namespace may call 5627 by default, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from', is: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]}
 - {name: "OpenShift's monitoring may call 5627", profile: openshift, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from', count: 2}
-- {name: without operators and keeper nobody may call 5627, values: {networkPolicy: {operators: []}, keeper: {enabled: false}, tokens: {enabled: false}}, of: NetworkPolicy/sidelock-core, at: spec.ingress, count: 2}
+- {name: without operators and keeper only nodes may call 5627, values: {networkPolicy: {operators: []}, keeper: {enabled: false}, tokens: {enabled: false}}, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from', count: 1}
 - {name: everybody may call the webhook by default, of: NetworkPolicy/sidelock-injector, at: spec.ingress, is: [{ports: [{port: 8443, protocol: TCP}]}]}
 - {name: custom callers of the webhook, values: {networkPolicy: {webhookCallers: [{ipBlock: {cidr: 192.0.2.1/32}}]}}, of: NetworkPolicy/sidelock-injector, at: 'spec.ingress[0].from', is: [{ipBlock: {cidr: 192.0.2.1/32}}]}
 - {name: nobody may call the keeper, of: NetworkPolicy/sidelock-keeper, at: spec.ingress, absent: true}

@@ -55,7 +55,7 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-    # From the keeper and the jobs.
+    # From the keeper, the jobs, and commands in a node's pod, which call the leader.
     - from:
         - podSelector:
             matchLabels:
@@ -67,6 +67,11 @@ spec:
               app.kubernetes.io/name: sidelock
               app.kubernetes.io/instance: sidelock
               app.kubernetes.io/component: keeper
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: core
       ports:
         - port: 5627
           protocol: TCP
@@ -1164,7 +1169,7 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-    # From the keeper and the jobs.
+    # From the keeper, the jobs, and commands in a node's pod, which call the leader.
     - from:
         - podSelector:
             matchLabels:
@@ -1176,6 +1181,11 @@ spec:
               app.kubernetes.io/name: sidelock
               app.kubernetes.io/instance: sidelock
               app.kubernetes.io/component: keeper
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: core
       ports:
         - port: 5627
           protocol: TCP

@@ -55,7 +55,7 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-    # From the keeper and the jobs.
+    # From the keeper, the jobs, and commands in a node's pod, which call the leader.
     - from:
         - podSelector:
             matchLabels:
@@ -77,6 +77,11 @@ spec:
               app.kubernetes.io/name: sidelock
               app.kubernetes.io/instance: sidelock
               app.kubernetes.io/component: keeper
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: core
       ports:
         - port: 5627
           protocol: TCP
@@ -1876,7 +1881,7 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-    # From the keeper and the jobs.
+    # From the keeper, the jobs, and commands in a node's pod, which call the leader.
     - from:
         - podSelector:
             matchLabels:
@@ -1898,6 +1903,11 @@ spec:
               app.kubernetes.io/name: sidelock
               app.kubernetes.io/instance: sidelock
               app.kubernetes.io/component: keeper
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: core
       ports:
         - port: 5627
           protocol: TCP

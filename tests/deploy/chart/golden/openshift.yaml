@@ -58,7 +58,7 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-    # From the keeper and the jobs.
+    # From the keeper, the jobs, and commands in a node's pod, which call the leader.
     - from:
         - podSelector:
             matchLabels:
@@ -70,6 +70,11 @@ spec:
               app.kubernetes.io/name: sidelock
               app.kubernetes.io/instance: sidelock
               app.kubernetes.io/component: keeper
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: core
       ports:
         - port: 5627
           protocol: TCP
@@ -1305,7 +1310,7 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-    # From the keeper and the jobs.
+    # From the keeper, the jobs, and commands in a node's pod, which call the leader.
     - from:
         - podSelector:
             matchLabels:
@@ -1317,6 +1322,11 @@ spec:
               app.kubernetes.io/name: sidelock
               app.kubernetes.io/instance: sidelock
               app.kubernetes.io/component: keeper
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: sidelock
+              app.kubernetes.io/instance: sidelock
+              app.kubernetes.io/component: core
       ports:
         - port: 5627
           protocol: TCP

@@ -54,14 +54,5 @@ fn check_origin_header(allowed_hosts: &[String], headers: &HeaderMap) -> Result<
 }
 
 fn is_allowed(allowed_hosts: &[String], host: &str) -> bool {
-    is_loopback_host(host) || allowed_hosts.iter().any(|allowed| allowed == host)
-}
-
-fn is_loopback_host(host: &str) -> bool {
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        // Includes `[::1]` without a port.
-        _ => host,
-    };
-    name.eq_ignore_ascii_case("localhost") || name == "127.0.0.1" || name == "[::1]"
+    ui::is_loopback_host(host) || allowed_hosts.iter().any(|allowed| allowed == host)
 }

@@ -1,6 +1,8 @@
 //! The parts of responses that commands read. Unknown fields are ignored, and a field that a released server lacks is optional.
 //! `--json` prints the response itself, so that the fields of newer servers are not lost.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -66,6 +68,9 @@ pub struct LockClaim {
     pub identity: String,
     #[serde(default)]
     pub app: App,
+    pub value: Option<String>,
+    #[serde(default)]
+    pub metadata: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]

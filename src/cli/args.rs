@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use super::operator::diagnostics::{contention, deadlocks, lock_order, sessions};
 use super::operator::{
     backup, claims, cluster, consents, drain, fleet, history, locks, policies, replay,
 };
 use super::server::{core, dev, injector, sidecar};
-use super::{certs, completion, drill, durable, healthcheck, keeper, openapi, run};
+use super::{certs, completion, drill, durable, healthcheck, keeper, openapi, run, ui};
 
 /// Distributed locks for any service, in any language, over http://localhost:5625
 #[derive(Debug, Parser)]
@@ -39,6 +40,11 @@ pub enum Command {
     #[command(subcommand)]
     Locks(locks::Command),
     History(history::Args),
+    Deadlocks(deadlocks::Args),
+    Contention(contention::Args),
+    LockOrder(lock_order::Args),
+    Sessions(sessions::Args),
+    Ui(ui::Args),
     /// List the claims of one sidecar
     #[command(subcommand)]
     Claims(claims::Command),
@@ -73,7 +79,20 @@ const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
     (
         "Take and inspect locks",
         &[
-            "dev", "run", "acquire", "renew", "release", "locks", "history", "claims", "consents",
+            "dev",
+            "run",
+            "acquire",
+            "renew",
+            "release",
+            "locks",
+            "history",
+            "deadlocks",
+            "contention",
+            "lock-order",
+            "sessions",
+            "claims",
+            "consents",
+            "ui",
         ],
     ),
     ("Run servers", &["core", "sidecar", "injector", "keeper"]),

@@ -13,10 +13,11 @@ use reqwest::header::{CONTENT_TYPE, HeaderMap, LOCATION};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
+use super::connection_advice;
 use super::exit::{self, Failure};
 use super::staleness::Staleness;
-use crate::config::address;
 use crate::config::token_file::TokenFile;
+use crate::config::{address, inert_text};
 use crate::tls::credentials::Credentials;
 use crate::tls::http_client;
 use crate::views::fleet::directory::CLUSTER_HEADER;
@@ -70,9 +71,13 @@ impl SidecarEndpoint {
 
     /// Whether the URL is the default, and nothing listens there.
     pub fn is_unused_default(&self) -> bool {
-        let address = SIDECAR_URL_DEFAULT.trim_start_matches("http://");
-        self.url == SIDECAR_URL_DEFAULT && std::net::TcpStream::connect(address).is_err()
+        self.url == SIDECAR_URL_DEFAULT && is_unused(SIDECAR_URL_DEFAULT)
     }
+}
+
+/// Whether nothing listens at a default URL.
+pub fn is_unused(url: &str) -> bool {
+    std::net::TcpStream::connect(url.trim_start_matches("http://")).is_err()
 }
 
 /// The kind of server that a client expects at its URL.
@@ -103,6 +108,8 @@ pub struct Client {
     display_url: String,
     server_kind: ServerKind,
     token_file: Option<TokenFile>,
+    /// Whether the client uses TLS without a certificate of its own.
+    is_anonymous: bool,
     /// See [`Self::only_for`].
     cluster: Option<String>,
     /// How long the response to a `GET` may take.
@@ -180,6 +187,7 @@ impl Client {
             display_url: url.trim_end_matches('/').to_owned(),
             server_kind,
             token_file: None,
+            is_anonymous: credentials.is_some_and(|it| it.identity().is_none()),
             cluster: None,
             read_timeout: REQUEST_TIMEOUT,
         })
@@ -248,7 +256,7 @@ impl Client {
         mut write: impl FnMut(&HeaderMap, &[u8]) -> io::Result<()>,
     ) -> Result<HeaderMap, Failure> {
         let uri = format!("{}{path}", self.base_url);
-        let failed = |error: reqwest::Error| self.unreachable(None, &root_cause(&error));
+        let failed = |error: reqwest::Error| self.failed(None, &root_cause(&error));
         let sent = self.prepare(Method::GET, uri).send();
         let mut response = tokio::time::timeout(DOWNLOAD_START_TIMEOUT, sent)
             .await
@@ -290,6 +298,32 @@ impl Client {
         self.parse_response(status, &headers, &body).map(drop)
     }
 
+    /// Sends another client's request, and follows redirects to the leader. The response may be an endless stream.
+    pub async fn relay(
+        &self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<reqwest::Response, ClientError> {
+        let mut redirected: Option<Uri> = None;
+        for _ in 0..=REDIRECTS_MAX {
+            let at = redirected.as_ref();
+            let url = at.map_or_else(|| format!("{}{path}", self.base_url), Uri::to_string);
+            let request = self.prepare(method.clone(), url).headers(headers.clone());
+            let response =
+                tokio::time::timeout(DOWNLOAD_START_TIMEOUT, request.body(body.clone()).send())
+                    .await
+                    .map_err(|_elapsed| self.unreachable(at, &"no answer in time"))?
+                    .map_err(|error| self.failed(at, &root_cause(&error)))?;
+            redirected = redirect_target(response.status(), response.headers());
+            if redirected.is_none() {
+                return Ok(response);
+            }
+        }
+        Err(self.unreachable(None, &"too many redirects"))
+    }
+
     /// Sends a request and returns the body of the response, `Value::Null` if it is empty.
     pub async fn request(
         &self,
@@ -325,11 +359,7 @@ impl Client {
                 let value = self.parse_response(status, &headers, &bytes)?;
                 Ok((headers, value))
             }
-            Ok(Err(error)) if error.kind() == NOT_HTTP => Err(self.wrong_server(&error)),
-            Ok(Err(error)) if error.kind() == io::ErrorKind::NotConnected => Err(
-                ClientError::NotConnected(self.no_answer(redirected, &error)),
-            ),
-            Ok(Err(error)) => Err(self.unreachable(redirected, &error)),
+            Ok(Err(error)) => Err(self.failed(redirected, &error)),
             Err(_elapsed) => Err(self.unreachable(redirected, &"no answer in time")),
         }
     }
@@ -388,7 +418,36 @@ impl Client {
             Some(value) if status.is_success() => Ok(value),
             value => Err(value
                 .and_then(parse_problem)
+                .map(|problem| self.name_missing_credentials(problem))
                 .unwrap_or_else(|| self.wrong_server(&format_args!("HTTP status {status}")))),
+        }
+    }
+
+    fn name_missing_credentials(&self, mut problem: ClientError) -> ClientError {
+        if let ClientError::Problem { code, detail, .. } = &mut problem {
+            detail.push_str(match code.as_str() {
+                "forbidden" if self.is_anonymous => "; pass --tls-cert and --tls-key",
+                "unauthorized" if self.token_file.is_none() => "; pass --api-token-file",
+                _ => "",
+            });
+        }
+        problem
+    }
+
+    fn failed(&self, redirected: Option<&Uri>, error: &io::Error) -> ClientError {
+        let is_plain_node =
+            self.server_kind == ServerKind::Core && self.base_url.starts_with("http:");
+        match error.kind() {
+            NOT_HTTP if is_plain_node => ClientError::WrongServer(format!(
+                "{} does not answer in plain HTTP: {}; otherwise check the port of --core-url",
+                self.display_url,
+                connection_advice::FOR_TLS_PORT
+            )),
+            NOT_HTTP => self.wrong_server(error),
+            io::ErrorKind::NotConnected => {
+                ClientError::NotConnected(self.no_answer(redirected, error))
+            }
+            _ => self.unreachable(redirected, error),
         }
     }
 
@@ -420,7 +479,20 @@ impl Client {
             }
             None => url.clone(),
         };
-        format!("no answer from the {kind} at {address}: {reason}")
+        let text = format!("no answer from the {kind} at {address}: {reason}");
+        let advice = connection_advice::for_tls_failure(&text).or(match kind {
+            ServerKind::Sidecar if address == SIDECAR_URL_DEFAULT => {
+                Some("name a sidecar with --url or SIDELOCK_URL")
+            }
+            ServerKind::Core if address.ends_with("//127.0.0.1:5627") => {
+                Some("name a node with --core-url or SIDELOCK_CORE_URL")
+            }
+            _ => None,
+        });
+        match advice {
+            Some(advice) => format!("{text}; {advice}"),
+            None => text,
+        }
     }
 }
 
@@ -522,10 +594,11 @@ impl From<ClientError> for Failure {
             ClientError::Problem { code, detail, .. } => {
                 let exit_code = match code.as_str() {
                     _ if outage => exit::UNAVAILABLE,
+                    "not-ready" => exit::UNAVAILABLE,
                     "invalid-request" => exit::USAGE,
                     _ => exit::FAILED,
                 };
-                Self::new(exit_code, format_args!("{code}: {detail}"))
+                Self::new(exit_code, inert_text::escape(&format!("{code}: {detail}")))
             }
         }
     }

@@ -5,19 +5,20 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 
 use super::args::{Cli, Command, clap_command};
 use super::exit::{self, CommandResult, Failure};
+use super::operator::diagnostics::{contention, deadlocks, lock_order, sessions};
 use super::operator::{
     backup, claims, cluster, consents, drain, fleet, history, locks, policies, replay,
 };
 use super::server::{core, dev, dev_process, injector, sidecar};
-use super::{certs, completion, drill, durable, healthcheck, keeper, openapi, print, run};
+use super::{certs, completion, drill, durable, healthcheck, keeper, openapi, print, run, ui};
 use crate::config::file::{self, OptionScope};
-use crate::config::needed_options;
+use crate::config::{inert_text, needed_options};
 use crate::mutants::{self, Mutant};
 use crate::platform::{file_descriptors, runtime_thread};
 use crate::telemetry::logs::LogOptions;
@@ -79,7 +80,16 @@ fn find_config_file(argv: &[OsString]) -> Option<(ArgMatches, PathBuf, OptionSco
 /// Prints the error. Help and version are errors to clap, but succeed.
 fn report_parse_error(error: &clap::Error) -> ExitCode {
     // If stdout or stderr is closed, the exit code still reports the result.
-    error.print().ok();
+    let is_inert = |(_, value): (_, &ContextValue)| match value {
+        ContextValue::String(typed) => inert_text::escape(typed) == *typed,
+        _ => true,
+    };
+    match error.context().all(is_inert) {
+        true => error.print().ok(),
+        false => output::STDERR
+            .write_line(inert_text::escape_lines(&error.to_string()).trim_end())
+            .ok(),
+    };
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::from(exit::OK),
         _ => ExitCode::from(exit::USAGE),
@@ -102,6 +112,11 @@ fn dispatch(command: Command) -> CommandResult {
         Command::Release(args) => run_client(durable::run_release(args)),
         Command::Locks(command) => run_client(locks::run(command)),
         Command::History(args) => run_client(history::run(args)),
+        Command::Deadlocks(args) => run_client(deadlocks::run(args)),
+        Command::Contention(args) => run_client(contention::run(args)),
+        Command::LockOrder(args) => run_client(lock_order::run(args)),
+        Command::Sessions(args) => run_client(sessions::run(args)),
+        Command::Ui(args) => run_client(ui::run(args)),
         Command::Claims(command) => run_client(claims::run(command)),
         Command::Consents(command) => run_client(consents::run(command)),
         Command::Policies(args) => run_client(policies::run(args)),

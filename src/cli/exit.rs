@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::process::ExitCode;
 
+use crate::config::inert_text::escape_lines;
 use crate::core::backup::error::BackupError;
 use crate::telemetry::output::STDERR;
 
@@ -52,7 +53,7 @@ impl Failure {
         if !self.message.is_empty() {
             // If stderr is closed, `eprintln!` would panic and hide the exit code.
             STDERR
-                .write_line(&format!("sidelock: {}", self.message))
+                .write_line(&format!("sidelock: {}", escape_lines(&self.message)))
                 .ok();
         }
         ExitCode::from(self.exit_code)

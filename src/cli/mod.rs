@@ -14,12 +14,16 @@ mod openapi;
 mod operator;
 mod run;
 mod server;
+mod ui;
 
 mod answers;
 mod claim;
 mod client;
+mod connection_advice;
+mod layout;
 mod page_args;
 mod print;
+mod sourced_args;
 mod staleness;
 mod tls_args;
 

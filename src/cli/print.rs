@@ -1,14 +1,17 @@
 //! Output of commands: tables and JSON on stdout, notes on stderr.
 
 use std::io::ErrorKind;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::Value;
+use tokio::io::Interest;
+use tokio::net::unix::pipe;
 
 use super::exit::{self, CommandResult, Failure};
 use crate::config::duration::HumanDuration;
-use crate::config::prefix;
+use crate::config::{inert_text, prefix};
 use crate::telemetry::output::{STDERR, STDOUT};
 
 /// Prints a table, or `empty` if it has no rows.
@@ -16,6 +19,11 @@ pub fn table(headings: &[&str], rows: Vec<Vec<String>>, empty: &str) -> CommandR
     if rows.is_empty() {
         return line(empty);
     }
+    line(&table_lines(headings, rows).join("\n"))
+}
+
+/// The headings, and then one line for each row.
+pub fn table_lines(headings: &[&str], rows: Vec<Vec<String>>) -> Vec<String> {
     let mut table = Table::new();
     table
         .load_style(presets::NOTHING)
@@ -25,8 +33,7 @@ pub fn table(headings: &[&str], rows: Vec<Vec<String>>, empty: &str) -> CommandR
         table.add_row(row.iter().map(|cell| sanitize(cell)));
     }
     let text = table.to_string();
-    let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
-    line(&lines.join("\n"))
+    text.lines().map(|it| it.trim_end().to_owned()).collect()
 }
 
 /// Prints indented JSON.
@@ -36,11 +43,29 @@ pub fn json(value: &Value) -> CommandResult {
 
 /// Prints a line. A closed stdout (`| head`) is not an error.
 pub fn line(text: &str) -> CommandResult {
-    match STDOUT.write_line(text) {
+    match STDOUT.write_line(&inert_text::escape_lines(text)) {
         Ok(()) => Ok(exit::OK),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(exit::OK),
         Err(error) => Err(Failure::new(exit::FAILED, error)),
     }
+}
+
+/// Waits until nobody reads stdout any more, without writing to it. Never returns for a file.
+pub async fn reader_gone() {
+    let stdout = std::io::stdout().as_fd().try_clone_to_owned();
+    // The checked variant refuses sockets, and would make stdout non-blocking.
+    if let Ok(stdout) = stdout.and_then(pipe::Sender::from_owned_fd_unchecked) {
+        while let Ok(event) = stdout.ready(Interest::WRITABLE).await {
+            if event.is_write_closed() {
+                return;
+            }
+            // Makes `ready` wait for the next event.
+            stdout
+                .try_io::<()>(|| Err(ErrorKind::WouldBlock.into()))
+                .ok();
+        }
+    }
+    std::future::pending().await
 }
 
 /// Prints a note about the result on stderr, so that it does not disturb programs that read stdout.
@@ -77,9 +102,7 @@ pub fn format_millis(ms: Option<u64>) -> String {
     optional(ms.map(|ms| HumanDuration(Duration::from_millis(ms))))
 }
 
-/// Replaces control characters, which names and texts from other clients may contain.
+/// Escapes users' text. Unlike [`line`], also its line breaks, with which it could pass for another row.
 pub fn sanitize(text: &str) -> String {
-    text.chars()
-        .map(|c| if c.is_control() { '\u{fffd}' } else { c })
-        .collect()
+    inert_text::escape(text).into_owned()
 }

@@ -25,6 +25,10 @@ pub struct TlsArgs {
 }
 
 impl TlsArgs {
+    pub fn has_certificate(&self) -> bool {
+        self.tls_cert.is_some()
+    }
+
     /// Reads the files. Returns `None` without `--tls-ca`.
     pub fn load_credentials(&self) -> Result<Option<Credentials>, WatchedFileError> {
         let Some(authorities) = self.tls_ca.clone() else {

@@ -241,7 +241,9 @@ async fn open_backup(config: &Config, storage: &Storage) -> Result<FirstState, S
         return Ok(FirstState::Empty);
     };
     if storage.identity().cluster_id.is_some() {
-        tracing::warn!("the data directory belongs to a cluster already, so no backup is restored");
+        tracing::warn!(
+            "the data directory belongs to a cluster already, so no backup is restored: to restore one, start all nodes with empty data directories"
+        );
         return Ok(FirstState::Empty);
     }
     if config.awaits_restore {

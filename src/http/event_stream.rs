@@ -11,14 +11,12 @@ use tokio_util::sync::CancellationToken;
 
 use sidelock_config::limits;
 use sidelock_table::id::Revision;
+use sidelock_views::json_values::with_json_data;
 use sidelock_views::problem::Problem;
 
 /// An event with JSON data.
 pub fn json_event(name: &str, data: &impl Serialize) -> Event {
-    Event::default()
-        .event(name)
-        .json_data(data)
-        .expect("text and numbers always become JSON")
+    with_json_data(Event::default().event(name), data)
 }
 
 /// Reports the first failure of an outage as an event `unavailable`. Its id lets the client continue after `last`.

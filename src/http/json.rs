@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use sidelock_views::fleet::directory::MISSING_HEADER;
 use sidelock_views::freshness::Freshness;
+use sidelock_views::json_values::json_bytes;
 
 /// The request has created something.
 pub const CREATED: StatusCode = StatusCode::CREATED;
@@ -20,10 +21,7 @@ pub const NO_CONTENT: StatusCode = StatusCode::NO_CONTENT;
 
 /// A response with a JSON body.
 pub fn json_response(status: StatusCode, body: &impl Serialize) -> Response {
-    // Most claims take less than half of it.
-    let mut bytes = Vec::with_capacity(512);
-    serde_json::to_writer(&mut bytes, body).expect("text and numbers always become JSON");
-    let mut response = Response::new(Body::from(bytes));
+    let mut response = Response::new(Body::from(json_bytes(body)));
     *response.status_mut() = status;
     // The response to a claim has seven headers. With less capacity the map would grow twice.
     *response.headers_mut() = HeaderMap::with_capacity(8);

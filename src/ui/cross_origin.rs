@@ -48,6 +48,16 @@ fn has_same_host(url: &HeaderValue, headers: &HeaderMap) -> bool {
     ours.is_some_and(|ours| !host.is_empty() && ours.eq_ignore_ascii_case(host.as_bytes()))
 }
 
+/// Whether the value of a `Host` header names this machine, with any port.
+pub fn is_loopback_host(host: &str) -> bool {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        // Includes `[::1]` without a port.
+        _ => host,
+    };
+    name.eq_ignore_ascii_case("localhost") || name == "127.0.0.1" || name == "[::1]"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ mod index;
 mod responses;
 mod trace_url;
 
-pub use self::cross_origin::is_cross_origin;
+pub use self::cross_origin::{is_cross_origin, is_loopback_host};
 pub use self::index::index;
 pub use self::responses::{file_response, overview_stream};
 pub use self::trace_url::TraceUrl;

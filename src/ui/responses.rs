@@ -15,6 +15,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::files::{HEADERS, find_file};
 use super::trace_url::TraceUrl;
+use sidelock_config::inert_text::escape_json;
 use sidelock_platform::clock::{BootClock, Clock};
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +53,7 @@ where
             // The timeline must not depend on the clock of the reader's machine.
             data["unix_ms"] = BootClock.unix_ms().into();
             data["trace_url"] = TraceUrl::installed().into();
-            let event = event.data(data.to_string());
+            let event = event.data(escape_json(&data.to_string()));
             Some((Ok::<_, Infallible>(event), (overview, ticks, permit)))
         },
     );

@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 use utoipa::ToSchema;
 
 use super::app::AppBody;
-use super::json_values::end_cause_name;
+use super::json_values::{end_cause_name, with_json_data};
 use sidelock_table::claim::ClaimInfo;
 use sidelock_table::id::Token;
 use sidelock_table::state::lock_table::HistoryEvent;
@@ -194,9 +194,7 @@ pub fn history_event(view: &HistoryView) -> Event {
     let body = HistoryItemBody::from(view);
     let event = Event::default().event(body.event);
     let event = event.id(view.revision.0.to_string());
-    event
-        .json_data(&body)
-        .expect("text and numbers always become JSON")
+    with_json_data(event, &body)
 }
 
 impl HistoryItemBody<'_> {

@@ -1,7 +1,12 @@
 //! Values that the JSON of several resources has in common.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
+use axum::response::sse::Event;
+use serde::Serialize;
+
+use sidelock_config::inert_text::{escape_json, escape_serialized};
 use sidelock_table::claim::EndCause;
 
 /// Whole milliseconds, rounded down: a remaining time must never be overstated.
@@ -33,4 +38,21 @@ pub fn end_cause_name(cause: EndCause) -> &'static str {
         EndCause::ClusterRestored => "cluster-restored",
         EndCause::Deadlock => "deadlock",
     }
+}
+
+/// The body of a response, which is safe to print on a terminal.
+pub fn json_bytes(body: &impl Serialize) -> Vec<u8> {
+    // Most claims take less than half of it.
+    let mut bytes = Vec::with_capacity(512);
+    serde_json::to_writer(&mut bytes, body).expect("text and numbers always become JSON");
+    match escape_serialized(&bytes) {
+        Cow::Owned(escaped) => escaped,
+        Cow::Borrowed(_) => bytes,
+    }
+}
+
+/// Adds data to an event, like [`json_bytes`].
+pub fn with_json_data(event: Event, data: &impl Serialize) -> Event {
+    let json = serde_json::to_string(data).expect("text and numbers always become JSON");
+    event.data(escape_json(&json))
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::json_values::ms;
+use super::json_values::{json_bytes, ms};
 
 /// The `type` of a problem is this base and its code.
 pub const TYPE_BASE: &str = "https://sidelock.dev/problems/";
@@ -198,8 +198,7 @@ impl Problem {
 
     /// The complete response. See [`Self::body`] for the parameters.
     pub fn render(&self, instance: &str, trace_id: &str) -> Response {
-        let body = serde_json::to_vec(&self.body(instance, trace_id))
-            .expect("text and numbers always become JSON");
+        let body = json_bytes(&self.body(instance, trace_id));
         let mut response = (self.0.code.status(), body).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));

@@ -25,7 +25,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("telemetry", "config platform tls"),
     ("timers", "config platform"),
     ("tls", "config platform"),
-    ("ui", "platform"),
+    ("ui", "config platform"),
     ("views", "config"),
     ("wire", ""),
 ];

@@ -143,6 +143,9 @@ pub(crate) struct StatusBody<'a> {
     in_flight: u64,
     /// How long the sidecar has been running.
     uptime_ms: u64,
+    /// The text that the sidecar puts before every lock name; empty if there is none.
+    #[schema(required = false, example = "shop/")]
+    name_prefix: &'a str,
     /// The memory that apps make the sidecar use.
     memory: MemoryBody,
     /// The nodes of the cluster.
@@ -217,6 +220,7 @@ impl<'a> StatusBody<'a> {
             claims_queued: view.queued,
             in_flight: view.operations_in_flight,
             uptime_ms: ms(view.uptime),
+            name_prefix: &view.name_prefix,
             cores: view.cores.iter().map(CoreNodeBody::from).collect(),
         }
     }

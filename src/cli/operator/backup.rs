@@ -50,6 +50,7 @@ pub struct Args {
 enum Command {
     /// Check that a backup is complete and undamaged, and that it can be restored
     Verify {
+        /// A file that `sidelock backup` has written
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },

@@ -40,6 +40,8 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     /// Show all nodes: the leader, how up to date each node is, whose settings differ, and who waits to join
+    ///
+    /// Without a leader or a quorum, it shows what the node knows, and exits with 69.
     Status,
     /// Show how much of the lock table's quota is in use, and by whom
     Usage,
@@ -84,7 +86,7 @@ pub async fn run(args: Args) -> CommandResult {
             let answer = client.get("/v1/cluster").await?;
             print_status(&answer, args.json)?;
             note_other_clusters(&client, "see `sidelock fleet status`").await;
-            return Ok(exit::OK);
+            return check_quorum(&client, &answers::parse(&answer)?).await;
         }
         Command::Usage => {
             print_usage(&client.get("/v1/cluster").await?, args.json)?;
@@ -108,6 +110,24 @@ pub async fn run(args: Args) -> CommandResult {
     };
     note_other_clusters(&client, advice).await;
     Ok(exit::OK)
+}
+
+async fn check_quorum(node: &Client, status: &ClusterStatusBody) -> CommandResult {
+    let voters = status.members.iter().filter(|it| it.role == "voter");
+    let (all, up) = (
+        voters.clone().count(),
+        voters.filter(|it| it.reachable).count(),
+    );
+    if up * 2 > all && status.members.iter().any(|it| it.leader && it.reachable) {
+        return Ok(exit::OK);
+    }
+    // A node that is only slow is listed as unreachable too.
+    match node.get("/v1/locks?limit=1&consistency=linearizable").await {
+        Ok(_) => Ok(exit::OK),
+        Err(_) => Err(Failure::unavailable(format_args!(
+            "no leader with a quorum: {up} of {all} voters answer"
+        ))),
+    }
 }
 
 /// Changes the nodes, and returns the status of the cluster afterwards.

@@ -1,8 +1,10 @@
 //! The options that name a node of the cluster, for commands that change the whole cluster.
 
-use crate::cli::client::{Client, ServerKind};
+use crate::cli::client::{Client, ServerKind, is_unused};
 use crate::cli::exit::Failure;
 use crate::cli::tls_args::TlsArgs;
+
+pub const CORE_URL_DEFAULT: &str = "http://127.0.0.1:5627";
 
 #[derive(Debug, clap::Args)]
 pub struct CoreEndpoint {
@@ -12,7 +14,7 @@ pub struct CoreEndpoint {
         value_name = "URL",
         env = "SIDELOCK_CORE_URL",
         global = true,
-        default_value = "http://127.0.0.1:5627"
+        default_value = CORE_URL_DEFAULT
     )]
     core_url: String,
     #[command(flatten)]
@@ -37,6 +39,16 @@ impl CoreEndpoint {
 
     pub fn client(&self) -> Result<Client, Failure> {
         let credentials = self.tls.load_credentials()?;
-        Client::new(&self.core_url, ServerKind::Core, credentials.as_ref())
+        // Without its scheme, the default gets the one that fits the credentials.
+        let url = match self.core_url.as_str() {
+            CORE_URL_DEFAULT => CORE_URL_DEFAULT.trim_start_matches("http://"),
+            url => url,
+        };
+        Client::new(url, ServerKind::Core, credentials.as_ref())
+    }
+
+    /// Whether the URL is the default, and nothing listens there.
+    pub fn is_unused_default(&self) -> bool {
+        self.core_url == CORE_URL_DEFAULT && is_unused(CORE_URL_DEFAULT)
     }
 }

@@ -28,12 +28,20 @@ pub struct Args {
     /// Show only the history of this cluster, if several share their locks
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Go on with new records until the command is stopped. With --json, each record is a line
+    /// Go on with new records until the command is stopped, or its reader has gone. With --json, each record is a line
     #[arg(short, long)]
     follow: bool,
 }
 
 pub async fn run(args: Args) -> CommandResult {
+    let follows = args.follow;
+    tokio::select! {
+        result = print_history(args) => result,
+        () = print::reader_gone(), if follows => Ok(OK),
+    }
+}
+
+async fn print_history(args: Args) -> CommandResult {
     print::warn_of_prefix(args.name.as_deref().unwrap_or_default());
     let selection = HistorySelection {
         name: args.name,
@@ -41,7 +49,7 @@ pub async fn run(args: Args) -> CommandResult {
         cluster: args.cluster,
         follows: args.follow,
     };
-    let mut reader = HistoryReader::new(args.request.client()?, selection).await?;
+    let mut reader = HistoryReader::new(args.request.client().await?, selection).await?;
     let prints_json = args.request.prints_json();
     let mut items = Vec::new();
     let mut is_empty = true;

@@ -35,8 +35,8 @@ enum OutputFormat {
 }
 
 impl RequestArgs {
-    pub fn client(&self) -> Result<LockClient, Failure> {
-        self.server.client()
+    pub async fn client(&self) -> Result<LockClient, Failure> {
+        self.server.client().await
     }
 
     pub fn prints_json(&self) -> bool {

@@ -88,7 +88,7 @@ async fn list(args: ListLocksArgs) -> CommandResult {
     if let Some(state) = &args.state {
         query.push_str(&format!("&state={}", encode_path_segment(state)));
     }
-    let client = args.request.client()?;
+    let client = args.request.client().await?;
     let list = fetch_list(&client, "/v1/locks", &query, args.limit.get()).await?;
     if args.request.prints_json() {
         return print::json(&list.to_json());
@@ -125,7 +125,7 @@ fn lock_row(lock: &Lock) -> Vec<String> {
 }
 
 async fn get(args: GetLockArgs) -> CommandResult {
-    let client = args.request.client()?;
+    let client = args.request.client().await?;
     let path = format!("/v1/locks/{}", encode_path_segment(&args.name));
     let answer = client.get(&path).await?;
     let lock: Lock = answers::parse(&answer)?;
@@ -163,11 +163,12 @@ async fn get(args: GetLockArgs) -> CommandResult {
         &["", "CLAIM", "MODE", "TOKEN", "OWNER", "SIDECAR"],
         rows,
         "",
-    )
+    )?;
+    why::print_published(lock.holders.iter())
 }
 
 async fn break_lock(args: BreakLockArgs) -> CommandResult {
-    let client = args.request.client()?;
+    let client = args.request.client().await?;
     let path = format!("/v1/locks/{}/break", encode_path_segment(&args.name));
     let body = json!({ "reason": args.reason, "force": args.force });
     let answer = client.post(&path, &body).await?;
@@ -182,7 +183,7 @@ async fn break_lock(args: BreakLockArgs) -> CommandResult {
 }
 
 async fn verify_token(args: VerifyTokenArgs) -> CommandResult {
-    let client = args.request.client()?;
+    let client = args.request.client().await?;
     let path = format!("/v1/locks/{}/verify", encode_path_segment(&args.name));
     let body = json!({ "token": args.token });
     let answer = client.post(&path, &body).await?;

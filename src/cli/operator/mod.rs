@@ -7,6 +7,7 @@ pub mod claims;
 mod closures;
 pub mod cluster;
 pub mod consents;
+pub mod diagnostics;
 pub mod drain;
 pub mod fleet;
 pub mod history;

@@ -11,9 +11,10 @@ use super::policy_file;
 use super::routing::coverage::note_missing;
 use super::routing::targets::{ClusterChoice, Targets};
 use crate::cli::answers;
-use crate::cli::client::{Client, REQUEST_TIMEOUT, encode_path_segment};
+use crate::cli::client::{Client, REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
+use crate::cli::sourced_args::SourcedArgs;
 use crate::table::apply::policy_set::{differences, single_changes};
 use crate::table::command::PolicySet;
 use crate::table::fleet::hash_slot::HashSlot;
@@ -22,7 +23,8 @@ use crate::views::policies::{OrderRule, PolicyBody, PolicyList, PolicyReplacemen
 
 /// Show and set rules for locks by name prefix
 ///
-/// The longest matching prefix applies to a lock, as a whole. Changes need the right `admin`.
+/// The longest matching prefix applies to a lock, as a whole. Changes need the right `admin`. `list` and `get` ask a sidecar
+/// if you pass --url, or if there is no node.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -39,9 +41,14 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List all policies
-    List,
+    List {
+        #[command(flatten)]
+        sidecar: SourcedArgs<SidecarEndpoint>,
+    },
     /// Show the policy of a prefix
     Get {
+        #[command(flatten)]
+        sidecar: SourcedArgs<SidecarEndpoint>,
         /// Start of the lock names
         prefix: String,
     },
@@ -65,11 +72,19 @@ enum Command {
 
 pub async fn run(args: Args) -> CommandResult {
     let (node, only) = (args.core.client()?, args.clusters.only_cluster.as_deref());
+    let read = async |sidecar: SourcedArgs<SidecarEndpoint>, path: &str| {
+        let has_only_sidecar =
+            || args.core.is_unused_default() && !sidecar.options.is_unused_default();
+        match only.is_none() && (sidecar.is_flag("url") || has_only_sidecar()) {
+            true => Ok(sidecar.options.client()?.get(path).await?),
+            false => read(&node, only, path).await,
+        }
+    };
     match args.command {
-        Command::List => list(read(&node, only, "/v1/policies").await?, args.json),
-        Command::Get { prefix } => {
+        Command::List { sidecar } => list(read(sidecar, "/v1/policies").await?, args.json),
+        Command::Get { sidecar, prefix } => {
             print::warn_of_prefix(&prefix);
-            print::json(&read(&node, only, &policy_path(&prefix)).await?)
+            print::json(&read(sidecar, &policy_path(&prefix)).await?)
         }
         Command::Apply { file, dry_run } => apply(&node, only, &file, dry_run).await,
         Command::Delete { prefix } => {

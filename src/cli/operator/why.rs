@@ -7,12 +7,13 @@ use crate::cli::answers::{
 };
 use crate::cli::client::encode_path_segment;
 use crate::cli::exit::{CommandResult, OK};
+use crate::cli::layout::{self, Row};
 use crate::cli::print;
 use crate::cli::staleness::Staleness;
 use crate::views::claim_name::named_owner;
 
 pub async fn run(args: GetLockArgs) -> CommandResult {
-    let client = args.request.client()?;
+    let client = args.request.client().await?;
     let path = format!("/v1/locks/{}/why", encode_path_segment(&args.name));
     let lock = client.get(&path).await?;
     if args.request.prints_json() {
@@ -29,32 +30,33 @@ pub async fn run(args: GetLockArgs) -> CommandResult {
 /// Prints the body of a response: why the lock is in its state, its holders and waiters, and its last events.
 pub(super) fn print_explanation(lock: &Explanation) -> CommandResult {
     let why = format!("{}: {}", lock.name, lock.why);
-    print::line(&print::sanitize(&why))?;
+    layout::print_wrapped("", &why)?;
     print_section(&lock.holders, holder_row)?;
+    print_published(lock.holders.iter().map(|it| &it.claim))?;
     print_section(&lock.queue, waiter_row)?;
     print_section(&lock.history, history_row)
 }
 
-/// Each cell with the heading of its column.
-type Row = Vec<(&'static str, String)>;
+/// Prints the value and the metadata of each holder that has any.
+pub(super) fn print_published<'a>(holders: impl Iterator<Item = &'a LockClaim>) -> CommandResult {
+    for holder in holders.filter(|it| it.value.is_some() || !it.metadata.is_empty()) {
+        print::line("")?;
+        print::line(&format!("{} publishes", holder.claim_id))?;
+        let value = holder.value.iter().map(|it| format!("  value: {it}"));
+        let metadata = holder.metadata.iter();
+        for line in value.chain(metadata.map(|(key, it)| format!("  metadata: {key}={it}"))) {
+            print::line(&print::sanitize(&line))?;
+        }
+    }
+    Ok(OK)
+}
 
-/// Prints a table after an empty line, or nothing if there are no rows. Empty columns are left out.
+/// Prints a table after an empty line, or nothing if there are no rows.
 fn print_section<T>(items: &[T], row: fn(&T) -> Row) -> CommandResult {
-    let rows: Vec<Row> = items.iter().map(row).collect();
-    let Some(first) = rows.first() else {
-        return Ok(OK);
-    };
-    let is_used = |column: &usize| rows.iter().any(|row| !row[*column].1.is_empty());
-    let columns: Vec<usize> = (0..first.len()).filter(is_used).collect();
-    let headings: Vec<&str> = columns.iter().map(|column| first[*column].0).collect();
-    let cells = |row: &Row| {
-        columns
-            .iter()
-            .map(|column| row[*column].1.clone())
-            .collect()
-    };
-    print::line("")?;
-    print::table(&headings, rows.iter().map(cells).collect(), "")
+    if !items.is_empty() {
+        print::line("")?;
+    }
+    layout::print_fitted(&items.iter().map(row).collect::<Vec<_>>())
 }
 
 /// Who is behind a claim. `role` is the heading of the claim id.

@@ -64,7 +64,8 @@ pub struct Args {
     #[arg(long, value_name = "N=HOST:PORT,...", env = "SIDELOCK_PEERS",
           value_parser = address::parse_peers)]
     peers: Vec<List<(u16, String)>>,
-    /// Backup from which the --peers form their cluster. Pass the same file to all of them
+    /// Backup from which the --peers form their cluster. Pass the same file to all of them. A node that has data keeps it, and
+    /// logs a warning
     #[arg(long, value_name = "FILE", env = "SIDELOCK_RESTORE")]
     restore: Option<PathBuf>,
     /// Form no new cluster with the --peers, but wait until `sidelock keeper restore` sends a backup. A node that has data, or

@@ -19,6 +19,7 @@ use crate::cli::page_args::PageArgs;
 use crate::cli::print;
 use crate::config::address::ListenAddress;
 use crate::config::duration;
+use crate::config::list::{self, List};
 use crate::core::node::{Config, CoreNode};
 use crate::core::sessions::table_quota::default_quota;
 use crate::platform::clock::BootClock;
@@ -51,6 +52,9 @@ pub struct Args {
     http: ListenAddress,
     #[command(flatten)]
     exposure: listeners::ExposureArgs,
+    /// Values of the Host header to accept, in addition to localhost, 127.0.0.1 and [::1]
+    #[arg(long, value_name = "NAME[:PORT],...", env = "SIDELOCK_ALLOW_HOST", value_parser = list::parse_names)]
+    allow_host: Vec<List<String>>,
     /// Unix socket on which to serve the API, too
     #[arg(long, value_name = "PATH", env = "SIDELOCK_SOCKET")]
     socket: Option<PathBuf>,
@@ -126,7 +130,7 @@ pub async fn run(args: Args) -> CommandResult {
             * 3,
         operator_routes: true,
         api_token: None,
-        allowed_hosts: Vec::new(),
+        allowed_hosts: args.allow_host.concat(),
     };
     let closing = CancellationToken::new();
     let mut serving = pin!(server.serve(sidecar.clone(), closing.clone()));
@@ -162,6 +166,7 @@ async fn run_cluster(args: Args, signals: ShutdownSignals) -> CommandResult {
     let config = dev_cluster::Config {
         size: args.size,
         http: args.http,
+        allowed_hosts: args.allow_host.concat(),
         socket: args.socket,
         redis: args.redis,
         data_dir: data_dir.path().to_owned(),

@@ -67,6 +67,7 @@ pub struct Config {
     pub size: SizeArgs,
     /// The address of the first sidecar. The ports of all other processes follow from this one.
     pub http: ListenAddress,
+    pub allowed_hosts: Vec<String>,
     /// Another address of the first sidecar.
     pub socket: Option<PathBuf>,
     /// Where the first sidecar serves Redis clients. Each other one does so 10 ports higher.
@@ -186,6 +187,9 @@ impl Cluster {
                 ))
                 .arg("--state-dir")
                 .arg(config.data_dir.join(&member.name));
+            for host in &config.allowed_hosts {
+                member.command.arg(format!("--allow-host={host}"));
+            }
             if let (1, Some(socket)) = (sidecar, &config.socket) {
                 member.command.arg("--socket").arg(socket);
             }

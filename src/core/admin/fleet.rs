@@ -21,6 +21,7 @@ use super::context::{AdminContext, AdminState, Server};
 use super::problem::unavailable;
 use crate::auth::rules::Right;
 use crate::sessions::table_reader::SlotHolder;
+use sidelock_http::json::{OK, json_response};
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_table::command::{Command, FleetCommand};
 use sidelock_table::fleet::command::{FleetError, FleetReply};
@@ -178,14 +179,14 @@ async fn give_slot_away(
         match propose(&admin, FleetCommand::GiveAway { slot }).await? {
             Ok(FleetReply::GivenAway(handover)) => {
                 let body = GiveAwayResult::GivenAway(HandoverBody::from(&handover));
-                return Ok(axum::Json(body).into_response());
+                return Ok(json_response(OK, &body));
             }
             Err(FleetError::InUse(_)) => {}
             // The leader has opened the slot again.
             Err(FleetError::NotClosed(_)) => {
                 let holders = holders.iter().map(holder_body).collect();
                 let body = GiveAwayResult::InUse { holders };
-                return Ok(axum::Json(body).into_response());
+                return Ok(json_response(OK, &body));
             }
             Ok(FleetReply::Done) => unreachable!("a slot that is given away has a handover"),
             Err(error) => return Err(fleet_problem(error)),

@@ -7,14 +7,14 @@ use axum::http::{HeaderMap, Method};
 use axum::middleware::Next;
 use axum::response::Response;
 use axum::routing::get;
-use axum::{Json, Router, middleware};
+use axum::{Router, middleware};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::authorization::check_origin;
 use super::context::ReplayContext;
 use super::{closures, ui};
 use crate::backup::replay::{MoveError, Target};
+use sidelock_http::json::{OK, json_response};
 use sidelock_http::json_object::parse_document;
 use sidelock_http::locks;
 use sidelock_http::server::{method_not_allowed, render_problems};
@@ -57,8 +57,8 @@ async fn list_paths(headers: HeaderMap) -> Response {
     index(&headers, "sidelock replay", &paths)
 }
 
-async fn get_status(State(context): State<Arc<ReplayContext>>) -> Json<Value> {
-    Json(context.status().await)
+async fn get_status(State(context): State<Arc<ReplayContext>>) -> Response {
+    json_response(OK, &context.status().await)
 }
 
 /// The body has one of these members.
@@ -78,13 +78,13 @@ enum MoveBody {
 async fn change_revision(
     State(context): State<Arc<ReplayContext>>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Response, Problem> {
     let body = read_body(request).await?;
     let target = parse_target(parse_document(&body)?)?;
     let replay = Arc::clone(&context);
     let moved = tokio::task::spawn_blocking(move || replay.replay.move_to(&target)).await;
     moved.expect("a move does not panic")?;
-    Ok(Json(context.status().await))
+    Ok(json_response(OK, &context.status().await))
 }
 
 fn parse_target(body: MoveBody) -> Result<Target, Problem> {

@@ -80,6 +80,7 @@ impl LockManager {
             through: None,
         });
         StatusView {
+            name_prefix: self.name_prefix.0.to_string(),
             mode: self.mode_view(now),
             granted: self.claims.granted_count(),
             queued: self.claims.queued_count(),

@@ -102,6 +102,8 @@ pub struct SessionView {
 /// For `GET /v1/status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusView {
+    /// The value of `--name-prefix`.
+    pub name_prefix: String,
     /// The mode and the session.
     pub mode: ModeView,
     /// Claims that hold.

@@ -1,5 +1,8 @@
 // Client for the HTTP API of the server that delivered this page.
 
+/** `sidelock ui` puts a secret before each path. Empty at a sidecar or node. */
+export const BASE_PATH = location.pathname.replace(/\/ui(\/.*)?$/, '');
+
 /** A failed request. The message can be shown to the user. */
 export class ApiError extends Error {
   constructor(title, detail) {
@@ -31,7 +34,7 @@ export function lockPath(name) {
 async function send(path, options) {
   let response;
   try {
-    response = await fetch(path, { redirect: 'manual', cache: 'no-store', ...options });
+    response = await fetch(BASE_PATH + path, { redirect: 'manual', cache: 'no-store', ...options });
   } catch (error) {
     if (error.name === 'AbortError') throw error;
     throw new ApiError('No response', `${location.host} cannot be reached`);

@@ -1,5 +1,7 @@
 // Receives an overview from the server every second, as Server-Sent Events from /ui/live.
 
+import { BASE_PATH } from './api.js';
+
 /** The server sends an event every second, so a longer silence means that the connection is broken. */
 const SILENCE_MAX_MS = 5_000;
 const RETRY_DELAYS_MS = [500, 1_000, 2_000, 5_000];
@@ -14,7 +16,7 @@ export function subscribeToOverviews(onOverview, onConnection) {
   const connect = () => {
     retryTimer = undefined;
     lastEventAt = performance.now();
-    source = new EventSource('/ui/live');
+    source = new EventSource(`${BASE_PATH}/ui/live`);
     source.addEventListener('overview', (event) => {
       lastEventAt = performance.now();
       failures = 0;

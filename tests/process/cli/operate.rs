@@ -267,6 +267,15 @@ fn tokens_keep_growing_after_a_restart_with_a_data_dir() {
 }
 
 #[test]
+fn dev_accepts_another_host_only_with_allow_host() {
+    for (options, status) in [(&[][..], "403"), (&["--allow-host", "pod-1:9"], "200")] {
+        let dev = Dev::start(options);
+        let address = dev.url.trim_start_matches("http://");
+        assert_eq!(get_status(address, "/v1/mode"), status);
+    }
+}
+
+#[test]
 fn the_error_names_a_port_that_is_in_use() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("it is bound").to_string();

@@ -99,6 +99,7 @@ async fn three_new_nodes_continue_from_a_backup() {
     }
     new.leader().await;
     for node in 1..=3 {
+        new.until_logged(node, "no backup is restored").await;
         new.until("the policies of the backup", async || {
             let path = "/v1/policies?consistency=cached";
             let (_, body) = new.get(node, path).await?;

@@ -4,6 +4,7 @@
 """
 
 import contextlib
+import functools
 import json
 import os
 import pty
@@ -89,6 +90,21 @@ class Operators(FleetTest):
             self.assertNotIn("missing_clusters", done.stdout)
         self.main.run("locks", "get", lock, "--url", f"http://{self.fleet.sidecar}", code=64)
 
+    def test_diagnostics_cover_all_clusters(self) -> None:
+        for tag in ("eu", "us"):
+            for owner, lock, status in (("a", "x", 201), ("b", "y", 201), ("a", "y", 202), ("b", "x", 409)):
+                body = {"lock": f"cycle/{{{tag}}}/{lock}", "owner": owner + tag, "queue": True, "ttl_ms": 600_000, "wait_ms": 300_000}
+                claim = functools.partial(call, self.fleet.sidecar, "PUT", f"/v1/claims/{owner}{lock}{tag}", body)
+                self.assertEqual(eventually(claim, lambda seen: seen[0] != 503)[0], status)
+        for command in ("deadlocks", "sessions", "contention"):
+            answer = json.loads(self.main.run(command, "--json").stdout)
+            self.assertEqual({it["cluster"] for it in answer["items"]}, {"main", "eu"}, command)
+            self.assertNotIn("missing_clusters", answer)
+        self.assertEqual(answer["total"]["waits"], sum(it["waits"] for it in answer["items"]))
+        self.assertEqual(re.findall(r"in cluster (\w+)", self.eu.run("deadlocks", "--limit", "1").stdout), ["main"])
+        self.assertEqual(self.fleet.run("deadlocks", "--url", f"http://{self.fleet.sidecar}").stdout.count("1 deadlock at"), 2)
+        self.assertEqual(self.main.run("deadlocks", who="dba").stdout, "no deadlocks\n")
+
     def test_the_history_of_a_moved_lock_is_complete(self):
         lock, tokens = "moved/{there-and-back}", []
         for cluster in ("main", "eu", "main"):
@@ -154,9 +170,10 @@ class Outages(FleetTest):
         with self.fleet.learner.down(), self.eu.down():
             for change in changes:
                 self.assertIn("in force in main, but not confirmed by eu", change(UNAVAILABLE).stderr)
-            for command in (["locks", "list"], ["history"]):
+            for command in (["locks", "list"], ["history"], ["sessions"]):
                 answer = json.loads(self.main.run(*command, "--json").stdout)
                 self.assertEqual((len(answer["items"]), answer["missing_clusters"]), (1, ["eu"]))
+            self.assertIn("does not answer", self.main.run("fleet", "status", code=UNAVAILABLE).stdout)
             self.assertIn("cluster eu serves", self.main.run("locks", "get", "{eu}", code=UNAVAILABLE).stderr)
             out = f"{self.fleet.directory}/partial"
             self.assertIn("no new backup of eu", self.main.run("backup", "--all-clusters", "--out", out, code=UNAVAILABLE).stderr)

@@ -203,6 +203,7 @@ impl Sidecar for Refuser {
 
     fn status(&self) -> StatusView {
         StatusView {
+            name_prefix: String::new(),
             delegations: 0,
             operations_sent: 0,
             mode: self.mode_view(),

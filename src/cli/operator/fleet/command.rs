@@ -21,6 +21,8 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     /// Show the clusters, their slots and their load
+    ///
+    /// If a cluster does not answer, it shows the others, and exits with 69.
     Status {
         /// Print JSON
         #[arg(long)]

@@ -28,7 +28,8 @@ pub async fn run(core: &CoreEndpoint, as_json: bool) -> CommandResult {
             .map(|(name, failure)| (name, &failure.message))
             .collect();
         let status = json!({ "clusters": bodies, "silent": silent, "differences": differences });
-        return print::json(&status);
+        print::json(&status)?;
+        return clusters.require_all().map(|()| exit::OK);
     }
     let reached = clusters.reached.iter();
     let survey = clusters.survey();
@@ -59,7 +60,7 @@ pub async fn run(core: &CoreEndpoint, as_json: bool) -> CommandResult {
     note_ignored_names(bodies.values().copied());
     print_differences(&differences);
     print_joint_claims(bodies.values().copied());
-    Ok(exit::OK)
+    clusters.require_all().map(|()| exit::OK)
 }
 
 fn note_ignored_names<'a>(bodies: impl Iterator<Item = &'a FleetBody>) {

@@ -1,79 +1,77 @@
 //! The options of commands that can ask either a sidecar or a node.
 
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, FromArgMatches};
-
 use super::lock_client::LockClient;
-use crate::cli::client::{Client, ServerKind, SidecarEndpoint};
+use crate::cli::client::SidecarEndpoint;
 use crate::cli::exit::Failure;
+use crate::cli::operator::core_endpoint::{CORE_URL_DEFAULT, CoreEndpoint};
+use crate::cli::print;
+use crate::cli::sourced_args::SourcedArgs;
 use crate::cli::tls_args::TlsArgs;
 
-#[derive(Debug, Args)]
-struct EndpointOptions {
+#[derive(Debug, clap::Args)]
+pub struct EndpointOptions {
     #[command(flatten)]
     sidecar: SidecarEndpoint,
-    /// Operator address of a node, to ask it instead of a sidecar. The variable counts only if no sidecar is named, and none
-    /// runs at the default address
+    /// Operator address of a node, to ask it instead of a sidecar. The variable counts if there is no sidecar, or if you have
+    /// a certificate and the sidecar has no name prefix
     #[arg(long, value_name = "URL", env = "SIDELOCK_CORE_URL")]
     core_url: Option<String>,
     #[command(flatten)]
     tls: TlsArgs,
 }
 
-/// Operators often have the variables of both servers set, so it matters where each URL comes from. Clap's derive hides that.
-#[derive(Debug)]
-pub struct LockEndpoint {
-    options: EndpointOptions,
-    sidecar_source: Option<ValueSource>,
-    node_source: Option<ValueSource>,
-}
+/// Operators often have the variables of both servers set, so it matters where each URL comes from.
+pub type LockEndpoint = SourcedArgs<EndpointOptions>;
 
 impl LockEndpoint {
-    pub fn client(&self) -> Result<LockClient, Failure> {
-        match &self.options.core_url {
-            Some(url) if self.prefers_node()? => {
-                let credentials = self.options.tls.load_credentials()?;
-                Client::new(url, ServerKind::Core, credentials.as_ref()).map(LockClient::Node)
-            }
-            _ => self.options.sidecar.client().map(LockClient::Sidecar),
+    pub async fn client(&self) -> Result<LockClient, Failure> {
+        let EndpointOptions {
+            sidecar,
+            core_url,
+            tls,
+        } = &self.options;
+        if !self.prefers_node().await? {
+            return sidecar.client().map(LockClient::Sidecar);
+        }
+        let url = core_url.as_deref().unwrap_or(CORE_URL_DEFAULT);
+        let node = CoreEndpoint::new(url.to_owned(), tls.clone());
+        node.client().map(LockClient::Node)
+    }
+
+    async fn prefers_node(&self) -> Result<bool, Failure> {
+        let EndpointOptions {
+            sidecar,
+            core_url,
+            tls,
+        } = &self.options;
+        match (self.is_flag("url"), self.is_flag("core_url")) {
+            (true, true) => Err(Failure::usage("pass either --url or --core-url")),
+            (true, false) => Ok(false),
+            (false, true) => Ok(true),
+            _ if self.is_flag("tls_cert") => Ok(true),
+            _ if tls.has_certificate() => self.may_replace_sidecar().await,
+            _ => Ok(core_url.is_some() && !self.is_variable("url") && sidecar.is_unused_default()),
         }
     }
 
-    /// A variable alone never replaces a sidecar: with `--name-prefix`, the same name is another lock there.
-    fn prefers_node(&self) -> Result<bool, Failure> {
-        match (self.node_source, self.sidecar_source) {
-            (Some(ValueSource::CommandLine), Some(ValueSource::CommandLine)) => {
-                Err(Failure::usage("pass either --url or --core-url"))
-            }
-            (Some(ValueSource::CommandLine), _) => Ok(true),
-            (_, Some(ValueSource::DefaultValue)) => Ok(self.options.sidecar.is_unused_default()),
-            _ => Ok(false),
+    /// Variables alone never replace a sidecar with `--name-prefix`: the same name is another lock there.
+    async fn may_replace_sidecar(&self) -> Result<bool, Failure> {
+        let sidecar = &self.options.sidecar;
+        if sidecar.is_unused_default() {
+            return Ok(true);
         }
-    }
-}
-
-impl FromArgMatches for LockEndpoint {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self {
-            options: EndpointOptions::from_arg_matches(matches)?,
-            sidecar_source: matches.value_source("url"),
-            node_source: matches.value_source("core_url"),
-        })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-impl Args for LockEndpoint {
-    fn augment_args(command: Command) -> Command {
-        // The command's own options follow, and are not TLS options.
-        EndpointOptions::augment_args(command).next_help_heading(None::<&str>)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Self::augment_args(command)
+        let mut asked = "the sidecar".to_owned();
+        if self.options.core_url.is_some() {
+            let status = sidecar.client()?.get("/v1/status").await;
+            match status.unwrap_or_default()["name_prefix"].as_str() {
+                Some("") => return Ok(true),
+                Some(prefix) => asked = format!("the sidecar for {prefix:?}"),
+                None => {}
+            }
+        }
+        print::note(&format!(
+            "asking {asked}; to ask a node with your certificate, pass --core-url"
+        ));
+        Ok(false)
     }
 }

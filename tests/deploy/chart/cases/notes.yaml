@@ -1,6 +1,7 @@
 # The text that Helm prints after an installation.
 - {name: the quorum, notes: 'a cluster of 3 node\(s\) in the namespace locks. At least 2 must be up'}
 - {name: how to see the cluster's state, notes: 'exec sidelock-core-0 -- /sidelock cluster status'}
+- {name: how to open the web page, notes: ' --pod sidelock-core-0'}
 - {name: how to run the test, notes: 'helm -n locks test sidelock'}
 - {name: how to change the number of nodes, notes: 'helm upgrade --reuse-values --set core.replicas=N'}
 - {name: certificates have to be renewed by an upgrade, values: {keeper: {enabled: false}, tokens: {enabled: false}}, notes: 'valid for 1095 days. Run `helm upgrade`'}

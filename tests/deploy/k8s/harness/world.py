@@ -23,8 +23,9 @@ LOG_LINES = 12
 
 
 class World:
-    def __init__(self, report, work, cache, earlier):
+    def __init__(self, report, work, cache, binary, earlier):
         self.report, self.ok, self.work, self.earlier = report, report.ok, work, earlier
+        self.binary = binary
         self.machines = Machines(work)
         self.images = Images(self.machines, cache)
         self.checkout = self.new_folder()

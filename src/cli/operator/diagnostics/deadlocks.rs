@@ -1,0 +1,122 @@
+//! `sidelock deadlocks`.
+
+use serde::Deserialize;
+
+use super::report::Report;
+use crate::cli::answers::{self, App};
+use crate::cli::exit::{self, CommandResult};
+use crate::cli::layout::print_wrapped;
+use crate::cli::operator::lock_requests::RequestArgs;
+use crate::cli::print;
+use crate::config::limits::{DEADLOCKS_DEFAULT, DEADLOCKS_MAX};
+use crate::views::claim_name::claim_name;
+
+/// List recent deadlocks, grouped by cycle
+///
+/// Shows the newest deadlock of each cycle, with its call sites, and how many of the last 1000 had this cycle.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    request: RequestArgs,
+    /// Most cycles to list, up to 100
+    #[arg(long, default_value_t = DEADLOCKS_DEFAULT,
+          value_parser = clap::value_parser!(u32).range(1..=i64::from(DEADLOCKS_MAX)))]
+    limit: u32,
+}
+
+#[derive(Deserialize)]
+struct Cycle {
+    revision: u64,
+    time: Option<String>,
+    count: Option<u64>,
+    cluster: Option<String>,
+    victim: String,
+    edges: Vec<CycleEdge>,
+    #[serde(default)]
+    truncated: bool,
+}
+
+#[derive(Deserialize)]
+struct CycleEdge {
+    lock: String,
+    waiter: CycleClaim,
+    blocker: CycleClaim,
+    held: bool,
+}
+
+#[derive(Deserialize)]
+struct CycleClaim {
+    claim_id: String,
+    owner: String,
+    identity: String,
+    #[serde(default)]
+    app: App,
+}
+
+pub async fn run(args: Args) -> CommandResult {
+    let client = args.request.client().await?;
+    let path = format!("/v1/deadlocks?limit={}", args.limit);
+    let mut report = match Report::fetch(&client, &format!("{path}&group=cycle")).await {
+        Err(failure) if failure.exit_code == exit::USAGE => {
+            print::note("a server of an earlier release cannot group deadlocks, so each is listed");
+            Report::fetch(&client, &path).await?
+        }
+        report => report?,
+    };
+    report.keep_top(args.limit, |it| print::field_text(&it["time"]));
+    if args.request.prints_json() {
+        return print::json(&report.0);
+    }
+    let cycles: Vec<Cycle> = answers::parse(&report.0["items"])?;
+    if cycles.is_empty() {
+        return print::line("no deadlocks");
+    }
+    for (index, cycle) in cycles.iter().enumerate() {
+        if index > 0 {
+            print::line("")?;
+        }
+        print_cycle(cycle)?;
+    }
+    Ok(exit::OK)
+}
+
+fn print_cycle(cycle: &Cycle) -> CommandResult {
+    let count = match cycle.count {
+        None | Some(1) => "1 deadlock".to_owned(),
+        Some(count) => format!("{count} deadlocks, the last"),
+    };
+    let time = match &cycle.time {
+        Some(time) => time.replacen('T', " ", 1),
+        None => format!("revision {}", cycle.revision),
+    };
+    let place = print::optional(cycle.cluster.as_ref().map(|it| format!(" in cluster {it}")));
+    print_wrapped(
+        "",
+        &format!("{count} at {time}{place}; victim {}", cycle.victim),
+    )?;
+    for edge in &cycle.edges {
+        print_wrapped("  ", &edge.lock)?;
+        print_claim(
+            if edge.held { "held by  " } else { "next for " },
+            &edge.blocker,
+        )?;
+        print_claim("wanted by", &edge.waiter)?;
+    }
+    match cycle.truncated {
+        true => print::line("  and further locks: too many, or not yours to read"),
+        false => Ok(exit::OK),
+    }
+}
+
+fn print_claim(role: &str, claim: &CycleClaim) -> CommandResult {
+    let app = &claim.app;
+    let name = claim_name(&claim.owner, &app.service, &app.program, &claim.claim_id);
+    let call_site = match app.call_site.as_str() {
+        "" => String::new(),
+        call_site => format!(" at {call_site}"),
+    };
+    print_wrapped(
+        "    ",
+        &format!("{role} {name}{call_site} on {}", claim.identity),
+    )
+}

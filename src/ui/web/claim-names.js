@@ -53,6 +53,16 @@ export function claimNodes(claim) {
   return [...party, idElement(claim.claim_id)];
 }
 
+/**
+ * The party, or else the claim id.
+ * @param {Claim} claim
+ * @returns {Node | string}
+ */
+export function nameElement(claim) {
+  const [name, id] = [partyName(claim), claim.claim_id];
+  return name ? el('strong', { title: `claim ${id}`, 'data-id': id }, name) : idElement(id);
+}
+
 /** @param {string | undefined} template the server's `--trace-url` */
 export function setTraceUrl(template) {
   traceUrl = template ?? '';
@@ -64,7 +74,7 @@ export function setTraceUrl(template) {
  * @returns {Node | string}
  */
 export function traceElement(traceId, label) {
-  if (!traceId || !traceUrl) return idElement(traceId);
+  if (!traceId || !traceUrl) return idElement(traceId, 12);
   const href = traceUrl.replaceAll('{trace_id}', encodeURIComponent(traceId));
-  return el('a', { href, class: 'trace', target: '_blank', rel: 'noreferrer' }, label ?? idElement(traceId));
+  return el('a', { href, class: 'trace', target: '_blank', rel: 'noreferrer' }, label ?? idElement(traceId, 12));
 }

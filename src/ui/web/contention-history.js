@@ -1,20 +1,28 @@
 // Keeps the contention of the last five minutes for the chart. The server sends only the current values.
 
-const SPANS_MS = [60_000, 120_000, 300_000];
-const SPAN_MAX_MS = SPANS_MS.at(-1);
+const SPAN_MIN_MS = 5_000;
+export const SPAN_MAX_MS = 300_000;
 
 export class ContentionHistory {
   #snapshots = []; // {at, locks: Map from lock name to its contention}, oldest first
 
   add(at, items) {
+    while (this.#snapshots.at(-1)?.at >= at) this.#snapshots.pop(); // The time stands still in a replay.
     this.#snapshots.push({ at, locks: new Map(items.map((item) => [item.lock, item])) });
     while (this.#snapshots[0].at < at - SPAN_MAX_MS) this.#snapshots.shift();
   }
 
-  /** The shortest of the time spans of the chart that shows the whole history, in milliseconds. */
+  /** @param {{at: number, items: {lock: string}[]}[]} past oldest first; only those before the first snapshot count */
+  addPast(past) {
+    const known = this.#snapshots.splice(0);
+    for (const { at, items } of past) if (at < known[0].at) this.add(at, items);
+    this.#snapshots.push(...known);
+  }
+
+  /** The time span of the chart that shows the whole history, in milliseconds. */
   span(now) {
     const age = now - (this.#snapshots[0]?.at ?? now);
-    return SPANS_MS.find((span) => span >= age) ?? SPAN_MAX_MS;
+    return Math.min(SPAN_MAX_MS, Math.max(SPAN_MIN_MS, age));
   }
 
   /** One series for each of the `count` locks with the greatest sum of `measure`, greatest first. */

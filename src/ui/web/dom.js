@@ -1,5 +1,10 @@
 // Creates and updates DOM elements. Text from the server becomes text nodes and attributes, never markup.
 
+import { inert } from './inert-text.js';
+
+/** People read these. Other attributes, such as keys and links, must keep their exact values. */
+const SHOWN_ATTRIBUTES = new Set(['title', 'aria-label']);
+
 export function byId(id) {
   return document.getElementById(id);
 }
@@ -16,15 +21,18 @@ export function svg(tag, attributes, ...children) {
 
 function fill(node, attributes, children) {
   for (const [name, value] of Object.entries(attributes ?? {})) {
-    if (value !== undefined && value !== false) node.setAttribute(name, value === true ? '' : value);
+    if (value === undefined || value === false) continue;
+    const text = value === true ? '' : String(value);
+    node.setAttribute(name, SHOWN_ATTRIBUTES.has(name) ? inert(text) : text);
   }
-  node.append(...children.filter((child) => child !== undefined));
+  node.append(...children.filter((child) => child !== undefined).map((child) => (typeof child === 'string' ? inert(child) : child)));
   return node;
 }
 
 /** Leaves unchanged text alone, because screen readers announce every change in a live region. */
 export function setText(node, text) {
-  if (node.textContent !== text) node.textContent = text;
+  const shown = inert(String(text ?? ''));
+  if (node.textContent !== shown) node.textContent = shown;
 }
 
 /**

@@ -76,6 +76,6 @@ export function bytesElement(bytes, limit) {
 }
 
 /** A shortened id, with the full id as tooltip. */
-export function idElement(id) {
-  return id === undefined ? '' : el('code', { title: id, 'data-id': id }, shorten(id, 22));
+export function idElement(id, maxLength = 22) {
+  return id === undefined ? '' : el('code', { title: id, 'data-id': id }, shorten(id, maxLength));
 }

@@ -3,6 +3,7 @@
 import { svg } from './dom.js';
 import { shorten } from './format.js';
 import { layoutGraph } from './graph-layout.js';
+import { inert } from './inert-text.js';
 
 const CHAR_WIDTH = 7.3; // of the monospaced font at 12 px
 const LABEL_CHARS_MAX = 24;
@@ -34,13 +35,13 @@ export function drawGraph(svgNode, nodes, edges) {
 }
 
 function boxSize({ label, subLabel = '' }) {
-  const chars = Math.min(LABEL_CHARS_MAX, Math.max([...label].length, [...subLabel].length));
+  const chars = Math.min(LABEL_CHARS_MAX, Math.max([...inert(label)].length, [...inert(subLabel)].length));
   return { width: Math.max(44, chars * CHAR_WIDTH + 20), height: subLabel ? 40 : 28 };
 }
 
 function drawBox({ id, kind, label, subLabel, tooltip, href, width, height }, { x, y }) {
   const text = (content, baseline, name) => svg(
-    'text', { x: x + width / 2, y: baseline, 'text-anchor': 'middle', class: name }, shorten(content, LABEL_CHARS_MAX),
+    'text', { x: x + width / 2, y: baseline, 'text-anchor': 'middle', class: name }, shorten(inert(content), LABEL_CHARS_MAX),
   );
   const group = svg('g', { class: `node ${kind}`, 'data-node': id },
     svg('title', {}, tooltip),

@@ -4,9 +4,11 @@ import { svg } from './dom.js';
 import { formatDuration } from './format.js';
 
 const HEIGHT = 190;
-const MARGIN = { left: 52, right: 10, top: 10, bottom: 22 };
+const MARGIN = { left: 72, right: 10, top: 10, bottom: 22 };
 /** Points arrive every second. A longer gap means that the connection was lost, so the line is interrupted. */
 const GAP_MS = 3_500;
+const TICK_STEPS_MS = [1_000, 2_000, 5_000, 10_000, 15_000, 30_000, 60_000, 120_000];
+const TICK_DISTANCE_MIN = 75;
 
 /**
  * `series` is a list of {color, points: [{at, value}]}. The chart ends at `now` and covers `span` milliseconds.
@@ -29,13 +31,17 @@ export function drawLineChart(node, series, now, span, formatValue) {
       svg('text', { x: MARGIN.left - 6, y: y(value) + 4, 'text-anchor': 'end' }, formatValue(value)),
     );
   }
-  for (let age = 0; age <= span; age += Math.min(60_000, span / 4)) {
+  const tickStep = TICK_STEPS_MS.find((ms) => (ms / span) * plotWidth >= TICK_DISTANCE_MIN) ?? span;
+  for (let age = 0; age <= span; age += tickStep) {
     const label = age === 0 ? 'now' : formatDuration(age).replace('.0', '');
     const anchor = age === 0 ? 'end' : 'middle';
     grid.append(svg('text', { x: x(now - age), y: HEIGHT - 6, 'text-anchor': anchor }, label));
   }
+  if (series.length === 0) {
+    grid.append(svg('text', { x: x(now - span / 2), y: y(axisMax / 2), 'text-anchor': 'middle' }, 'None in this time'));
+  }
   const lines = series.map(({ color, points }) =>
-    svg('path', { class: `line color-${color}`, d: linePath(points, x, y) }));
+    svg('path', { class: `line color-${color}`, d: linePath(points.filter(({ at }) => at >= now - span), x, y) }));
 
   node.setAttribute('viewBox', `0 0 ${width} ${HEIGHT}`);
   node.setAttribute('height', HEIGHT);

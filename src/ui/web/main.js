@@ -8,6 +8,7 @@ import { createContentionPanel } from './panels/contention.js';
 import { createDeadlocksPanel } from './panels/deadlocks.js';
 import { createDrainDialog } from './panels/drain-dialog.js';
 import { createHeader } from './panels/header.js';
+import { HeldLocksPanel } from './panels/held-locks.js';
 import { createLockPanel } from './panels/lock.js';
 import { createLockOrderPanel } from './panels/lock-order.js';
 import { createReplayBar } from './panels/replay.js';
@@ -27,6 +28,7 @@ const panels = [
   new TimelinePanel(),
   createLockPanel(),
   createConsentsPanel(),
+  new HeldLocksPanel(),
   createClusterPanel(),
   createSidecarPanel(),
   createSessionsPanel(),

@@ -41,3 +41,11 @@ export function subscribeToOverviews(onOverview, onConnection) {
     if (performance.now() - lastEventAt > SILENCE_MAX_MS) reconnect();
   }, 1_000);
 }
+
+/**
+ * Unix time in milliseconds, by the server's clock. In a replay, the time of its revision, or 0 if that is unknown.
+ * @param {{unix_ms: number, replay?: {current: {time?: string}}}} overview
+ */
+export function timeOfOverview({ unix_ms: now, replay }) {
+  return replay ? Date.parse(replay.current.time ?? '') || 0 : now;
+}

@@ -2,22 +2,29 @@
 
 import { el, setText, updateChildren } from './dom.js';
 
+/** Longer text may wrap. If all cells could, a narrow table would break short words too. */
+const UNBROKEN_CHARS_MAX = 20;
+
 /**
  * Returns the element and a function that shows new rows.
  *
  * `columns` is a list of {header, value(row), numeric}, where `value` returns text or a node. `keyOf(row)` identifies a
- * row across updates. `emptyText` replaces a table without rows.
+ * row across updates. `emptyText` replaces a table without rows. A column with `sort` has a button with this value in
+ * `data-sort`; the caller sorts the rows, and reports their order with `showOrder`.
  */
 export function createTable(caption, columns, keyOf, emptyText = '') {
-  const headers = columns.map(({ header, numeric }) => el('th', { scope: 'col', class: numeric && 'numeric' }, header));
+  const headers = columns.map(({ header, numeric, sort }) => el('th', { scope: 'col', class: numeric && 'numeric' },
+    sort ? el('button', { type: 'button', 'data-sort': sort }, header) : header));
   const body = el('tbody');
   const table = el('table', {}, el('caption', {}, caption), el('thead', {}, el('tr', {}, ...headers)), body);
   const scrollArea = el('div', { class: 'scroll', hidden: true }, table);
   const emptyMessage = el('p', { class: 'muted' }, emptyText);
+  stackIfTooWide(table, scrollArea);
 
-  const createRow = () => el('tr', {}, ...columns.map(({ numeric }) => el('td', { class: numeric && 'numeric' })));
+  const createRow = () => el('tr', {}, ...columns.map(({ header, numeric }) => el('td', { class: numeric && 'numeric', 'data-header': header })));
   const updateRow = (tr, row) => {
     columns.forEach((column, index) => updateCell(tr.children[index], column.value(row)));
+    for (const cell of tr.children) cell.classList.toggle('long', cell.textContent.length > UNBROKEN_CHARS_MAX);
   };
   const hideIfEmpty = (index) => {
     const cells = [...body.children].map((tr) => tr.children[index]);
@@ -30,7 +37,30 @@ export function createTable(caption, columns, keyOf, emptyText = '') {
     updateChildren(body, rows, keyOf, createRow, updateRow);
     columns.forEach((_, index) => hideIfEmpty(index));
   };
-  return { element: el('div', {}, emptyMessage, scrollArea), update };
+  /** @type {(sort: string, isDescending: boolean) => void} */
+  const showOrder = (sort, isDescending) => {
+    const direction = isDescending ? 'descending' : 'ascending';
+    columns.forEach((column, index) => { headers[index].ariaSort = column.sort === sort ? direction : null; });
+  };
+  return { element: el('div', {}, emptyMessage, scrollArea), update, showOrder };
+}
+
+/**
+ * Turns each row into a block of labelled values while the columns do not fit side by side.
+ * @param {HTMLElement} table
+ * @param {HTMLElement} area
+ */
+function stackIfTooWide(table, area) {
+  // An observer's call must not change the sizes that it observes.
+  const observer = new ResizeObserver(() => requestAnimationFrame(() => {
+    // The trial must not shorten the page, which would scroll it.
+    area.style.minHeight = `${area.offsetHeight}px`;
+    table.classList.remove('stacked');
+    table.classList.toggle('stacked', table.offsetWidth > area.clientWidth);
+    area.style.minHeight = '';
+  }));
+  observer.observe(table);
+  observer.observe(area);
 }
 
 function updateCell(cell, content) {

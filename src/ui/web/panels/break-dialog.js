@@ -15,7 +15,7 @@ export function createBreakDialog(onResult) {
 
   const showError = (error) => {
     const link = error instanceof NotLeaderError ? leaderLink(cluster, lock) : [];
-    errorMessage.replaceChildren(error.message, ...link);
+    errorMessage.replaceChildren(el('span', {}, error.message), ...link);
     errorMessage.hidden = false;
   };
 

@@ -1,12 +1,14 @@
 // The most contended locks: a chart of the last minutes, and a table for a selected time window.
 
 import { get } from '../api.js';
-import { ContentionHistory } from '../contention-history.js';
+import { ContentionHistory, SPAN_MAX_MS } from '../contention-history.js';
 import { byId, el, setText, updateChildren } from '../dom.js';
 import { durationElement, formatDuration, formatInteger, integerElement, pluralize, triesText } from '../format.js';
 import { drawLineChart } from '../line-chart.js';
+import { timeOfOverview } from '../overview-stream.js';
 import { lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
+import { loadPastContention } from '../timeline/past-contention.js';
 import { createStatusLine } from './status-line.js';
 
 const COLORS = 6; // as many as style.css defines, and as many lines as the chart has at most
@@ -15,11 +17,14 @@ const REQUEST_INTERVAL_MS = 5_000;
 
 export function createContentionPanel() {
   const statusLine = createStatusLine('contention');
-  const history = new ContentionHistory();
+  let history = new ContentionHistory();
   const colors = new ColorAssignment();
   const table = createContentionTable();
   byId('contention-table').append(table.element);
   let lastMinute;
+  let now = 0;
+  let revision; // of a replay
+  let pastDueAt = 0; // when to load the time before the first overview
   let requestedAt = -Infinity;
 
   const showTable = ({ items, total }) => {
@@ -47,9 +52,17 @@ export function createContentionPanel() {
     const measure = byId('chart-measure').value;
     const series = colors.assign(history.series(measure, COLORS));
     const formatValue = measure === 'wait_ms' ? formatDuration : formatInteger;
-    const now = performance.now();
     drawLineChart(byId('chart'), series, now, history.span(now), formatValue);
     updateLegend(series, formatValue);
+  };
+  /** @param {boolean} isSidecar */
+  const loadPast = async (isSidecar) => {
+    const target = history;
+    pastDueAt = Infinity;
+    const past = await loadPastContention({ from: now - SPAN_MAX_MS, to: now }, isSidecar, lastMinute.items);
+    if (past) target.addPast(past);
+    else pastDueAt = performance.now() + REQUEST_INTERVAL_MS;
+    updateChart();
   };
 
   byId('chart-measure').addEventListener('change', updateChart);
@@ -57,11 +70,19 @@ export function createContentionPanel() {
   new ResizeObserver(updateChart).observe(byId('chart'));
 
   return {
-    update({ contention }) {
+    update(overview) {
+      const { contention, mode, replay } = overview;
+      now = timeOfOverview(overview);
+      if (revision !== replay?.current.revision) {
+        revision = replay?.current.revision;
+        history = new ContentionHistory();
+        pastDueAt = 0;
+      }
       statusLine.update(contention);
       if (contention !== undefined) {
         lastMinute = contention;
-        history.add(performance.now(), contention.items);
+        history.add(now, contention.items);
+        if (performance.now() >= pastDueAt) loadPast(mode !== undefined);
       }
       updateTable();
       updateChart();

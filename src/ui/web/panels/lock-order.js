@@ -3,6 +3,7 @@
 import { byId, el, setText, updateChildren } from '../dom.js';
 import { idElement, integerElement, pluralize } from '../format.js';
 import { drawGraph } from '../graph.js';
+import { identityElement, splitIdentity } from '../identity.js';
 import { lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
 import { createStatusLine } from './status-line.js';
@@ -67,7 +68,7 @@ function updateInversions(inversions) {
   updateChildren(byId('inversions'), inversions, keyOf, create, (item, { classes, count, sample }) => {
     const { claim_id: claim, identity, taken, owner, held } = sample;
     setText(item.firstChild, [...classes, classes[0]].join(' → '));
-    const example = `claim ${claim} on ${identity} took ${taken} while its owner (${owner}) held ${held}`;
+    const example = `claim ${claim} on ${splitIdentity(identity).pod} took ${taken} while its owner (${owner}) held ${held}`;
     setText(item.lastChild, ` (${pluralize(count, 'time')}). Example: ${example}.`);
   });
 }
@@ -81,7 +82,7 @@ function createEdgeTable() {
     { header: 'Example: lock held', value: ({ sample }) => lockLink(sample.held) },
     { header: 'Lock taken', value: ({ sample }) => lockLink(sample.taken) },
     { header: 'Claim', value: ({ sample }) => idElement(sample.claim_id) },
-    { header: 'Sidecar', value: ({ sample }) => sample.identity },
+    { header: 'Sidecar', value: ({ sample }) => identityElement(sample.identity) },
     { header: 'Contradicts the policy of', value: (edge) => edge.violated_policy ?? '' },
   ], (edge) => `${edge.before}\n${edge.after}`);
 }

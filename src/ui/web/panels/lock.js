@@ -4,6 +4,7 @@ import { get, lockPath } from '../api.js';
 import { claimNodes, processText, traceElement } from '../claim-names.js';
 import { byId, el, setText } from '../dom.js';
 import { durationElement, formatTime, idElement, integerElement, pluralize } from '../format.js';
+import { identityElement } from '../identity.js';
 import { clearSelectedLock, selectedLock } from '../selected-lock.js';
 import { createTable } from '../table.js';
 import { createBreakDialog } from './break-dialog.js';
@@ -122,7 +123,7 @@ function showRecentWaits({ contention }, lock, records, table) {
 const claimKey = ({ identity, claim_id }) => `${identity} ${claim_id}`;
 const claimColumns = [
   { header: 'Who', value: (claim) => el('span', {}, ...claimNodes(claim)) },
-  { header: 'Sidecar', value: (claim) => claim.identity },
+  { header: 'Sidecar', value: (claim) => identityElement(claim.identity) },
   { header: 'Process', value: processText },
 ];
 

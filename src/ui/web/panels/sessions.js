@@ -2,13 +2,14 @@
 
 import { byId } from '../dom.js';
 import { durationElement, integerElement } from '../format.js';
+import { identityElement } from '../identity.js';
 import { createTable } from '../table.js';
 import { createStatusLine } from './status-line.js';
 
 export function createSessionsPanel() {
   const statusLine = createStatusLine('sessions');
   const table = createTable('Sidecars', [
-    { header: 'Sidecar', value: (session) => session.identity },
+    { header: 'Sidecar', value: (session) => identityElement(session.identity) },
     { header: 'Session', value: (session) => integerElement(session.session), numeric: true },
     { header: 'Claims', value: (session) => integerElement(session.claims), numeric: true },
     { header: 'Waiting', value: (session) => integerElement(session.waiting), numeric: true },

@@ -6,7 +6,7 @@ import { formatDuration } from '../format.js';
 /** The server has not heard from a leader since it started. */
 const UNKNOWN_AGE_MS = 2 ** 32 - 1;
 
-const FORBIDDEN = 'This panel needs the right to read all locks. The access rules do not give it to this identity.';
+const FORBIDDEN = 'This panel needs the right to read locks. The access rules do not give it to this identity.';
 
 let isForbidden = false;
 

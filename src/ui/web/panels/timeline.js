@@ -2,6 +2,8 @@
 
 import { setText } from '../dom.js';
 import { formatDuration, formatInteger, formatTime, pluralize } from '../format.js';
+import { fromInert, inert } from '../inert-text.js';
+import { timeOfOverview } from '../overview-stream.js';
 import { drawAxis, drawGroups } from '../timeline/chart.js';
 import { createDetails, describeSpan } from '../timeline/details.js';
 import { HistoryFeed, RECORDS_MAX } from '../timeline/feed.js';
@@ -65,7 +67,7 @@ export class TimelinePanel {
     const { replay } = overview;
     const hasMoved = replay?.current.revision !== this.#overview?.replay?.current.revision;
     this.#overview = overview;
-    this.#now = replay ? Date.parse(replay.current.time ?? '') || 0 : Math.max(this.#now, overview.unix_ms);
+    this.#now = replay ? timeOfOverview(overview) : Math.max(this.#now, overview.unix_ms);
     if (!replay || hasMoved || this.#feed?.isBehind || this.#feed?.problems.length) this.#load(hasMoved);
   }
 
@@ -73,7 +75,7 @@ export class TimelinePanel {
     const live = { from: undefined, to: undefined, span: undefined };
     part('filter').addEventListener('submit', (event) => {
       event.preventDefault();
-      changeUrlState({ prefix: part('prefix').value, lock: undefined, span: undefined });
+      changeUrlState({ prefix: fromInert(part('prefix').value), lock: undefined, span: undefined });
     });
     part('period').addEventListener('change', () => changeUrlState({ ...live, last: part('period').value }));
     part('now').addEventListener('click', () => changeUrlState(live));
@@ -92,7 +94,7 @@ export class TimelinePanel {
 
   #followUrl() {
     const { lock, prefix = '' } = readUrlState();
-    part('prefix').value = prefix;
+    part('prefix').value = inert(prefix);
     setText(part('title'), `Timeline of ${lock ?? (prefix ? `${prefix}…` : 'all locks')}`);
     this.#load(false);
     this.#draw();

@@ -4,6 +4,7 @@ import { claimNodes, partyName, processText } from '../claim-names.js';
 import { byId, el, setText } from '../dom.js';
 import { pluralize, shorten } from '../format.js';
 import { drawGraph } from '../graph.js';
+import { identityElement, splitIdentity } from '../identity.js';
 import { lockHref, lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
 import { createStatusLine } from './status-line.js';
@@ -71,7 +72,7 @@ function createClaimNode(claim) {
     id: claimKey(claim),
     kind: 'claim',
     label: shorten(partyName(claim) || claimId, 24),
-    subLabel: shorten(identity, 20),
+    subLabel: shorten(splitIdentity(identity).pod, 20),
     tooltip: [partyName(claim), processText(claim), `claim ${claimId} on ${identity}`].filter(Boolean).join(', '),
   };
 }
@@ -85,10 +86,10 @@ function createEdgeTable() {
   const keyOf = ({ lock, waiter, blocker, held }) => [lock, claimKey(waiter), claimKey(blocker), held].join('\n');
   return createTable('Waiting claims', [
     { header: 'Waiting claim', value: ({ waiter }) => el('span', {}, ...claimNodes(waiter)) },
-    { header: 'Sidecar', value: ({ waiter }) => waiter.identity },
+    { header: 'Sidecar', value: ({ waiter }) => identityElement(waiter.identity) },
     { header: 'Lock', value: ({ lock }) => lockLink(lock) },
     { header: 'Blocked by', value: ({ blocker }) => el('span', {}, ...claimNodes(blocker)) },
-    { header: 'Sidecar', value: ({ blocker }) => blocker.identity },
+    { header: 'Sidecar', value: ({ blocker }) => identityElement(blocker.identity) },
     { header: 'Because it', value: ({ held }) => (held ? 'holds the lock' : 'is earlier in the queue') },
   ], keyOf);
 }

@@ -3,6 +3,7 @@
 import { el, setText, svg, updateChildren } from '../dom.js';
 import { formatDuration, formatTime, pluralize, triesText } from '../format.js';
 import { fragmentWith } from '../url-state.js';
+import { labelOf } from './labels.js';
 import { shownLanes } from './lanes.js';
 import { isBlocked, markOf } from './spans.js';
 
@@ -17,6 +18,10 @@ import { isBlocked, markOf } from './spans.js';
 
 const ROW_HEIGHT = 22;
 const LANE_PADDING = 6;
+/** A row with marks has a strip of this height above its bars. */
+const MARK_SIZE = 12;
+/** Where marks crowd, the earlier kinds get their places first. */
+const MARKS = ['break', 'cycle', 'expiry', 'timeout'];
 /** Claims of one lane at the same time. Further ones are drawn over each other. */
 const ROWS_MAX = 4;
 const BAR_WIDTH_MIN = 2;
@@ -67,16 +72,22 @@ export function drawAxis(axis, scene) {
 export function drawGroups(parent, groups, scene) {
   const create = (/** @type {LockGroup} */ { lock }) => el('div', { class: 'lock-group' },
     el('p', {}, el('a', { class: 'lock' }, lock), el('small')), el('div'));
-  const createLane = (/** @type {Lane} */ { name, place }) => el('div', { class: 'lane' },
-    el('div', { class: 'lane-name', title: `${name} ${place}` }, el('span', {}, name), el('small', {}, place)),
+  const createLane = (/** @type {Lane} */ lane) => el('div', { class: 'lane' },
+    el('div', { class: 'lane-name', title: labelOf(lane, [lane]).tooltip }, el('span'), el('small')),
     svg('svg', { class: 'track', 'aria-hidden': 'true' }));
   updateChildren(parent, groups, (/** @type {LockGroup} */ { lock }) => lock, create,
     (/** @type {Element} */ { children: [heading, lanes] }, /** @type {LockGroup} */ group) => {
       heading.children[0].setAttribute('href', fragmentWith({ lock: group.lock, prefix: undefined, span: undefined }));
       const facts = [group.waited >= 1 && `${formatDuration(group.waited)} of waiting`, group.refused && triesText(group.refused)];
       setText(heading.children[1], facts.filter(Boolean).join(', ') || 'nobody waited');
-      updateChildren(lanes, shownLanes(group.lanes), (/** @type {Lane} */ lane) => lane.key || lane.name, createLane,
-        (/** @type {Element} */ node, /** @type {Lane} */ lane) => drawLane(node, lane, scene));
+      const shown = shownLanes(group.lanes);
+      updateChildren(lanes, shown, (/** @type {Lane} */ lane) => lane.key || lane.name, createLane,
+        (/** @type {Element} */ node, /** @type {Lane} */ lane) => {
+          const { name, place } = labelOf(lane, shown);
+          setText(node.children[0].children[0], name);
+          setText(node.children[0].children[1], place);
+          drawLane(node, lane, scene);
+        });
     });
 }
 
@@ -115,21 +126,18 @@ function drawLane(node, lane, scene) {
   for (const [classes, alike] of Map.groupBy(bars, ({ span }) => `bar ${span.kind} ${emphasis(span)}`)) {
     shapes.push(svg('path', { class: classes, d: alike.map(outline).join('') }));
   }
-  const marked = new Set();
   for (const { span, left, right, middle } of bars) {
     const text = right - left > 40 ? barText(span, scene.now) : '';
     if (text && text.length * 6.5 + 16 < right - left) {
       shapes.push(svg('text', { class: `on-${span.kind} ${emphasis(span)}`, x: left + 9, y: middle + 4 }, text));
     }
-    const mark = span.end <= scene.to && markOf(span);
-    const place = `${mark} ${Math.round(right / 6)} ${middle}`;
-    if (mark && !marked.has(place)) shapes.push(svg('use', { class: `mark ${mark}`, href: `#mark-${mark}`, x: right, y: middle }));
-    marked.add(place);
   }
+  const marks = placeMarks(bars, scene);
+  for (const { mark, x, middle } of marks) shapes.push(svg('use', { class: `mark ${mark}`, href: `#mark-${mark}`, x, y: middle }));
   const track = node.children[1];
   track.setAttribute('height', String(height));
   track.replaceChildren(...shapes);
-  barsOfTrack.set(track, bars);
+  barsOfTrack.set(track, [...bars, ...marks]);
   node.classList.toggle('involved', lane.spans.some((span) => span === selected || related.has(span)));
 }
 
@@ -141,14 +149,47 @@ function drawLane(node, lane, scene) {
 function placeBars(spans, scene) {
   /** @type {number[]} */
   const rowEnds = [];
-  const bars = [...Map.groupBy(spans, ({ claim }) => claim).values()].flatMap((parts) => {
+  const inRows = [...Map.groupBy(spans, ({ claim }) => claim).values()].flatMap((parts) => {
     const edges = parts.map((span) => ({ span, left: xOf(scene, span.start), right: xOf(scene, Math.min(span.end, scene.now)) }));
     let row = rowEnds.findIndex((end) => end <= edges[0].left + BAR_WIDTH_MIN);
     if (row < 0) row = rowEnds.length < ROWS_MAX ? rowEnds.length : rowEnds.indexOf(Math.min(...rowEnds));
     rowEnds[row] = Math.max(rowEnds[row] ?? 0, ...edges.map(({ right }) => right));
-    return edges.map((bar) => ({ ...bar, middle: LANE_PADDING + (row + 0.5) * ROW_HEIGHT }));
+    return edges.map((bar) => ({ ...bar, row }));
   });
-  return { bars, height: rowEnds.length * ROW_HEIGHT + 2 * LANE_PADDING };
+  const markedRows = [...new Set(inRows.filter(({ span }) => shownMark(span, scene)).map(({ row }) => row))];
+  const middles = rowEnds.map((_, row) => (
+    LANE_PADDING + (row + 0.5) * ROW_HEIGHT + markedRows.filter((marked) => marked <= row).length * MARK_SIZE));
+  const bars = inRows.map(({ row, ...bar }) => ({ ...bar, middle: middles[row] }));
+  return { bars, height: rowEnds.length * ROW_HEIGHT + markedRows.length * MARK_SIZE + 2 * LANE_PADDING };
+}
+
+/**
+ * @param {Span} span
+ * @param {Scene} scene
+ */
+function shownMark(span, scene) {
+  return span.end <= scene.to && markOf(span);
+}
+
+/**
+ * Puts each mark above the end of its bar. A mark also stands for close ones of its kind, and steps aside for other kinds.
+ * @param {Bar[]} bars
+ * @param {Scene} scene
+ */
+function placeMarks(bars, scene) {
+  /** @type {(Bar & {mark: string, x: number})[]} */
+  const placed = [];
+  for (const mark of MARKS) {
+    for (const { span, right, middle: barMiddle } of bars.filter((bar) => shownMark(bar.span, scene) === mark)) {
+      const middle = barMiddle - (ROW_HEIGHT + MARK_SIZE) / 2 + 1;
+      const near = placed.filter((other) => other.middle === middle && Math.abs(other.x - right) < 3 * MARK_SIZE);
+      if (near.some((other) => other.mark === mark && Math.abs(other.x - right) < 1.5 * MARK_SIZE)) continue;
+      const x = [0, 1, -1, -2].map((steps) => right + steps * MARK_SIZE)
+        .find((place) => place >= 0 && place <= scene.width + 1 && near.every((other) => Math.abs(other.x - place) > MARK_SIZE - 1));
+      if (x !== undefined) placed.push({ span, mark, x, middle, left: x - MARK_SIZE / 2, right: x + MARK_SIZE / 2 });
+    }
+  }
+  return placed;
 }
 
 /** @param {Bar} bar */

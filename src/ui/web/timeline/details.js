@@ -3,6 +3,7 @@
 import { processText, traceElement } from '../claim-names.js';
 import { el } from '../dom.js';
 import { formatDuration, formatTime, idElement, pluralize } from '../format.js';
+import { identityElement } from '../identity.js';
 import { createTable } from '../table.js';
 import { partyOf } from './lanes.js';
 import { isBlocked, spanId } from './spans.js';
@@ -70,7 +71,7 @@ export function createDetails(parent) {
     { header: 'Who', value: ({ span }) => el('strong', {}, partyOf(span).name) },
     { header: 'For', value: ({ ms }) => (Number.isFinite(ms) ? el('data', { value: ms }, formatDuration(ms)) : ''), numeric: true },
     { header: 'Since (UTC)', value: ({ span }) => (Number.isFinite(span.start) ? formatTime(span.start).slice(11) : '') },
-    { header: 'Sidecar', value: ({ span }) => span.claim.identity },
+    { header: 'Sidecar', value: ({ span }) => identityElement(span.claim.identity) },
     { header: 'Process', value: (row) => claimOf(row) && processText(row.span.claim) },
     { header: 'Claim', value: (row) => (row.span.kind === 'tries' ? '' : idElement(claimOf(row)?.claim_id)) },
     { header: 'Trace', value: (row) => traceElement(claimOf(row)?.trace_id, 'Open trace') },

@@ -24,6 +24,7 @@ export class HistoryFeed {
   #logs = new Map();
   #aborter = new AbortController();
   #listedAt = -Infinity;
+  #recalls;
   /** @type {string[]} */
   #otherClusters = [];
   /**
@@ -50,8 +51,10 @@ export class HistoryFeed {
   /**
    * @param {string} prefix
    * @param {number} since Unix time in milliseconds
+   * @param {{recalls?: boolean}} [options] whether the feed may recall delegations, to learn who uses these locks
    */
-  constructor(prefix, since) {
+  constructor(prefix, since, { recalls = true } = {}) {
+    this.#recalls = recalls;
     this.prefix = prefix;
     this.since = since;
   }
@@ -62,6 +65,13 @@ export class HistoryFeed {
    */
   items(source) {
     return [...this.#logs.values()].filter((log) => log.source === source).map((log) => [...log.items.values()]);
+  }
+
+  /** Since when the records are complete, which can be before `since`. NaN if that is unknown. */
+  async oldestTime() {
+    const path = `/v1/history?limit=1&after_revision=1&prefix=${encodeURIComponent(this.prefix)}`;
+    const page = this.isTruncated ? undefined : await get(path, this.#aborter.signal).catch(() => undefined);
+    return Date.parse(page?.items[0]?.time ?? this.items('table')[0]?.[0]?.time);
   }
 
   close() {
@@ -95,14 +105,14 @@ export class HistoryFeed {
   /** @param {number} now */
   async #loadLocks(now) {
     // A current list makes sidecars return their delegations. An open page must not do that to all locks all the time.
-    const isCached = this.isLoaded && this.prefix === '';
+    const isCached = !this.#recalls || (this.isLoaded && this.prefix === '');
     if (isCached && now < this.#listedAt + CENSUS_INTERVAL_MS) return;
     this.#listedAt = now;
     const path = `/v1/locks?limit=1000&prefix=${encodeURIComponent(this.prefix)}${isCached ? '&consistency=cached' : ''}`;
     // The history reports an outage too, and needs the right to only some of the locks.
     const list = await get(path, this.#aborter.signal).catch(() => undefined);
     if (!list) return;
-    if (!isCached) this.locks = list.items;
+    if (!isCached || !this.#recalls) this.locks = list.items;
     if (!list.next_cursor && !list.missing_clusters) this.census = { locks: list.items, before: now - CENSUS_INTERVAL_MS };
   }
 

@@ -1,5 +1,6 @@
 // The pointer on the lanes: a click selects, a drag zooms.
 
+import { inert } from '../inert-text.js';
 import { spanAt } from './chart.js';
 
 /** @typedef {import('./spans.js').Span} Span */
@@ -26,7 +27,7 @@ export function followPointer({ lanes, axis, brush }, { select, zoom, describe }
   });
   lanes.addEventListener('pointermove', (event) => {
     const span = startX === undefined ? spanAt(event) : undefined;
-    lanes.title = span ? describe(span) : '';
+    lanes.title = span ? inert(describe(span)) : '';
     lanes.classList.toggle('over-span', span !== undefined);
     if (startX === undefined) return;
     const [left, right] = edges(startX, event.clientX);

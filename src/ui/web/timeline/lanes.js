@@ -1,12 +1,13 @@
 // Sorts the spans of a time range into lanes, one for each holder of a lock, and finds who made others wait.
 
-import { joinNames, namedOwner, partyName } from '../claim-names.js';
+import { namedOwner, partyName } from '../claim-names.js';
+import { splitIdentity } from '../identity.js';
 import { isBlocked, markOf } from './spans.js';
 
 /**
  * @typedef {import('./spans.js').Span} Span
  * @typedef {{from: number, to: number}} Range
- * @typedef {{key: string, name: string, place: string}} Party
+ * @typedef {{key: string, name: string, identity: string, process?: string, thread?: string}} Party
  * @typedef {{caused: number, refused: number}} Blame milliseconds that others waited, and their refused tries
  * @typedef {Party & Blame & {spans: Span[]}} Lane
  * @typedef {{lock: string, lanes: Lane[], waited: number, refused: number, marks: number}} LockGroup
@@ -59,7 +60,8 @@ export function shownLanes(lanes) {
   const shown = lanes.toSorted(byBlame);
   const rest = shown.length > LANES_MAX ? shown.splice(LANES_MAX - 1) : [];
   shown.sort((a, b) => a.key.localeCompare(b.key, 'en', { numeric: true }));
-  return rest.length === 0 ? shown : [...shown, { ...joinLanes(rest), key: '', name: `${rest.length} others`, place: '' }];
+  if (rest.length === 0) return shown;
+  return [...shown, { ...joinLanes(rest), key: '', name: `${rest.length} others`, identity: '', process: '', thread: '' }];
 }
 
 /**
@@ -86,11 +88,11 @@ export function counterparts(selected, spans, now) {
  */
 export function partyOf({ kind, claim }, byProcess) {
   const { identity, app = {} } = claim;
-  if (kind === 'counted') return { key: `${identity}\ncounted`, name: identity, place: 'granted by the sidecar itself' };
-  const name = byProcess ? app.service ?? app.program : partyName(claim);
+  if (kind === 'counted') return { key: `${identity}\ncounted`, name: splitIdentity(identity).pod, identity, process: 'granted by the sidecar itself' };
+  const name = (byProcess ? app.service ?? app.program : partyName(claim)) || splitIdentity(identity).pod;
   const thread = byProcess || namedOwner(claim) ? undefined : app.thread;
-  const place = joinNames([name && identity, app.pid ? `pid ${app.pid}` : undefined, thread]);
-  return { key: `${name || identity}\n${place}`, name: name || identity, place };
+  const process = app.pid ? `pid ${app.pid}` : undefined;
+  return { key: [name, identity, process, thread].join('\n'), name, identity, process, thread };
 }
 
 /**

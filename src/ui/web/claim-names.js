@@ -50,7 +50,7 @@ export function processText({ app: { program = '', pid, thread, call_site: site 
 export function claimNodes(claim) {
   const name = partyName(claim);
   const party = name ? [el('strong', { title: name }, shorten(name, 48)), ' '] : [];
-  return [...party, idElement(claim.claim_id)];
+  return [...party, idElement(claim.claim_id, name ? 12 : undefined)];
 }
 
 /**

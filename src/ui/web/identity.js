@@ -28,6 +28,7 @@ function accountOf(principal) {
  */
 export function identityElement(identity) {
   const { pod, account } = splitIdentity(identity);
-  const proven = account ? [' ', el('small', {}, account)] : [];
+  const namespace = `${pod.split('/')[0]}/`; // An injected sidecar has it in its name.
+  const proven = account ? [' ', el('small', {}, account.startsWith(namespace) ? account.slice(namespace.length) : account)] : [];
   return el('span', { class: 'identity', title: identity, 'data-id': identity }, el('bdi', {}, pod), ...proven);
 }

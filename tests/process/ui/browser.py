@@ -3,13 +3,16 @@
 import contextlib
 import os
 import re
+import subprocess
 
-from pykit import wait_for
+from pykit import Sidecar, wait_for
+from pykit.production import NAME_PREFIX
 
 TIMEOUT_SECONDS = 20.0  # for the page to show the current data of the API
 
-# Chromium logs each refused request as an error. Checks cause this one on purpose.
-EXPECTED_ERROR = re.compile(r"Failed to load resource: .*403 \(Forbidden\)")
+# Chromium logs each refused request as an error. Checks cause the first on purpose. The second is a node that still
+# reads a large table for an earlier request.
+EXPECTED_ERROR = re.compile(r"Failed to load resource: .*(403 \(Forbidden\)|(429|503) .*/v1/held-locks)")
 
 RECORD_POLICY_VIOLATIONS = """
 window.violations = [];
@@ -48,19 +51,19 @@ def launch_chromium(playwright):
 
 
 class UiPage:
-    """The web page of one node or sidecar, in a browser session of its own."""
+    """The web page of one node or sidecar, in a browser session of its own. `prefix` precedes the team's lock names there."""
 
-    def __init__(self, browser, address, fragment="", server_stops=False, **context):
-        self.origin = f"http://{address}"
+    def __init__(self, browser, url, prefix, fragment="", server_stops=False, script="", **context):
+        self.origin, self.prefix = re.match("http://[^/]+", url)[0], prefix
         self.server_stops = server_stops  # then failed requests in the console are expected
         self.context = browser.new_context(viewport={"width": 1440, "height": 1000}, **context)
-        self.context.add_init_script(RECORD_POLICY_VIOLATIONS)
+        self.context.add_init_script(RECORD_POLICY_VIOLATIONS + script)
         self.page = self.context.new_page()
         self.requests, self.errors = [], []
         self.page.on("request", lambda request: self.requests.append(request.url))
-        self.page.on("console", lambda message: message.type == "error" and self.errors.append(message.text))
+        self.page.on("console", lambda message: message.type == "error" and self.errors.append(f"{message.text} {message.location['url']}"))
         self.page.on("pageerror", lambda error: self.errors.append(str(error)))
-        self.page.goto(f"{self.origin}/ui{fragment}")
+        self.page.goto(url + fragment)
         wait_until_equal("live", lambda: self.text("#connection"))
 
     def text(self, selector):
@@ -107,14 +110,31 @@ class UiPage:
 
 
 @contextlib.contextmanager
-def open_page(*arguments, **keywords):
-    ui = UiPage(*arguments, **keywords)
-    try:
-        yield ui
-    except BaseException:
-        ui.context.close()
-        raise
-    ui.close()
+def page_url(server):
+    """A browser has no certificate, so it reaches a node with TLS through `sidelock ui`."""
+    if not server.tls:
+        yield f"{server.url}/ui"
+        return
+    command = [server.command[0], "ui", "--no-browser", "--this-node", *server.arguments()]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as proxy:
+        try:
+            url = proxy.stdout.readline().strip()
+            assert url, proxy.stderr.read()
+            yield url
+        finally:
+            proxy.kill()
+
+
+@contextlib.contextmanager
+def open_page(browser, server, *arguments, **keywords):
+    with page_url(server) as url:
+        ui = UiPage(browser, url, "" if isinstance(server, Sidecar) else NAME_PREFIX, *arguments, **keywords)
+        try:
+            yield ui
+        except BaseException:
+            ui.context.close()
+            raise
+        ui.close()
 
 
 def wait_until_equal(expected, actual):

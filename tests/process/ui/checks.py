@@ -8,10 +8,13 @@ import tempfile
 import time
 
 from browser import open_page, wait_until_equal
-from pykit import call, exchange, get, lock_path, read, wait_for
-from workload import CONSENT_LOCKS, NIGHTLY, SPECIAL_CHARACTERS, STATIC_LOCKS, WORKERS_PER_LOCK, release, wait
+from pykit import Cluster, exchange, lock_path, wait_for
+from pykit.production import MACHINE_IDENTITY, NAME_PREFIX
+from pykit.servers import Server
+from workload import CONSENT_LOCKS, NIGHTLY, SPECIAL_CHARACTERS, STATIC_LOCKS, WORKERS_PER_LOCK, hold, release, wait
 
 CHECKS = []
+DISRUPTIVE_CHECKS = []  # these stop servers or change the leader, so they run last
 
 
 def check(function):
@@ -19,22 +22,28 @@ def check(function):
     return function
 
 
+def disruptive_check(function):
+    DISRUPTIVE_CHECKS.append(function)
+    return function
+
+
 def open_both_pages(env):
-    """Yields the address and the page, first of the leader, then of a sidecar."""
-    for address in (env.leader, env.sidecar_1):
-        with open_page(env.browser, address) as ui:
-            yield address, ui
+    """Yields the server and the page, first of the leader, then of a sidecar."""
+    for server in (env.leader, env.sidecar_1):
+        with open_page(env.browser, server) as ui:
+            yield server, ui
 
 
 @check
 def files_have_security_headers(env):
-    for address in (env.leader, env.sidecar_1):
+    for server in (env.leader, env.sidecar_1):
+        tls = server.tls and server.tls.context()
         for path in ("/ui", "/ui/", "/ui/main.js", "/ui/panels/lock.js", "/ui/style.css", "/ui/icon.svg"):
-            status, _, fields = exchange(address, "GET", path)
+            status, _, fields = exchange(server.http, "GET", path, tls=tls)
             policy = fields.get("content-security-policy", "")
             assert status == 200 and "default-src 'none'" in policy, f"{path}: {status} {fields}"
             assert fields.get("x-content-type-options") == "nosniff", f"{path}: {fields}"
-        status, _, _ = exchange(address, "GET", "/ui/no-such-file")
+        status, _, _ = exchange(server.http, "GET", "/ui/no-such-file", tls=tls)
         assert status == 404, status
 
 
@@ -44,12 +53,12 @@ def node_shows_cluster_members(env):
         return [
             [str(m["node"]), m["role"], "yes" if m["leader"] else "", "yes" if m["reachable"] else "no",
              m.get("applied", ""), m.get("lag", "")]
-            for m in read(env.leader, "/v1/cluster")["members"]
+            for m in env.leader.read("/v1/cluster")["members"]
         ]
 
     with open_page(env.browser, env.leader) as ui:
         wait_until_equal(members, lambda: ui.rows("#cluster"))
-        leader = read(env.leader, "/v1/cluster")["leader"]
+        leader = env.leader.read("/v1/cluster")["leader"]
         wait_until_equal(f"leader: node {leader}", lambda: ui.text("#server-state"))
         assert not ui.page.locator("#sidecar").is_visible(), "a node shows the panel of a sidecar"
 
@@ -57,7 +66,7 @@ def node_shows_cluster_members(env):
 @check
 def sidecar_shows_its_status(env):
     def status():
-        status = read(env.sidecar_1, "/v1/status")
+        status = env.sidecar_1.read("/v1/status")
         nodes = [[node["address"], "yes" if node["connected"] else "no", "yes" if node["leader"] else ""]
                  for node in status["cores"]]
         return status["mode"], str(status["claims_granted"]), str(status["claims_queued"]), nodes
@@ -75,13 +84,13 @@ def sidecar_shows_its_status(env):
 @check
 def node_shows_who_uses_the_table(env):
     def identities():
-        usage = read(env.leader, "/v1/cluster")["table_usage"]
+        usage = env.leader.read("/v1/cluster")["table_usage"]
         return [[it["identity"], it["claims"], it["bytes"]] for it in usage["identities"]]
 
     with open_page(env.browser, env.leader) as ui:
         wait_until_equal("256 MiB", lambda: ui.facts("#cluster-usage-facts").get("Quota"))
         wait_until_equal(identities, lambda: ui.rows("#cluster-usage"))
-        assert {"demo-sidecar-1", "demo-sidecar-2"} <= {row[0] for row in identities()}, identities()
+        assert {MACHINE_IDENTITY, "system:serviceaccount:shop:demo-sidecar-2"} <= {row[0] for row in identities()}, identities()
 
         ui.replace_fields(table_usage={
             "claim_bytes": 3 << 29, "history_bytes": 3_584, "ended_id_bytes": 0,
@@ -100,7 +109,7 @@ def node_shows_who_uses_the_table(env):
 def sidecar_shows_its_memory(env):
     # The requests of this check change the other uses.
     def claims():
-        uses = read(env.sidecar_1, "/v1/status")["memory"]["uses"]
+        uses = env.sidecar_1.read("/v1/status")["memory"]["uses"]
         return [[use["name"], use["bytes"], use["refusals"]] for use in uses if use["name"] == "claims"]
 
     with open_page(env.browser, env.sidecar_1) as ui:
@@ -121,8 +130,8 @@ def sidecar_shows_its_memory(env):
 
 @check
 def contention_equals_api(env):
-    def api_rows(address):
-        items = read(address, "/v1/contention?window=1m&scope=cluster&limit=20")["items"]
+    def api_rows(server):
+        items = server.read("/v1/contention?window=1m&scope=cluster&limit=20")["items"]
         names = ("lock", "waiters", "waiters_max", "wait_ms", "waits", "wait_max_ms", "holds", "hold_ms", "recalls",
                  "refused_tries")
         return [[item[name] for name in names] for item in items]
@@ -131,21 +140,21 @@ def contention_equals_api(env):
     def without_growing_values(rows):
         return [[*row[:3], "grows", row[4], "grows", *row[6:]] if row[1] else row for row in rows]
 
-    for address, ui in open_both_pages(env):
+    for server, ui in open_both_pages(env):
         def shown_locks():
             return [row[0] for row in ui.rows("#contention")]
 
         wait_until_equal(
-            lambda: without_growing_values(api_rows(address)), lambda: without_growing_values(ui.rows("#contention"))
+            lambda: without_growing_values(api_rows(server)), lambda: without_growing_values(ui.rows("#contention"))
         )
         earlier = {row[0]: row[3] for row in ui.rows("#contention")}
-        later = {row[0]: row[3] for row in api_rows(address) if row[1]}
+        later = {row[0]: row[3] for row in api_rows(server) if row[1]}
         assert later and all(0 < earlier.get(lock, 1) <= waited for lock, waited in later.items()), (earlier, later)
-        assert set(WORKERS_PER_LOCK) <= set(shown_locks()), shown_locks()
+        assert {ui.prefix + lock for lock in WORKERS_PER_LOCK} <= set(shown_locks()), shown_locks()
         ui.page.locator("#chart-measure").select_option("holds")
         wait_until_equal(True, lambda: ui.page.locator("#chart .line").count() >= len(WORKERS_PER_LOCK))
         ui.page.locator("#contention-window").select_option("10m")
-        longer = read(address, "/v1/contention?window=10m&scope=cluster&limit=20")["items"]
+        longer = server.read("/v1/contention?window=10m&scope=cluster&limit=20")["items"]
         wait_until_equal([item["lock"] for item in longer], shown_locks)
 
 
@@ -154,9 +163,9 @@ def wait_graph_equals_api(env):
     def key(claim):
         return f"claim {claim['identity']} {claim['claim_id']}"
 
-    for address, ui in open_both_pages(env):
+    for server, ui in open_both_pages(env):
         def api_edges():
-            return read(address, "/v1/waits")["edges"]
+            return server.read("/v1/waits")["edges"]
 
         def api_rows():
             return sorted(
@@ -205,10 +214,10 @@ def assert_boxes_do_not_overlap(ui, graph):
 
 @check
 def lock_order_equals_api(env):
-    for address, ui in open_both_pages(env):
-        order = read(address, "/v1/lock-order")
+    for server, ui in open_both_pages(env):
+        order = server.read("/v1/lock-order")
         edges = sorted((e["before"], e["after"], "inverted" if e["inverted"] else "consistent") for e in order["items"])
-        assert ("orders", "stock", "inverted") in edges and ("stock", "orders", "inverted") in edges, edges
+        assert ("shop/orders", "shop/stock", "inverted") in edges and ("shop/stock", "shop/orders", "inverted") in edges, edges
         wait_until_equal(edges, lambda: ui.graph_edges("#lock-order-svg"))
         rows = sorted([e["before"], e["after"], e["count"], "yes" if e["inverted"] else ""] for e in order["items"])
         wait_until_equal(rows, lambda: sorted(row[:4] for row in ui.rows("#lock-order-table")))
@@ -219,11 +228,11 @@ def lock_order_equals_api(env):
 
 @check
 def deadlocks_equal_api(env):
-    for address, ui in open_both_pages(env):
+    for server, ui in open_both_pages(env):
         deadlocks = [
             [item["revision"], item["victim"],
              [[e["waiter"]["claim_id"], e["lock"], e["blocker"]["claim_id"]] for e in item["edges"]]]
-            for item in read(address, "/v1/deadlocks?limit=20")["items"]
+            for item in server.read("/v1/deadlocks?group=cycle&limit=20")["items"]
         ]
         assert deadlocks and deadlocks[0][1] == "right-a", deadlocks
         wait_until_equal(deadlocks, lambda: ui.page.eval_on_selector_all(".deadlock", READ_DEADLOCKS))
@@ -231,10 +240,10 @@ def deadlocks_equal_api(env):
 
 READ_DEADLOCKS = """
 (items) => items.map((item) => [
-  Number(item.querySelector('data').value),
+  Number(item.querySelector('p data').value),
   item.querySelector('p [data-id]').dataset.id,
-  [...item.querySelectorAll('ul li')].map((edge) => {
-    const [waiter, blocker] = edge.querySelectorAll(':scope > [data-id]');
+  [...item.querySelectorAll('tbody tr')].map((edge) => {
+    const [waiter, blocker] = edge.querySelectorAll('td > div > [data-id]');
     return [waiter.dataset.id, edge.querySelector('.lock').textContent, blocker.dataset.id];
   }),
 ])
@@ -243,21 +252,21 @@ READ_DEADLOCKS = """
 
 @check
 def sessions_equal_api(env):
-    def sessions(address):
+    def sessions(server):
         names = ("identity", "session", "claims", "waiting", "delegations", "ttl_ms")
-        return [[item[name] for name in names] for item in read(address, "/v1/sessions")["items"]]
+        return [[item[name] for name in names] for item in server.read("/v1/sessions")["items"]]
 
-    for address, ui in open_both_pages(env):
-        wait_until_equal(lambda: sessions(address), lambda: ui.rows("#sessions"))
-        assert len(sessions(address)) == 2, sessions(address)
+    for server, ui in open_both_pages(env):
+        wait_until_equal(lambda: sessions(server), lambda: ui.rows("#sessions"))
+        assert len(sessions(server)) == (3 if server is env.leader else 2), sessions(server)
 
 
 @check
 def lock_panel_equals_api(env):
-    for address, ui in open_both_pages(env):
-        for lock in STATIC_LOCKS:
+    for server, ui in open_both_pages(env):
+        for lock in (ui.prefix + name for name in STATIC_LOCKS):
             def api():
-                return read(address, f"{lock_path(lock)}/why")
+                return server.read(f"{lock_path(lock)}/why")
 
             def holders():
                 return [[h["claim_id"], h["identity"], h["token"]] for h in api()["holders"]]
@@ -266,14 +275,14 @@ def lock_panel_equals_api(env):
                 return [[w["position"], w["claim_id"], w["identity"], w["why"]] for w in api()["queue"]]
 
             ui.select_lock(lock)
-            entries = read(address, f"{lock_path(lock)}/history?limit=50")["items"]
+            entries = server.read(f"{lock_path(lock)}/history?limit=50")["items"]
             history = [[e["revision"], e["claim_id"], e["identity"]] for e in entries]
             assert queue() and history, f"{lock} has no queue or no history"
             wait_until_equal(api()["state"], lambda: ui.text("#lock-state"))
             wait_until_equal(holders, lambda: [[row[0], row[1], row[4]] for row in ui.rows("#lock-holders")])
             wait_until_equal(queue, lambda: [[*row[:3], row[6]] for row in ui.rows("#lock-queue")])
             wait_until_equal(history, lambda: [[row[0], row[2], row[3]] for row in ui.rows("#lock-history")])
-        ui.select_lock(NIGHTLY)
+        ui.select_lock(ui.prefix + NIGHTLY)
         # Markup in a value is shown as text.
         wait_until_equal(True, lambda: "“<i>2026</i>” host=batch-7" in ui.text("#lock-holders"))
 
@@ -294,9 +303,9 @@ def url_contains_selected_lock(env):
 @check
 def search_suggests_locks(env):
     for _, ui in open_both_pages(env):
-        ui.page.locator("#lock-name").fill("ledger/")
+        ui.page.locator("#lock-name").fill(f"{ui.prefix}ledger/")
         wait_until_equal(
-            ["ledger/eu", "ledger/us"],
+            [f"{ui.prefix}ledger/eu", f"{ui.prefix}ledger/us"],
             lambda: ui.page.eval_on_selector_all("#lock-suggestions option", "(all) => all.map((one) => one.value)"),
         )
 
@@ -321,7 +330,7 @@ def page_works_with_keyboard_only(env):
         press("Tab")
         assert focused() == "skip", focused()
         tab_to("lock-name")
-        ui.page.keyboard.type(NIGHTLY)
+        ui.page.keyboard.type(ui.prefix + NIGHTLY)
         press("Enter")
         wait_until_equal("lock-title", focused)
         tab_to("lock-break")
@@ -348,40 +357,55 @@ def page_works_with_keyboard_only(env):
 
 @check
 def forbidden_break_shows_error(env):
-    before = read(env.sidecar_2, f"{lock_path(NIGHTLY)}/why")["holders"]
+    before = env.sidecar_2.read(f"{lock_path(NIGHTLY)}/why")["holders"]
     with open_page(env.browser, env.sidecar_2) as ui:
         break_lock(ui, NIGHTLY)
         wait_until_equal(True, ui.page.locator("#break-dialog .error").is_visible)
         body = {"reason": "test", "force": False}
-        status, problem = call(env.sidecar_2, "POST", f"{lock_path(NIGHTLY)}/break", body)
+        status, problem = env.sidecar_2.call("POST", f"{lock_path(NIGHTLY)}/break", body)
         assert status == 403, status
         assert ui.text("#break-dialog .error") == f"{problem['title']}: {problem['detail']}"
-    after = read(env.sidecar_2, f"{lock_path(NIGHTLY)}/why")["holders"]
+    after = env.sidecar_2.read(f"{lock_path(NIGHTLY)}/why")["holders"]
     assert [h["token"] for h in before] == [h["token"] for h in after], "the lock was broken"
 
 
 @check
 def follower_links_to_leader(env):
+    # Without TLS, so that the browser can reach the nodes themselves.
+    with Cluster(env.cluster.binary, env.cluster.directory / "plaintext") as cluster:
+        cluster.start()
+        leader = cluster.wait_for_leader()
+        with open_page(env.browser, cluster.others(leader)[0]) as ui:
+            ui.select_lock(NIGHTLY)
+            ui.page.locator("#lock-break").click()
+            link = ui.page.locator("#break-dialog .error a")
+            wait_until_equal(f"{leader.url}/ui#lock=jobs%2Fnightly", lambda: link.get_attribute("href"))
+            assert ui.page.locator("#break-dialog [type=submit]").is_disabled(), "the button would call the follower"
+
+
+@check
+def follower_behind_sidelock_ui_breaks_a_lock(env):
+    hold(env.sidecar_2, "stuck-1", "stuck")
     with open_page(env.browser, env.follower) as ui:
-        ui.select_lock(NIGHTLY)
-        ui.page.locator("#lock-break").click()
-        link = ui.page.locator("#break-dialog .error a")
-        wait_until_equal(f"http://{env.leader}/ui#lock=jobs%2Fnightly", lambda: link.get_attribute("href"))
-        assert ui.page.locator("#break-dialog [type=submit]").is_disabled(), "the button would call the follower"
+        wait_until_equal(3, lambda: len(ui.rows("#cluster-nodes")))
+        assert ui.page.locator("#cluster-nodes a").count() == 0, "the page links to nodes that would refuse the browser"
+        break_lock(ui, f"{ui.prefix}stuck")
+        wait_until_equal("broken", lambda: env.sidecar_2.read("/v1/claims/stuck-1").get("reason"))
 
 
 @check
 def break_passes_lock_to_next_claim(env):
-    for address in (env.leader, env.sidecar_1):
-        with open_page(env.browser, address) as ui:
-            holder = read(address, f"{lock_path(NIGHTLY)}/why")["holders"][0]["claim_id"]
+    for server in (env.leader, env.sidecar_1):
+        with open_page(env.browser, server) as ui:
+            lock = ui.prefix + NIGHTLY
+            holder = server.read(f"{lock_path(lock)}/why")["holders"][0]["claim_id"]
             with ui.page.expect_response("**/break") as response:
-                break_lock(ui, NIGHTLY)
+                break_lock(ui, lock)
             detail = response.value.json()["detail"]
             wait_until_equal(True, lambda: detail in ui.text("#lock-break-result"))
             assert not ui.page.locator("#break-dialog").is_visible(), "the dialog is still open"
             wait_until_equal(True, lambda: ui.rows("#lock-holders")[0][0] != holder)
-            entries = read(address, f"{lock_path(NIGHTLY)}/history?limit=50")["items"]
+            entries = server.read(f"{lock_path(lock)}/history?limit=50")["items"]
             note = next(entry["note"] for entry in entries if entry["event"] == "break-asked")
             assert "test of the page" in note, note
             history = lambda: [(row[1], row[8]) for row in ui.rows("#lock-history")]
@@ -402,23 +426,23 @@ def consent_is_given_and_denied(env):
         assert not panel.is_visible(), "the panel is visible, although there is nothing to decide"
         for lock in CONSENT_LOCKS:
             wait(env.sidecar_1, claim_id_for(lock), lock, durable=True, metadata={"ticket": "<b>7</b>"})
-        shown = [[lock, "demo-sidecar-1", "ticket: <b>7</b>", "0 of 1"] for lock in CONSENT_LOCKS]
+        shown = [[lock, MACHINE_IDENTITY, "ticket: <b>7</b>", "0 of 1"] for lock in CONSENT_LOCKS]
         wait_until_equal(shown, lambda: [row[:4] for row in validator.rows("#consents")])
         assert not claimant.page.locator("#consents").is_visible(), "the claimant could decide about its own claims"
 
         approved, denied = CONSENT_LOCKS
         validator.page.get_by_role("button", name=f"Approve the claim for {approved}").click()
-        assert approved in validator.text("#consent-dialog") and "demo-sidecar-1" in validator.text("#consent-dialog")
+        assert approved in validator.text("#consent-dialog") and MACHINE_IDENTITY in validator.text("#consent-dialog")
         assert not validator.page.locator("#consent-reason").is_visible(), "an approval needs no reason"
         validator.page.locator("#consent-dialog [type=submit]").click()
         wait_until_equal([denied], lambda: [row[0] for row in validator.rows("#consents")])
-        wait_until_equal("granted", lambda: read(env.sidecar_1, f"/v1/claims/{claim_id_for(approved)}")["state"])
+        wait_until_equal("granted", lambda: env.sidecar_1.read(f"/v1/claims/{claim_id_for(approved)}")["state"])
 
         validator.page.get_by_role("button", name=f"Deny the claim for {denied}").click()
         validator.page.locator("#consent-reason").fill("no backup")
         validator.page.locator("#consent-dialog [type=submit]").click()
         wait_until_equal(False, panel.is_visible)
-        claim = read(env.sidecar_1, f"/v1/claims/{claim_id_for(denied)}")
+        claim = env.sidecar_1.read(f"/v1/claims/{claim_id_for(denied)}")
         assert (claim["state"], claim["reason"]) == ("cancelled", "consent-denied"), claim
     release(env.sidecar_1, claim_id_for(approved))
 
@@ -428,16 +452,16 @@ def claim_id_for(lock):
 
 
 @contextlib.contextmanager
-def replay_of_backup(env):
-    """Backs up the cluster, and yields the address of a server that replays the backup."""
-    binary = env.cluster.binary
+def replay_of_backup(node):
+    """Backs up the cluster, and yields a server that replays the backup."""
+    binary = node.command[0]
     with tempfile.TemporaryDirectory() as directory:
         backup = f"{directory}/backup"
-        subprocess.run([binary, "backup", "--core-url", f"http://{env.leader}", "--out", backup], check=True)
+        node.run("backup", "--out", backup)
         command = [binary, "replay", backup, "--http", "127.0.0.1:0"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
             try:
-                yield re.search("http://([^/]+)/ui", server.stdout.readline())[1]
+                yield Server("replay", command, None, http=re.search("http://([^/]+)/ui", server.stdout.readline())[1])
             finally:
                 server.kill()
 
@@ -446,24 +470,24 @@ def replay_of_backup(env):
 def replay_moves_to_revisions_and_events(env):
     with open_page(env.browser, env.leader) as ui:
         assert not ui.page.locator("#replay").is_visible(), "a node shows the bar of a replay"
-    with replay_of_backup(env) as address, open_page(env.browser, address) as ui:
+    with replay_of_backup(env.leader) as server, open_page(env.browser, server) as ui:
         def revision():
-            return read(address, "/v1/replay")["current"]["revision"]
+            return server.read("/v1/replay")["current"]["revision"]
 
         def shown_revision():
             return int(ui.text("#replay-state").split(" ")[0].replace(",", ""))
 
         def holders():
-            return [holder["claim_id"] for holder in read(address, f"{lock_path(NIGHTLY)}/why")["holders"]]
+            return [holder["claim_id"] for holder in server.read(f"{lock_path(NAME_PREFIX + NIGHTLY)}/why")["holders"]]
 
-        ends = read(address, "/v1/replay")
+        ends = server.read("/v1/replay")
         assert not ui.page.locator("#replay-next").is_visible(), "no lock is selected"
         ui.page.locator("#replay-revision").focus()
         for key, end in (("Home", "first"), ("End", "last"), ("Home", "first")):
             ui.page.keyboard.press(key)
             wait_until_equal(ends[end]["revision"], revision)
             wait_until_equal(revision, shown_revision)
-        ui.select_lock(NIGHTLY)
+        ui.select_lock(NAME_PREFIX + NIGHTLY)
         assert not ui.page.locator("#lock-break").is_visible(), "nobody can change the past"
         ui.page.locator("#replay-next").click()
         wait_until_equal(["nightly-1"], holders)
@@ -525,13 +549,13 @@ def pause_stops_updates(env):
         wait_until_equal(True, lambda: ui.text("#sidecar") != before)
 
 
-@check
+@disruptive_check
 def lost_quorum_is_shown(env):
     def state():
-        mode = read(env.sidecar_1, "/v1/mode")
+        mode = env.sidecar_1.read("/v1/mode")
         return f"mode: {mode['mode']}" + (f" ({mode['reason']})" if "reason" in mode else "")
 
-    other_nodes = [node for node in env.cluster.nodes.values() if node.http != env.follower]
+    other_nodes = env.cluster.others(env.follower)
     with open_page(env.browser, env.sidecar_1, server_stops=True) as ui:
         try:
             for node in other_nodes:
@@ -545,7 +569,7 @@ def lost_quorum_is_shown(env):
         wait_until_equal("mode: normal", lambda: ui.text("#server-state"))
 
 
-@check
+@disruptive_check
 def lost_connection_is_shown_and_restored(env):
     sidecar = env.cluster.sidecars[1]
     with open_page(env.browser, env.sidecar_2, server_stops=True) as ui:
@@ -554,21 +578,21 @@ def lost_connection_is_shown_and_restored(env):
         wait_until_equal(True, ui.page.locator("#banner-text").is_visible)
         wait_until_equal(True, lambda: "old" in ui.text("#banner-age"))
         sidecar.start()
-        wait_for("the sidecar", lambda: get(env.sidecar_2, "/v1/mode"))
+        wait_for("the sidecar", lambda: env.sidecar_2.get("/v1/mode"))
         wait_until_equal("live", lambda: ui.text("#connection"))
         wait_until_equal(False, ui.page.locator("#banner-text").is_visible)
 
 
-@check
+@disruptive_check
 def drain_needs_confirmation(env):
     with open_page(env.browser, env.leader) as ui:
         assert not ui.page.locator("#drain").is_visible(), "a node cannot be drained, but shows the button"
     with open_page(env.browser, env.sidecar_1, server_stops=True) as ui:
         ui.page.locator("#drain").click()
         ui.page.locator("#drain-dialog .cancel").click()
-        assert read(env.sidecar_1, "/v1/mode").get("reason") != "draining", "Cancel started the drain"
+        assert env.sidecar_1.read("/v1/mode").get("reason") != "draining", "Cancel started the drain"
         ui.page.locator("#drain").click()
         ui.page.locator("#drain-dialog [type=submit]").click()
         wait_until_equal(True, lambda: ui.text("#banner-text").startswith("Draining"))
-        mode = get(env.sidecar_1, "/v1/mode")
-        assert mode is None or mode["reason"] == "draining", mode
+        mode = env.sidecar_1.get("/v1/mode")
+        assert not mode or mode["reason"] == "draining", mode

@@ -59,7 +59,7 @@ class Incident:
         equal(self.claim(SHIPPING, ORDER, wait_ms=int(2000 * self.pace)).request(), "wait-timeout")
         second = self.queue(SHIPPING, ORDER, DurableClaim)
         self.poll_with_redis()
-        equal(self.a.call("POST", f"{lock_path(ORDER)}/break", {"reason": "stuck"})[0], 202)
+        equal(self.b.call("POST", f"{lock_path(ORDER)}/break", {"reason": "stuck"})[0], 202)
         self.long_wait = self.finish(waiter, 0.7)
         self.deadlock(second)
         self.grant_locally()

@@ -7,13 +7,13 @@ import functools
 import json
 import re
 import subprocess
-import types
 import urllib.parse
 
 from browser import open_page, wait_until_equal
-from checks import check, replay_of_backup
+from checks import check, disruptive_check, replay_of_backup
 from incident import CART, CART_GRANTS, ORDER, REFUSED_TRIES, STOCK, TRACE_URL
-from pykit import Certificates, Cluster, call, get, lock_path, read, wait_for
+from pykit import lock_path
+from pykit.production import NAME_PREFIX
 from workload import hold
 
 # On a slow machine, the incident leaves the last five minutes.
@@ -72,7 +72,7 @@ def timeline_shows_all_kinds_of_claims_in_a_fleet(env):
     incident = env.incident()
     colors = set()
     for scheme in ("light", "dark"):
-        with open_page(env.browser, incident.a.http, ALL, color_scheme=scheme) as ui:
+        with open_page(env.browser, incident.a, ALL, color_scheme=scheme) as ui:
             wait_until_equal(ORDER_LANES, lambda: lanes(ui).get(ORDER))
             wait_until_equal({"restock": ["expiry", "hold", "tries"], "shipping": ["hold"]}, lambda: lanes(ui).get(STOCK))
             wait_until_equal({"checkout": ["hold"], "pod-b": ["counted"]}, lambda: lanes(ui).get(CART))
@@ -81,7 +81,7 @@ def timeline_shows_all_kinds_of_claims_in_a_fleet(env):
     assert len(colors) == 2, colors
     records = incident.a.read(f"{lock_path(CART)}/history?limit=1000")["items"]
     assert sum(it.get("unlisted_grants", 1) for it in records if it["event"] == "ended") == CART_GRANTS, records
-    with open_page(env.browser, incident.fleet.first_node.http, ALL) as ui:
+    with open_page(env.browser, incident.fleet.first_node, ALL) as ui:
         wait_until_equal("Not shown: the locks of cluster eu.", lambda: ui.text("#timeline-status"))
 
 
@@ -89,7 +89,7 @@ def timeline_shows_all_kinds_of_claims_in_a_fleet(env):
 def selected_wait_names_its_blocker_and_can_be_shared(env):
     incident = env.incident()
     wait = incident.long_wait
-    with open_page(env.browser, incident.b.http, f"{ALL}&lock={ORDER}") as ui:
+    with open_page(env.browser, incident.b, f"{ALL}&lock={ORDER}") as ui:
         click_bar(ui, ORDER, "checkout", "wait")
         waiter, blocker, *_ = rows = ui.rows("#timeline-details")
         assert waiter[:3] == ["Waiter", "checkout", wait["waited_ms"]], (waiter, wait)
@@ -105,15 +105,15 @@ def selected_wait_names_its_blocker_and_can_be_shared(env):
         wait_until_equal(True, lambda: record["time"].replace("T", " ").removesuffix("Z") in ui.text("#lock-history"))
         waited = re.fullmatch(f"checkout (waited .+) for {ORDER}, then got it.", ui.text("#timeline-sentence"))[1]
         lines = run_command(env, "history", ORDER, "--url", f"http://{incident.a.http}").stdout
-        assert f"checkout ({wait['claim_id']}) on pod-b  released, {waited}," in lines, lines
+        assert f"checkout ({wait['claim_id']}) on {incident.b.identity}  released, {waited}," in lines, lines
         fragment = ui.fragment()
-    with open_page(env.browser, incident.a.http, fragment) as ui:
+    with open_page(env.browser, incident.a, fragment) as ui:
         wait_until_equal(rows, lambda: ui.rows("#timeline-details"))
 
 
 @check
 def timeline_zooms_and_filters(env):
-    with open_page(env.browser, env.incident().a.http, ALL) as ui:
+    with open_page(env.browser, env.incident().a, ALL) as ui:
         wait_until_equal(True, lambda: STOCK in lanes(ui))
         for prefix, warning in (("orders/*", "no wildcard"), ("orders/ ", "A space")):
             ui.page.locator("#timeline-prefix").fill(prefix)
@@ -141,15 +141,15 @@ def timeline_zooms_and_filters(env):
 
 @check
 def holder_is_named_with_process_and_call_site(env):
-    sidecar = env.incident().a.http
+    sidecar = env.incident().a
     app = {"service": "<b>mail</b>", "program": "send.py", "pid": 7, "thread": "Task-3", "call_site": "send.py:12"}
     with open_page(env.browser, sidecar, "#lock=outbox") as ui:
         hold(sidecar, "c-1", "outbox", owner="digest", app=app)
         wait_until_equal({"outbox": {"<b>mail</b> · digest": ["hold"]}}, lambda: lanes(ui))
-        wait_until_equal(True, lambda: "<b>mail</b> · digest c-1\tpod-a\tsend.py[7] Task-3 at send.py:12" in ui.text("#lock-holders"))
-    why = " ".join(run_command(env, "locks", "why", "outbox", "--url", f"http://{sidecar}").stdout.split())
-    assert why.startswith("outbox: held by digest of <b>mail</b> (c-1) on pod-a"), why
-    assert "digest <b>mail</b> c-1 pod-a send.py[7] Task-3 send.py:12" in why and "TIME REVISION" in why, why
+        wait_until_equal(True, lambda: "<b>mail</b> · digest c-1\tshop/pod-a pod-a\tsend.py[7] Task-3 at send.py:12" in ui.text("#lock-holders"))
+    why = " ".join(run_command(env, "locks", "why", "outbox", "--url", sidecar.url).stdout.split())
+    assert why.startswith("outbox: held by digest of <b>mail</b> (c-1) on shop/pod-a"), why
+    assert f"digest <b>mail</b> c-1 {sidecar.identity} send.py[7] Task-3 send.py:12" in why and "TIME REVISION" in why, why
 
 
 @check
@@ -162,13 +162,13 @@ def invalid_trace_url_is_refused(env):
 @check
 def timeline_follows_a_replay(env):
     incident = env.incident()
-    source = types.SimpleNamespace(cluster=env.cluster, leader=incident.fleet.first_node.http)
-    with replay_of_backup(source) as address, open_page(env.browser, address, f"#lock={ORDER}") as ui:
-        wait_until_equal(ORDER_LANES["billing · month-end"], lambda: lanes(ui).get(ORDER, {}).get("billing · month-end"))
+    lock = NAME_PREFIX + ORDER
+    with replay_of_backup(incident.fleet.first_node) as replay, open_page(env.browser, replay, f"#lock={lock}") as ui:
+        wait_until_equal(ORDER_LANES["billing · month-end"], lambda: lanes(ui).get(lock, {}).get("billing · month-end"))
         ui.page.locator("#replay-revision").press("Home")
         wait_until_equal({}, lambda: lanes(ui))
         ui.page.locator("#replay-next").click()
-        wait_until_equal({ORDER: {"checkout": ["hold"]}}, lambda: lanes(ui))
+        wait_until_equal({lock: {"checkout": ["hold"]}}, lambda: lanes(ui))
 
 
 @check
@@ -196,49 +196,26 @@ def timeline_stays_usable_with_a_full_history(env):
     # A claim has two records, and a third if it waits, as nearly all do: some 10,700.
     with concurrent.futures.ThreadPoolExecutor(64) as pool:
         list(pool.map(work, range(64)))
-    with open_page(env.browser, incident.a.http, f"{ALL}&prefix=load/") as ui:
+    with open_page(env.browser, incident.a, f"{ALL}&prefix=load/") as ui:
         wait_until_equal(12, lambda: len(lanes(ui)))
-        assert len({url for url in ui.requests if "source=table" in url and "cluster=" not in url}) >= 8, ui.requests
+        assert len({url for url in ui.requests if "source=table" in url and "load" in url and "cluster=" not in url}) >= 8, ui.requests
         assert ui.page.locator("#timeline *").count() < 2_500
         ui.page.locator("#timeline-ranking button").first.click()
         assert " held load/" in ui.text("#timeline-sentence")
 
 
-@check
-def panels_name_the_right_that_they_lack(env):
-    fleet = env.incident().fleet
-    run_command(env, "certs", "--out", fleet.directory).check_returncode()
-    tls = Certificates(fleet.directory, operator="sidecar")
-    rules = [{"identities": ["sidecar"], "prefixes": ["shop/"], "may": ["read", "claim"]}]
-    cluster = fleet.enter_context(Cluster(fleet.binary, f"{fleet.directory}/secure", size=1, tls=tls, rules=rules))
-    api = cluster.add_sidecar("sidecar").http
-    cluster.start()
-    wait_for("the sidecar with TLS", lambda: get(api, f"{lock_path('shop/1')}?consistency=linearizable"))
-    hold(api, "c-1", "shop/1", wait_ms=30_000)
-    with open_page(env.browser, api) as ui:
-        for panel in ("sessions", "deadlocks", "lock-order", "contention", "wait-graph"):
-            wait_until_equal(True, lambda panel=panel: "needs the right to read all locks" in ui.text(f"#{panel}"))
-        assert "No recent deadlocks" not in ui.text("#deadlocks")
-        wait_until_equal(["shop/1"], lambda: list(lanes(ui)))
-        ui.select_lock("bank/1")
-        _, problem = call(api, "GET", "/v1/history?prefix=bank/1")
-        assert problem["code"] == "forbidden", problem
-        wait_until_equal(f"{problem['title']}: {problem['detail']}.", lambda: ui.text("#timeline-status"))
-        wait_until_equal(False, ui.page.locator("#lock-holders").is_visible)
-
-
-@check
+@disruptive_check
 def nodes_agree_on_times_after_one_has_lagged(env):
-    def times(address):
-        return [it.get("time") for it in read(address, f"{lock_path('late')}/history?consistency=cached")["items"]]
+    def times(server, lock):
+        return [it.get("time") for it in server.read(f"{lock_path(lock)}/history?consistency=cached")["items"]]
 
     leader = env.cluster.wait_for_leader()
     node = env.cluster.others(leader)[0]
     node.kill()
-    wait_until_equal([node.number], lambda: [it["node"] for it in read(leader.http, "/v1/cluster")["members"] if not it["reachable"]])
+    wait_until_equal([node.number], lambda: [it["node"] for it in leader.read("/v1/cluster")["members"] if not it["reachable"]])
     hold(env.sidecar_2, "late-1", "late", wait_ms=30_000)
     node.start()
     node.wait_until_ready()
-    [time] = times(env.sidecar_2)
+    [time] = times(env.sidecar_2, "late")
     assert time is not None
-    wait_until_equal([time], lambda: times(node.http))
+    wait_until_equal([time], lambda: times(node, f"{NAME_PREFIX}late"))

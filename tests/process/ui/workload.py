@@ -8,11 +8,13 @@ import itertools
 import threading
 import time
 
-from pykit import WAIT_SECONDS, call
+from pykit import WAIT_SECONDS, wait_for
+from pykit.production import OTHER_TEAM, TEAM
 
 TTL_MS = 600_000  # longer than the test runs
 NIGHTLY = "jobs/nightly"
 POOL = "pool"
+SECRET = "takeover"  # in the names, owners and data of the other team
 # A page that does not escape names shows this one as markup or requests a wrong URL.
 SPECIAL_CHARACTERS = "config/<b>&\"'é %2F+#?"
 STATIC_LOCKS = [NIGHTLY, POOL, SPECIAL_CHARACTERS, "ledger/eu", "ledger/us"]
@@ -21,23 +23,23 @@ claim_numbers = itertools.count(1)  # never starts again, because a claim id can
 WORKERS_PER_LOCK = {"orders/17": 6, "stock/3": 4, "mail/outbox": 2, "jobs/hourly": 2}
 
 
-def claim(address, claim_id, expected_statuses, **body):
-    status, response = call(address, "PUT", f"/v1/claims/{claim_id}", {"ttl_ms": TTL_MS, **body})
+def claim(sidecar, claim_id, expected_statuses, **body):
+    status, response = sidecar.call("PUT", f"/v1/claims/{claim_id}", {"ttl_ms": TTL_MS, **body})
     assert status in expected_statuses, f"claim {claim_id}: {status} {response}"
     return response
 
 
-def hold(address, claim_id, lock, **body):
-    return claim(address, claim_id, (200, 201), lock=lock, **body)
+def hold(sidecar, claim_id, lock, **body):
+    return claim(sidecar, claim_id, (200, 201), lock=lock, **body)
 
 
-def wait(address, claim_id, lock, **body):
-    return claim(address, claim_id, (202,), lock=lock, wait_ms=TTL_MS, queue=True, **body)
+def wait(sidecar, claim_id, lock, **body):
+    return claim(sidecar, claim_id, (202,), lock=lock, wait_ms=TTL_MS, queue=True, **body)
 
 
-def release(address, *claim_ids):
+def release(sidecar, *claim_ids):
     for claim_id in claim_ids:
-        call(address, "DELETE", f"/v1/claims/{claim_id}")
+        sidecar.call("DELETE", f"/v1/claims/{claim_id}")
 
 
 def create_static_claims(one, two):
@@ -70,6 +72,34 @@ def create_deadlock(one, two):
     release(two, "right-b")
 
 
+def deadlock_of_transfer(one, two, first, second, service):
+    """Lets `pay` and `refund` take two locks in opposite orders. Sidelock must refuse `refund`."""
+    def at(owner, line):
+        return {"owner": owner, "app": {"service": service, "call_site": f"{owner}.py:{line}"}}
+
+    ids = [f"transfer-{next(claim_numbers)}" for _ in range(4)]
+    hold(one, ids[0], first, **at("pay", 10))
+    hold(two, ids[1], second, **at("refund", 71))
+    wait(one, ids[2], second, **at("pay", 14))
+    wait_for("the wait in the cluster", lambda: any(it["waiter"]["claim_id"] == ids[2] for it in one.read("/v1/waits")["edges"]))
+    refused = claim(two, ids[3], (409,), lock=first, wait_ms=20_000, **at("refund", 75))
+    assert refused["code"] == "deadlock", refused
+    release(one, ids[2], ids[0])
+    release(two, ids[1])
+
+
+def create_claims_of_other_team(sidecar, leader):
+    """Gives each panel something that the first team must not see. One lock has a name that both teams use."""
+    about = {"app": {"service": SECRET, "call_site": f"{SECRET}.py:1"}, "metadata": {SECRET: SECRET}}
+    for number, lock in enumerate((NIGHTLY, f"{SECRET}/1")):
+        hold(sidecar, f"{SECRET}-holder-{number}", lock, owner=SECRET, value=SECRET, **about)
+        wait(sidecar, f"{SECRET}-waiter-{number}", lock, **about)
+        claim(sidecar, f"{SECRET}-try-{number}", (409,), lock=lock, **about)
+    deadlock_of_transfer(sidecar, sidecar, f"{SECRET}/a", f"{SECRET}/b", SECRET)
+    status, body = leader.call("PUT", f"/v1/policies/{OTHER_TEAM}%2F{SECRET}%2F", {"after": [f"{OTHER_TEAM}/jobs/"]})
+    assert status in (200, 201, 204), f"{status} {body}"
+
+
 def create_lock_order_inversion(one, two):
     """Takes `orders` before `stock`, then `stock` before `orders`."""
     hold(one, "there-1", "orders/1", owner="there")
@@ -82,30 +112,30 @@ def create_lock_order_inversion(one, two):
 
 def create_consent_policy(leader):
     """The second sidecar must agree to claims of the first one."""
-    consent = {"validators": ["demo-sidecar-*"], "needed": 1, "within_ms": TTL_MS}
-    status, body = call(leader, "PUT", "/v1/policies/consent%2F", {"consent": consent})
+    consent = {"validators": [f"spiffe://example.org/ns/{TEAM}/*", f"system:serviceaccount:{TEAM}:*"], "needed": 1, "within_ms": TTL_MS}
+    status, body = leader.call("PUT", f"/v1/policies/{TEAM}%2Fconsent%2F", {"consent": consent})
     assert status in (200, 201, 204), f"{status} {body}"
 
 
 @contextlib.contextmanager
-def workers(addresses):
+def workers(sidecars):
     """Runs threads that take and release locks until the block ends."""
     stopping = threading.Event()
     failures = []
 
-    def work(address, lock, worker):
+    def work(sidecar, lock, worker):
         try:
             while not stopping.is_set():
                 number = next(claim_numbers)
                 claim_id = f"{lock.replace('/', '-')}-{number}"
-                hold(address, claim_id, lock, wait_ms=30_000)
+                hold(sidecar, claim_id, lock, wait_ms=30_000)
                 time.sleep(0.03 * (1 + worker + number % 5))
-                release(address, claim_id)
+                release(sidecar, claim_id)
         except Exception as failure:
             failures.append(failure)
 
     threads = [
-        threading.Thread(target=work, args=(addresses[worker % 2], lock, worker), daemon=True)
+        threading.Thread(target=work, args=(sidecars[worker % 2], lock, worker), daemon=True)
         for lock, count in WORKERS_PER_LOCK.items() for worker in range(count)
     ]
     for thread in threads:

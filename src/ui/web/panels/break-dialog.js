@@ -1,6 +1,6 @@
 // The dialog that breaks a lock: it asks for a reason, and reports why a break was refused.
 
-import { NotLeaderError, lockPath, post } from '../api.js';
+import { BASE_PATH, NotLeaderError, lockPath, post } from '../api.js';
 import { byId, el, setText } from '../dom.js';
 import { lockHref } from '../selected-lock.js';
 
@@ -42,8 +42,8 @@ export function createBreakDialog(onResult) {
     cluster = overview.cluster;
     form.reset();
     byId('break-warning').hidden = true;
-    // A follower cannot break locks. The user learns this before typing a reason.
-    const follower = cluster?.leader !== undefined && cluster.leader !== cluster.node;
+    // A follower cannot break locks. The user learns this before typing a reason. `sidelock ui` passes a break on to the leader.
+    const follower = !BASE_PATH && cluster?.leader !== undefined && cluster.leader !== cluster.node;
     submit.disabled = follower;
     errorMessage.hidden = true;
     if (follower) showError(new NotLeaderError());
@@ -56,7 +56,7 @@ export function createBreakDialog(onResult) {
 /** Text and link to the same lock on the leader's page. */
 function leaderLink(cluster, lock) {
   const leader = cluster?.members.find((member) => member.leader);
-  if (!leader) return [];
+  if (!leader || BASE_PATH) return [];
   const href = `${location.protocol}//${leader.http}/ui${lockHref(lock)}`;
   return ['. ', el('a', { href, rel: 'noreferrer' }, `Open this lock on node ${leader.node}`)];
 }

@@ -1,5 +1,6 @@
 // The state of the cluster, its members, and who uses the table's quota. Only a node shows this panel.
 
+import { BASE_PATH } from '../api.js';
 import { byId, el } from '../dom.js';
 import { bytesElement, idElement, integerElement } from '../format.js';
 import { createTable } from '../table.js';
@@ -69,7 +70,8 @@ function identityName({ identity }) {
   return identity || el('em', { class: 'muted' }, 'claims from before table version 3');
 }
 
-/** Each node serves this page. */
+/** Each node serves this page, but a browser behind `sidelock ui` has no certificate for it. */
 function nodeLink({ node, http }) {
+  if (BASE_PATH) return el('span', { title: http }, String(node));
   return el('a', { href: `${location.protocol}//${http}/ui`, title: http, rel: 'noreferrer' }, String(node));
 }

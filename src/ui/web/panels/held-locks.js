@@ -25,8 +25,8 @@ const TYPING_PAUSE_MS = 200;
 /** @type {{header: string, value: (lock: HeldLock) => Node | string, numeric?: boolean, sort?: string}[]} */
 const COLUMNS = [
   { header: 'Lock', value: ({ name }) => lockLink(name), sort: 'name' },
-  { header: 'Holder', value: holderElement, sort: 'holder' },
-  { header: 'Sidecar', value: ({ holder }) => identityElement(holder.identity) },
+  { header: 'Holder', value: holderElement },
+  { header: 'Sidecar', value: ({ holder }) => identityElement(holder.identity), sort: 'holder' },
   { header: 'Process', value: ({ holder, delegated }) => (delegated ? '' : processText(holder)) },
   { header: 'Mode', value: ({ mode }) => mode },
   { header: 'Held for', value: (lock) => durationElement(lock.held_ms), numeric: true, sort: 'age' },
@@ -97,6 +97,7 @@ export class HeldLocksPanel {
     this.#dueAt = now + Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, (now - began) * PAUSE_PER_REQUEST_TIME));
     this.#isLoading = false;
     if (path !== this.#path() || revision !== this.#revision) this.#load();
+    else if ('status' in answer && answer.status === 403) this.#statusLine.showForbidden();
     else if (answer instanceof Error) this.#statusLine.showError(answer);
     else this.#show(answer);
   }

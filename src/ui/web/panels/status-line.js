@@ -32,6 +32,7 @@ export function createStatusLine(panelId) {
       const warning = freshnessWarning(data);
       show([...missing, warning || hint].join(' ').trim(), warning !== '');
     },
+    showForbidden: () => show(FORBIDDEN, false, true),
     showError: (error) => show(error.message, true, error.status === 403),
     clear: () => show('', false),
   };

@@ -1,0 +1,167 @@
+"""The page stays legible with long names, crowded events, narrow windows and any characters."""
+
+import itertools
+import re
+import urllib.parse
+
+from browser import open_page, wait_until_equal
+from checks import check, open_both_pages
+from timeline_checks import ALL, lanes
+from workload import claim, deadlock_of_transfer, hold, release, wait
+
+READ_LABELS = """
+(labels) => labels.map((label) => ({
+  text: label.innerText, tooltip: label.title, isCut: [...label.children].some((line) => line.scrollWidth > line.clientWidth),
+}))
+"""
+READ_BOXES = """
+() => ['.track .mark', '.track .bar'].map((selector) => [...document.querySelectorAll(selector)].flatMap((shape) => {
+  if (shape.tagName === 'use') return [shape.getBoundingClientRect().toJSON()];
+  const track = shape.parentElement.getBoundingClientRect();
+  return [...shape.getAttribute('d').matchAll(/M(.+?) (.+?)h(.+?)v(.+?)h/g)].map((found) => found.map(Number))
+    .map(([, x, y, width, height]) => new DOMRect(track.x + x, track.y + y, width, height).toJSON());
+}))
+"""
+READ_CUT_TABLES = """
+(tables) => tables.filter(({parentElement: area}) => area.scrollWidth > area.clientWidth + 1).map((table) => table.caption.textContent)
+"""
+READ_SHOWN_TEXT = """
+() => [document.documentElement.textContent, ...[...document.querySelectorAll('*')].flatMap(
+  (node) => [node.getAttribute('title'), node.ariaLabel, node.value])].join(' ')
+"""
+ONLY_FIRST_OVERVIEW = """
+const listen = EventSource.prototype.addEventListener;
+let first;
+EventSource.prototype.addEventListener = function (name, listener) {
+  listen.call(this, name, (event) => listener(name === 'overview' ? first ??= event : event));
+};
+"""
+
+
+@check
+def deadlocks_are_grouped_by_cycle(env):
+    def repeat(numbers):
+        for number in numbers:
+            deadlock_of_transfer(env.sidecar_1, env.sidecar_2, f"accounts/{number}", f"refunds/{number}", "billing")
+
+    repeat(range(14))
+    with open_page(env.browser, env.sidecar_2) as ui:
+        counts = ui.page.locator(".deadlock .count").all_inner_texts
+        wait_until_equal(["14×", "1×"], counts)
+        rows = ui.rows(".deadlock")
+        assert sorted([row[1], row[2], row[4]] for row in rows) == [
+            ["pay.py:14", "refunds/13", "refund.py:71"], ["refund.py:75", "accounts/13", "pay.py:10"]], rows
+        entry = ui.page.locator(".deadlock").first
+        assert "billing · refund refused" in entry.inner_text(), entry.inner_text()
+        entry.locator("summary").click()
+        repeat([14])
+        wait_until_equal(["15×", "1×"], counts)
+        last = env.sidecar_2.read("/v1/deadlocks")["items"][0]["time"]
+        assert f"last {last[:19].replace('T', ' ')} UTC" in entry.inner_text(), (last, entry.inner_text())
+        assert not entry.locator("table").is_visible(), "the next deadlock has opened the entry again"
+
+
+@check
+def lane_labels_show_what_differs(env):
+    threads = ["ThreadPoolExecutor-0_1", "ThreadPoolExecutor-0_2",
+               *(f"KafkaListenerEndpointContainer#{number}-consumer-of-orders" for number in (3, 4))]
+    holders = list(itertools.product((env.sidecar_1, env.sidecar_2), threads))
+    for number, (sidecar, thread) in enumerate(holders):
+        hold(sidecar, f"label-{number}", "labels", mode="shared", app={"service": "checkout", "pid": 1, "thread": thread})
+    with open_page(env.browser, env.sidecar_2, "#lock=labels") as ui:
+        wait_until_equal(len(holders), ui.page.locator(".lane").count)
+        for width in (1440, 360):
+            ui.page.set_viewport_size({"width": width, "height": 800})
+            labels = ui.page.eval_on_selector_all(".lane-name", READ_LABELS)
+            for label, (sidecar, thread) in zip(labels, holders, strict=True):
+                assert sidecar.name[-5:] in label["text"] and re.search(r"[_#]\d", thread)[0] in label["text"], labels
+                assert sidecar.identity in label["tooltip"] and len(label["text"]) < 55 and not label["isCut"], label
+
+
+@check
+def marks_cover_neither_bars_nor_each_other(env):
+    def overlap(one, other):
+        return one["left"] < other["right"] and other["left"] < one["right"] and one["top"] < other["bottom"] and other["top"] < one["bottom"]
+
+    hold(env.sidecar_1, "crowded", "crowded", owner="slow")
+    for number in range(30):
+        claim(env.sidecar_2, f"impatient-{number}", (409,), lock="crowded", owner="impatient", wait_ms=10)
+    for sidecar, fragment, kind in ((env.sidecar_2, f"{ALL}&lock=crowded", "timeout"), (env.incident().a, f"{ALL}&prefix=orders/", "break")):
+        with open_page(env.browser, sidecar, fragment) as ui:
+            ui.page.locator(f".track .mark.{kind}").first.wait_for()
+            for _ in range(4):
+                marks, bars = ui.page.evaluate(READ_BOXES)
+                pairs = (*itertools.product(marks, bars), *itertools.combinations(marks, 2))
+                assert marks and bars and not any(overlap(*pair) for pair in pairs), (marks, bars)
+                ui.page.locator("#timeline-out").click()
+
+
+@check
+def chart_is_filled_when_the_page_opens(env):
+    for server in (env.leader, env.sidecar_2):
+        # With only one overview, a line can come only from the history.
+        with open_page(env.browser, server, "#lock=unrelated", script=ONLY_FIRST_OVERVIEW) as ui:
+            for measure in ("waiters", "wait_ms"):
+                ui.page.locator("#chart-measure").select_option(measure)
+                wait_until_equal(True, lambda ui=ui: ui.page.locator("#chart").evaluate(
+                    "(chart) => [...chart.querySelectorAll('.line')].some((line) => line.getBBox().width > 0.85 * chart.clientWidth)"))
+            # Claims have waited since the start, so their waiting time has passed through many values.
+            heights = re.findall(r" ([\d.]+)", ui.page.locator("#chart .line").last.get_attribute("d"))
+            assert len(set(heights)) >= 4, heights
+
+
+@check
+def tables_fit_all_screen_widths(env):
+    lock = "tenants/" + "0123456789abcdef" * 8
+    app = {"service": "invoice-reconciliation", "program": "reconciliation-worker.jar", "pid": 123456,
+           "thread": "ForkJoinPool.commonPool-worker-12", "call_site": "InvoiceReconciliationService.java:1234"}
+    hold(env.sidecar_1, "a" * 36, lock, app=app, value="v" * 200)
+    wait(env.sidecar_2, "b" * 36, lock, app=app)
+    for _, ui in open_both_pages(env):
+        ui.select_lock(ui.prefix + lock)
+        ui.page.locator("#held-limit").select_option("100")
+        for part in ("#lock-queue", "#held-locks", "#timeline-groups"):
+            ui.page.locator(part, has_text=app["service"]).wait_for()
+        ui.page.locator("#timeline-lanes").press("ArrowRight")
+        ui.page.eval_on_selector_all("details", "(all) => all.forEach((one) => { one.open = true; })")
+        for width in (360, 768, 1024, 1280, 1440):
+            ui.page.set_viewport_size({"width": width, "height": 800})
+            wait_until_equal([], lambda ui=ui: ui.page.eval_on_selector_all("table", READ_CUT_TABLES))
+            wait_until_equal(width, lambda ui=ui: ui.page.evaluate("document.documentElement.scrollWidth"))
+        # Nine columns do not fit side by side into the narrow panel.
+        wait_until_equal(["Lock order"], ui.page.locator(".stacked caption").all_text_contents)
+    release(env.sidecar_2, "b" * 36)
+    release(env.sidecar_1, "a" * 36)
+
+
+@check
+def control_and_direction_characters_stay_inert(env):
+    text, shown = "a\u202eb\u2067", r"a\u202eb\u2067"
+    lock, controls = f"{text}/1", "\x1b[2J\x9b\u2028\u200f"
+    about = {"app": dict.fromkeys(("service", "program", "thread", "call_site"), text), "value": controls, "metadata": {"note": controls}}
+    deadlock_of_transfer(env.sidecar_1, env.sidecar_2, f"{text}/2", f"other{text}/3", text)
+    hold(env.sidecar_1, "inert-1", lock, owner=text, **about)
+    wait(env.sidecar_2, "inert-2", lock, **about)
+    wait(env.sidecar_1, "inert-claim-that-needs-consent", f"consent/{text}", durable=True, **about)
+    with open_page(env.browser, env.sidecar_2, f"#prefix={urllib.parse.quote(text)}") as ui:
+        # The search fields accept what the page shows.
+        ui.page.locator("#held-search").fill(shown)
+        ui.page.locator("#lock-name").fill(shown)
+        wait_until_equal(True, lambda: lock in lanes(ui) and ui.page.locator("#lock-suggestions option").count() > 0)
+        texts = [ui.page.evaluate(READ_SHOWN_TEXT)]
+        ui.select_lock(f"{shown}/1")
+        for button in ("#lock-break", "#consents [data-decision=deny]"):
+            ui.page.locator(button).click()
+            ui.page.keyboard.press("Escape")
+        ui.page.locator("#timeline-lanes").press("ArrowRight")
+        track = ui.page.locator(".track").first
+        track.hover(position={"x": track.bounding_box()["width"] - 3, "y": 17})
+        assert shown in ui.page.locator("#timeline-lanes").get_attribute("title")
+        parts = ("timeline-groups", "timeline-ranking", "timeline-details", "lock-summary", "lock-history", "held-table", "consents",
+                 "deadlocks", "contention-table", "wait-graph-svg", "lock-order-svg", "break-dialog", "consent-dialog")
+        wait_until_equal([], lambda: [part for part in parts if shown not in ui.page.locator(f"#{part}").text_content()])
+        assert r"\u001b[2J\u009b\u2028\u200f" in ui.text("#lock-holders"), ui.text("#lock-holders")
+        texts.append(ui.page.evaluate(READ_SHOWN_TEXT))
+        assert not (active := re.findall(".{0,40}[\x1b\x9b\u200f\u2028\u202e\u2067]", " ".join(texts))), active
+    release(env.sidecar_2, "inert-2")
+    release(env.sidecar_1, "inert-1", "inert-claim-that-needs-consent")

@@ -14,7 +14,7 @@ from pykit.servers import Server
 from workload import CONSENT_LOCKS, NIGHTLY, SPECIAL_CHARACTERS, STATIC_LOCKS, WORKERS_PER_LOCK, hold, release, wait
 
 CHECKS = []
-DISRUPTIVE_CHECKS = []  # these stop servers or change the leader, so they run last
+DISRUPTIVE_CHECKS = []  # these stop servers, change the leader or flood the history, so they run last
 
 
 def check(function):

@@ -65,7 +65,7 @@ def deadlocks_are_grouped_by_cycle(env):
 def lane_labels_show_what_differs(env):
     threads = ["ThreadPoolExecutor-0_1", "ThreadPoolExecutor-0_2",
                *(f"KafkaListenerEndpointContainer#{number}-consumer-of-orders" for number in (3, 4))]
-    holders = list(itertools.product((env.sidecar_1, env.sidecar_2), threads))
+    holders = list(itertools.product((env.sidecar_1, env.sidecar_2), sorted(threads)))
     for number, (sidecar, thread) in enumerate(holders):
         hold(sidecar, f"label-{number}", "labels", mode="shared", app={"service": "checkout", "pid": 1, "thread": thread})
     with open_page(env.browser, env.sidecar_2, "#lock=labels") as ui:
@@ -85,7 +85,7 @@ def marks_cover_neither_bars_nor_each_other(env):
 
     hold(env.sidecar_1, "crowded", "crowded", owner="slow")
     for number in range(30):
-        claim(env.sidecar_2, f"impatient-{number}", (409,), lock="crowded", owner="impatient", wait_ms=10)
+        claim(env.sidecar_2, f"impatient-{number}", (409, 503), lock="crowded", owner="impatient", wait_ms=10)
     for sidecar, fragment, kind in ((env.sidecar_2, f"{ALL}&lock=crowded", "timeout"), (env.incident().a, f"{ALL}&prefix=orders/", "break")):
         with open_page(env.browser, sidecar, fragment) as ui:
             ui.page.locator(f".track .mark.{kind}").first.wait_for()

@@ -171,7 +171,7 @@ def timeline_follows_a_replay(env):
         wait_until_equal({lock: {"checkout": ["hold"]}}, lambda: lanes(ui))
 
 
-@check
+@disruptive_check
 def timeline_stays_usable_with_a_full_history(env):
     incident = env.incident()
 

@@ -29,6 +29,9 @@ const RANGE_MIN_MS = 10;
 const RANGE_MAX_MS = 30 * 86_400_000;
 /** Records are loaded from this long before the range, for the claims that reach into it. */
 const MARGIN_MS = 300_000;
+/** A large history is drawn less often than every second, so that the page keeps responding. */
+const PAUSE_PER_DRAWING_TIME = 10;
+const PAUSE_MAX_MS = 5_000;
 
 /** @param {string} name */
 const part = (name) => /** @type {HTMLInputElement} */ (document.getElementById(`timeline-${name}`));
@@ -47,6 +50,7 @@ export class TimelinePanel {
   #range = { from: 0, to: 1 };
   /** By the server's clock. In a replay, the time of its revision. */
   #now = 0;
+  #dueAt = 0;
   #showDetails = createDetails(part('details'));
 
   constructor() {
@@ -68,7 +72,8 @@ export class TimelinePanel {
     const hasMoved = replay?.current.revision !== this.#overview?.replay?.current.revision;
     this.#overview = overview;
     this.#now = replay ? timeOfOverview(overview) : Math.max(this.#now, overview.unix_ms);
-    if (!replay || hasMoved || this.#feed?.isBehind || this.#feed?.problems.length) this.#load(hasMoved);
+    const isDue = !replay && performance.now() >= this.#dueAt;
+    if (isDue || hasMoved || this.#feed?.isBehind || this.#feed?.problems.length) this.#load(hasMoved);
   }
 
   #connectControls() {
@@ -124,10 +129,12 @@ export class TimelinePanel {
     if (feed.isLoading) return;
     await feed.load(this.#overview.mode !== undefined, this.#now);
     if (feed !== this.#feed) return;
+    const began = performance.now();
     this.#history = buildSpans(feed);
     // Records can be newer than the last overview, and the leader's clock can be ahead.
     for (const { start, end } of this.#history.spans) this.#now = Math.max(this.#now, end === Infinity ? start : end);
     this.#draw();
+    this.#dueAt = began + Math.min(PAUSE_MAX_MS, (performance.now() - began) * PAUSE_PER_DRAWING_TIME);
   }
 
   #draw() {
@@ -137,8 +144,9 @@ export class TimelinePanel {
     const spans = this.#history.spans.filter((span) => (lock ? span.lock === lock : span.lock.startsWith(prefix)));
     const wanted = this.#wantedRange();
     const range = this.#range = wanted.period ? withoutEmptyStart(wanted, spans) : wanted;
-    const groups = this.#groups = groupByLock(spans, { from: range.from, to: Math.min(range.to, now) });
     const selected = this.#selected = id ? findSpan(spans, id) : undefined;
+    const { groups, total } = groupByLock(spans, { from: range.from, to: Math.min(range.to, now) }, selected);
+    this.#groups = groups;
     const others = selected ? counterparts(selected, spans, now) : [];
     const { width } = part('axis').getBoundingClientRect();
     const scene = { ...range, now, width, selected, related: new Set(others.map(({ span }) => span)) };
@@ -154,7 +162,7 @@ export class TimelinePanel {
     part('period').value = wanted.period;
     part('now').disabled = wanted.period !== '';
     setText(part('range'), now ? `${formatTime(range.from).slice(0, 10)} UTC, ${formatDuration(range.to - range.from)}` : '');
-    this.#showRemarks(groups.length - shown.length);
+    this.#showRemarks(total - shown.length);
   }
 
   /** @param {number} hiddenLocks */

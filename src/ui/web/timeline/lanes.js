@@ -14,6 +14,7 @@ import { isBlocked, markOf } from './spans.js';
  */
 
 const LANES_MAX = 12;
+const QUIET_LOCKS_MAX = 1_000;
 
 /** @param {number[]} numbers */
 const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
@@ -25,13 +26,21 @@ const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
 export const overlap = ({ start, end }, { from, to }) => Math.min(end, to) - Math.max(start, from);
 
 /**
- * The locks with spans in the range, the most contended first.
+ * The locks with spans in the range, the most contended first, and their number. There can be 100,000 quiet locks, without
+ * a wait or a mark. Only the first of these get a group.
  * @param {Span[]} spans sorted by their start
  * @param {Range} range
- * @returns {LockGroup[]}
+ * @param {Span} [selected] its lock gets a group in any case
+ * @returns {{groups: LockGroup[], total: number}}
  */
-export function groupByLock(spans, range) {
-  const byLock = Map.groupBy(spans.filter((span) => overlap(span, range) >= 0), ({ lock }) => lock);
+export function groupByLock(spans, range, selected) {
+  const inRange = spans.filter((span) => overlap(span, range) >= 0);
+  const [locks, grouped] = [new Set(), new Set()];
+  for (const span of inRange) {
+    locks.add(span.lock);
+    if (locks.size <= QUIET_LOCKS_MAX || span === selected || isBlocked(span) || markOf(span)) grouped.add(span.lock);
+  }
+  const byLock = Map.groupBy(inRange.filter(({ lock }) => grouped.has(lock)), ({ lock }) => lock);
   const groups = [...byLock].map(([lock, all]) => ({
     lock,
     lanes: lanesOf(all, blameHolders(all, range)),
@@ -39,7 +48,8 @@ export function groupByLock(spans, range) {
     refused: sum(all.map(refusedTries)),
     marks: all.filter(markOf).length,
   }));
-  return groups.sort((a, b) => b.waited - a.waited || b.refused - a.refused || b.marks - a.marks || a.lock.localeCompare(b.lock));
+  groups.sort((a, b) => b.waited - a.waited || b.refused - a.refused || b.marks - a.marks || a.lock.localeCompare(b.lock));
+  return { groups, total: locks.size };
 }
 
 /**

@@ -32,7 +32,7 @@ export async function loadPastContention({ from, to }, isSidecar, current) {
   const first = Math.max(from, await feed.oldestTime() || from);
   const count = Math.max(0, Math.ceil((to - first) / STEP_MS));
   const times = Array.from({ length: count }, (_, index) => to - (count - index) * STEP_MS);
-  const contended = groupByLock(spans, { from: feed.since, to }).filter(({ waited, refused }) => waited > 0 || refused > 0);
+  const contended = groupByLock(spans, { from: feed.since, to }).groups.filter(({ waited, refused }) => waited > 0 || refused > 0);
   const series = contended.slice(0, LOCKS_MAX).map(({ lock, lanes }) => {
     const longest = current.find((item) => item.lock === lock)?.wait_max_ms ?? 0;
     const dated = lanes.flatMap((lane) => lane.spans)

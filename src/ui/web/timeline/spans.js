@@ -67,7 +67,7 @@ export function buildSpans(feed) {
     ended?.event === 'left' && (ended.refused_tries ? attempts.length > 0 : attempted.has(claimKey(last))));
   const all = [...lives.filter((life) => !isReported(life)), ...attempts.map((last) => ({ last, places: 0, ended: last }))]
     .flatMap((life) => [waitOf(life), holdOf(life, holders.has(claimKey(life.last)))]
-      .flatMap((part) => (part ? life.last.locks.map(({ name }) => ({ ...part, lock: name, claim: life.last })) : [])));
+      .flatMap((part) => (part ? life.last.locks.map(({ name }) => ({ lock: name, claim: life.last, ...part })) : [])));
   const hasLostEnd = lostEnds(feed.census);
   const dated = all.filter((span) => !Number.isNaN(span.start) && !Number.isNaN(span.end) && !hasLostEnd(span));
   // The clocks of two leaders can differ.

@@ -92,6 +92,10 @@ class UiPage:
         )
         return sorted(map(tuple, edges))
 
+    def keep_held_locks_in_view(self):
+        """The page refreshes that table only in view, and a growing timeline would push it out again after scrolling."""
+        self.page.set_viewport_size({"width": 1440, "height": 1600})
+
     def select_lock(self, lock):
         """Selects a lock with the search field."""
         self.page.locator("#lock-name").fill(lock)

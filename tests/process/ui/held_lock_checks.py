@@ -15,7 +15,7 @@ def names(ui):
 
 
 def search(ui, text):
-    ui.page.locator("#held-locks").scroll_into_view_if_needed()
+    ui.keep_held_locks_in_view()
     ui.page.locator("#held-search").fill(text)
 
 
@@ -35,6 +35,7 @@ def assert_held_locks_equal_api(server, ui):
         items = server.read(f"/v1/held-locks?limit=10&{query}")["items"]
         return [[it["name"], it["holder"]["claim_id"], it["holder"]["identity"], it["mode"], it["waiters"]] for it in items]
 
+    ui.keep_held_locks_in_view()
     for header, sort, order in (("Lock", "name", "asc"), ("Lock", "name", "desc"), ("Waiters", "waiters", "desc"),
                                 ("Sidecar", "holder", "asc")):
         sort_by(ui, header, f"{order}ending")
@@ -63,7 +64,6 @@ def held_locks_follow_all_kinds_of_claims_in_a_fleet(env):
         wait_until_equal([], lambda: [it.lock for it in claims if it.body["owner"] not in ui.text("#held-locks")])
         for claim in claims:
             claim.release()
-        ui.page.locator("#held-locks").scroll_into_view_if_needed()
         wait_until_equal([], lambda: names(ui))
 
 
@@ -91,7 +91,7 @@ def held_locks_stay_usable_with_100_000_locks(env):
             list(pool.map(take_fifty, range(0, 100_000, 50)))
         wait(sidecar, "late", "rows/77777")
         with open_page(env.browser, sidecar) as ui:
-            search(ui, "")
+            ui.keep_held_locks_in_view()
             wait_until_equal("10 of 100,000 locks", lambda: ui.text("#held-count"))
             sort_by(ui, "Waiters", "descending")
             assert names(ui)[0] == "rows/77777", names(ui)

@@ -29,6 +29,7 @@ def small_cluster(env, name, **options):
 
 
 def wait_for_panels(ui, texts):
+    ui.keep_held_locks_in_view()
     ui.page.locator("#held-limit").select_option("100")
     ui.page.locator("#contention-window").select_option("1h")
     wait_until_equal([], lambda: [panel for panel, text in texts.items() if text not in ui.page.locator(f"#{panel}").text_content()])

@@ -11,8 +11,9 @@ from browser import open_page, wait_until_equal
 from pykit import Cluster, exchange, lock_path, wait_for
 from pykit.production import MACHINE_IDENTITY, NAME_PREFIX
 from pykit.servers import Server
-from workload import CONSENT_LOCKS, NIGHTLY, SPECIAL_CHARACTERS, STATIC_LOCKS, WORKERS_PER_LOCK, hold, release, wait
+from workload import CONSENT_LOCKS, NIGHTLY, SPECIAL_CHARACTERS, STATIC_LOCKS, WORKERS_PER_LOCK, hold, release, wait, workers
 
+WORKERS_SECONDS = 1.5
 CHECKS = []
 DISRUPTIVE_CHECKS = []  # these stop servers, change the leader or flood the history, so they run last
 
@@ -78,6 +79,7 @@ def sidecar_shows_its_status(env):
     with open_page(env.browser, env.sidecar_1) as ui:
         wait_until_equal(status, lambda: shown(ui))
         wait_until_equal("mode: normal", lambda: ui.text("#server-state"))
+        assert ui.facts("#sidecar-facts")["Name prefix"] == NAME_PREFIX
         assert not ui.page.locator("#cluster").is_visible(), "a sidecar shows the panel of a node"
 
 
@@ -144,18 +146,23 @@ def contention_equals_api(env):
         def shown_locks():
             return [row[0] for row in ui.rows("#contention")]
 
+        # Only now, because a busy machine can take longer than the window to get here.
+        busy = {ui.prefix + lock for lock in WORKERS_PER_LOCK}
+        with workers((env.sidecar_1, env.sidecar_2)):
+            time.sleep(WORKERS_SECONDS)
+            wait_for("contention", lambda: busy <= {row[0] for row in api_rows(server) if row[3] and row[6]})
         wait_until_equal(
             lambda: without_growing_values(api_rows(server)), lambda: without_growing_values(ui.rows("#contention"))
         )
         earlier = {row[0]: row[3] for row in ui.rows("#contention")}
         later = {row[0]: row[3] for row in api_rows(server) if row[1]}
         assert later and all(0 < earlier.get(lock, 1) <= waited for lock, waited in later.items()), (earlier, later)
-        assert {ui.prefix + lock for lock in WORKERS_PER_LOCK} <= set(shown_locks()), shown_locks()
+        assert busy <= set(shown_locks()), shown_locks()
         ui.page.locator("#chart-measure").select_option("holds")
         wait_until_equal(True, lambda: ui.page.locator("#chart .line").count() >= len(WORKERS_PER_LOCK))
         ui.page.locator("#contention-window").select_option("10m")
-        longer = server.read("/v1/contention?window=10m&scope=cluster&limit=20")["items"]
-        wait_until_equal([item["lock"] for item in longer], shown_locks)
+        longer = lambda: server.read("/v1/contention?window=10m&scope=cluster&limit=20")["items"]
+        wait_until_equal(lambda: [item["lock"] for item in longer()], shown_locks)
 
 
 @check

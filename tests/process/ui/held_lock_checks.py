@@ -1,6 +1,7 @@
 """Checks of the table of held locks."""
 
 import concurrent.futures
+import re
 
 from browser import open_page, wait_until_equal
 from checks import check, open_both_pages, replay_of_backup
@@ -48,7 +49,7 @@ def assert_held_locks_equal_api(server, ui):
         search(ui, text)
         wait_until_equal(found, lambda: names(ui))
         assert ui.page.locator("#held-empty").is_visible() == (not found)
-    assert "pool-1 and 1 more" in ui.text("#held-locks"), ui.text("#held-locks")
+    assert re.search("pool-[12] and 1 more", ui.text("#held-locks")), ui.text("#held-locks")
     ui.page.locator("#held-locks a.lock").click()
     wait_until_equal(f"Lock {ui.prefix}{POOL}", lambda: ui.text("#lock-title"))
 

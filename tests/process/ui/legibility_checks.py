@@ -6,6 +6,7 @@ import urllib.parse
 
 from browser import open_page, wait_until_equal
 from checks import check, open_both_pages
+from pykit import wait_for
 from timeline_checks import ALL, lanes
 from workload import claim, deadlock_of_transfer, hold, release, wait
 
@@ -98,6 +99,7 @@ def marks_cover_neither_bars_nor_each_other(env):
 
 @check
 def chart_is_filled_when_the_page_opens(env):
+    wait_for("a past", lambda: env.sidecar_2.read("/v1/contention?scope=cluster")["items"][0]["wait_max_ms"] > 6_000)
     for server in (env.leader, env.sidecar_2):
         # With only one overview, a line can come only from the history.
         with open_page(env.browser, server, "#lock=unrelated", script=ONLY_FIRST_OVERVIEW) as ui:
@@ -141,6 +143,7 @@ def control_and_direction_characters_stay_inert(env):
     about = {"app": dict.fromkeys(("service", "program", "thread", "call_site"), text), "value": controls, "metadata": {"note": controls}}
     deadlock_of_transfer(env.sidecar_1, env.sidecar_2, f"{text}/2", f"other{text}/3", text)
     hold(env.sidecar_1, "inert-1", lock, owner=text, **about)
+    hold(env.sidecar_1, "inert-3", f"other{text}/4", owner=text)
     wait(env.sidecar_2, "inert-2", lock, **about)
     wait(env.sidecar_1, "inert-claim-that-needs-consent", f"consent/{text}", durable=True, **about)
     with open_page(env.browser, env.sidecar_2, f"#prefix={urllib.parse.quote(text)}") as ui:
@@ -164,4 +167,4 @@ def control_and_direction_characters_stay_inert(env):
         texts.append(ui.page.evaluate(READ_SHOWN_TEXT))
         assert not (active := re.findall(".{0,40}[\x1b\x9b\u200f\u2028\u202e\u2067]", " ".join(texts))), active
     release(env.sidecar_2, "inert-2")
-    release(env.sidecar_1, "inert-1", "inert-claim-that-needs-consent")
+    release(env.sidecar_1, "inert-1", "inert-3", "inert-claim-that-needs-consent")

@@ -149,7 +149,8 @@ def holder_is_named_with_process_and_call_site(env):
         wait_until_equal(True, lambda: "<b>mail</b> · digest c-1\tshop/pod-a pod-a\tsend.py[7] Task-3 at send.py:12" in ui.text("#lock-holders"))
     why = " ".join(run_command(env, "locks", "why", "outbox", "--url", sidecar.url).stdout.split())
     assert why.startswith("outbox: held by digest of <b>mail</b> (c-1) on shop/pod-a"), why
-    assert f"digest <b>mail</b> c-1 {sidecar.identity} send.py[7] Task-3 send.py:12" in why and "TIME REVISION" in why, why
+    assert "digest <b>mail</b> c-1 send.py[7] Task-3 send.py:12" in why and "TIME REVISION" in why, why
+    assert f"sidecar: {sidecar.identity}" in why, why
 
 
 @check

@@ -11,7 +11,7 @@ import time
 from pykit import WAIT_SECONDS, wait_for
 from pykit.production import OTHER_TEAM, TEAM
 
-TTL_MS = 600_000  # longer than the test runs
+TTL_MS = 3_600_000  # longer than the test runs
 NIGHTLY = "jobs/nightly"
 POOL = "pool"
 SECRET = "takeover"  # in the names, owners and data of the other team

@@ -24,6 +24,7 @@ export function createSidecarPanel() {
         ['In this mode for', durationElement(status.since_ms)],
         ['Reason', status.detail],
         ['Last contact with a quorum', ago(status.quorum_seen_ms_ago)],
+        ['Name prefix', status.name_prefix],
         ['Session', integerElement(session?.session)],
         ['Session safe for', durationElement(session?.safe_for_ms)],
         ['Claims held', integerElement(status.claims_granted)],

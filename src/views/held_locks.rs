@@ -18,7 +18,7 @@ pub struct HeldLockBody<'a> {
     /// Open enum: exclusive, shared, semaphore.
     #[schema(example = "exclusive")]
     mode: &'static str,
-    /// The first of the claims that hold the lock.
+    /// The oldest of the claims that hold the lock.
     holder: ClaimSummaryBody<'a>,
     /// The number of all claims that hold the lock.
     #[schema(example = 1)]
@@ -53,7 +53,7 @@ pub struct HeldLockList<'a> {
     items: Vec<HeldLockBody<'a>>,
     /// The number of all locks that match, including delegated ones.
     total: u64,
-    /// Whether a cluster has more than 250,000 locks that the caller may read. Only the first by name were searched.
+    /// Whether a cluster has more than 250,000 locks or holders that the caller may read. Only the first by name were searched.
     truncated: bool,
     #[serde(flatten)]
     freshness: FreshnessBody,

@@ -91,7 +91,7 @@ async fn explain_lock(Backend(backend): Backend, request: Request) -> Result<Res
 #[utoipa::path(
     get, path = "/v1/held-locks", operation_id = "listHeldLocks", tag = "locks",
     params(
-        ("search" = inline(Option<String>), Query, description = "List only locks with this text in their name, or in the claim id, owner, identity, service, program or call site of their first holder. Case matters", max_length = 512),
+        ("search" = inline(Option<String>), Query, description = "List only locks with this text in their name, or in the claim id, owner, identity, service, program or call site of their oldest holder. Case matters", max_length = 512),
         ("sort" = inline(Option<SortParam>), Query, description = "The column to sort by; `age` if absent"),
         ("order" = inline(Option<OrderParam>), Query, description = "The direction; if absent, `desc` for `age` and `waiters`, and otherwise `asc`"),
         ("limit" = inline(Option<u64>), Query, description = "Maximum number of locks; 100 if absent", minimum = 1, maximum = 1000),

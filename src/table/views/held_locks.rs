@@ -3,19 +3,20 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
+use super::locks::HOLDERS_SHOWN_MAX;
 use super::name_filter::NameFilter;
 use crate::claim::{ClaimSummary, Mode};
 use crate::id::{LockName, Revision};
-use crate::state::lock_table::{Lock, Table};
+use crate::state::lock_table::{ClaimStage, Lock, Table};
 
-/// How many locks one part of a scan reads. The node applies no command meanwhile.
+/// How many locks or holders one part of a scan reads. The node applies no command meanwhile.
 pub const PART_LOCKS_MAX: usize = 2_500;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldLock {
     pub name: LockName,
     pub mode: Mode,
-    /// The first holder.
+    /// The holder that was granted first, among the first [`HOLDERS_SHOWN_MAX`].
     pub holder: ClaimSummary,
     pub holder_count: u32,
     /// A lower bound for the hold of `holder`.
@@ -89,7 +90,7 @@ pub struct HeldLocksView {
 }
 
 impl Table {
-    /// The held locks among the next [`PART_LOCKS_MAX`] locks, and `after` for the next part. `age` returns a lower bound for
+    /// The held locks of one part, and `after` for the next part. `age` returns a lower bound for
     /// the time since a revision.
     pub fn held_locks(
         &self,
@@ -97,13 +98,16 @@ impl Table {
         after: Option<&LockName>,
         age: &dyn Fn(Revision) -> Duration,
     ) -> (Vec<HeldLock>, Option<LockName>) {
-        let mut locks = visible.entries(&self.locks, after);
-        let (mut held, mut last) = (Vec::new(), None);
-        for (name, lock) in locks.by_ref().take(PART_LOCKS_MAX) {
+        let (mut held, mut last, mut read) = (Vec::new(), None::<&LockName>, 0);
+        for (name, lock) in visible.entries(&self.locks, after) {
+            if read >= PART_LOCKS_MAX {
+                return (held, last.cloned());
+            }
+            read += lock.holders.len().clamp(1, HOLDERS_SHOWN_MAX);
             held.extend(self.held_lock(name, lock, age));
             last = Some(name);
         }
-        (held, locks.next().and(last).cloned())
+        (held, None)
     }
 
     fn held_lock(
@@ -112,7 +116,11 @@ impl Table {
         lock: &Lock,
         age: &dyn Fn(Revision) -> Duration,
     ) -> Option<HeldLock> {
-        let claim = *lock.holders.first()?;
+        let holders = lock.holders.claims().take(HOLDERS_SHOWN_MAX);
+        let claim = *holders.min_by_key(|claim| match &self.claim(**claim)?.stage {
+            ClaimStage::Holding { tokens, .. } => tokens.first().copied(),
+            ClaimStage::Waiting { .. } => None,
+        })?;
         let local_holder = self.local_holder(claim);
         Some(HeldLock {
             name: name.clone(),

@@ -188,3 +188,17 @@ async fn held_locks_are_searched_and_sorted_across_the_parts_of_a_scan() {
         assert_eq!(list["truncated"], false);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shared_lock_is_listed_with_its_oldest_holder() {
+    let cluster = cluster(OWN_LOCKS).await;
+    let older_session = pod(&cluster, "shop", "shop/").await;
+    let newer_session = pod(&cluster, "shop", "shop/").await;
+    for (pod, id) in [(&newer_session, "first"), (&older_session, "second")] {
+        let body = json!({ "lock": "config", "mode": "shared", "ttl_ms": 600_000 });
+        assert_eq!(pod.put(id, body).await.status, 201);
+    }
+    let list = read(&older_session, "/v1/held-locks?consistency=linearizable").await;
+    assert_eq!(column(&list, "holder_count"), json!([2]));
+    assert_eq!(list["items"][0]["holder"]["claim_id"], "first");
+}

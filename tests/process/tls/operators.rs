@@ -80,9 +80,8 @@ async fn probes_need_no_certificate_and_all_else_a_rule() {
         "/v1/locks/b/events",
         "/v1/locks/b/history",
         "/v1/locks/b/why",
-        "/v1/locks",
+        "/v1/locks?prefix=b",
         "/v1/history?prefix=b&cluster=main",
-        "/v1/contention",
         "/v1/policies",
         "/openapi.json",
     ] {
@@ -90,6 +89,22 @@ async fn probes_need_no_certificate_and_all_else_a_rule() {
             let url = cluster.url(1, path);
             let answer = send_to_node(credentials, Method::GET, &url, None).await;
             assert_eq!(answer.expect("an answer").0, 403, "{path}");
+        }
+    }
+    // These leave out what the caller may not read, and need the right to some lock.
+    for path in [
+        "locks",
+        "held-locks",
+        "contention",
+        "deadlocks",
+        "lock-order",
+        "sessions",
+        "waits",
+    ] {
+        for (credentials, status) in [(&nobody, 403), (&reader, 200)] {
+            let url = cluster.url(1, &format!("/v1/{path}"));
+            let answer = send_to_node(credentials, Method::GET, &url, None).await;
+            assert_eq!(answer.expect("an answer").0, status, "{path}");
         }
     }
     // As through a sidecar, checking a token needs the right to read or to claim the lock.

@@ -19,7 +19,7 @@ pub struct HeldLock {
     /// The holder that was granted first, among the first [`HOLDERS_SHOWN_MAX`].
     pub holder: ClaimSummary,
     pub holder_count: u32,
-    /// A lower bound for the hold of `holder`.
+    /// How long `holder` has held the lock, at least.
     pub held_for: Duration,
     pub waiter_count: u32,
     /// The holder is a delegation whose sidecar has not reported whether it is in use.
@@ -90,7 +90,7 @@ pub struct HeldLocksView {
 }
 
 impl Table {
-    /// The held locks of one part, and `after` for the next part. `age` returns a lower bound for
+    /// The held locks of one part, and the cursor of the next part. `age` returns a lower bound for
     /// the time since a revision.
     pub fn held_locks(
         &self,

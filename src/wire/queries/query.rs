@@ -73,7 +73,8 @@ pub trait Query: Debug + Clone + Eq + Send + Sync + 'static {
         None
     }
 
-    /// In place of [`Self::locks_to_resolve`], for a query that is costly to run. If there are any, it runs once more.
+    /// The delegated locks in an output. A linearizable read resolves them, and then runs the query again. A costly query
+    /// uses this instead of [`Self::locks_to_resolve`], so that it runs only once if no lock is delegated.
     fn unresolved_locks(&self, _output: &Self::Output) -> Vec<LockName> {
         Vec::new()
     }

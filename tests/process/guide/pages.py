@@ -12,6 +12,10 @@ SHELL_RUN = "run"  # `sidelock run`, beside those that every page has
 LANGUAGES_OF_PAGE = {"plain-http": ("csharp", "ruby"), "fencing": ("python",)}
 ALL_LANGUAGES = (*LANGUAGES, "csharp", "ruby", SHELL_RUN)
 FENCES = {"sh": None, "python": "python", "go": "go", "java": "java", "ts": "typescript", "csharp": "csharp", "ruby": "ruby"}
+# A page also has the programs in clients/guide that it links to.
+LINK = re.compile(r"\]\((\.\./\.\./clients/guide/[\w-]+/(\w+)\.(\w+))\)")
+LANGUAGE_OF_SUFFIX = {"sh": "curl", "go": "go", "java": "java", "mts": "typescript"}
+LABEL_OF_STEM = {"watch": "watch", "finish": "worker"}
 FENCE = re.compile(r"^```(\w+) program(?:=([a-z-]+))?$")
 
 
@@ -55,13 +59,19 @@ def _program(page, info, text):
     return Program(page, language, label, text)
 
 
+def _linked(page):
+    for path, stem, suffix in LINK.findall("\n".join(_lines(f"{GUIDE}/{page}.md"))):
+        with open(f"{GUIDE}/{path}") as file:
+            yield Program(page, LANGUAGE_OF_SUFFIX[suffix], LABEL_OF_STEM.get(stem.lower(), ""), file.read())
+
+
 def programs():
-    """All programs, page by page."""
+    """All programs that the pages contain or link to."""
     pages = sorted(name.removesuffix(".md") for name in os.listdir(GUIDE) if name.endswith(".md") and name != "README.md")
     return [
         _program(page, info, text)
         for page in pages for info, text in _blocks(f"{GUIDE}/{page}.md") if FENCE.match(info)
-    ]
+    ] + [program for page in pages for program in _linked(page)]
 
 
 def complaints(found, judged):

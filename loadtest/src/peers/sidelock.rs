@@ -1,6 +1,7 @@
 //! Starts Sidelock: a cluster of three nodes, and sidecars.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -26,6 +27,15 @@ pub const WITH_DELEGATIONS: &[&str] = &[];
 /// Without delegations, every claim is sent to the cluster.
 pub const WITHOUT_DELEGATIONS: &[&str] = &["--no-delegations"];
 
+/// The default rule of the chart.
+const CHART_RULES: &str = r#"rules: [{identities: ["*"], prefixes: [""], may: [read, claim]}]"#;
+/// The quota and the budget follow from the chart's memory limits. They are variables, because release 0.2.0 would refuse the flags.
+const CHART_TABLE_QUOTA: &str = "256Mi";
+const INJECTED_ENV: &[(&str, &str)] = &[
+    ("SIDELOCK_MEMORY_BUDGET", "80Mi"),
+    ("SIDELOCK_NAME_PREFIX", "bench/"),
+];
+
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pods: usize,
@@ -43,6 +53,7 @@ struct Launcher {
     certificates: Option<Certificates>,
     /// One for each node, or none.
     cgroups: Vec<Arc<Cgroup>>,
+    node_env: Vec<(&'static str, OsString)>,
 }
 
 #[derive(Default, Clone, Copy)]
@@ -102,6 +113,12 @@ impl Cluster {
         Self::launch(launcher)?.until_ready().await
     }
 
+    pub async fn start_with_quota(binary: &Path, quota: &str) -> anyhow::Result<Self> {
+        let mut launcher = Launcher::new(binary)?;
+        launcher.node_env = vec![("SIDELOCK_TABLE_QUOTA", quota.into())];
+        Self::launch(launcher)?.until_ready().await
+    }
+
     /// Starts a cluster in which every message to or from a node takes this time.
     pub async fn start_distant(binary: &Path, one_way: Duration) -> anyhow::Result<Self> {
         let mut launcher = Launcher::new(binary)?;
@@ -111,10 +128,16 @@ impl Cluster {
         Self::launch(launcher)?.until_ready().await
     }
 
-    /// Starts the nodes with mutual TLS, and does not wait until they are ready.
+    /// Starts the nodes with mutual TLS and with the chart's rules and quota. Does not wait until they are ready.
     pub fn launch_with_tls(binary: &Path) -> anyhow::Result<Self> {
         let mut launcher = Launcher::new(binary)?;
         launcher.certificates = Some(Certificates::create(binary)?);
+        let rules = launcher.folder.path().join("rules.yaml");
+        std::fs::write(&rules, CHART_RULES)?;
+        launcher.node_env = vec![
+            ("SIDELOCK_RULES", rules.into()),
+            ("SIDELOCK_TABLE_QUOTA", CHART_TABLE_QUOTA.into()),
+        ];
         Self::launch(launcher)
     }
 
@@ -268,6 +291,7 @@ impl Launcher {
             ports: [(); 3].map(|()| NodePorts::free()),
             certificates: None,
             cgroups: Vec::new(),
+            node_env: Vec::new(),
         })
     }
 
@@ -302,6 +326,7 @@ impl Launcher {
             .args(["--grpc", &format!("127.0.0.1:{}", ports.grpc)])
             .args(["--http", &format!("127.0.0.1:{}", ports.http)])
             .args(membership)
+            .envs(self.node_env.iter().cloned())
             .arg("--data-dir")
             .arg(&data);
         let process = Process::start(folder, &format!("core{id}"), &mut command)?;
@@ -418,21 +443,27 @@ pub struct ClusterWithPods {
 
 impl ClusterWithPods {
     pub async fn start(binary: &Path) -> anyhow::Result<Self> {
-        Self::add_pods(Cluster::start(binary).await?).await
+        Self::add_pods(Cluster::start(binary).await?, &[]).await
     }
 
+    /// Starts nodes and sidecars with the settings that the chart and the injector give them.
     pub async fn start_with_tls(binary: &Path) -> anyhow::Result<Self> {
-        Self::add_pods(Cluster::launch_with_tls(binary)?).await
+        Self::add_pods(Cluster::launch_with_tls(binary)?, INJECTED_ENV).await
     }
 
-    async fn add_pods(mut cluster: Cluster) -> anyhow::Result<Self> {
-        let stateless = PodOptions {
-            is_stateless: true,
+    async fn add_pods(mut cluster: Cluster, env: &[(&str, &str)]) -> anyhow::Result<Self> {
+        let with = |flags: &'static [&'static str]| PodOptions {
+            flags,
+            env,
             ..PodOptions::default()
         };
+        let stateless = PodOptions {
+            is_stateless: true,
+            ..with(WITH_DELEGATIONS)
+        };
         let pods = vec![
-            cluster.pod(WITH_DELEGATIONS).await?,
-            cluster.pod(WITHOUT_DELEGATIONS).await?,
+            cluster.pod_as(with(WITH_DELEGATIONS)).await?,
+            cluster.pod_as(with(WITHOUT_DELEGATIONS)).await?,
             cluster.pod_as(stateless).await?,
         ];
         Ok(Self { pods, cluster })

@@ -1,14 +1,9 @@
-//! Writes report.md and the short table for docs/performance.md. Every median comes with its minimum and maximum.
+//! Writes report.md. Every median comes with its minimum and maximum.
 
 use std::fmt::Write;
 
 use super::raw::Raw;
 use super::table::{Case, Spread, Table};
-
-/// The marker before the short table.
-pub const START: &str = "<!-- bench:start -->";
-/// The marker after the short table.
-pub const END: &str = "<!-- bench:end -->";
 
 /// The figures of each scenario with their headings. For scenarios that are not listed, all figures are shown.
 const COLUMNS: &[(&str, &[(&str, &str)])] = &[
@@ -350,7 +345,7 @@ fn answers(raw: &Raw) -> String {
     format!("\n## Answers to floods\n\n| case | answers |\n|---|---|\n{rows}")
 }
 
-fn cell(spread: Option<Spread>) -> String {
+pub fn cell(spread: Option<Spread>) -> String {
     let Some(Spread { min, median, max }) = spread else {
         return String::new();
     };
@@ -377,63 +372,6 @@ pub fn digits(value: f64) -> String {
     }
 }
 
-/// The short table: pairs, and a sentence with a few other figures.
-pub fn short(raw: &Raw) -> String {
-    let table = Table::new(&raw.runs);
-    let mut text = "| | 1 worker: acquire p50, ms | 1 worker: pairs/s | 64 workers: pairs/s | × etcd gRPC |\n|---|---|---|---|---|\n".to_owned();
-    let peers = table
-        .cases("pairs")
-        .find(|case| case.name == "64 workers")
-        .map(|case| &case.peers);
-    for peer in peers.into_iter().flatten() {
-        let contestant = crate::peers::named(&peer.name);
-        if contestant.is_some_and(|one| one.baseline_of().is_some()) {
-            continue;
-        }
-        let of = |scenario: &str, case: &str, figure: &str| {
-            cell(table.figure(scenario, case, &peer.name, figure))
-        };
-        let ratio = table.ratio(
-            "pairs",
-            "64 workers",
-            (&peer.name, "etcd-grpc"),
-            "pairs_per_s",
-        );
-        let about = contestant.map_or("", |one| one.about);
-        let cells = [
-            format!("**{}**: {about}", peer.name),
-            of("single", "1 worker", "acquire_p50_ms"),
-            of("pairs", "1 worker", "pairs_per_s"),
-            of("pairs", "64 workers", "pairs_per_s"),
-            ratio.map_or_else(String::new, digits),
-        ];
-        writeln!(text, "| {} |", cells.join(" | ")).expect(TO_STRING);
-    }
-    let fact = |name: &str| {
-        raw.facts
-            .machine
-            .get(name)
-            .map_or("unknown", String::as_str)
-    };
-    write!(
-        text,
-        "\nMeasured on {} with {} cores ({}), {}.\n",
-        fact("processor"),
-        fact("cores"),
-        fact("file system"),
-        raw.facts.date
-    )
-    .expect(TO_STRING);
-    text
-}
-
-/// Replaces the text between the markers. `None` if there are no markers.
-pub fn between_markers(text: &str, new: &str) -> Option<String> {
-    let (before, rest) = text.split_once(START)?;
-    let (_, after) = rest.split_once(END)?;
-    Some(format!("{before}{START}\n{new}{END}{after}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -453,14 +391,6 @@ mod tests {
         ] {
             assert_eq!(digits(value), text);
         }
-    }
-
-    #[test]
-    fn only_what_is_between_the_markers_is_replaced() {
-        let text = format!("a\n{START}\nold\n{END}\nb\n");
-        let new = between_markers(&text, "new\n").expect("both markers are there");
-        assert_eq!(new, format!("a\n{START}\nnew\n{END}\nb\n"));
-        assert_eq!(between_markers("no markers", "new"), None);
     }
 
     #[test]
@@ -491,10 +421,5 @@ mod tests {
             "{text}"
         );
         assert!(text.contains("- dapr: not built"), "{text}");
-        assert!(
-            short(&raw).contains("|  | 450 (400–600) | 5 |"),
-            "{}",
-            short(&raw)
-        );
     }
 }

@@ -5,6 +5,7 @@ pub mod markdown;
 pub mod plots;
 mod ratios;
 pub mod raw;
+mod summary;
 pub mod table;
 
 use std::path::Path;
@@ -21,7 +22,7 @@ pub fn write(folder: &Path, readme: Option<&Path>) -> anyhow::Result<()> {
     }
     if let Some(readme) = readme {
         let text = std::fs::read_to_string(readme)?;
-        let new = markdown::between_markers(&text, &markdown::short(&raw));
+        let new = summary::between_markers(&text, &summary::markdown(&raw));
         let new = new.with_context(|| format!("no markers in {}", readme.display()))?;
         std::fs::write(readme, new)?;
     }

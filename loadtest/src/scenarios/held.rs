@@ -10,10 +10,12 @@ use crate::measure::usage;
 use crate::peers::sidelock::{Cluster, WITHOUT_DELEGATIONS};
 
 const WORKERS: usize = 128;
+/// A million locks count about as much as the default quota of 1 GiB.
+const QUOTA: &str = "2Gi";
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let count = bench.by_form(2_000, 20_000, 1_000_000);
-    let mut cluster = Cluster::start(&bench.systems.binaries().sidelock).await?;
+    let mut cluster = Cluster::start_with_quota(&bench.systems.binaries().sidelock, QUOTA).await?;
     let pods = cluster.pods(4, WITHOUT_DELEGATIONS).await?;
     let urls: Vec<_> = pods.iter().map(|pod| pod.url.clone()).collect();
     let leader = cluster.leader().await.context("no leader")?;

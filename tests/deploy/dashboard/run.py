@@ -5,7 +5,7 @@
 
 Starts three nodes, two sidecars, and a Prometheus that scrapes them every second with the rules of helm/. The test
 waits until every query of the dashboard and every selector of the alerts returns a number, and lists those that do not
-within DATA_TIMEOUT. Then it runs each `sh` block of the runbooks. Nodes and sidecars have the settings of production.
+within DATA_TIMEOUT. Then it runs each `sh` and `promql` block of the runbooks. Nodes and sidecars have the settings of production.
 """
 
 import contextlib

@@ -2,6 +2,7 @@
 
 import glob
 import os
+import shlex
 import subprocess
 import textwrap
 
@@ -9,18 +10,20 @@ BOUND_SECONDS = 30
 
 
 def blocks(folder):
-    """Returns (file, text) of each `sh` block. Blocks for other situations are marked `console` and left out."""
+    """Returns (file, text) of each `sh` and `promql` block, as commands. Blocks for other situations are marked `console` and left out."""
     found = []
     for path in sorted(glob.glob(os.path.join(folder, "*.md"))):
         with open(path) as file:
-            block = None
+            block, kind = None, None
             for line in file:
                 fence = line.strip()
                 if block is None:
-                    block = [] if fence == "```sh" else None
+                    block, kind = [] if fence in ("```sh", "```promql") else None, fence
                 elif fence == "```":
                     found.append((os.path.basename(path), textwrap.dedent("".join(block)).strip()))
                     block = None
+                elif kind == "```promql":
+                    block.append(f'promtool query instant "$PROMETHEUS_URL" {shlex.quote(line.strip())}\n')
                 else:
                     block.append(line)
     return found

@@ -14,15 +14,20 @@ def telemetry(tree):
     """A test generates these tables from the names in the code."""
     page = text_of(tree, "docs/**/telemetry.md")
 
+    def part(name):
+        return re.search(rf"(?s)<!-- {name}:start -->\n(.*)<!-- {name}:end", page)[1]
+
     def rows(table):
-        lines = re.search(rf"(?s)<!-- {table}:start -->\n(.*)<!-- {table}:end", page)[1].splitlines()[2:]
+        lines = [line for line in table.splitlines() if line.startswith("| `")]
         return [[cell.strip() for cell in line.replace("`", "").split("|")[1:]] for line in lines]
 
-    for name, kind, reporter, labels, *_ in rows("metrics"):
-        reporters = ["core", "sidecar"] if reporter == "both" else [reporter]
-        for fact in [kind.split()[0], *(f"@{it}" for it in reporters), *(f"{{{it}}}" for it in re.findall(r"\w+", labels))]:
-            yield f"metric {name}", fact
-    for name, *_ in rows("attributes"):
+    reporters = {"Sidecars and nodes": ["@core", "@sidecar"], "Sidecars": ["@sidecar"], "Nodes": ["@core"]}
+    for table in part("metrics").split("### ")[1:]:
+        for series, kind, *_ in rows(table):
+            name, *labels = re.findall(r"\w+", series)
+            for fact in [kind.split()[0], *reporters[table.partition("\n")[0]], *(f"{{{it}}}" for it in labels)]:
+                yield f"metric {name}", fact
+    for name, *_ in rows(part("attributes")):
         yield "attribute of spans and logs", name
 
 

@@ -6,15 +6,14 @@ use std::collections::BTreeMap;
 use clap::{Arg, Command};
 use sidelock::config::duration;
 
-use crate::page::{assert_current, row};
+use crate::page::{assert_current, one_line};
 
 /// The options of these commands are the settings.
 const SERVERS: [&str; 4] = ["sidecar", "core", "injector", "dev"];
-const OPTIONS_HEAD: &str = "| option | variable | default | meaning |\n|---|---|---|---|\n";
 /// An option that so many commands have in the same words is described once.
 const SHARED_FROM: usize = 4;
 
-/// The rows that a page has so far, each with a link to its place.
+/// The options that a page has described so far, each with the anchor of its section.
 type Described = BTreeMap<String, String>;
 
 #[test]
@@ -24,7 +23,7 @@ fn the_reference_lists_all_settings() {
     let mut described = Described::new();
     for name in SERVERS {
         let server = sidelock.find_subcommand(name).expect("a server");
-        text += &section(server, &mut described);
+        text += &section(server, &sidelock, &mut described);
     }
     assert_current("configuration.md", &[("settings", text)]);
 }
@@ -32,33 +31,30 @@ fn the_reference_lists_all_settings() {
 #[test]
 fn the_reference_lists_all_commands() {
     let sidelock = definition();
-    let mut text = "| command | purpose |\n|---|---|\n".to_owned();
+    let mut links = Vec::new();
     let mut commands = Vec::new();
     for command in sidelock.get_subcommands() {
         let name = command.get_name();
         let mut page = "configuration.md";
         if !SERVERS.contains(&name) {
             page = "";
-            commands.extend(with_subcommands(command));
+            commands.extend(with_subcommands(command, &sidelock));
         }
-        let about = command.get_about().expect("each command has a description");
-        text += &row(&[
-            &format!("[`{name}`]({page}#sidelock-{name})"),
-            &about.to_string(),
-        ]);
+        links.push(format!("[`{name}`]({page}#sidelock-{name})"));
     }
     let shared = shared_rows(&commands);
-    text += &format!(
-        "\n## Shared options\n\n{}\n\n{OPTIONS_HEAD}{}",
+    let mut text = format!(
+        "{}\n\n## Shared options\n\n{}\n\n{}",
+        links.join(", "),
         duration::HELP,
         shared.concat()
     );
     let mut described: Described = shared
         .into_iter()
-        .map(|line| (line, "[Shared](#shared-options)".to_owned()))
+        .map(|line| (line, "shared-options".to_owned()))
         .collect();
-    for command in commands {
-        text += &section(command, &mut described);
+    for (command, parent) in commands {
+        text += &section(command, parent, &mut described);
     }
     assert_current("cli.md", &[("commands", text)]);
 }
@@ -88,9 +84,15 @@ fn definition() -> Command {
     command
 }
 
-fn with_subcommands(command: &Command) -> Vec<&Command> {
-    let below = command.get_subcommands().flat_map(with_subcommands);
-    std::iter::once(command).chain(below).collect()
+/// Each command with its parent.
+fn with_subcommands<'a>(
+    command: &'a Command,
+    parent: &'a Command,
+) -> Vec<(&'a Command, &'a Command)> {
+    let below = command
+        .get_subcommands()
+        .flat_map(|it| with_subcommands(it, command));
+    std::iter::once((command, parent)).chain(below).collect()
 }
 
 /// The visible options, without those that every command has.
@@ -102,8 +104,8 @@ fn options(command: &Command) -> impl Iterator<Item = &Arg> {
 }
 
 /// The most frequent row of each flag, and no other, so that its name identifies the row.
-fn shared_rows(commands: &[&Command]) -> Vec<String> {
-    let all = commands.iter().copied().flat_map(options);
+fn shared_rows(commands: &[(&Command, &Command)]) -> Vec<String> {
+    let all = commands.iter().flat_map(|(command, _)| options(command));
     let flags: Vec<(&str, String)> = all
         .filter_map(|arg| Some((arg.get_long()?, option_row(arg))))
         .collect();
@@ -115,41 +117,51 @@ fn shared_rows(commands: &[&Command]) -> Vec<String> {
     shared.into_iter().map(|(_, row)| row).collect()
 }
 
-fn section(command: &Command, described: &mut Described) -> String {
+fn section(command: &Command, parent: &Command, described: &mut Described) -> String {
     let name = command.get_bin_name().expect("the definition is built");
     let level = "#".repeat(name.split(' ').count());
     let about = command.get_long_about().or(command.get_about());
     let about = about.expect("each command has a description");
-    let usage = command.clone().render_usage().to_string();
-    let usage: Vec<&str> = usage
-        .trim_start_matches("Usage:")
-        .lines()
-        .map(str::trim)
+    let inherited: Vec<String> = options(parent)
+        .filter(|arg| arg.is_global_set())
+        .map(option_row)
         .collect();
-    let mut text = format!(
-        "\n{level} {name}\n\n{about}\n\n```text\n{}\n```\n",
-        usage.join("\n")
-    );
-    let here = format!("[As for `{name}`](#{})", name.replace(' ', "-"));
     let mut own = String::new();
-    let mut elsewhere: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut elsewhere = Vec::new();
     for arg in options(command) {
         let line = option_row(arg);
-        let link = described.get(&line).cloned();
-        if let (Some(flag), Some(link)) = (arg.get_long(), link) {
-            elsewhere.entry(link).or_default().push(format!("--{flag}"));
+        if inherited.contains(&line) {
+            continue;
+        }
+        if let (Some(flag), Some(anchor)) = (arg.get_long(), described.get(&line)) {
+            elsewhere.push(format!("[`--{flag}`](#{anchor})"));
         } else {
+            assert!(
+                !(arg.is_global_set() && command.has_subcommands()),
+                "{name}: {line} must be a shared option, or its subcommands seem to lack it"
+            );
             own += &line;
-            described.insert(line, here.clone());
+            described.insert(line, name.replace(' ', "-"));
         }
     }
-    if !own.is_empty() {
-        text += &format!("\n{OPTIONS_HEAD}{own}");
+    if !elsewhere.is_empty() {
+        let scope = match command.has_subcommands() {
+            true => "Also for subcommands: ",
+            false => "",
+        };
+        own += &format!("- {scope}{}\n", elsewhere.join(", "));
     }
-    for (link, flags) in elsewhere {
-        text += &format!("\n{link}: {}\n", code_list(flags));
+    let text = format!("\n{level} {name}\n\n{about}\n\n{}{own}", usage(command));
+    format!("{}\n", text.trim_end())
+}
+
+/// Empty if the command has no operands, so that it would only repeat the heading and the options.
+fn usage(command: &Command) -> String {
+    if command.get_positionals().next().is_none() {
+        return String::new();
     }
-    text
+    let usage = command.clone().render_usage().to_string();
+    format!("`{}`\n\n", one_line(usage.trim_start_matches("Usage:")))
 }
 
 fn option_row(arg: &Arg) -> String {
@@ -174,10 +186,17 @@ fn option_row(arg: &Arg) -> String {
             help += &format!(" ({choices})");
         }
     }
-    if arg.is_required_set() {
+    if arg.is_required_set() && !arg.is_positional() {
         default = "required".to_owned();
+    } else if !default.is_empty() {
+        default = format!("default {default}");
     }
-    row(&[&names, &variable, &default, &help])
+    let mut notes = vec![variable, default];
+    notes.retain(|note| !note.is_empty());
+    match notes.is_empty() {
+        true => format!("- {names}: {}\n", one_line(&help)),
+        false => format!("- {names} ({}): {}\n", notes.join(", "), one_line(&help)),
+    }
 }
 
 fn code_list(items: impl IntoIterator<Item = impl std::fmt::Display>) -> String {

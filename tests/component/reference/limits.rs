@@ -1,4 +1,4 @@
-//! The pages of limits. Reads the constants from the sources, because their comments are the text and many are private.
+//! The page of limits. Reads the constants from the sources, because their comments are the text and many are private.
 
 use std::path::{Path, PathBuf};
 
@@ -38,7 +38,7 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("table", "KEYS_MAX", "Keys of a Redis command, script or transaction"),
     ("redis", "ELEMENTS_MAX", "Values in the result of a Redis script"),
 ];
-/// Constants of `config/limits.rs` that no user has to know. They stand in the internals, with their names.
+/// Constants of `config/limits.rs` that no user has to know.
 const INTERNAL: &[&str] = &[
     "OPEN_SLOT_BODY_BYTES_MAX",
     "TIMEOUT_CHECK_INTERVAL",
@@ -57,8 +57,18 @@ const INTERNAL: &[&str] = &[
     "CLIENT_EVENT_TIMEOUT",
     "ATTEMPTS_REPORTED_MAX",
 ];
+/// Constants that the description of their flag, parameter or feature states.
+const STATED_ELSEWHERE: &[&str] = &[
+    "LOG_QUEUE_BYTES_MAX",
+    "DEADLOCKS_DEFAULT",
+    "DEADLOCKS_MAX",
+    "CONTENDED_DEFAULT",
+    "CONTENDED_MAX",
+    "HISTORY_AGE_MAX",
+    "ATTEMPTS_KEPT_MAX",
+    "TRY_SERIES_GAP_MAX",
+];
 const HEAD: &str = "| what | value |\n|---|---|\n";
-const INTERNAL_HEAD: &str = "| what | value | name in the code |\n|---|---|---|\n";
 
 #[test]
 fn the_reference_lists_the_limits() {
@@ -69,27 +79,23 @@ fn the_reference_lists_the_limits() {
         let found = all
             .iter()
             .filter(|it| it.file.starts_with(src.join(folder)));
-        capacity += &row(&[*text, &only(found, name).value(&all)]);
+        capacity += &row(&[*text, &only(found, name).value_with_unit(&all)]);
     }
     let mut requests = HEAD.to_owned();
-    let mut internal = INTERNAL_HEAD.to_owned();
     for it in constants(&src.join("config/limits.rs")) {
+        let is_left_out = [INTERNAL, STATED_ELSEWHERE]
+            .concat()
+            .contains(&it.name.as_str());
         // A tuple only pairs other limits.
-        if it.kind.starts_with('(') {
+        if it.kind.starts_with('(') || is_left_out {
             continue;
         }
-        let value = it.value(&all);
-        if INTERNAL.contains(&it.name.as_str()) {
-            internal += &row(&[&it.comment, &value, &format!("`{}`", it.name)]);
-        } else {
-            requests += &row(&[&it.comment, &value]);
-        }
+        requests += &row(&[it.subject(), &it.value_with_unit(&all)]);
     }
     assert_current(
         "limits.md",
         &[("capacity", capacity), ("requests", requests)],
     );
-    assert_current("../internals/limits.md", &[("internal", internal)]);
 }
 
 #[test]
@@ -156,6 +162,28 @@ impl Constant {
             expression: expression.trim().trim_end_matches(';').to_owned(),
             comment,
         })
+    }
+
+    /// The start of the comment says what is limited. The rest gives the reason for the value.
+    fn subject(&self) -> &str {
+        let ends = [". ", ": ", ", in milliseconds"];
+        let end = ends.iter().filter_map(|end| self.comment.find(end)).min();
+        self.comment[..end.unwrap_or(self.comment.len())].trim_end_matches('.')
+    }
+
+    /// Bytes and milliseconds, which the name shows, get the largest unit that divides them.
+    fn value_with_unit(&self, all: &[Self]) -> String {
+        let has = |word: &str| self.name.split('_').any(|part| part == word);
+        let units: &[(u64, &str)] = match (has("BYTES"), has("MS")) {
+            (true, _) => &[(1 << 20, "MiB"), (1 << 10, "KiB")],
+            (_, true) => &[(86_400_000, "d"), (3_600_000, "h"), (1_000, "s"), (1, "ms")],
+            _ => return self.value(all),
+        };
+        let number = self.evaluate(&self.expression, all);
+        match units.iter().find(|(size, _)| number.is_multiple_of(*size)) {
+            Some((size, unit)) => format!("{} {unit}", with_commas(number / size)),
+            None => with_commas(number),
+        }
     }
 
     fn value(&self, all: &[Self]) -> String {

@@ -37,14 +37,15 @@ fn replace_part(page: &str, name: &str, text: &str) -> String {
     format!("{before}{start}{text}{end}{after}")
 }
 
+pub fn one_line(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 /// A row of a Markdown table.
 pub fn row(cells: &[&str]) -> String {
-    let one_line = |cell: &&str| {
-        cell.split_whitespace()
-            .collect::<Vec<_>>()
-            .join(" ")
-            .replace('|', "\\|")
-    };
-    let cells: Vec<String> = cells.iter().map(one_line).collect();
+    let cells: Vec<String> = cells
+        .iter()
+        .map(|cell| one_line(cell).replace('|', "\\|"))
+        .collect();
     format!("| {} |\n", cells.join(" | "))
 }

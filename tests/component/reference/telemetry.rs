@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use sidelock::telemetry::names::{ATTRIBUTES, METRICS, MetricKind, ReportedBy};
+use sidelock::telemetry::names::{ATTRIBUTES, METRICS, Metric, MetricKind, ReportedBy};
 
 #[test]
 fn the_documentation_lists_all_metrics_and_attributes() {
@@ -11,34 +11,35 @@ fn the_documentation_lists_all_metrics_and_attributes() {
 }
 
 fn metrics() -> String {
-    let mut table = "| metric | kind | of | labels | meaning |\n|---|---|---|---|---|\n".to_owned();
-    for metric in METRICS {
-        let (suffix, kind) = match metric.kind {
-            MetricKind::Counter => ("_total", "counter"),
-            MetricKind::Gauge => ("", "gauge"),
-            MetricKind::Histogram => ("", "histogram"),
-            MetricKind::HistogramWithExemplars => ("", "histogram with exemplars"),
-        };
-        let reporter = match metric.reported_by {
-            ReportedBy::Sidecar => "sidecar",
-            ReportedBy::Core => "core",
-            ReportedBy::Both => "both",
-        };
-        let labels: Vec<String> = metric
-            .labels
-            .iter()
-            .map(|label| format!("`{label}`"))
-            .collect();
-        writeln!(
-            table,
-            "| `{}{suffix}` | {kind} | {reporter} | {} | {} |",
-            metric.name,
-            labels.join(", "),
-            metric.help
-        )
-        .expect("a string takes all");
+    let tables = ["Sidecars and nodes", "Sidecars", "Nodes"].map(|title| {
+        let metrics = METRICS.iter().filter(|metric| reporters(metric) == title);
+        let rows: String = metrics.map(metric_row).collect();
+        format!("### {title}\n\n| metric | kind | meaning |\n|---|---|---|\n{rows}")
+    });
+    tables.join("\n")
+}
+
+fn reporters(metric: &Metric) -> &'static str {
+    match metric.reported_by {
+        ReportedBy::Sidecar => "Sidecars",
+        ReportedBy::Core => "Nodes",
+        ReportedBy::Both => "Sidecars and nodes",
     }
-    table
+}
+
+fn metric_row(metric: &Metric) -> String {
+    let (suffix, kind) = match metric.kind {
+        MetricKind::Counter => ("_total", "counter"),
+        MetricKind::Gauge => ("", "gauge"),
+        MetricKind::Histogram => ("", "histogram"),
+        MetricKind::HistogramWithExemplars => ("", "histogram with exemplars"),
+    };
+    let labels = match metric.labels {
+        [] => String::new(),
+        labels => format!("{{{}}}", labels.join(", ")),
+    };
+    let name = format!("`{}{suffix}{labels}`", metric.name);
+    crate::page::row(&[&name, kind, metric.help])
 }
 
 fn attributes() -> String {

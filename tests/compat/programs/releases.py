@@ -14,7 +14,7 @@ class Release:
     commit: str
     readme: str  # in clients/LANGUAGE
     sources: dict  # language -> patterns in clients/LANGUAGE
-    # (file, old, new): only for the cases in docs/reference/compatibility.md where two releases contradict each other.
+    # (file, old, new): only for the cases in CHANGELOG.md where two releases contradict each other.
     edits: tuple = ()
     more_steps: tuple = ()  # for its drivers, after those of its scenario
 

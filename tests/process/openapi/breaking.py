@@ -21,7 +21,7 @@ RELEASES, LEVELS = f"{ROOT}/tests/compat/releases", f"{ROOT}/openapi/oasdiff.txt
 FIRST = f"{RELEASES}/30decd0/sidelock.json"
 
 
-# Where 30decd0 and da611dc contradict each other, da611dc wins (docs/reference/compatibility.md).
+# Where 30decd0 and da611dc contradict each other, da611dc wins (CHANGELOG.md).
 RENAMED_SCHEMAS = {
     "Broken": "BreakResult", "CoreLink": "NodeConnection", "HolderWhy": "HolderExplanation", "Party": "ClaimSummary",
     "Verified": "TokenStatus", "WaiterWhy": "WaiterExplanation", "Waits": "WaitGraph", "WantRequest": "LockRequest",

@@ -48,6 +48,7 @@ def every_example_of_the_file_is_in_the_document(document, files):
 
 
 def every_code_is_listed_and_explained(document, files):
+    # The errors of a node do not match, because their table begins with the status.
     rows = re.findall(r"^\| (`[^|]*) \| ([0-9, ]+) \|", files["docs/reference/errors.md"], re.MULTILINE)
     explained = {code for codes, _ in rows for code in re.findall(r"`([a-z-]+)`", codes)}
     listed = set(document.codes())

@@ -2,7 +2,7 @@
 //!
 //! A lease counts from the moment when this node applied its last renewal, so after the sidecar has sent it. Therefore a
 //! lease never ends before the time that the sidecar has promised. It ends on time after a change of the leader, and after
-//! a restart of all nodes: see [`super::applied_times`].
+//! a restart of all nodes: see `src/core/sessions/applied_times.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use sidelock_table::state::lock_table::Table;
 const COMMAND_EXPIRIES_MAX: usize = 256;
 /// Expiries in one tick, or 10,000 a second, so that other requests do not have to wait.
 const EXPIRIES_PER_TICK: usize = 512;
-/// After an election or a stall, renewals that were under way arrive within this time.
+/// After an election or a stall, renewals that were under way arrive within this time. A short lease gets at most a third of its TTL.
 const GRACE_MAX: Duration = Duration::from_millis(500);
 /// After this time, an expiry without effect is proposed again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

@@ -32,7 +32,7 @@ pub fn merge_commits(
     input: impl Stream<Item = AppendRequest> + Send + 'static,
 ) -> impl Stream<Item = AppendRequest> + Send + Unpin + 'static {
     let merger = CommitMerger {
-        // Fused, because the merger polls the input again if it ends while a commit waits.
+        // Fused, because the merger polls the input again if it ends while a commit waits. openraft's stream would panic.
         input: input.fuse().boxed(),
         last_sent: None,
         pending: None,

@@ -90,7 +90,8 @@ impl LockManager {
     }
 
     /// This process has taken over the session of an earlier one. Claims that held under a delegation continue as plain
-    /// claims with the same tokens, and all delegations go back.
+    /// claims with the same tokens, and all delegations go back, so the file needs no recalls or queues. A claim that the
+    /// cluster lacks is lost, or requested again if it only waited.
     pub(super) fn reconcile_inherited(
         &mut self,
         now: Instant,

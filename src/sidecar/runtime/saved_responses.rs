@@ -33,7 +33,7 @@ impl Driver {
         }
     }
 
-    /// Waits until all changes so far are written.
+    /// Waits until all changes so far are written. A read of locks could otherwise show an unsaved grant.
     pub(super) async fn wait_until_saved(&self) -> Result<(), Unavailable> {
         let is_saved = self
             .wait_for_barrier(StateWriter::barrier, STALLED_AFTER)

@@ -2,6 +2,7 @@
 //!
 //! A request for a delegation reserves the arrival numbers behind its own. As soon as another claim queues behind the
 //! request or the delegation, the table recalls it. The sidecar then sends its waiters, and they get the reserved numbers.
+//! A writer never waits at a sidecar behind a shared request or delegation.
 
 use crate::apply::policy::WAITERS_MAX;
 use crate::claim::LockRequest;

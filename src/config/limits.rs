@@ -93,7 +93,7 @@ pub const CLIENT_RENEWAL_IDS_MAX: usize = 1_000;
 pub const CLIENT_EVENTS_MAX: usize = 256;
 /// How long a further event waits for room. After that, the client learns of the end of its claim from a renewal.
 pub const CLIENT_EVENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the wait of a client keeps its place after a restart of the sidecar, until the client repeats its request.
+/// Time that a waiting client has to repeat its request after a restart of the sidecar. Until then, it keeps its place.
 pub const CLIENT_RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// Permits and limit of a semaphore.
 pub const PERMITS_MAX: u64 = 1_000_000;

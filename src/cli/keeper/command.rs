@@ -35,7 +35,7 @@ pub struct Args {
     #[arg(long, value_name = "TIME", env = "SIDELOCK_KEEPER_PERIOD", global = true, default_value = "5s",
           value_parser = duration::parse)]
     period: Duration,
-    /// When to give up. `run` never does
+    /// When to give up. `keeper run` never does
     #[arg(long, value_name = "TIME", env = "SIDELOCK_KEEPER_TIMEOUT", global = true, default_value = "3m",
           value_parser = duration::parse)]
     timeout: Duration,

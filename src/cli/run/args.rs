@@ -29,8 +29,8 @@ Exit codes:
 /// lease (--ttl) is ended when it continues.
 ///
 /// With -w, `run` also waits for a sidecar that has not started yet, or that has no quorum. Without -w, it then exits with 69
-/// at once, so that a wrong URL does not block a script for ever. Only a sidecar that already had the claim in its queue has a
-/// minute to restart.
+/// at once, so that a wrong URL does not block a script for ever. But once the claim is queued, `run` waits up to a minute
+/// for a sidecar that restarts.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP, after_long_help = format!("{}\n\n{EXIT_CODES}", duration::HELP))]
 pub struct Args {

@@ -12,8 +12,8 @@ use crate::cli::tls_args::TlsArgs;
 pub struct EndpointOptions {
     #[command(flatten)]
     sidecar: SidecarEndpoint,
-    /// Operator address of a node, to ask it instead of a sidecar. The variable counts if there is no sidecar, or if you have
-    /// a certificate and the sidecar has no name prefix
+    /// Operator address of a node, to ask it instead of a sidecar. With only the variable, a running sidecar still
+    /// answers if it has a name prefix, or if you have no certificate
     #[arg(long, value_name = "URL", env = "SIDELOCK_CORE_URL")]
     core_url: Option<String>,
     #[command(flatten)]

@@ -77,7 +77,7 @@ demo: build ## Run a demo: twelve workers, a leader that is killed, a late write
 	@demo/run bin/sidelock
 
 .PHONY: release
-release: build ## Build bin/sidelock-release, fully optimised (some 20 minutes; SIDELOCK_PGO=no halves that)
+release: build ## Build bin/sidelock-release, fully optimised (20 to 40 minutes; SIDELOCK_PGO=no halves that)
 	@scripts/release
 
 .PHONY: dist

@@ -151,7 +151,9 @@ impl Bench {
 
     /// Whether a peer was selected.
     pub fn is_selected(&self, name: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|one| one == name)
+        // Its thousands of leases expire a minute later, which slows down etcd's other rows in the next round.
+        let is_default = name != "etcd-grpc-leaseless";
+        (is_default && self.only.is_empty()) || self.only.iter().any(|one| one == name)
     }
 
     /// The selected peers that could be started, in the order of the tables.

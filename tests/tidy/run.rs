@@ -6,11 +6,18 @@ mod import_graph;
 mod imports;
 mod links;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// The root of the repository.
 fn root() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
+    // Checkouts share their build output, so the one that runs the test may not have compiled it.
+    static ROOT: LazyLock<PathBuf> = LazyLock::new(|| {
+        let running = std::env::var_os("CARGO_MANIFEST_DIR");
+        let package = running.map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+        package.join("../..")
+    });
+    &ROOT
 }
 
 /// The name and the text of each Rust file in a folder.

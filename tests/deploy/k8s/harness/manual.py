@@ -7,6 +7,7 @@ from harness.commands import Failed, attempt
 from harness.images import REGISTRY, ROOT
 
 PROCEDURES = ROOT / "docs/operate/kubernetes-procedures.md"
+MONITORING = ROOT / "docs/operate/monitoring.md"
 CHART_README = ROOT / "helm/sidelock/README.md"
 
 

@@ -7,7 +7,7 @@ import urllib.request
 
 from harness.commands import Failed, wait_for
 from harness.machines import container_id
-from harness.manual import PROCEDURES
+from harness.manual import MONITORING
 from harness.release import CORE
 from harness.world import World
 
@@ -40,7 +40,7 @@ def runs_in_pod(world: World) -> bool:
 
 def check(world: World) -> None:
     release, output = world.usual_release(), world.new_folder() / "url"
-    world.ok("the manual has the command", f"`{COMMAND}`" in PROCEDURES.read_text())
+    world.ok("the manual has the command", COMMAND in MONITORING.read_text().splitlines())
     wait_for("the cluster is healthy", release.is_healthy)
     # The command enters the pod of node 1.
     release.make_leader(2)

@@ -14,6 +14,7 @@ from copies import Wrong
 from pykit import wait_for
 
 HAND_OVER_MAX = 5.0  # seconds; a lease would be 10
+CLOCK_ERROR = 0.05  # seconds; the history has wall-clock times, in whole milliseconds
 LEASE = 10.0  # seconds; the default of claims and sessions
 
 
@@ -84,14 +85,15 @@ def leader_election(stage):
 
 
 def rate_limit(stage):
-    """Seven want to call: never more than three do at once, three do, and no four begin within a second."""
+    """Seven want to call: never more than three do at once, three do, and no four get a permit within a second."""
     same("seven copies", said(stage.start(7)), [["200"]] * 7)
     same("calls at once, at most", stage.store.most, 3)
-    starts = sorted(stage.store.starts)
-    gaps = [later - earlier for earlier, later in zip(starts, starts[3:])]
-    # A permit is held for a second since its grant; the call that is measured comes a little after that.
-    if len(starts) != 7 or min(gaps) < 0.5:
-        raise Wrong(f"the fourth call after each came {gaps} s later")
+    # The times of the calls prove nothing: on a busy machine, a program can need most of a second from its grant to its call.
+    grants = stage.sidecar.grant_times("calls/geo")
+    same("calls and grants", (stage.store.calls, len(grants)), (7, 7))
+    spans = [last - first for first, last in zip(grants, grants[3:])]
+    if min(spans) < 1 - CLOCK_ERROR:
+        raise Wrong(f"four grants in a row took {spans} s")
 
 
 def migration_guard(stage):

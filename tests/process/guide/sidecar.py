@@ -1,5 +1,7 @@
 """A sidecar with the settings of production, and its API as the scenarios ask it."""
 
+from datetime import datetime
+
 from copies import Wrong, starting
 from pykit import lock_path, watch
 from pykit.production import NAME_PREFIX, Credentials, ProductionCluster
@@ -27,6 +29,11 @@ class Sidecar:
 
     def lock(self, name):
         return self.ask("GET", lock_path(name))
+
+    def grant_times(self, name):
+        """In seconds by the leader's clock, the earliest first."""
+        records = self.ask("GET", f"{lock_path(name)}/history")["items"]
+        return sorted(datetime.fromisoformat(it["time"]).timestamp() for it in records if it["event"] == "granted")
 
     def until(self, name, condition, what):
         """Waits until a lock is as wanted; the sidecar tells when to look again."""

@@ -2,7 +2,7 @@
 
     GET  /NAME?token=7                     the value; 409 if a greater token was seen
     POST /  with lines NAME TOKEN VALUE    all of them are written, or none: 409 if a greater token was seen for one
-    GET  /slow                             answers after a while; how many came when is noted
+    GET  /slow                             answers after a while; the calls are counted
 """
 
 import contextlib
@@ -35,7 +35,7 @@ class Store:
         self.refusals = []
         self.write_seconds = 0.0  # how long a write takes, for a scenario to set
         self.stall, self.stalled = None, threading.Event()
-        self.starts, self.under_way, self.most = [], 0, 0
+        self.calls, self.under_way, self.most = 0, 0, 0
         self._together = threading.Barrier(TOGETHER)
         self._server = _Server(("127.0.0.1", 0), self._handler())
         self.url = f"http://127.0.0.1:{self._server.server_address[1]}"
@@ -78,10 +78,10 @@ class Store:
 
     def call(self):
         with self._lock:
-            self.starts.append(time.monotonic())
+            self.calls += 1
             self.under_way += 1
             self.most = max(self.most, self.under_way)
-            first = len(self.starts) <= TOGETHER
+            first = self.calls <= TOGETHER
         with contextlib.suppress(threading.BrokenBarrierError):
             if first:
                 self._together.wait(TOGETHER_MAX)

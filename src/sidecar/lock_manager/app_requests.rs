@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::claim_lookup::repeat_answer;
 use super::cluster_calls::get_request;
-use super::responses::{CallerResponse, ClaimResult, Completion, ReleaseResult};
+use super::responses::{AwaitedReply, CallerResponse, ClaimResult, Completion, ReleaseResult};
 use super::state::LockManager;
 use crate::claims::access::Repeat;
 use crate::claims::claim::{Claim, ClaimOutcome, ClaimPhase, WaitingCaller};
@@ -16,7 +16,7 @@ use crate::service::{
     ClaimAnswer, ClaimError, ClaimReason, ClaimRequest, ClaimState, ReleaseAnswer, SidecarMode,
     TraceContext, Unavailable,
 };
-use crate::session::operation_queue::RequestTarget;
+use crate::session::operation_queue::{OperationPurpose, RequestTarget};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryUse, Priority};
@@ -115,13 +115,13 @@ impl LockManager {
         self.process_local_locks(now);
         if release_at.is_some() {
             return match self.send_min_hold(now, key) {
-                Some(operation) => self.wait_for_release(now, operation),
+                Some(reply) => self.wait_for_release(now, reply),
                 None => Completion::Ready(Ok(ReleaseAnswer::Accepted)),
             };
         }
         match self.claims.get(key).and_then(|claim| claim.return_seq) {
             // Others can get the lock when the cluster has applied the return, not before.
-            Some(return_seq) => self.wait_for_release(now, return_seq),
+            Some(return_seq) => self.wait_for_release(now, AwaitedReply::Return(return_seq)),
             None => self.release_response(now, seq),
         }
     }
@@ -405,18 +405,28 @@ impl LockManager {
             return Completion::Ready(Ok(ReleaseAnswer::Released));
         };
         let claim = self.claims.get(key);
-        if claim.is_some_and(Claim::is_in_min_hold) {
-            return Completion::Ready(Ok(ReleaseAnswer::Released));
+        if !claim.is_some_and(Claim::is_in_min_hold) {
+            return self.wait_for_release(now, AwaitedReply::Release(seq));
         }
-        self.wait_for_release(now, seq)
+        if self.recovery.is_pending() {
+            return Completion::Ready(Ok(ReleaseAnswer::Accepted));
+        }
+        match self
+            .session
+            .is_unanswered(OperationPurpose::KeepMinHold(seq))
+        {
+            true => self.wait_for_release(now, AwaitedReply::MinHold(seq)),
+            // The cluster has left the minimum hold to this sidecar.
+            false => Completion::Ready(Ok(ReleaseAnswer::Released)),
+        }
     }
 
-    /// Waits until the cluster has applied this operation, unless that can take long.
-    fn wait_for_release(&mut self, now: Instant, seq: Seq) -> Completion<ReleaseResult> {
+    /// Waits for a reply of the cluster, unless that can take long.
+    fn wait_for_release(&mut self, now: Instant, reply: AwaitedReply) -> Completion<ReleaseResult> {
         if self.session.is_quorum_lost(now) || self.session.safe_deadline(now).is_none() {
             return Completion::Ready(Ok(ReleaseAnswer::Accepted));
         }
-        Completion::Pending(self.responses.wait_for_release(seq))
+        Completion::Pending(self.responses.wait_for_release(reply))
     }
 }
 

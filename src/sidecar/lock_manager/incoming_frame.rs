@@ -3,7 +3,7 @@
 //! Only frames on the newest stream to a node count, and of these only what is about the attached session.
 
 use super::leave_notices::leave_notices;
-use super::responses::CallerResponse;
+use super::responses::{AwaitedReply, CallerResponse};
 use super::state::LockManager;
 use crate::claims::claim::ClaimPhase;
 use crate::claims::lifecycle::EndOptions;
@@ -214,7 +214,7 @@ impl LockManager {
             OperationPurpose::Delegate(lock) => self.handle_delegate_reply(now, lock, seq, reply),
             OperationPurpose::Release(claim) => self.handle_release_reply(now, claim, reply),
             OperationPurpose::KeepMinHold(claim) => {
-                self.handle_min_hold_reply(seq, claim, reply.as_ref());
+                self.handle_min_hold_reply(claim, reply.as_ref());
             }
             OperationPurpose::ReturnDelegation(retained_count) => {
                 self.handle_return_reply(now, seq, retained_count, reply.as_ref());
@@ -264,7 +264,8 @@ impl LockManager {
         {
             result = Err(ClaimError::Ended(Box::new(self.claim_view(now, claim))));
         }
-        self.responses.finish_release(seq, &result);
+        self.responses
+            .finish_release(AwaitedReply::Release(seq), &result);
     }
 
     /// The reply to the return of a delegation.
@@ -276,7 +277,7 @@ impl LockManager {
         reply: Option<&OperationReply>,
     ) {
         self.responses
-            .finish_release(seq, &Ok(ReleaseAnswer::Released));
+            .finish_release(AwaitedReply::Return(seq), &Ok(ReleaseAnswer::Released));
         let existed = !matches!(
             reply,
             Some(OperationReply::Returned {

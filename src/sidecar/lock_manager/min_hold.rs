@@ -4,6 +4,7 @@
 //! no claim. The sidecar then keeps the claim in its session, and releases it when the time is over.
 
 use super::claim_effects::millis;
+use super::responses::AwaitedReply;
 use super::state::LockManager;
 use crate::claims::claim::ClaimPhase;
 use crate::ids::ClaimKey;
@@ -15,8 +16,8 @@ use sidelock_table::id::Seq;
 use sidelock_table::reply::{OperationReply, PreviousState};
 
 impl LockManager {
-    /// Asks the cluster to keep the rest of the minimum hold. Returns the number of the operation, if there is one.
-    pub(super) fn send_min_hold(&mut self, now: Instant, key: ClaimKey) -> Option<Seq> {
+    /// Asks the cluster to keep the rest of the minimum hold. Returns the reply to wait for, if it has asked.
+    pub(super) fn send_min_hold(&mut self, now: Instant, key: ClaimKey) -> Option<AwaitedReply> {
         // The hold is sent when the cluster's list is compared with the inherited claims.
         let claim = self
             .claims
@@ -35,19 +36,14 @@ impl LockManager {
                 .unwrap_or(u32::MAX),
             held_ms: millis(claim.request.min_hold.saturating_sub(left)),
         };
-        let purpose = OperationPurpose::KeepMinHold(keep.claim);
-        Some(
-            self.session
-                .push(now, Operation::KeepMinHold(keep), purpose),
-        )
+        let seq = keep.claim;
+        let purpose = OperationPurpose::KeepMinHold(seq);
+        self.session
+            .push(now, Operation::KeepMinHold(keep), purpose);
+        Some(AwaitedReply::MinHold(seq))
     }
 
-    pub(super) fn handle_min_hold_reply(
-        &mut self,
-        operation: Seq,
-        claim: Seq,
-        reply: Option<&OperationReply>,
-    ) {
+    pub(super) fn handle_min_hold_reply(&mut self, claim: Seq, reply: Option<&OperationReply>) {
         if let Some(OperationReply::Ended {
             previous_state: PreviousState::Held,
             ..
@@ -58,6 +54,6 @@ impl LockManager {
             self.claims.forget_seq(claim);
         }
         self.responses
-            .finish_release(operation, &Ok(ReleaseAnswer::Released));
+            .finish_release(AwaitedReply::MinHold(claim), &Ok(ReleaseAnswer::Released));
     }
 }

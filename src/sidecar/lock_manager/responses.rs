@@ -64,12 +64,23 @@ pub enum Completion<T> {
     Pending(CallerId),
 }
 
+/// The reply that completes a release. Numbers alone are ambiguous: a holder that outlasts its delegation gets the number of
+/// the operation that returns the delegation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AwaitedReply {
+    /// To the release of the claim with this number.
+    Release(Seq),
+    /// To the minimum hold of the claim with this number.
+    MinHold(Seq),
+    /// To the operation with this number, which returns a delegation.
+    Return(Seq),
+}
+
 /// Responses that are ready, and callers that wait for a release.
 #[derive(Debug, Default)]
 pub struct Responses {
     ready: Vec<(CallerId, CallerResponse)>,
-    /// Callers by the number of the operation whose reply they wait for.
-    release_callers: BTreeMap<Seq, Vec<CallerId>>,
+    release_callers: BTreeMap<AwaitedReply, Vec<CallerId>>,
     last_caller_id: u64,
 }
 
@@ -102,16 +113,16 @@ impl Responses {
         }
     }
 
-    /// A new caller that gets a response when the cluster has applied this operation.
-    pub fn wait_for_release(&mut self, seq: Seq) -> CallerId {
+    /// A new caller that gets a response when this reply arrives.
+    pub fn wait_for_release(&mut self, reply: AwaitedReply) -> CallerId {
         let caller = self.new_caller();
-        self.release_callers.entry(seq).or_default().push(caller);
+        self.release_callers.entry(reply).or_default().push(caller);
         caller
     }
 
     /// Sends the result of a release to the callers that wait for it.
-    pub fn finish_release(&mut self, seq: Seq, result: &ReleaseResult) {
-        for caller in self.release_callers.remove(&seq).unwrap_or_default() {
+    pub fn finish_release(&mut self, reply: AwaitedReply, result: &ReleaseResult) {
+        for caller in self.release_callers.remove(&reply).unwrap_or_default() {
             self.respond(caller, CallerResponse::Release(result.clone()));
         }
     }
@@ -132,11 +143,11 @@ mod tests {
     #[test]
     fn all_callers_of_a_release_get_its_result_once() {
         let mut responses = Responses::default();
-        let first = responses.wait_for_release(Seq(1));
-        let second = responses.wait_for_release(Seq(1));
-        let other = responses.wait_for_release(Seq(2));
-        responses.finish_release(Seq(1), &Ok(ReleaseAnswer::Released));
-        responses.finish_release(Seq(1), &Ok(ReleaseAnswer::Released));
+        let first = responses.wait_for_release(AwaitedReply::Release(Seq(1)));
+        let second = responses.wait_for_release(AwaitedReply::Release(Seq(1)));
+        let other = responses.wait_for_release(AwaitedReply::Return(Seq(1)));
+        responses.finish_release(AwaitedReply::Release(Seq(1)), &Ok(ReleaseAnswer::Released));
+        responses.finish_release(AwaitedReply::Release(Seq(1)), &Ok(ReleaseAnswer::Released));
         let callers = |ready: Vec<(CallerId, CallerResponse)>| {
             ready
                 .into_iter()

@@ -378,6 +378,11 @@ impl ClusterSession {
         self.operations.hold_queries_after(caller);
     }
 
+    /// See [`OperationQueue::is_unanswered`].
+    pub fn is_unanswered(&self, purpose: OperationPurpose) -> bool {
+        self.operations.is_unanswered(purpose)
+    }
+
     /// See [`OperationQueue::query_barrier`].
     pub fn query_barrier(&self) -> Option<CallerId> {
         self.operations.query_barrier()

@@ -264,6 +264,12 @@ impl OperationQueue {
             .count()
     }
 
+    /// Whether an operation with this purpose waits to be sent or answered. Searches the whole queue.
+    pub fn is_unanswered(&self, purpose: OperationPurpose) -> bool {
+        let mut pending = self.pending.iter();
+        pending.any(|queued| queued.purpose == purpose && !queued.is_answered)
+    }
+
     /// Claims whose request waits to be sent or answered.
     pub fn claims_awaiting_reply(&self) -> Vec<ClaimKey> {
         let sent = self

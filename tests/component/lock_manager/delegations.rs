@@ -271,6 +271,42 @@ fn a_delegation_with_many_readers_is_returned_in_several_messages() {
 }
 
 #[test]
+fn the_reply_to_a_return_does_not_answer_a_later_release_of_its_holder() {
+    for is_retained in [true, false] {
+        let (mut bench, seq) = with_delegation();
+        bench.event(ClusterEvent::ResolveRequested { claim: seq });
+        bench.send();
+        let Some(&(return_seq, Operation::ReturnDelegation(_))) = bench.operations.last() else {
+            panic!("{:?}", bench.operations)
+        };
+        let Completion::Pending(caller) = bench.release("first") else {
+            panic!("the cluster must apply the release first")
+        };
+        bench.revision += 1;
+        let revision = Revision(bench.revision);
+        bench.reply(
+            return_seq,
+            OperationReply::Returned {
+                revision,
+                is_retained,
+            },
+        );
+        assert_eq!(bench.response_to(caller), None);
+        bench.applied_release(match is_retained {
+            true => PreviousState::Held,
+            false => PreviousState::Gone,
+        });
+        match bench.response_to(caller) {
+            Some(CallerResponse::Release(Ok(ReleaseAnswer::Released))) if is_retained => {}
+            Some(CallerResponse::Release(Err(ClaimError::Ended(view)))) if !is_retained => {
+                assert_eq!(view.state, ClaimState::Revoked);
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
 fn an_unused_lock_is_returned_at_once_when_it_is_recalled() {
     let (mut bench, seq) = with_delegation();
     bench.release("first");

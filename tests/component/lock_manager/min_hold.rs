@@ -74,11 +74,29 @@ fn a_sidecar_keeps_the_minimum_hold_for_a_cluster_of_an_earlier_version() {
 }
 
 #[test]
+fn a_repeated_release_also_waits_until_the_cluster_has_the_hold() {
+    for previous_state in [PreviousState::Held, PreviousState::Gone] {
+        let mut bench = Bench::open();
+        let seq = hold(&mut bench);
+        bench.release("c");
+        release(&mut bench, seq, previous_state);
+        assert_eq!(
+            bench.release("c"),
+            Completion::Ready(Ok(ReleaseAnswer::Released))
+        );
+    }
+}
+
+#[test]
 fn the_next_process_sends_a_minimum_hold_that_did_not_arrive() {
     let mut first = with_state_dir();
     let seq = hold(&mut first);
     first.release("c");
     let mut second = restarted(&first);
+    assert_eq!(
+        second.release("c"),
+        Completion::Ready(Ok(ReleaseAnswer::Accepted))
+    );
     second.connect();
     second.attach_after(&[(seq.0, &[42])], seq);
     reply(&mut second, seq, PreviousState::Held);

@@ -30,8 +30,7 @@ impl World {
                 if live > 0 {
                     let which = self.rng.random_range(0..live);
                     let id = self.pods[pod].claims.swap_remove(which);
-                    self.pods[pod].manager.release(now, &id);
-                    self.save_records(pod);
+                    self.release(pod, &id);
                 }
             }
             960..970 => {
@@ -126,6 +125,7 @@ impl World {
             "the new process must know all granted claims and their tokens"
         );
         one.paused_until = self.now + down;
+        one.releases.unanswered.clear();
         self.coverage.inherited += before.len() as u64;
         self.drop_durable_calls(pod);
         self.save_records(pod);

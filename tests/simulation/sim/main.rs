@@ -12,6 +12,7 @@ mod network;
 mod queue_order;
 use sidelock_testkit::sidecar::random_claims;
 mod recovery;
+mod releases;
 use sidelock_testkit::sidecar::settings;
 use sidelock_testkit::sidecar::trace;
 mod world;

@@ -119,6 +119,11 @@ impl World {
             if let CallerResponse::Claim(answer) = &response {
                 self.check_answer(pod, answer);
             }
+            if let CallerResponse::Release(result) = &response
+                && let Some(id) = self.pods[pod].releases.unanswered.remove(&caller)
+            {
+                self.record_release(pod, id, result);
+            }
             self.receive_durable_response(pod, caller, response);
         }
     }

@@ -64,6 +64,13 @@ impl World {
                 panic!("claims are left: {waiting:#?}; the table has {claims:#?} and {leases:#?}");
             }
         }
+        for pod in &self.pods {
+            let unanswered = &pod.releases.unanswered;
+            assert!(
+                unanswered.is_empty(),
+                "releases without an answer: {unanswered:?}"
+            );
+        }
         let claims = self
             .table
             .sessions()

@@ -22,6 +22,7 @@ use sidelock_wire::v1;
 use crate::belief::Beliefs;
 use crate::durable_apps::DurableApps;
 use crate::durable_core::OpenQuery;
+use crate::releases::Releases;
 use crate::settings::lock_manager_config;
 use crate::trace::Trace;
 
@@ -55,6 +56,7 @@ pub struct Pod {
     /// Frames in both directions are slow until then.
     pub slow_until: u64,
     pub claims: Vec<ClaimId>,
+    pub releases: Releases,
 }
 
 /// How often each event has happened. A run without faults would prove nothing.
@@ -181,6 +183,7 @@ impl World {
                 cut_until: 0,
                 slow_until: 0,
                 claims: Vec::new(),
+                releases: Releases::default(),
             }
         });
         Self {
@@ -239,6 +242,7 @@ impl World {
             {
                 self.receive_frame(pod, frame);
                 checker::check(&self.table).unwrap_or_else(|broken| panic!("{broken}"));
+                self.check_releases(pod);
             }
             if leads {
                 self.answer_queries(pod);

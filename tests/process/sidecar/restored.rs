@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use sidelock::core::backup::restore::RestoreOptions;
-use sidelock::sidecar::service::{ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, Sidecar};
+use sidelock::sidecar::service::{
+    ClaimError, ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, Sidecar, Unavailable,
+};
 use sidelock_testkit::cluster::claims::{claim_granted, exclusive, id, until, waiting};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
-use sidelock_testkit::cluster::wait::in_time;
+use sidelock_testkit::cluster::wait::{self, in_time};
 
 use sidelock_testkit::cluster::ports;
 
@@ -82,6 +84,16 @@ async fn a_sidecar_follows_a_restored_cluster() {
 
     // The old cluster is started by mistake.
     old.start_in_process(old.config(1)).await;
-    let request = driver.claim(id("never"), exclusive("d"), Default::default());
-    assert!(in_time(request).await.is_err(), "the sidecar went back");
+    // A claim also fails while the sidecar has not reached the node yet, so only this cause counts.
+    wait::until("the refusal of the old cluster", async || {
+        let request = driver.claim(id("never"), exclusive("d"), Default::default());
+        match request.await.expect_err("the sidecar went back") {
+            ClaimError::Unavailable(Unavailable::Outage { cause, .. }) => cause
+                .to_string()
+                .contains("the node belongs to cluster")
+                .then_some(()),
+            _ => None,
+        }
+    })
+    .await;
 }

@@ -152,3 +152,8 @@ async fn a_cluster_of_da611dc_continues() {
 async fn a_cluster_of_60998d2_continues() {
     cluster_continues("60998d2").await;
 }
+
+#[tokio::test]
+async fn a_cluster_of_72a9a6a_continues() {
+    cluster_continues("72a9a6a").await;
+}

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -88,9 +88,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -115,9 +115,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -139,9 +139,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -163,9 +163,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -187,9 +187,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -211,9 +211,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   minAvailable: 1
   selector:
@@ -234,9 +234,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -251,9 +251,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -268,9 +268,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -285,9 +285,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -329,9 +329,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 data:
   rules.yaml: |
     rules:
@@ -367,9 +367,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
@@ -387,9 +387,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -411,9 +411,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -465,9 +465,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -489,9 +489,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -520,9 +520,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -555,9 +555,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -581,9 +581,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 2
   selector:
@@ -631,14 +631,14 @@ spec:
                     app.kubernetes.io/component: injector
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.3.0
+            - --image=ghcr.io/sidelock/sidelock:0.4.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -716,9 +716,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 1
   strategy:
@@ -758,7 +758,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -823,9 +823,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -894,7 +894,7 @@ spec:
               app.kubernetes.io/component: core
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1032,9 +1032,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 webhooks:
   - name: pods.inject.sidelock.dev
     admissionReviewVersions: [v1]
@@ -1120,9 +1120,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1202,9 +1202,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1223,9 +1223,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1244,9 +1244,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1293,9 +1293,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1314,7 +1314,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-f353d421
+  name: sidelock-test-7e31f39c
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1322,8 +1322,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: sidelock-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: sidelock-0.4.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -1349,7 +1349,7 @@ spec:
       type: RuntimeDefault
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.3.0
+      image: ghcr.io/sidelock/sidelock:0.4.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -1390,7 +1390,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.3.0
+      image: ghcr.io/sidelock/sidelock:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -1432,16 +1432,16 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-67079ef2
+  name: sidelock-hook-216bf8ad
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -1491,7 +1491,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -98,9 +98,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -125,9 +125,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -149,9 +149,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -173,9 +173,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -197,9 +197,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -221,9 +221,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -245,9 +245,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -269,9 +269,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   minAvailable: 1
   selector:
@@ -292,9 +292,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -309,9 +309,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -326,9 +326,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -343,9 +343,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -387,9 +387,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 data:
   rules.yaml: |
     rules:
@@ -426,9 +426,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
     grafana_dashboard: "1"
 data:
   sidelock.json: |
@@ -447,9 +447,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -470,9 +470,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -514,9 +514,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -538,9 +538,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -569,9 +569,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -604,9 +604,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -630,9 +630,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 3
   selector:
@@ -678,14 +678,14 @@ spec:
                   app.kubernetes.io/component: injector
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.3.0
+            - --image=ghcr.io/sidelock/sidelock:0.4.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -763,9 +763,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 1
   strategy:
@@ -805,7 +805,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -863,9 +863,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -932,7 +932,7 @@ spec:
               app.kubernetes.io/component: core
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1065,16 +1065,16 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-backup-560430d1
+  name: sidelock-backup-2b13187f
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1109,7 +1109,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: backup
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - backup
@@ -1157,16 +1157,16 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-drill-d8c7c9f8
+  name: sidelock-drill-9133061a
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1201,7 +1201,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: drill
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - drill
@@ -1252,9 +1252,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   schedule: "0 2 * * *"
   timeZone: Etc/UTC
@@ -1294,7 +1294,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: ghcr.io/sidelock/sidelock:0.3.0
+              image: ghcr.io/sidelock/sidelock:0.4.0
               imagePullPolicy: IfNotPresent
               args:
                 - backup
@@ -1348,9 +1348,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   schedule: "0 3 * * 0"
   timeZone: Etc/UTC
@@ -1390,7 +1390,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: drill
-              image: ghcr.io/sidelock/sidelock:0.3.0
+              image: ghcr.io/sidelock/sidelock:0.4.0
               imagePullPolicy: IfNotPresent
               args:
                 - drill
@@ -1440,9 +1440,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     cert-manager.io/inject-ca-from: locks/sidelock-injector
 webhooks:
@@ -1529,9 +1529,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -1563,9 +1563,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   commonName: sidelock-core
   secretName: sidelock-core-tls
@@ -1607,9 +1607,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   commonName: sidelock-injector
   secretName: sidelock-injector-tls
@@ -1644,9 +1644,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   selfSigned: {}
 
@@ -1662,9 +1662,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   ca:
     secretName: sidelock-ca
@@ -1681,9 +1681,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: sidecar
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1717,9 +1717,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   <files/rules.yaml>
 
@@ -1747,9 +1747,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   selector:
     matchLabels:
@@ -1791,9 +1791,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   selector:
     matchLabels:
@@ -1832,9 +1832,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1924,9 +1924,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1945,9 +1945,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1966,9 +1966,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2005,9 +2005,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2026,7 +2026,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-f353d421
+  name: sidelock-test-7e31f39c
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -2034,8 +2034,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: sidelock-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: sidelock-0.4.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -2061,7 +2061,7 @@ spec:
       type: RuntimeDefault
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.3.0
+      image: ghcr.io/sidelock/sidelock:0.4.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -2102,7 +2102,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.3.0
+      image: ghcr.io/sidelock/sidelock:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -2144,16 +2144,16 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-eb4b38ad
+  name: sidelock-hook-67997a29
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -2203,7 +2203,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

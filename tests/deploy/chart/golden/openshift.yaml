@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -91,9 +91,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -118,9 +118,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -142,9 +142,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -166,9 +166,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -190,9 +190,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -214,9 +214,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   minAvailable: 1
   selector:
@@ -237,9 +237,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -254,9 +254,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -271,9 +271,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -288,9 +288,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -332,9 +332,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 data:
   rules.yaml: |
     rules:
@@ -370,9 +370,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
@@ -390,9 +390,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -414,9 +414,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -468,9 +468,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -492,9 +492,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -523,9 +523,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -558,9 +558,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -584,9 +584,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 2
   selector:
@@ -629,14 +629,14 @@ spec:
                     app.kubernetes.io/component: injector
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.3.0
+            - --image=ghcr.io/sidelock/sidelock:0.4.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -715,9 +715,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 1
   strategy:
@@ -752,7 +752,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -817,9 +817,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -883,7 +883,7 @@ spec:
               app.kubernetes.io/component: core
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1021,9 +1021,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 webhooks:
   - name: pods.inject.sidelock.dev
     admissionReviewVersions: [v1]
@@ -1118,9 +1118,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: sidecar
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1154,9 +1154,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   <files/rules.yaml>
 
@@ -1173,9 +1173,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   selector:
     matchLabels:
@@ -1217,9 +1217,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
 spec:
   selector:
     matchLabels:
@@ -1258,9 +1258,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1343,9 +1343,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1364,9 +1364,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1385,9 +1385,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1434,9 +1434,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1455,7 +1455,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-6c06a64b
+  name: sidelock-test-1aa9a30f
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1463,8 +1463,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: sidelock-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: sidelock-0.4.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -1485,7 +1485,7 @@ spec:
       type: RuntimeDefault
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.3.0
+      image: ghcr.io/sidelock/sidelock:0.4.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -1526,7 +1526,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.3.0
+      image: ghcr.io/sidelock/sidelock:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -1568,16 +1568,16 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-51caf448
+  name: sidelock-hook-0dccb53f
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.3.0
+    helm.sh/chart: sidelock-0.4.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -1622,7 +1622,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.3.0
+          image: ghcr.io/sidelock/sidelock:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

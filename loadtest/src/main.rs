@@ -23,7 +23,7 @@ struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Start the peers, run the scenarios, and write raw data and a report
-    Bench(commands::bench::Args),
+    Bench(Box<commands::bench::Args>),
     /// Send load to a running service and print a line of JSON
     Load(commands::load::Args),
     /// Draw where the processor time goes (needs Linux's perf)
@@ -48,7 +48,7 @@ async fn main() -> anyhow::Result<()> {
     let command = Args::parse().command;
     let work = async {
         match command {
-            Command::Bench(args) => commands::bench::run(args).await,
+            Command::Bench(args) => commands::bench::run(*args).await,
             Command::Load(args) => commands::load::run(args).await,
             Command::Flame(args) => commands::flame::run(args).await,
             Command::Train(args) => commands::train::run(args).await,

@@ -46,6 +46,7 @@ async fn claim(http: &mut Http, lock: usize) -> anyhow::Result<String> {
     let request = AcquireRequest {
         lock: &name,
         shape: Shape::Exclusive,
+        limit: None,
     };
     let answer = http
         .send(

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use clap::ValueEnum;
 use rand::Rng;
 
-/// How long a client waits for a lock.
+/// How long a client waits for a lock if the request has no limit.
 pub const WAIT: Duration = Duration::from_secs(10);
 /// Longer than every run, so that no lease has to be renewed.
 pub const LEASE: Duration = Duration::from_secs(3600);
@@ -43,6 +43,26 @@ pub enum Protocol {
 pub struct AcquireRequest<'a> {
     pub lock: &'a str,
     pub shape: Shape,
+    /// The client of etcd's gateway ignores the limit.
+    pub limit: Option<WaitLimit>,
+}
+
+/// When and how a waiter gives up. It holds nothing afterwards.
+#[derive(Debug, Clone, Copy)]
+pub struct WaitLimit {
+    pub after: Duration,
+    pub by: GiveUp,
+}
+
+/// Only Sidelock is measured with ways other than `Timeout`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum GiveUp {
+    /// The request states its limit.
+    Timeout,
+    /// The client deletes its claim over a second connection.
+    Delete,
+    /// The client closes its connection.
+    HangUp,
 }
 
 /// The kind of claim. Only Sidelock is measured with kinds other than `Exclusive`.
@@ -67,6 +87,12 @@ pub enum Failure {
     Refused(String),
     /// The system did not answer, or not as expected.
     Broken(anyhow::Error),
+}
+
+impl Failure {
+    pub fn timeout() -> Self {
+        Self::Refused("wait-timeout".to_owned())
+    }
 }
 
 impl<E: Into<anyhow::Error>> From<E> for Failure {

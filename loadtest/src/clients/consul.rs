@@ -36,7 +36,7 @@ impl Consul {
 #[async_trait]
 impl Client for Consul {
     async fn acquire(&mut self, request: AcquireRequest<'_>) -> Result<HeldLock, Failure> {
-        let mut patience = RetryDelay::new();
+        let mut patience = RetryDelay::new(request.limit);
         while !self.put("acquire", request.lock).await? {
             patience.pause().await?;
         }

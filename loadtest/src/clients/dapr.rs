@@ -25,7 +25,7 @@ impl Client for Dapr {
         let owner = unique();
         let body = json!({"resourceId": request.lock, "lockOwner": owner,
                          "expiryInSeconds": LEASE.as_secs()});
-        let mut patience = RetryDelay::new();
+        let mut patience = RetryDelay::new(request.limit);
         while self.http.post("/v1.0-alpha1/lock/locks", &body).await?["success"] != true {
             patience.pause().await?;
         }

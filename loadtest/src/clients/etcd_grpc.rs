@@ -75,8 +75,18 @@ impl Client for EtcdGrpc {
             name: request.lock.as_bytes().to_vec(),
             lease: self.lease,
         };
-        let lock = self.client.lock(ask).await?.into_inner();
-        Ok(HeldLock(String::from_utf8(lock.key)?))
+        let call = self.client.lock(ask);
+        let response = match request.limit {
+            Some(limit) => tokio::time::timeout(limit.after, call).await,
+            None => Ok(call.await),
+        };
+        let Ok(response) = response else {
+            // The server deletes the key of a cancelled wait, but not if it has just granted the lock.
+            let key = format!("{}/{:x}", request.lock, self.lease);
+            self.release(&HeldLock(key)).await?;
+            return Err(Failure::timeout());
+        };
+        Ok(HeldLock(String::from_utf8(response?.into_inner().key)?))
     }
 
     async fn release(&mut self, held: &HeldLock) -> Result<(), Failure> {

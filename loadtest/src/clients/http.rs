@@ -1,5 +1,7 @@
 //! A small HTTP/1.1 client with one open connection. All systems with HTTP are called by it.
 
+use std::os::fd::AsFd;
+
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -8,6 +10,7 @@ use hyper::http::request::Builder;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::client::Failure;
@@ -25,21 +28,27 @@ pub struct Answer {
 impl Http {
     /// To `http://HOST:PORT`, or to the socket `unix:PATH`.
     pub async fn connect(url: &str) -> anyhow::Result<Self> {
-        let (sender, host) = if let Some(path) = url.strip_prefix("unix:") {
+        if let Some(path) = url.strip_prefix("unix:") {
             let stream = UnixStream::connect(path).await.context(path.to_owned())?;
-            let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-            tokio::spawn(connection);
-            (sender, "localhost")
-        } else {
-            let host = url
-                .strip_prefix("http://")
-                .ok_or_else(|| anyhow!("{url:?} is neither http://HOST:PORT nor unix:PATH"))?;
-            let stream = TcpStream::connect(host).await.context(host.to_owned())?;
-            stream.set_nodelay(true)?;
-            let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-            tokio::spawn(connection);
-            (sender, host)
-        };
+            return Self::over(stream, "localhost").await;
+        }
+        let (stream, host) = dial(url).await?;
+        Self::over(stream, host).await
+    }
+
+    /// Also returns a second handle of the socket, with which the caller can shut it down during a request.
+    pub async fn connect_with_socket(url: &str) -> anyhow::Result<(Self, std::net::TcpStream)> {
+        let (stream, host) = dial(url).await?;
+        let socket = stream.as_fd().try_clone_to_owned()?;
+        Ok((Self::over(stream, host).await?, socket.into()))
+    }
+
+    async fn over(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        host: &str,
+    ) -> anyhow::Result<Self> {
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(connection);
         Ok(Self {
             sender,
             host: host.to_owned(),
@@ -79,6 +88,15 @@ impl Http {
             .await?
             .success()
     }
+}
+
+async fn dial(url: &str) -> anyhow::Result<(TcpStream, &str)> {
+    let host = url
+        .strip_prefix("http://")
+        .ok_or_else(|| anyhow!("{url:?} is neither http://HOST:PORT nor unix:PATH"))?;
+    let stream = TcpStream::connect(host).await.context(host.to_owned())?;
+    stream.set_nodelay(true)?;
+    Ok((stream, host))
 }
 
 impl Answer {

@@ -15,7 +15,9 @@ mod sidelock;
 mod zookeeper;
 
 pub(crate) use self::client::unique;
-pub use self::client::{AcquireRequest, Client, Failure, LEASE, Protocol, Shape};
+pub use self::client::{
+    AcquireRequest, Client, Failure, GiveUp, LEASE, Protocol, Shape, WaitLimit,
+};
 
 pub async fn connect(protocol: Protocol, url: &str) -> anyhow::Result<Box<dyn Client>> {
     Ok(match protocol {

@@ -16,8 +16,12 @@ pub struct Redis {
 impl Redis {
     pub async fn connect(url: &str) -> anyhow::Result<Self> {
         let client = redis::Client::open(url)?;
+        // A `SET` whose response comes too late would block the lock for its whole lease.
+        let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
         Ok(Self {
-            connection: client.get_multiplexed_async_connection().await?,
+            connection: client
+                .get_multiplexed_async_connection_with_config(&config)
+                .await?,
             release: redis::Script::new(RELEASE),
         })
     }
@@ -28,7 +32,7 @@ impl Client for Redis {
     async fn acquire(&mut self, request: AcquireRequest<'_>) -> Result<HeldLock, Failure> {
         let value = unique();
         let lease = u64::try_from(LEASE.as_millis())?;
-        let mut patience = RetryDelay::new();
+        let mut patience = RetryDelay::new(request.limit);
         loop {
             let set: Option<String> = redis::cmd("SET")
                 .arg(request.lock)

@@ -1,8 +1,14 @@
-//! Follows ZooKeeper's lock recipe: an ephemeral sequential node, and a watch on the previous one. Each worker
-//! has its own session.
+//! Follows ZooKeeper's lock recipe as Curator does: an ephemeral sequential node, and a watch on the previous one. Each
+//! worker has its own session.
+//!
+//! The `lock` of the client library has no time limit. If its future is dropped while it creates the node, the node stays
+//! and blocks the lock.
+
+use std::time::Duration;
 
 use async_trait::async_trait;
-use zookeeper_client::{Acls, Client as Session, CreateMode, LockOptions, LockPrefix};
+use sidelock::platform::clock::{BootClock, Clock, Instant};
+use zookeeper_client::{Acls, Client as Session, CreateMode, Error};
 
 use super::client::{AcquireRequest, Client, Failure, HeldLock};
 
@@ -12,24 +18,67 @@ pub struct Zookeeper {
 
 impl Zookeeper {
     pub async fn connect(cluster: &str) -> anyhow::Result<Self> {
+        // Curator's default. With the library's, sessions expire during an overload.
+        let connector = Session::connector().with_session_timeout(Duration::from_secs(60));
         Ok(Self {
-            session: Session::connect(cluster).await?,
+            session: connector.connect(cluster).await?,
         })
+    }
+
+    /// Returns the name of the new node. Names sort by their sequence numbers.
+    async fn enqueue(&self, folder: &str) -> Result<String, Error> {
+        let node = CreateMode::EphemeralSequential.with_acls(Acls::anyone_all());
+        let parents = CreateMode::Persistent.with_acls(Acls::anyone_all());
+        let prefix = format!("{folder}/lock-");
+        loop {
+            match self.session.create(&prefix, b"", &node).await {
+                Err(Error::NoNode) => self.session.mkdir(folder, &parents).await?,
+                created => return Ok(format!("lock-{}", created?.1)),
+            }
+        }
+    }
+
+    async fn wait_until_first(
+        &self,
+        folder: &str,
+        own: &str,
+        deadline: Option<Instant>,
+    ) -> Result<(), Failure> {
+        loop {
+            let nodes = self.session.list_children(folder).await?;
+            let Some(previous) = nodes.into_iter().filter(|node| node.as_str() < own).max() else {
+                return Ok(());
+            };
+            let watcher = match self
+                .session
+                .get_and_watch_data(&format!("{folder}/{previous}"))
+                .await
+            {
+                Err(Error::NoNode) => continue,
+                found => found?.2,
+            };
+            let left = deadline.map_or(Duration::MAX, |at| at.since(BootClock.now()));
+            if left.is_zero() {
+                return Err(Failure::timeout());
+            }
+            // Curator also reads the queue once more when the time is over.
+            tokio::time::timeout(left, watcher.changed()).await.ok();
+        }
     }
 }
 
 #[async_trait]
 impl Client for Zookeeper {
     async fn acquire(&mut self, request: AcquireRequest<'_>) -> Result<HeldLock, Failure> {
+        let deadline = request.limit.map(|limit| BootClock.now() + limit.after);
         let folder = format!("/{}", request.lock);
-        let prefix = LockPrefix::new_curator(&folder, "lock-")?;
-        let parents = CreateMode::Persistent.with_acls(Acls::anyone_all());
-        let options = LockOptions::new(Acls::anyone_all()).with_ancestor_options(parents)?;
-        let lock = self.session.lock(prefix, b"", options).await?;
-        let key = lock.lock_path().to_owned();
-        // The destructor would delete the node in the background. `release` deletes it and waits for the response.
-        std::mem::forget(lock);
-        Ok(HeldLock(key))
+        let own = self.enqueue(&folder).await?;
+        let node = HeldLock(format!("{folder}/{own}"));
+        if let Err(failure) = self.wait_until_first(&folder, &own, deadline).await {
+            self.release(&node).await?;
+            return Err(failure);
+        }
+        Ok(node)
     }
 
     async fn release(&mut self, held: &HeldLock) -> Result<(), Failure> {

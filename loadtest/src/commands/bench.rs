@@ -25,15 +25,12 @@ pub struct Args {
     /// Compare only these peers
     #[arg(long, value_delimiter = ',')]
     peers: Vec<String>,
-    /// Rounds of each run [default: 3, or 1 in the form smoke]
-    #[arg(long)]
-    rounds: Option<usize>,
     #[command(flatten)]
     options: ScenarioOptions,
     /// The sidelock binary
     #[arg(long, default_value = "bin/sidelock")]
     sidelock: PathBuf,
-    /// Another sidelock binary, whose rows take turns with the others in `pairs` and `single`
+    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `single`, `queue`, `goodput` and `burst`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Folder with the binaries that `peers/install` has built
@@ -70,7 +67,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         form: format!("{:?}", args.form).to_lowercase(),
         machine: report::machine::facts(),
     }))?;
-    let rounds = args.rounds.unwrap_or(match args.form {
+    let rounds = args.options.rounds.unwrap_or(match args.form {
         Form::Smoke => 1,
         Form::Quick | Form::Full => 3,
     });

@@ -130,6 +130,7 @@ impl Args {
             shape,
             writers_percent: self.shared.unwrap_or(0),
             hold: Duration::from_millis(self.hold_ms),
+            limit: None,
             log_grants: !self.lock.is_empty(),
         })
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sidelock::platform::clock::Instant;
 
-use crate::clients::Shape;
+use crate::clients::{Shape, WaitLimit};
 
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -18,6 +18,8 @@ pub struct Plan {
     /// The percentage of claims that are exclusive instead of `shape`.
     pub writers_percent: u8,
     pub hold: Duration,
+    /// With a limit, all waiters also give up soon after the end of the run.
+    pub limit: Option<WaitLimit>,
     /// Whether each grant is recorded.
     pub log_grants: bool,
 }
@@ -29,6 +31,12 @@ pub enum Pace {
     Closed,
     /// At a constant rate per second, for all workers together.
     Open { per_second: f64 },
+    /// The same, but the first `jobs` workers start one pair each, all `at` one time. Every failed pair is retried.
+    Burst {
+        per_second: f64,
+        jobs: usize,
+        at: Duration,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -53,6 +61,7 @@ impl Plan {
             shape: Shape::Exclusive,
             writers_percent: 0,
             hold: Duration::ZERO,
+            limit: None,
             log_grants: false,
         }
     }

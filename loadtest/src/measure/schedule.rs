@@ -22,6 +22,15 @@ impl Schedule {
         }
     }
 
+    /// A single operation.
+    pub fn once(at: Duration) -> Self {
+        Self {
+            first: at,
+            interval: Duration::from_secs(u32::MAX.into()),
+            begun: 0,
+        }
+    }
+
     pub fn due(&self) -> Duration {
         self.first + self.interval * self.begun
     }

@@ -10,10 +10,14 @@ use sidelock::platform::clock::{BootClock, Clock, Instant};
 use super::outcome::{Grant, Outcome};
 use super::plan::{Locks, Pace, Plan, Window};
 use super::schedule::Schedule;
-use crate::clients::{AcquireRequest, Client, Failure, Shape};
+use crate::clients::{AcquireRequest, Client, Failure, Shape, WaitLimit};
 
 /// The pause after a refusal or an error in a closed loop.
 const PAUSE: Duration = Duration::from_millis(1);
+/// The longest random pause of a worker that has given up and tries again.
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// Waiters with a limit give up this long after the end of a run. Serving a queue of thousands would take a minute.
+const DRAIN: Duration = Duration::from_millis(300);
 
 /// Timers of an idle worker can be late by their granularity. That is not the fault of the measured system, so it does
 /// not count. A longer delay affects all systems on the machine and counts.
@@ -44,7 +48,19 @@ pub async fn run(mut client: Box<dyn Client>, plan: Arc<Plan>, recorder: Recorde
     let mut schedule = match plan.pace {
         Pace::Closed => None,
         Pace::Open { per_second } => Some(Schedule::new(per_second, number, plan.workers)),
+        Pace::Burst {
+            per_second,
+            jobs,
+            at,
+        } => Some(match number.checked_sub(jobs) {
+            None => Schedule::once(at),
+            Some(steady) => Schedule::new(per_second, steady, plan.workers - jobs),
+        }),
     };
+    if plan.pace == Pace::Closed && plan.limit.is_some() {
+        // Workers that start together would give up in waves.
+        tokio::time::sleep((plan.warm_up / 2).mul_f64(rng.random())).await;
+    }
     loop {
         let due = match &mut schedule {
             None => BootClock.now(),
@@ -68,28 +84,53 @@ pub async fn run(mut client: Box<dyn Client>, plan: Arc<Plan>, recorder: Recorde
             due,
             sent: BootClock.now(),
         };
-        let name = lock_name(&plan, number, &mut rng);
-        let request = AcquireRequest {
-            lock: &name,
-            shape: shape(&plan, &mut rng),
-        };
-        let failed = match client.acquire(request).await {
-            Ok(held) => {
-                recorder.granted(begun);
-                if !plan.hold.is_zero() {
-                    tokio::time::sleep(plan.hold).await;
-                }
-                let requested_at = BootClock.now();
-                let released = client.release(&held).await;
-                recorder.released(requested_at, released)
+        while pair(client.as_mut(), &plan, &recorder, begun, &mut rng).await {
+            let pause = match (plan.pace, plan.limit) {
+                (Pace::Open { .. }, _) => break,
+                (_, None) => PAUSE,
+                (_, Some(_)) => RETRY_PAUSE_MAX.mul_f64(rng.random()),
+            };
+            tokio::time::sleep(pause.min(window.until.since(BootClock.now()))).await;
+            if plan.pace == Pace::Closed || BootClock.now() >= window.until {
+                break;
             }
-            Err(failure) => {
-                recorder.failed(failure, begun.sent);
-                true
+        }
+    }
+}
+
+/// Acquires, holds and releases a lock. Returns true if that failed.
+async fn pair(
+    client: &mut dyn Client,
+    plan: &Plan,
+    recorder: &Recorder,
+    begun: Begun,
+    rng: &mut StdRng,
+) -> bool {
+    let name = lock_name(plan, recorder.worker, rng);
+    let request = AcquireRequest {
+        lock: &name,
+        shape: shape(plan, rng),
+        limit: plan.limit.map(|limit| {
+            let left = recorder.window.until.since(BootClock.now()) + DRAIN;
+            WaitLimit {
+                after: limit.after.min(left),
+                ..limit
             }
-        };
-        if failed && schedule.is_none() {
-            tokio::time::sleep(PAUSE).await;
+        }),
+    };
+    match client.acquire(request).await {
+        Ok(held) => {
+            recorder.granted(begun);
+            if !plan.hold.is_zero() {
+                tokio::time::sleep(plan.hold).await;
+            }
+            let requested_at = BootClock.now();
+            let released = client.release(&held).await;
+            recorder.released(requested_at, released)
+        }
+        Err(failure) => {
+            recorder.failed(failure, begun.sent);
+            true
         }
     }
 }

@@ -162,6 +162,10 @@ impl Cluster {
         &self.launcher.binary
     }
 
+    pub fn version(&self) -> String {
+        first_line(Command::new(self.binary()).arg("version"))
+    }
+
     pub fn certificates(&self) -> Option<&Certificates> {
         self.launcher.certificates.as_ref()
     }
@@ -420,7 +424,7 @@ impl RunningSystem for ClusterUse<'_> {
     }
 
     fn version(&self) -> String {
-        first_line(Command::new(self.cluster.binary()).arg("version"))
+        self.cluster.version()
     }
 
     async fn counters(&self) -> Vec<(&'static str, BTreeMap<String, f64>)> {

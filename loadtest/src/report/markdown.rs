@@ -40,6 +40,43 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
             ("operations_per_grant", "operations per grant"),
         ],
     ),
+    (
+        "queue",
+        &[
+            ("pairs_per_s", "hand-overs/s"),
+            ("entries_per_grant", "log entries each"),
+            ("local_share", "share of local grants"),
+            ("cpu_core_us_per_pair", "µs of all nodes each"),
+            ("gap_p99_ms", "gap ms, p99"),
+            ("errors", "errors"),
+        ],
+    ),
+    (
+        "goodput",
+        &[
+            ("pairs_per_s", "holds/s"),
+            ("refused_per_s", "gave up/s"),
+            ("acquire_p50_ms", "wait ms, p50"),
+            ("refused_p99_ms", "gave up after ms, p99"),
+            ("unserved", "never begun"),
+            ("errors", "errors"),
+        ],
+    ),
+    (
+        "burst",
+        &[
+            ("pairs_per_s", "holds/s"),
+            ("recovery_s", "recovered after s"),
+            ("open_at_end", "jobs open at the end"),
+            ("errors", "errors"),
+        ],
+    ),
+    ("give-up", SHARES),
+    ("watchers", SHARES),
+    (
+        "join",
+        &[("join_us", "µs"), ("of_plain", "times a plain wait")],
+    ),
     ("locality", RATES),
     ("ping-pong", RATES),
     ("shapes", RATES),
@@ -193,13 +230,28 @@ const RATES: &[(&str, &str)] = &[
     ("errors", "errors"),
 ];
 
-pub fn report(raw: &Raw, plots: &[String]) -> String {
+const SHARES: &[(&str, &str)] = &[
+    ("pairs_per_s", "holds/s"),
+    ("share_kept", "share kept"),
+    ("refused_per_s", "gave up/s"),
+    ("refused_p50_ms", "after ms, p50"),
+    ("refused_p99_ms", "p99"),
+    ("cpu_client_s", "CPU s, client"),
+    ("cpu_sidecar_s", "sidecars"),
+    ("cpu_core_s", "nodes"),
+    ("errors", "errors"),
+];
+
+pub fn report(raw: &Raw, ratios: Option<&str>, plots: &[String]) -> String {
     let table = Table::new(&raw.runs);
     let mut text = format!(
         "# Measured side by side, {} ({})\n\n",
         raw.facts.date, raw.facts.form
     );
     text.push_str("Medians over the rounds, in parentheses the least and the greatest. Compare only within this run.\n");
+    if let Some(ratios) = ratios {
+        write!(text, "\n{ratios}").expect(TO_STRING);
+    }
     for scenario in table.scenarios() {
         write!(
             text,
@@ -415,7 +467,7 @@ mod tests {
             }],
             ..Raw::default()
         };
-        let text = report(&raw, &[]);
+        let text = report(&raw, None, &[]);
         assert!(
             text.contains("| 64 workers | sidelock | 450 (400–600) |  | 5 |  |"),
             "{text}"

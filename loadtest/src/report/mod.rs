@@ -2,6 +2,7 @@
 
 pub mod machine;
 pub mod markdown;
+mod overload_plot;
 pub mod plots;
 mod ratios;
 pub mod raw;
@@ -15,9 +16,15 @@ use anyhow::Context;
 /// Writes the report for a folder with raw data, and the short table into a page of the docs. Prints the ratios.
 pub fn write(folder: &Path, readme: Option<&Path>) -> anyhow::Result<()> {
     let raw = raw::Raw::read(folder)?;
-    let plots = plots::write(folder, &raw)?;
-    std::fs::write(folder.join("report.md"), markdown::report(&raw, &plots))?;
-    if let Some(ratios) = ratios::markdown(&table::Table::new(&raw.runs)) {
+    let table = table::Table::new(&raw.runs);
+    let mut plots = plots::write(folder, &raw)?;
+    plots.extend(overload_plot::write(folder, &raw, &table)?);
+    let ratios = ratios::markdown(&table);
+    std::fs::write(
+        folder.join("report.md"),
+        markdown::report(&raw, ratios.as_deref(), &plots),
+    )?;
+    if let Some(ratios) = ratios {
         println!("{ratios}");
     }
     if let Some(readme) = readme {

@@ -11,15 +11,15 @@ use crate::measure::histogram::Latencies;
 
 const SIZE: (u32, u32) = (900, 520);
 
-struct Line {
-    name: String,
-    points: Vec<(f64, f64)>,
+pub(super) struct Line {
+    pub name: String,
+    pub points: Vec<(f64, f64)>,
 }
 
-struct Axes<'a> {
-    title: &'a str,
-    x: &'a str,
-    y: &'a str,
+pub(super) struct Axes<'a> {
+    pub title: &'a str,
+    pub x: &'a str,
+    pub y: &'a str,
 }
 
 /// Writes all plots that have data and returns their names.
@@ -107,7 +107,12 @@ fn latencies(raw: &Raw, scenario: &str, case: &str) -> Vec<Line> {
 }
 
 /// The median of a figure for each case of a scenario.
-fn by_x(table: &Table, scenario: &str, figure: &str, takes: impl Fn(&str) -> bool) -> Vec<Line> {
+pub(super) fn by_x(
+    table: &Table,
+    scenario: &str,
+    figure: &str,
+    takes: impl Fn(&str) -> bool,
+) -> Vec<Line> {
     let mut lines: Vec<Line> = Vec::new();
     for case in table.cases(scenario).filter(|case| takes(&case.name)) {
         for peer in &case.peers {

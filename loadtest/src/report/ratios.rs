@@ -65,9 +65,56 @@ const RATIOS: &[Ratio] = &[
         dividend: ("*-tls", RATE),
         divisor: ("etcd-grpc-tls", RATE),
     },
+    Ratio {
+        name: "hand-overs, 16 waiters at four sidecars, times etcd's",
+        target: "≥ 3",
+        scenario: "queue",
+        case: "session, 16 waiters",
+        dividend: ("*-kept", RATE),
+        divisor: ("etcd-grpc", RATE),
+    },
+    Ratio {
+        name: "hand-overs, 200 waiters, times etcd's",
+        target: "≥ 4",
+        scenario: "queue",
+        case: "session, 200 waiters",
+        dividend: ("*-kept", RATE),
+        divisor: ("etcd-grpc", RATE),
+    },
+    Ratio::entries(
+        "log entries for a hand-over, session claims",
+        "session, 16 waiters",
+    ),
+    Ratio::entries(
+        "log entries for a hand-over, durable claims",
+        "durable, 16 waiters",
+    ),
+    Ratio::entries(
+        "log entries for a hand-over, shared lock",
+        "shared, 16 waiters",
+    ),
+    Ratio::entries(
+        "log entries for a hand-over, semaphore",
+        "semaphore, 16 waiters",
+    ),
+    Ratio::entries(
+        "log entries for a hand-over, several locks",
+        "several, 16 waiters",
+    ),
 ];
 
 impl Ratio {
+    const fn entries(name: &'static str, case: &'static str) -> Self {
+        Self {
+            name,
+            target: "≤ 1.1",
+            scenario: "queue",
+            case,
+            dividend: ("*-kept", "entries"),
+            divisor: ("*-kept", "grants"),
+        }
+    }
+
     fn of(&self, table: &Table, binary: &str) -> Option<f64> {
         let median = |(peer, figure): (&str, &str)| {
             let peer = peer.replace('*', binary);

@@ -156,23 +156,26 @@ impl Bench {
         (is_default && self.only.is_empty()) || self.only.iter().any(|one| one == name)
     }
 
-    /// The selected peers that could be started, in the order of the tables.
+    /// The selected peers among `names`, or among all if that is empty, in the order of the tables.
+    pub fn selected(&self, names: &[&str]) -> Vec<Contestant> {
+        // The baseline runs beside each selected row of the measured binary.
+        let has_baseline = self.systems.binaries().baseline.is_some();
+        let selected = CONTESTANTS.iter().filter(|one| match one.baseline_of() {
+            Some(row) => has_baseline && (self.is_selected(&row) || self.is_selected(one.name)),
+            None => self.is_selected(one.name),
+        });
+        let named = selected.filter(|one| names.is_empty() || names.contains(&one.name));
+        named.copied().collect()
+    }
+
+    /// The selected peers that could be started.
     pub async fn contestants(&mut self, names: &[&str]) -> anyhow::Result<Vec<Contestant>> {
         let mut ready = Vec::new();
-        for one in CONTESTANTS {
-            // The baseline runs beside each selected row of the measured binary.
-            let has_baseline = self.systems.binaries().baseline.is_some();
-            let is_selected = match one.baseline_of() {
-                Some(row) => has_baseline && (self.is_selected(&row) || self.is_selected(one.name)),
-                None => self.is_selected(one.name),
-            };
-            if !is_selected || !(names.is_empty() || names.contains(&one.name)) {
-                continue;
-            }
+        for one in &self.selected(names) {
             self.show_progress(&format!("starting {}", one.name));
             match self.systems.ready(*one).await {
                 Ok(()) => {
-                    self.note_version(*one)?;
+                    self.note_version(one.name, self.systems.running(*one).version())?;
                     ready.push(*one);
                 }
                 Err(reason) => self.note_absent(one.name, reason)?,
@@ -181,11 +184,11 @@ impl Bench {
         Ok(ready)
     }
 
-    fn note_version(&mut self, one: Contestant) -> anyhow::Result<()> {
-        if self.known.insert(one.name) {
+    pub fn note_version(&mut self, peer: &'static str, version: String) -> anyhow::Result<()> {
+        if self.known.insert(peer) {
             let version = Version {
-                peer: one.name.to_owned(),
-                version: self.systems.running(one).version(),
+                peer: peer.to_owned(),
+                version,
             };
             self.writer.write(&Line::Version(version))?;
         }
@@ -253,6 +256,11 @@ impl Bench {
 fn summary(run: &Run) -> String {
     let names = [
         ("pairs_per_s", "pairs/s"),
+        ("share_kept", "of the rate"),
+        ("entries_per_grant", "entries per grant"),
+        ("recovery_s", "s to recover"),
+        ("open_at_end", "jobs open"),
+        ("join_us", "µs"),
         ("acquire_p50_ms", "ms p50"),
         ("acquire_p99_ms", "ms p99"),
         ("gap_mean_ms", "ms gap"),

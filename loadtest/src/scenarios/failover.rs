@@ -101,7 +101,14 @@ async fn first_etcd_grant(built: &Path) -> anyhow::Result<Duration> {
     let attempts = (0..).zip(connected).map(|(number, mut client)| async move {
         tokio::time::sleep(ATTEMPT_PAUSE * number).await;
         let (lock, shape) = (&format!("failover/{number}"), Shape::Exclusive);
-        client.acquire(AcquireRequest { lock, shape }).await.is_ok()
+        client
+            .acquire(AcquireRequest {
+                lock,
+                shape,
+                limit: None,
+            })
+            .await
+            .is_ok()
     });
     let attempts: FuturesUnordered<_> = attempts.collect();
     let granted = attempts.any(std::future::ready);

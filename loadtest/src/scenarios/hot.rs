@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use super::bench::{Bench, Case};
 use super::bench::{RunLabel, loaded, number};
+use super::hot_lock::{entrants, new_lock};
+use super::options::{ClaimKind, or_all, or_default, value_name};
 use crate::measure::fairness::{gaps, jain};
 use crate::measure::histogram::Latencies;
 use crate::measure::load::Target;
@@ -55,6 +57,46 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Hand-overs among four pods, and their log entries, for each kind of claim.
+pub async fn run_queue(bench: &mut Bench) -> anyhow::Result<()> {
+    let names = [
+        "sidelock-kept",
+        "sidelock",
+        "baseline-kept",
+        "baseline",
+        "etcd-grpc",
+    ];
+    let entrants = entrants(bench, &names).await?;
+    for kind in or_all(&bench.options.claims) {
+        let is_compared = kind == ClaimKind::Session;
+        // The other kinds run for their counts of entries, which vary less than rates.
+        let (usual, rounds): (&[usize], _) = match is_compared {
+            true => (&[16, 200], bench.rounds),
+            false => (&[16], bench.options.rounds.unwrap_or(1)),
+        };
+        for waiters in or_default(&bench.options.waiters, usual) {
+            let name = format!("{}, {waiters} waiters", value_name(&kind));
+            let case = Case::new("queue", name, number(waiters));
+            for round in 0..rounds {
+                for entrant in entrants
+                    .iter()
+                    .filter(|one| is_compared || !one.pods().is_empty())
+                {
+                    let plan = Plan {
+                        locks: Locks::Named(vec![new_lock()]),
+                        log_grants: true,
+                        ..Plan::closed(waiters, bench.options.measured_or(1_500))
+                    };
+                    let (outcome, run) =
+                        entrant.measure(bench, (&case, round), kind, &plan).await?;
+                    bench.record(with_hand_overs(run, &outcome, waiters))?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
 fn case(waiters: usize, pods: usize) -> Case {
     let pods = match pods {
         1 => "1 pod".to_owned(),
@@ -80,10 +122,17 @@ async fn hot(
         log_grants: true,
         ..Plan::closed(waiters, Duration::from_millis(1_500))
     };
-    let (outcome, mut run) = loaded(label, target, running, &plan).await?;
-    run.figures.extend(contention(&outcome, waiters));
+    let (outcome, run) = loaded(label, target, running, &plan).await?;
+    Ok(with_hand_overs(run, &outcome, waiters))
+}
+
+fn with_hand_overs(mut run: Run, outcome: &Outcome, waiters: usize) -> Run {
+    run.figures.extend(contention(outcome, waiters));
     let acquisitions = number(outcome.grants.len());
+    run.figures.insert("grants".to_owned(), acquisitions);
     for (per, name) in [
+        ("entries", "entries_per_grant"),
+        ("local_grants", "local_share"),
         ("frames_sent", "frames_per_grant"),
         ("operations_sent", "operations_per_grant"),
     ] {
@@ -91,9 +140,9 @@ async fn hot(
             run.figures.insert(name.to_owned(), count / acquisitions);
         }
     }
-    let histogram = gap_histogram(&outcome);
+    let histogram = gap_histogram(outcome);
     run.histograms.insert("gap".to_owned(), histogram.encode());
-    Ok(run)
+    run
 }
 
 /// Gaps between grants, and Jain's fairness index.

@@ -1,4 +1,4 @@
-//! The scenarios of the benchmark, one in each file.
+//! The scenarios of the benchmark.
 
 mod bench;
 mod clusters;
@@ -9,13 +9,16 @@ mod fifo;
 mod fleet;
 mod footprint;
 mod form;
+mod give_up;
 mod gray;
 mod greedy;
 mod hand_over;
 mod held;
 mod hot;
+mod hot_lock;
 mod idle;
 mod jeopardy;
+mod join;
 mod locality;
 mod long;
 mod names;
@@ -30,6 +33,7 @@ mod single;
 mod startup;
 mod tracing;
 mod used;
+mod watchers;
 mod weight;
 
 use futures::future::LocalBoxFuture;
@@ -155,6 +159,42 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "three times the capacity",
         from: Form::Full,
         run: |bench| Box::pin(overload::run(bench)),
+    },
+    Scenario {
+        name: "queue",
+        about: "hand-overs among four pods, and their log entries",
+        from: Form::Full,
+        run: |bench| Box::pin(hot::run_queue(bench)),
+    },
+    Scenario {
+        name: "goodput",
+        about: "one lock at up to ten times its capacity",
+        from: Form::Full,
+        run: |bench| Box::pin(overload::run_goodput(bench)),
+    },
+    Scenario {
+        name: "burst",
+        about: "one lock after a burst of jobs that retry",
+        from: Form::Full,
+        run: |bench| Box::pin(overload::run_burst(bench)),
+    },
+    Scenario {
+        name: "watchers",
+        about: "one lock that 200 event streams follow",
+        from: Form::Full,
+        run: |bench| Box::pin(watchers::run(bench)),
+    },
+    Scenario {
+        name: "join",
+        about: "a claim joins a queue of 10,000",
+        from: Form::Full,
+        run: |bench| Box::pin(join::run(bench)),
+    },
+    Scenario {
+        name: "give-up",
+        about: "one lock whose waiters give up",
+        from: Form::Full,
+        run: |bench| Box::pin(give_up::run(bench)),
     },
     Scenario {
         name: "renewals",

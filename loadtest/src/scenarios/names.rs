@@ -61,7 +61,13 @@ async fn use_names(
     for number in numbers {
         let (lock, shape) = (&format!("names/{number}"), Shape::Exclusive);
         let pair = async {
-            let held = client.acquire(AcquireRequest { lock, shape }).await?;
+            let held = client
+                .acquire(AcquireRequest {
+                    lock,
+                    shape,
+                    limit: None,
+                })
+                .await?;
             client.release(&held).await
         };
         pair.await

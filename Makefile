@@ -117,7 +117,7 @@ test-k8s: build ## Run the manual's procedures in a real Kubernetes, as root: ma
 	@scripts/k8s bin/sidelock $(or $(PARTS),all)
 
 .PHONY: bench
-bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|figures|full
+bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|contention|figures|full
 	@scripts/bench $(or $(FORM),quick)
 
 .PHONY: openapi

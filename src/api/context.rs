@@ -8,6 +8,7 @@ use crate::client_streams::ClientStreams;
 use sidelock_config::api_token::ApiToken;
 use sidelock_config::limits;
 use sidelock_config::watched_file::WatchedFile;
+use sidelock_http::locks::LockFeeds;
 use sidelock_sidecar::service::Sidecar;
 
 /// Settings of the API.
@@ -28,6 +29,7 @@ pub(super) struct AppState {
     /// One permit for each open stream of `/ui/live`.
     pub(super) page_permits: Arc<Semaphore>,
     pub(super) clients: ClientStreams,
+    pub(super) lock_feeds: LockFeeds,
 }
 
 impl AppState {
@@ -36,6 +38,7 @@ impl AppState {
             sidecar,
             config,
             clients: ClientStreams::default(),
+            lock_feeds: LockFeeds::default(),
             page_permits: Arc::new(Semaphore::new(limits::LIVE_PAGES_MAX)),
         }
     }

@@ -12,7 +12,7 @@ use super::context::AppState;
 use super::responses::event_stream::mode_changes;
 use super::responses::mode::freshness_of;
 use super::spans::RequestTrace;
-use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
+use sidelock_http::locks::{BreakOutcome, LockBackend, LockFeeds, LockServer, ReadOutcome};
 use sidelock_sidecar::service::{BreakAnswer, ReadResult, Sidecar};
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
@@ -26,6 +26,7 @@ use sidelock_wire::queries::{AnyOutput, AnyQuery};
 struct SidecarBackend {
     sidecar: Arc<dyn Sidecar>,
     allows_breaks: bool,
+    lock_feeds: LockFeeds,
     trace_id: Arc<str>,
 }
 
@@ -35,6 +36,7 @@ impl LockServer for AppState {
         Arc::new(SidecarBackend {
             sidecar: self.sidecar.clone(),
             allows_breaks: self.config.operator_routes,
+            lock_feeds: self.lock_feeds.clone(),
             trace_id: trace.map(|it| it.trace_id.clone()).unwrap_or_default(),
         })
     }
@@ -111,6 +113,7 @@ impl LockBackend for SidecarBackend {
         }
         Ok(Arc::new(Self {
             sidecar: sidecar.ok_or_else(|| Problem::invalid(text))?,
+            lock_feeds: LockFeeds::default(),
             ..self.clone()
         }))
     }
@@ -121,6 +124,10 @@ impl LockBackend for SidecarBackend {
 
     fn mode_events(&self) -> BoxStream<'static, Event> {
         mode_changes(self.sidecar.clone()).boxed()
+    }
+
+    fn lock_feeds(&self) -> LockFeeds {
+        self.lock_feeds.clone()
     }
 
     fn pod_contention(&self, window: TimeWindow, limit: usize) -> Option<ContentionView> {

@@ -10,6 +10,7 @@ use axum::http::request::Parts;
 use axum::response::sse::Event;
 use futures::stream::{self, BoxStream, StreamExt};
 
+use super::lock_feeds::LockFeeds;
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
@@ -64,6 +65,11 @@ pub trait LockBackend: Send + Sync {
     /// An event for each change of the mode, if the server reports them.
     fn mode_events(&self) -> BoxStream<'static, Event> {
         stream::pending().boxed()
+    }
+
+    /// The reads that the caller's event streams share. Only callers with the same rights may get the same feeds.
+    fn lock_feeds(&self) -> LockFeeds {
+        LockFeeds::default()
     }
 
     /// Fails if the server cannot learn of changes. Open streams end then.

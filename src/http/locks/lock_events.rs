@@ -1,40 +1,31 @@
 //! The event stream of a lock.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::response::Response;
 use axum::response::sse::Event;
 use futures::stream::unfold;
 use tokio_util::sync::CancellationToken;
 
-use super::backend::{LockBackend, ReadOutcome};
-use crate::event_stream::{json_event, outage_event, stream_response};
-use sidelock_table::claim::ClaimInfo;
-use sidelock_table::id::{ClaimRef, LockName, Revision};
-use sidelock_table::views::locks::{Consistency, LockView};
-use sidelock_views::freshness::Freshness;
-use sidelock_views::locks::LockBody;
+use super::backend::LockBackend;
+use super::lock_feeds::{FeedItem, LockUpdate, Subscription};
+use crate::event_stream::{outage_event, stream_response};
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::views::locks::Consistency;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_wire::queries::locks::GetLock;
-
-/// How long one read waits for a change.
-const POLL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause before the next read if the last one could not wait.
-const POLL_PAUSE: Duration = Duration::from_millis(500);
 
 struct LockEvents {
     backend: Arc<dyn LockBackend>,
     name: LockName,
     after: Option<Revision>,
     /// The result of the first read, until it is sent.
-    first_read: Option<ReadOutcome<LockView>>,
+    first_read: Option<FeedItem>,
+    later_reads: Subscription,
     /// A hash of the last state that was sent. The state itself can have megabytes.
     last_sent: Option<u64>,
     /// Whether the current outage has been reported.
     outage_reported: bool,
-    pause: Duration,
 }
 
 /// Streams the changes after revision `after`. With `None`, the first event is the current state.
@@ -47,9 +38,19 @@ pub(crate) async fn lock_events_response(
     after: Option<u64>,
     shutdown: CancellationToken,
 ) -> Result<Response, Problem> {
-    let first_read = backend
-        .read(GetLock::now(name.clone()), Consistency::Available)
-        .await;
+    let reader = backend.clone();
+    let read = move |query: GetLock| {
+        let reader = reader.clone();
+        async move {
+            reader
+                .read(query, Consistency::Available)
+                .await
+                .map(LockUpdate::new)
+        }
+    };
+    // Before the first read, so that the stream misses no change after it.
+    let later_reads = backend.lock_feeds().subscribe(&name, read.clone());
+    let first_read = read(GetLock::now(name.clone())).await;
     if let Err(problem) = &first_read
         && ends_stream(problem)
     {
@@ -63,7 +64,7 @@ pub(crate) async fn lock_events_response(
         first_read: Some(first_read),
         last_sent: None,
         outage_reported: false,
-        pause: Duration::ZERO,
+        later_reads,
     };
     let events = unfold(events, |mut events| async move {
         let next = events.next().await?;
@@ -77,40 +78,20 @@ fn ends_stream(problem: &Problem) -> bool {
     [ProblemCode::Forbidden, ProblemCode::WrongCluster].contains(&problem.code())
 }
 
-/// Leaves out the revision, and what never changes for a claim.
-fn state_hash(lock: &LockView) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    (lock.holders.len(), lock.waiter_count, lock.lock_delay_ms).hash(&mut hasher);
-    for it in &lock.holders {
-        claim_key(it.claim, &it.info).hash(&mut hasher);
-        (it.mode, it.token.get(), it.break_requested, &it.value).hash(&mut hasher);
-    }
-    for it in &lock.queue {
-        (claim_key(it.claim, &it.info), it.mode).hash(&mut hasher);
-    }
-    hasher.finish()
-}
-
-fn claim_key(claim: ClaimRef, info: &ClaimInfo) -> impl Hash {
-    let names = (info.claim_id.as_str(), info.owner.stored());
-    (claim.session.0, claim.seq.0, names, info.priority)
-}
-
 impl LockEvents {
     /// The next event. `None` once the caller may no longer read the lock: the stream ends, and a client that
     /// reconnects gets the error.
     async fn next(&mut self) -> Option<Event> {
         loop {
-            tokio::time::sleep(std::mem::take(&mut self.pause)).await;
             self.backend.check_streams().ok()?;
             let read = match self.first_read.take() {
                 Some(read) => read,
-                None => self.read().await,
+                None => self.later_reads.next().await?,
             };
             let event = match read {
                 Err(error) if ends_stream(&error) => return None,
-                Ok((lock, _)) if self.after.is_some_and(|after| lock.revision <= after) => None,
-                Ok((lock, freshness)) => self.convert_change(lock, freshness),
+                Ok(update) if Some(update.revision()) <= self.after => None,
+                Ok(update) => self.convert_change(&update),
                 Err(error) => self.convert_outage(&error),
             };
             if event.is_some() {
@@ -119,32 +100,14 @@ impl LockEvents {
         }
     }
 
-    async fn read(&self) -> ReadOutcome<LockView> {
-        let query = GetLock {
-            name: self.name.clone(),
-            after: self.after,
-            wait: POLL_TIMEOUT,
-        };
-        self.backend.read(query, Consistency::Available).await
-    }
-
-    fn convert_change(&mut self, lock: LockView, freshness: Freshness) -> Option<Event> {
+    fn convert_change(&mut self, update: &LockUpdate) -> Option<Event> {
         self.outage_reported = false;
-        self.after = Some(lock.revision);
-        // A lock that nobody uses has the revision of the whole table, which changes all the time.
-        let state = state_hash(&lock);
-        let is_unchanged = self.last_sent.replace(state) == Some(state);
-        if is_unchanged {
-            self.pause = POLL_PAUSE;
-            return None;
-        }
-        let body = LockBody::new(freshness, &lock);
-        let event = json_event(body.event_name(), &body).id(lock.revision.0.to_string());
-        Some(event)
+        self.after = Some(update.revision());
+        let is_changed = self.last_sent.replace(update.state_hash()) != Some(update.state_hash());
+        is_changed.then(|| update.event())
     }
 
     fn convert_outage(&mut self, error: &Problem) -> Option<Event> {
-        self.pause = POLL_PAUSE;
         let path = format!("/v1/locks/{}/events", self.name);
         let is_reported = &mut self.outage_reported;
         outage_event(
@@ -154,44 +117,5 @@ impl LockEvents {
             self.backend.trace_id(),
             self.after.unwrap_or_default(),
         )
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use sidelock_table::claim::Mode;
-    use sidelock_table::id::{ClaimId, OwnerId, Seq, SessionId};
-    use sidelock_table::views::locks::WaiterView;
-
-    use super::*;
-
-    #[test]
-    fn other_permits_or_another_owner_are_a_change_but_a_revision_is_not() {
-        let hash = |permits, owner, revision| {
-            let waiter = WaiterView {
-                claim: ClaimRef {
-                    session: SessionId(1),
-                    seq: Seq(1),
-                },
-                info: ClaimInfo {
-                    owner: OwnerId::parse(owner).unwrap(),
-                    ..ClaimInfo::new(ClaimId::parse("c").unwrap())
-                },
-                identity: "pod".into(),
-                mode: Mode::Semaphore { permits, limit: 3 },
-            };
-            state_hash(&LockView {
-                name: LockName::parse("a").unwrap(),
-                holders: Vec::new(),
-                holder_count: 0,
-                queue: vec![waiter],
-                waiter_count: 1,
-                lock_delay_ms: None,
-                revision: Revision(revision),
-            })
-        };
-        assert_eq!(hash(1, "one", 1), hash(1, "one", 2));
-        assert_ne!(hash(1, "one", 1), hash(2, "one", 1));
-        assert_ne!(hash(1, "one", 1), hash(1, "two", 1));
     }
 }

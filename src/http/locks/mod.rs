@@ -9,6 +9,7 @@ mod diagnostics;
 mod history;
 mod history_events;
 mod lock_events;
+mod lock_feeds;
 mod openapi_params;
 mod operations;
 mod overview;
@@ -16,6 +17,7 @@ mod policies;
 mod state;
 
 pub use backend::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
+pub use lock_feeds::LockFeeds;
 pub use openapi_params::ConsistencyParam;
 pub use operations::{openapi, routes};
 pub use overview::{Panel, overview_panels};

@@ -115,7 +115,8 @@ async fn get_lock(Backend(backend): Backend, request: Request) -> Result<Respons
 ///
 /// The first event reports the current state. Each change is an event with the name of the new state (`free`, `held`
 /// or `closed`) and a `Lock` as data. While the lock cannot be read, there is an event `unavailable` with a `Problem`.
-/// A caller that may not read the lock gets the error `forbidden` instead of a stream.
+/// A caller that may not read the lock gets the error `forbidden` instead of a stream. If a lock keeps changing, its changes
+/// are merged into 1 to 20 events a second.
 #[utoipa::path(
     get, path = "/v1/locks/{name}/events", operation_id = "streamLockEvents", tag = "locks",
     params(

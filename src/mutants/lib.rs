@@ -293,6 +293,20 @@ mutants! {
     /// The sidecar calls a local read linearizable although the lock is recalled.
     StaleReadLinearizable by "lock_manager a_recalled_lock_is_not_read_locally",
 
+    // Hot locks.
+    /// A sidecar reports a timeout first, and cancels the claim afterwards.
+    TimeoutBeforeWithdrawal by "sim timeouts_cost_no_grants_and_keep_the_order",
+    /// A withdrawal also ends a claim that the table has granted meanwhile.
+    WithdrawalEndsHolder by "rules a_withdrawal_ends_a_waiter_but_not_a_holder",
+    /// The first waiter always gets the lock, even while such grants reach nobody.
+    LeavingWaitersGranted by "sim a_lock_keeps_its_rate_while_waiters_hang_up",
+    /// A claim that joins the queue of a hot lock gets a log entry at once, ahead of the next release.
+    JoinsTakeEntries by "sim a_hand_over_takes_one_entry",
+    /// The table confirms a durable grant for a sidecar that may be dead.
+    SilentSidecarConfirmed by "rules only_a_ready_sidecar_gets_a_confirmed_grant",
+    /// The quick check for deadlocks skips waiters that also wait for another lock.
+    LinkedWaitersSkipped by "rules a_cycle_through_a_linked_waiter_is_found",
+
     // Memory.
     /// The table accepts claims beyond its quota.
     TableQuotaIgnored by "rules a_full_table_refuses_new_claims_of_every_kind",

@@ -50,6 +50,8 @@ pub enum TelemetryEvent {
     ClusterReplied(Duration),
     /// The session's safe deadline has passed.
     JeopardyEntered,
+    /// A grant under a delegation has reached no app.
+    LocalGrantUndelivered,
 }
 
 impl TelemetryEvent {

@@ -107,6 +107,29 @@ pub enum Command {
     Fleet(Box<FleetCommand>),
     /// Switches on everything that needs at most this version; see [`crate::version`].
     SetTableVersion(u32),
+    /// Guides the grants of the later commands in the same log entry. Needs [`crate::version::Feature::GrantHints`].
+    Hint(GrantHints),
+}
+
+/// The leader's observations about waiters, which the table cannot make without a clock.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct GrantHints {
+    /// Lets the leader recognise its own entry. The table ignores the value.
+    pub id: u64,
+    /// Sorted by lock.
+    pub leaving: Vec<LeavingWaiters>,
+    /// Sessions whose sidecars have confirmed their next durable grants in advance. Sorted.
+    pub ready_sessions: Vec<SessionId>,
+}
+
+/// Waiters that will probably give up before a grant can reach them. They keep their places, but later waiters go first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeavingWaiters {
+    pub lock: LockName,
+    /// The first arrival number.
+    pub from: u64,
+    /// The arrival number after the last one.
+    pub to: u64,
 }
 
 /// The end of a deadlock that the leader has checked; see [`crate::deadlock::found_deadlock`].
@@ -349,6 +372,13 @@ pub enum Operation {
     },
     /// Ends a claim that holds or waits.
     Release(Release),
+    /// Ends a session claim or a durable claim if it still waits. Without [`crate::version::Feature::Withdrawals`], it
+    /// changes nothing and finds no claim.
+    Withdraw {
+        claim: Seq,
+        /// How long the claim has waited, as measured by the sidecar.
+        waited_ms: u64,
+    },
     /// Ends a claim for its session, and keeps its locks closed for the rest of its minimum hold. Without
     /// [`crate::version::Feature::KeptMinHolds`], or after a request for a break, it changes nothing and finds no claim.
     KeepMinHold(KeepMinHold),
@@ -377,6 +407,7 @@ impl Operation {
             | Self::RefillTokens { .. }
             | Self::ReassignWaiter { .. }
             | Self::Release(_)
+            | Self::Withdraw { .. }
             | Self::KeepMinHold(_)
             | Self::SetValue { .. }
             | Self::CloseSession

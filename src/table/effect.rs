@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::claim::{ClaimSummary, EndCause, WaitEdge};
+use crate::claim::{ClaimSummary, EndCause, LockRequest, WaitEdge};
 use crate::fleet::hash_slot::HashSlot;
 use crate::id::{ClaimRef, DelayNumber, LockName, RenewalNumber, Revision, SessionId};
 use crate::lock_class::LockOrderInversion;
@@ -65,6 +65,12 @@ pub enum Effect {
         /// How long the claim had held before `granted_at`; see [`crate::command::RetainedClaim::held_ms`].
         held_before_ms: u64,
     },
+    /// An app has given a claim up without notice: it cancelled the claim or hung up.
+    Abandoned {
+        locks: Arc<[LockRequest]>,
+        /// The arrival number of a waiter. `None` if the claim was granted, and the grant reached nobody.
+        arrival: Option<u64>,
+    },
     /// An operator wants the lock back. The sidecar notifies the app and releases the claim.
     BreakRequested { claim: ClaimRef, revision: Revision },
     /// The leader starts the timer of a lock-delay.
@@ -116,6 +122,7 @@ impl Effect {
             Self::StartSessionTimer { .. }
             | Self::SessionEnded { .. }
             | Self::UnmeasuredHold { .. }
+            | Self::Abandoned { .. }
             | Self::StartDelayTimer { .. }
             | Self::OrderInverted(_)
             | Self::DurableChanged(_)

@@ -48,6 +48,7 @@ impl Command {
             | Self::LimitHistory { .. }
             | Self::SetQuota { .. }
             | Self::ServeQueues
+            | Self::Hint(_)
             | Self::EndDeadlock(_)
             | Self::ResolveDeadlock { .. }
             | Self::RenewLeases(_)
@@ -100,6 +101,7 @@ impl Operation {
             }
             Self::RefillTokens { .. }
             | Self::Release(_)
+            | Self::Withdraw { .. }
             | Self::KeepMinHold(_)
             | Self::SetValue { .. }
             | Self::CloseSession

@@ -139,7 +139,8 @@ pub enum OperationReply {
     },
     /// The claim was refused. Only history may mention it.
     Refused(Refusal),
-    /// Reply to [`crate::command::Operation::Release`].
+    /// Reply to [`crate::command::Operation::Release`], and to [`crate::command::Operation::Withdraw`], which leaves a holder
+    /// as it is.
     Ended {
         revision: Revision,
         previous_state: PreviousState,

@@ -11,6 +11,7 @@
 //! | 1 | commit da611dc | `SetTableVersion`, and the features that [`Feature::since`] lists |
 //! | 2 | 0.2.0 | the features that [`Feature::since`] lists |
 //! | 3 | 0.3.0 | the features that [`Feature::since`] lists |
+//! | 4 | 0.4.0 | the features that [`Feature::since`] lists |
 //!
 //! From version 1 on, a node refuses a log entry, a snapshot or a table whose version is above its [`NEWEST`]. So a new
 //! version needs no new storage format.
@@ -18,7 +19,7 @@
 use crate::state::lock_table::Table;
 
 /// The newest version that this program can apply.
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;
 
 /// A change of what commands do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +76,12 @@ pub enum Feature {
     KeptMinHolds,
     /// The field [`crate::command::OpenSession::name_prefix`]. The class of a lock includes the first segment after the prefix.
     NamePrefixes,
+    /// The operation [`crate::command::Operation::Withdraw`].
+    Withdrawals,
+    /// The command [`crate::command::Command::Hint`].
+    GrantHints,
+    /// A quick check precedes the search for a deadlock, so commands have more steps left for other work.
+    CycleFilter,
 }
 
 impl Feature {
@@ -104,6 +111,7 @@ impl Feature {
             | Self::Quota
             | Self::KeptMinHolds
             | Self::NamePrefixes => 3,
+            Self::Withdrawals | Self::GrantHints | Self::CycleFilter => 4,
         }
     }
 }

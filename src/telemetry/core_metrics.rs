@@ -45,6 +45,8 @@ pub enum CountedEvent {
     Election,
     /// The leader granted a claim or a delegation.
     Grant,
+    /// A grant reached no app.
+    UndeliveredGrant,
     SessionExpired,
     Recall,
     Deadlock,
@@ -58,10 +60,14 @@ pub enum CountedEvent {
     RaftConnection,
 }
 
-const EVENT_COUNTERS: [(CountedEvent, &str); 10] = [
+const EVENT_COUNTERS: [(CountedEvent, &str); 11] = [
     (CountedEvent::Election, "sidelock_elections"),
     (CountedEvent::Grant, "sidelock_core_grants"),
     (CountedEvent::SessionExpired, "sidelock_sessions_expired"),
+    (
+        CountedEvent::UndeliveredGrant,
+        "sidelock_undelivered_grants",
+    ),
     (CountedEvent::Recall, "sidelock_recalls"),
     (CountedEvent::Deadlock, "sidelock_deadlocks"),
     (

@@ -27,6 +27,7 @@ pub struct SidecarMetrics {
     handover: TracedHistogram,
     recalls: Counter,
     jeopardy: Counter,
+    undelivered_grants: Counter,
     core_answer: Histogram,
     certificate: OptionalGauge,
     scraped: ScrapedMetrics,
@@ -138,6 +139,8 @@ impl Default for SidecarMetrics {
             hold: registry.seconds_histogram("sidelock_hold_seconds"),
             handover: registry.traced_histogram("sidelock_hand_over_seconds"),
             recalls: registry.register("sidelock_recalls", Counter::default()),
+            undelivered_grants: registry
+                .register("sidelock_undelivered_grants", Counter::default()),
             jeopardy: registry.register("sidelock_jeopardy", Counter::default()),
             core_answer: registry.seconds_histogram("sidelock_core_answer_seconds"),
             certificate: registry.optional_gauge("sidelock_certificate_valid_seconds"),
@@ -226,6 +229,10 @@ impl SidecarMetrics {
     /// Counts a session that passed its safe deadline.
     pub fn record_jeopardy(&self) {
         self.jeopardy.inc();
+    }
+
+    pub fn record_undelivered_grant(&self) {
+        self.undelivered_grants.inc();
     }
 
     /// Sets the seconds until the certificate expires, if there is one.

@@ -118,6 +118,7 @@ impl ExpiryTimers {
                 | Effect::ClaimEnded { .. }
                 | Effect::OrderInverted(_)
                 | Effect::UnmeasuredHold { .. }
+                | Effect::Abandoned { .. }
                 | Effect::DurableChanged(_)
                 | Effect::PoliciesChanged
                 | Effect::ClosuresChanged

@@ -1,7 +1,11 @@
-//! The leader's timers for sessions and durable leases. They get the time as an argument and return commands for the lock
-//! table, so simulations run them without a node.
+//! Decisions about the lock table that depend on time: when sessions and durable leases end, and how hot locks change hands. They
+//! get the time as an argument, so simulations run them without a node.
 
+mod arrival_times;
 pub mod expiry_timers;
+pub mod give_up_ages;
 pub mod grace_period;
+pub mod hot_locks;
 pub mod lease_timers;
 pub mod revision_ages;
+pub mod wait_times;

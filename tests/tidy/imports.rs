@@ -20,7 +20,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("mutants", ""),
     ("platform", ""),
     ("redis", "config platform sidecar telemetry views wire"),
-    ("sidecar", "config platform telemetry tls views wire"),
+    ("sidecar", "config platform telemetry timers tls views wire"),
     ("table", ""),
     ("telemetry", "config platform tls"),
     ("timers", "config platform"),

@@ -56,7 +56,7 @@ pub(crate) struct ClaimRequestBody {
     #[schema(nullable = false, min_length = 1, max_length = 128)]
     owner: Option<String>,
     /// An owner that a client library has derived from a thread or task. It serves only to detect deadlocks, and is ignored
-    /// beside `owner`, `durable` or `min_hold_ms`, if it already has a claim for one of the locks, and where an enforced lock
+    /// beside `owner`, `durable` or `min_hold_ms`, for a second exclusive claim on a lock, and where an enforced lock
     /// order could refuse the claim.
     #[schema(
         nullable = false,

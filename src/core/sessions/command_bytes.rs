@@ -25,6 +25,7 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
             Operation::ReportInUse { .. } | Operation::ReassignWaiter { .. } => 128,
             Operation::Denied(lock) => lock.as_str().len(),
             Operation::Release(_)
+            | Operation::Withdraw { .. }
             | Operation::KeepMinHold(_)
             | Operation::RefillTokens { .. }
             | Operation::CloseSession => 0,
@@ -50,6 +51,10 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
         }
         Command::ReplacePolicies(_) => ENTRY_BYTES_MAX,
         Command::Fleet(_) => FLEET_BYTES_MAX,
+        Command::Hint(hints) => {
+            let locks = hints.leaving.iter().map(|it| it.lock.as_str().len() + 24);
+            locks.sum::<usize>() + hints.ready_sessions.len() * 8
+        }
         Command::Renew(renewals) => renewals.len() * 20,
         Command::EndDeadlock(command) => {
             let locks = command.cycle.iter().map(|edge| edge.lock.as_str().len());

@@ -284,10 +284,15 @@ impl CallHandler {
         // No promise reaches beyond the longest hold.
         let hold_after_lease =
             Duration::from_millis(hold_left_ms.saturating_sub(renewal.ttl_ms).into());
-        let confirms_grant = current.lease.number.0 == 0;
-        let renewed = self
-            .proposer
-            .renew_lease(renewal, confirms_grant, &self.origin);
+        // Until an app has the grant and its first renewal, a contended lock does no work.
+        let is_urgent = match current.lease.number.0 {
+            0 => true,
+            1 => self
+                .reader
+                .read(|table| table.has_waiters_behind(current.claim)),
+            _ => false,
+        };
+        let renewed = self.proposer.renew_lease(renewal, is_urgent, &self.origin);
         let (renewed, queued) = renewed.await.map_err(|error| proposal_error(&error))?;
         if let Some(refusal) = refusal.filter(|_| renewed.is_some()) {
             return Ok(DurableReply::Refused(refusal));

@@ -16,7 +16,6 @@ use super::lease_timers::LeaseTimers;
 use super::revision_ages::RevisionAges;
 use super::stream_outbox::SessionStreams;
 use super::table_quota::QuotaSetter;
-use super::wait_times::WaitTimes;
 use crate::storage::state_machine::ApplyListener;
 use sidelock_platform::clock::{Instant, SharedClock, WallTime};
 use sidelock_table::command::{Closure, Command, FleetCommand};
@@ -28,6 +27,8 @@ use sidelock_table::id::{ClaimRef, LockName, RenewalNumber, Revision};
 use sidelock_table::state::lock_table::{HistoryEvent, Table};
 use sidelock_table::state::record_details::RecordTime;
 use sidelock_table::views::locks::HistoryView;
+use sidelock_timers::hot_locks::HotLocks;
+use sidelock_timers::wait_times::WaitTimes;
 use sidelock_wire::convert::fleet::encode_placement;
 use sidelock_wire::convert::policy::{encode_closed_locks, encode_policies};
 
@@ -54,6 +55,7 @@ struct ReplicaTimers {
     expiry: ExpiryTimers,
     leases: LeaseTimers,
     waits: WaitTimes,
+    hot_locks: HotLocks,
     /// When the grace of each closure is over, if something happens then.
     closures: BTreeMap<Arc<str>, (Revision, Instant)>,
     /// When each closing hash slot opens again.
@@ -255,6 +257,16 @@ impl EffectDispatcher {
         self.timers().waits.waited(now, claim)
     }
 
+    /// See [`WaitTimes::before_lease_ms`].
+    pub fn before_lease_ms(&self, claim: ClaimRef) -> u32 {
+        self.timers().waits.before_lease_ms(claim)
+    }
+
+    /// `access` also gets the current time. It must not lock the table.
+    pub fn with_hot_locks<R>(&self, access: impl FnOnce(&mut HotLocks, Instant) -> R) -> R {
+        access(&mut self.timers().hot_locks, self.clock.now())
+    }
+
     /// See [`RevisionAges::min_age`].
     pub fn min_age(&self, now: Instant, revision: Revision) -> Duration {
         self.timers().revision_ages.min_age(now, revision)
@@ -357,6 +369,7 @@ impl ApplyListener for EffectDispatcher {
         {
             let mut timers = self.timers();
             timers.expiry.apply_effects(now, table, effects);
+            timers.hot_locks.apply_effects(now, table, effects);
             if !timers.serving && timers.late_revisions.is_late_entry(&*self.clock, unix_ms) {
                 timers.record_late(table);
             }
@@ -398,6 +411,7 @@ impl ApplyListener for EffectDispatcher {
         timers.expiry.reload(now, table);
         timers.revision_ages = RevisionAges::default();
         timers.hold_durations.clear();
+        timers.hot_locks = HotLocks::default();
         timers.record_late(table);
         timers.record_revision(now, table);
         timers.reload_leases(now, table);
@@ -450,7 +464,8 @@ impl ReplicaTimers {
     fn apply_lease_effects(&mut self, now: Instant, table: &Table, effects: &[Effect]) {
         let applied = &self.applied_times;
         self.leases.apply_effects(now, table, effects, applied);
-        self.waits.apply_effects(now, table, effects);
+        self.waits
+            .apply_effects(now, table, effects, self.hot_locks.proposed_at(table));
         if effects.contains(&Effect::ClosuresChanged) {
             self.time_closures(now, table);
         }

@@ -59,7 +59,7 @@ struct LeaderTelemetryState {
     recalled_since: BTreeMap<ClaimRef, Instant>,
     /// History up to this revision is recorded.
     recorded_revision: Revision,
-    /// Arrival of the first operation in the proposed entry.
+    /// Arrival of the first release in the proposed entry.
     oldest_arrival: Option<Instant>,
     earlier_waits: WaitScan,
 }
@@ -173,7 +173,7 @@ impl LeaderTelemetry {
         }
     }
 
-    /// An entry is being proposed. `oldest_arrival` is the arrival of its first operation.
+    /// An entry is being proposed. `oldest_arrival` is the arrival of its first release.
     pub fn record_proposal(&self, oldest_arrival: Option<Instant>) {
         self.state().oldest_arrival = oldest_arrival;
     }
@@ -267,6 +267,9 @@ impl LeaderTelemetry {
                     now
                 });
             }
+            Effect::Abandoned { arrival: None, .. } => {
+                metrics.count_event(CountedEvent::UndeliveredGrant)
+            }
             Effect::OrderInverted(_) => metrics.count_event(CountedEvent::OrderInversion),
             Effect::Refused { refusal, .. } => metrics.record_refusal(refusal_code(refusal)),
             Effect::Granted(_)
@@ -275,6 +278,7 @@ impl LeaderTelemetry {
             | Effect::ClaimEnded { .. }
             | Effect::BreakRequested { .. }
             | Effect::UnmeasuredHold { .. }
+            | Effect::Abandoned { .. }
             | Effect::DurableChanged(_)
             | Effect::PoliciesChanged
             | Effect::ClosuresChanged
@@ -493,6 +497,17 @@ fn finished_wait(
     }
 }
 
+/// Whether the operation ends a claim that its sidecar knows to hold.
+pub fn may_free_lock(operation: &Operation) -> bool {
+    match operation {
+        Operation::Release(release) => release.cause != EndCause::Cancelled,
+        other => matches!(
+            other,
+            Operation::ReturnDelegation(_) | Operation::CloseSession
+        ),
+    }
+}
+
 /// The name of an operation in metrics and traces.
 pub fn operation_kind(operation: &Operation) -> &'static str {
     match operation {
@@ -502,7 +517,7 @@ pub fn operation_kind(operation: &Operation) -> &'static str {
         Operation::ReportInUse { .. } => "in-use",
         Operation::RefillTokens { .. } => "refill",
         Operation::ReassignWaiter { .. } => "rename",
-        Operation::Release(_) | Operation::KeepMinHold(_) => "release",
+        Operation::Release(_) | Operation::Withdraw { .. } | Operation::KeepMinHold(_) => "release",
         Operation::SetValue { .. } => "set-value",
         Operation::CloseSession => "close",
         Operation::Denied(_) => "denied",

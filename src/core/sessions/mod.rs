@@ -24,6 +24,5 @@ mod stream_outbox;
 pub mod table_age;
 pub mod table_quota;
 pub mod table_reader;
-mod wait_times;
 
 pub use sidelock_timers::{expiry_timers, grace_period, lease_timers, revision_ages};

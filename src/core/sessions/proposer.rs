@@ -1,32 +1,30 @@
 //! Step 6 of a claim: batches commands into log entries. While one entry is being written, the next commands are
-//! collected; they form the next entry. Nothing waits for a timer, unless the disks are slow.
+//! collected; they form the next entry. An entry waits only for the release of a hot lock, or if the disks are slow.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesOrdered;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::effect_dispatcher::EffectDispatcher;
 use super::leader_telemetry::{self, LeaderTelemetry};
 use super::proposals::entry_limit::EntryLimit;
-use super::proposals::proposal_queue::{ProposalQueue, SidecarKey};
+use super::proposals::proposal_queue::{EntryContents, ProposalQueue, SidecarKey};
 use super::proposals::proposed_entry::{PendingOperation, ProposedEntry, ReplyTo};
 use super::stream_outbox::StreamOutbox;
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::raft::leadership::{Leadership, Slowness};
+use crate::raft_runtime::timer_now;
+use sidelock_platform::clock;
 use sidelock_table::command::{Command, LeaseRenewal, Renewal, SequencedOperation};
 use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::ClaimRef;
 use sidelock_table::reply::{RenewedLease, Reply};
+use sidelock_table::state::lock_table::Table;
 use sidelock_telemetry::traces::SpanHandle;
-
-/// Entries that are being written at the same time. With two, entries are smaller. Measured, this costs the nodes a tenth
-/// more processor time for each claim, and nothing gets faster.
-const IN_FLIGHT_MAX: usize = 1;
+use sidelock_timers::hot_locks::HotLocks;
 
 /// With slow disks, an entry waits this long for the requests that follow the last replies or a change of the leader.
 /// Otherwise they would just miss it, and wait for a whole fsync more.
@@ -51,6 +49,16 @@ struct ProposerState {
     deadlocks: VecDeque<FoundDeadlock>,
     /// The Raft group has stopped, so nothing is accepted any more.
     closed: bool,
+}
+
+impl ProposerState {
+    /// Returns whether the entry has commands, and room to wait for more.
+    fn fill_entry(&mut self, contents: &mut EntryContents<ReplyTo>) -> bool {
+        let room = self.entry_limit.commands_max();
+        self.queue
+            .fill_entry(contents, room.saturating_sub(contents.receivers.len()));
+        !contents.commands.is_empty() && contents.is_under_half(room) && self.deadlocks.is_empty()
+    }
 }
 
 /// The stream on which a request has arrived.
@@ -112,6 +120,7 @@ impl Proposer {
             claim,
             outbox: origin.outbox,
             kind: leader_telemetry::operation_kind(&operate.operation),
+            may_free_lock: leader_telemetry::may_free_lock(&operate.operation),
             arrived: self.0.telemetry.now(),
             span,
         }));
@@ -231,45 +240,93 @@ impl Proposer {
     /// Proposes entries until the Raft group stops.
     pub(super) async fn run(self, group: RaftGroup) {
         let mut leadership = group.leadership();
-        let mut in_flight = FuturesOrdered::new();
         loop {
-            if in_flight.is_empty() && has_slow_disk(&leadership.borrow()) {
-                tokio::time::sleep(SLOW_DISK_PAUSE).await;
-            }
             let serving = leadership.borrow_and_update().serving;
             self.0.telemetry.set_serving(serving);
-            if !serving {
-                // The outcome of these entries is unknown. Their sidecars safely send the same operations again.
-                in_flight.clear();
-                self.reject_all();
-            }
-            while serving && in_flight.len() < IN_FLIGHT_MAX {
-                let Some(entry) = self.next_entry(&group) else {
-                    break;
-                };
-                in_flight.push_back(propose_entry(&group, entry));
-                // Polled before the next entry is created, so that entries reach the log in this order.
-                if let Poll::Ready(Some(finished)) = futures::poll!(in_flight.next()) {
-                    self.send_replies(finished);
-                }
-            }
-            tokio::select! {
+            let mut unproposed = EntryContents::default();
+            // This drops the entry that is being written. Its outcome is unknown, and sidecars safely send its operations again.
+            let has_stopped = tokio::select! {
                 biased;
-                Some(finished) = in_flight.next(), if !in_flight.is_empty() => self.send_replies(finished),
-                changed = leadership.changed() => {
-                    if changed.is_err() {
-                        break;
-                    }
-                }
-                () = self.0.wake.notified(), if in_flight.len() < IN_FLIGHT_MAX => {
-                    // Commands that other tasks have ready join this entry. So entries get larger without any delay.
-                    tokio::task::yield_now().await;
-                }
+                changed = leadership.wait_for(|it| it.serving != serving) => changed.is_err(),
+                () = self.propose_entries(&group, &mut unproposed), if serving => false,
+                () = self.reject_commands(), if !serving => false,
+            };
+            for reply_to in unproposed.receivers {
+                reply_to.fail(ProposeError::NotLeader);
+            }
+            if has_stopped {
+                break;
             }
         }
-        drop(in_flight);
         self.lock().closed = true;
         self.reject_all();
+    }
+
+    /// Writes one entry at a time. With two, entries are smaller: that costs the nodes a tenth more CPU for each claim, and
+    /// nothing gets faster.
+    async fn propose_entries(&self, group: &RaftGroup, contents: &mut EntryContents<ReplyTo>) {
+        let leadership = group.leadership();
+        loop {
+            if has_slow_disk(&leadership.borrow()) {
+                sleep(SLOW_DISK_PAUSE).await;
+            }
+            let collect_time = self.collect_commands(group, contents).await;
+            match self.seal_entry(group, std::mem::take(contents)) {
+                Some(entry) => self.send_replies(propose_entry(group, entry).await, collect_time),
+                None => self.wait_for_commands().await,
+            }
+        }
+    }
+
+    async fn reject_commands(&self) {
+        loop {
+            self.reject_all();
+            self.wait_for_commands().await;
+        }
+    }
+
+    async fn wait_for_commands(&self) {
+        self.0.wake.notified().await;
+        // Commands that other tasks have ready join this entry. So entries get larger without any delay.
+        tokio::task::yield_now().await;
+    }
+
+    /// Moves queued commands into an entry, for as long as all of them can wait for the release of a hot lock. Returns the time
+    /// that this took without the waits.
+    async fn collect_commands(
+        &self,
+        group: &RaftGroup,
+        contents: &mut EntryContents<ReplyTo>,
+    ) -> Duration {
+        let (mut due, mut work) = (None::<Instant>, Duration::ZERO);
+        loop {
+            let (started, known) = (self.0.telemetry.now(), contents.commands.len());
+            let may_linger = self.lock().fill_entry(contents);
+            work += self.0.telemetry.now().since(started);
+            let linger = may_linger.then(|| {
+                self.decide(group, |hot, now, table| {
+                    hot.linger_time(now, table, &contents.commands[known..])
+                })
+            });
+            let Some(end) = linger.flatten().map(|time| timer_now() + time) else {
+                return work;
+            };
+            let due = *due.insert(due.map_or(end, |it| it.min(end)));
+            if timeout_at(due, self.wait_for_commands()).await.is_err() {
+                return work;
+            }
+        }
+    }
+
+    fn decide<R>(
+        &self,
+        group: &RaftGroup,
+        decide: impl FnOnce(&mut HotLocks, clock::Instant, &Table) -> R,
+    ) -> R {
+        let dispatcher = &self.0.dispatcher;
+        group
+            .applied_table()
+            .read(|table, _| dispatcher.with_hot_locks(|hot, now| decide(hot, now, table)))
     }
 
     /// The command for the next deadlock that still exists. The table must have applied all entries that are proposed.
@@ -283,30 +340,41 @@ impl Proposer {
         }
     }
 
-    /// Builds an entry: the end of a deadlock, then what the queue selects.
-    fn next_entry(&self, group: &RaftGroup) -> Option<ProposedEntry> {
+    /// Puts the end of a deadlock and the hints before the collected commands. `None` if there is nothing to propose.
+    fn seal_entry(
+        &self,
+        group: &RaftGroup,
+        mut contents: EntryContents<ReplyTo>,
+    ) -> Option<ProposedEntry> {
         let deadlock = self.next_deadlock(group);
-        let started = self.0.telemetry.now();
-        let mut contents = {
-            let mut state = self.lock();
-            let room = state.entry_limit.commands_max();
-            state.queue.take_entry(room)
-        };
-        if let Some(command) = deadlock {
+        if deadlock.is_none() && contents.commands.is_empty() {
+            return None;
+        }
+        for command in [self.decide(group, HotLocks::hints), deadlock]
+            .into_iter()
+            .flatten()
+        {
             contents.commands.insert(0, command);
             contents.receivers.insert(0, ReplyTo::Nobody);
         }
-        let is_empty = contents.commands.is_empty();
-        (!is_empty).then(|| ProposedEntry::new(contents, started, &self.0.telemetry))
+        Some(ProposedEntry::new(contents, &self.0.telemetry))
     }
 
-    fn send_replies(&self, (entry, result): (ProposedEntry, Result<Vec<Reply>, ProposeError>)) {
+    fn send_replies(
+        &self,
+        (entry, result): (ProposedEntry, Result<Vec<Reply>, ProposeError>),
+        collect_time: Duration,
+    ) {
         let telemetry = &self.0.telemetry;
         let (was_applied, count) = (result.is_ok(), entry.request_count());
-        let earlier_work = entry.collect_time + self.0.dispatcher.last_apply_time();
+        let earlier_work = collect_time + self.0.dispatcher.last_apply_time();
         let started = telemetry.now();
+        let commit_time = started.since(entry.started);
         entry.send_replies(result, telemetry);
         if was_applied {
+            self.0
+                .dispatcher
+                .with_hot_locks(|hot, _| hot.record_commit(commit_time));
             let work = earlier_work + telemetry.now().since(started);
             self.lock().entry_limit.record(count, work);
         }

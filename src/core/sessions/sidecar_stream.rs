@@ -183,6 +183,11 @@ impl SidecarStream {
             return Err(Status::unavailable(text));
         }
         let serving = self.leadership.borrow().serving;
+        if let Some(session) = self.session.filter(|_| frame.ready_for_grants) {
+            self.table
+                .dispatcher()
+                .with_hot_locks(|hot, now| hot.record_ready(now, session));
+        }
         for renewal in frame.renewals {
             self.renew(serving, renewal.into());
         }
@@ -302,6 +307,7 @@ impl SidecarStream {
             | Operation::RefillTokens { .. }
             | Operation::ReassignWaiter { .. }
             | Operation::Release(_)
+            | Operation::Withdraw { .. }
             | Operation::KeepMinHold(_)
             | Operation::SetValue { .. }
             | Operation::CloseSession
@@ -465,6 +471,11 @@ impl SidecarStream {
     fn detach(&mut self) {
         if let Some(key) = self.session_key.take() {
             let session = self.session.take();
+            if let Some(session) = session {
+                self.table
+                    .dispatcher()
+                    .with_hot_locks(|hot, _| hot.forget_ready(session));
+            }
             let streams = self.table.dispatcher().streams();
             streams.detach(key, session, &self.outbox);
         }

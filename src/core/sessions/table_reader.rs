@@ -296,6 +296,7 @@ impl TableReader {
     fn with_time_left(&self, id: &ClaimId, mut view: DurableView) -> DurableView {
         if let Some(current) = self.lease(id) {
             view.left_ms = current.left_ms;
+            view.queued_ms = self.0.dispatcher.before_lease_ms(current.claim);
         }
         view
     }

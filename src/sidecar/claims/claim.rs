@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::lease::ClaimLease;
+use super::withdrawal::Withdrawal;
 use crate::ids::{CallerId, LocalLockId};
 use crate::service::{
     ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
@@ -68,6 +69,7 @@ pub struct Claim {
     /// How long the lock was free and wanted before this claim got it. Known only for local grants.
     pub handover_time: Option<Duration>,
     pub placement: Placement,
+    pub(super) withdrawal: Withdrawal,
     /// Whether the claim was granted without a request to the cluster.
     pub granted_locally: bool,
     /// The delegation under which the claim was granted.
@@ -161,6 +163,8 @@ pub struct ClaimOutcome {
 /// The next timeout of a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NextTimeout {
+    /// See [`Withdrawal::next_step`].
+    Withdrawal,
     /// A caller has waited long enough.
     CallerWait,
     /// The wait of a claim with `queue` is over.
@@ -250,6 +254,7 @@ impl Claim {
             queue_entry: None,
             handover_time: None,
             placement: Placement::Cluster(None),
+            withdrawal: Withdrawal::Unplanned,
             granted_locally: false,
             delegation_seq: None,
             return_seq: None,
@@ -386,19 +391,47 @@ impl Claim {
         let queue_wait = self
             .queue_wait_deadline()
             .filter(|_| self.callers.is_empty())
-            .map(|at| (at, NextTimeout::QueueWait));
+            .map(|at| (self.withdrawal().timeout_at(at), NextTimeout::QueueWait));
+        let withdrawal = self
+            .withdrawal()
+            .next_step(self.wait_end())
+            .map(|at| (at, NextTimeout::Withdrawal));
         let attendance = self
             .queue
             .then_some((self.attended_until, NextTimeout::Attendance));
-        let timeouts = [caller, queue_wait, attendance].into_iter().flatten();
+        let timeouts = [caller, queue_wait, attendance, withdrawal]
+            .into_iter()
+            .flatten();
         timeouts.min_by_key(|(at, _)| *at)
     }
 
     /// When a caller gets an error, if nothing happens before. A grant that the sidecar withholds counts as no reply.
     pub fn deadline_of(&self, caller: &WaitingCaller) -> Instant {
         match self.phase {
-            ClaimPhase::Queued { .. } => caller.wait_deadline,
+            ClaimPhase::Queued { .. } => self.withdrawal.timeout_at(caller.wait_deadline),
             _ => caller.reply_deadline,
+        }
+    }
+
+    /// The state of the withdrawal while the claim is queued.
+    pub fn withdrawal(&self) -> Withdrawal {
+        match self.phase {
+            ClaimPhase::Queued { .. } => self.withdrawal,
+            _ => Withdrawal::Unplanned,
+        }
+    }
+
+    /// Whether the cluster has yet to decide between a grant and the end of the wait.
+    pub fn is_withdrawing(&self) -> bool {
+        matches!(self.withdrawal(), Withdrawal::Sent(_))
+    }
+
+    /// When the last wait for the claim ends. `None` without a limit.
+    pub fn wait_end(&self) -> Option<Instant> {
+        let of_callers = self.callers.iter().map(|it| it.wait_deadline).max();
+        match self.queue {
+            true => of_callers.max(Some(self.queue_wait_deadline()?)),
+            false => of_callers,
         }
     }
 

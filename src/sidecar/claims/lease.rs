@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::ids::CallerId;
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
-use sidelock_table::id::{ClaimId, RenewalNumber};
+use sidelock_table::id::{ClaimId, RenewalNumber, Seq};
 
 #[derive(Debug)]
 pub enum ClaimLease {
@@ -29,6 +29,8 @@ pub struct ClusterLease {
     pub is_key: bool,
     /// The id in lists and telemetry, once the cluster has named the claim. The whole id is a secret.
     pub shown_id: Option<ClaimId>,
+    /// The claim's number in the cluster, once the cluster has reported it.
+    pub seq: Option<Seq>,
     /// The last renewal that the cluster has reported.
     pub number: RenewalNumber,
     /// While the claim awaits consent: how many validators must agree, and who has agreed.

@@ -12,3 +12,4 @@ pub mod store;
 pub mod timeouts;
 pub mod tombstones;
 pub mod view;
+pub mod withdrawal;

@@ -117,6 +117,7 @@ fn copy_report(now: Instant, claim: &mut Claim, report: &DurableView) {
     // All sidecars must number the events of the claim alike.
     claim.events = ClaimEventLog::after_revision(report.revision.0);
     lease.is_taken = true;
+    lease.seq = Some(report.claim.claim.seq);
     lease.shown_id = Some(report.claim.info.claim_id.clone());
     lease.number = report.number;
     lease.consents = match &report.stage {
@@ -149,6 +150,17 @@ fn copy_report(now: Instant, claim: &mut Claim, report: &DurableView) {
 /// Whether the claim was granted after a wait, and its sidecar, which may be dead, has not confirmed the grant.
 pub fn is_unconfirmed(report: &DurableView) -> bool {
     matches!(report.stage, DurableStage::Holding { .. }) && report.number == RenewalNumber(0)
+}
+
+/// Whether the claim has left the queue at the request of a sidecar.
+pub fn is_cancelled(report: &DurableView) -> bool {
+    matches!(
+        report.stage,
+        DurableStage::Ended {
+            cause: EndCause::Cancelled,
+            refusal: None
+        }
+    )
 }
 
 /// How a claim ends that the cluster has ended.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::claim::{Claim, ClaimPhase, NextTimeout};
 use super::store::Claims;
+use super::withdrawal::Withdrawal;
 use crate::ids::{CallerId, ClaimKey};
 use crate::service::ClaimReason;
 use sidelock_platform::clock::Instant;
@@ -16,6 +17,8 @@ pub enum ClaimTimeout {
     NoReply(Vec<CallerId>),
     /// The wait of these callers is over.
     WaitOver(Vec<CallerId>),
+    /// See [`Withdrawal::next_step`].
+    Withdrawal,
     /// The claim has waited long enough, and ends.
     Cancel(ClaimReason),
     /// The app's lease is over.
@@ -41,6 +44,10 @@ impl Claims {
     /// See [`Claim::drain_deadline`].
     pub fn set_drain_deadline(&mut self, key: ClaimKey, at: Instant) {
         self.touch(key, |claim| claim.drain_deadline = Some(at));
+    }
+
+    pub fn set_withdrawal(&mut self, key: ClaimKey, withdrawal: Withdrawal) {
+        self.touch(key, |claim| claim.withdrawal = withdrawal);
     }
 
     /// The next thing that is due for a claim. To be called until it returns `None`.
@@ -88,6 +95,7 @@ impl Claims {
                     self.change_lease(key, |lease| lease.call_at = None);
                     return Some(ClaimTimeout::CallCluster);
                 }
+                NextTimeout::Withdrawal => return Some(ClaimTimeout::Withdrawal),
                 NextTimeout::Lease => return Some(ClaimTimeout::Expire),
                 NextTimeout::HoldLimit => return Some(ClaimTimeout::Revoke),
                 NextTimeout::DrainDeadline => return Some(ClaimTimeout::DrainDeadline),

@@ -64,6 +64,7 @@ pub fn encode(frame: &OutgoingFrame, cluster_id: &str, to: u64) -> v1::SidecarFr
         renewals: frame.renewals.iter().map(Into::into).collect(),
         operations,
         queries: calls.chain(queries).collect(),
+        ready_for_grants: frame.is_ready_for_grants,
         attempts: frame.attempts.iter().map(Into::into).collect(),
     }
 }
@@ -267,6 +268,7 @@ fn decode_event(event: v1::Event) -> Result<Option<ClusterEvent>, ConvertError> 
         | Effect::StartDelayTimer { .. }
         | Effect::OrderInverted(_)
         | Effect::UnmeasuredHold { .. }
+        | Effect::Abandoned { .. }
         | Effect::DurableChanged(_)
         | Effect::PoliciesChanged
         | Effect::ClosuresChanged

@@ -37,6 +37,8 @@ pub struct OutgoingFrame {
     pub queries: Vec<OutgoingQuery>,
     /// For the leader's statistics. They only travel with other messages.
     pub attempts: Vec<FailedAttempts>,
+    /// Whether the sidecar confirms its next durable grants in advance.
+    pub is_ready_for_grants: bool,
 }
 
 impl OutgoingFrame {

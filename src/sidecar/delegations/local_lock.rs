@@ -241,9 +241,14 @@ impl LocalLock {
     }
 
     /// Adds a claim to the queue.
-    pub fn enqueue(&mut self, key: ClaimKey, mode: Mode, priority: u8) {
-        self.wait_queue.push(key, mode, priority);
+    pub fn enqueue(&mut self, now: Instant, key: ClaimKey, mode: Mode, priority: u8) {
+        self.wait_queue.push(now, key, mode, priority);
         self.new_waiters.push_back(key);
+    }
+
+    /// See [`WaitQueue::record_give_up`].
+    pub fn record_give_up(&mut self, now: Instant, key: ClaimKey) {
+        self.wait_queue.record_give_up(now, key);
     }
 
     /// Removes a claim. True if it held the lock.
@@ -458,13 +463,17 @@ impl LocalLock {
     }
 
     /// Gives the lock to the next claim, if the delegation allows that.
-    pub fn grant_next(&mut self) -> Option<LocalGrant> {
-        let waiter = self.wait_queue.next_waiter()?;
-        let is_compatible = match waiter.mode {
-            Mode::Shared => self.holders.iter().all(|it| it.mode == Mode::Shared),
-            // Further permits of a semaphore are delegations of their own.
-            Mode::Exclusive | Mode::Semaphore { .. } => self.holders.is_empty(),
-        };
+    pub fn grant_next(&mut self, now: Instant) -> Option<LocalGrant> {
+        if self
+            .holders
+            .first()
+            .is_some_and(|it| it.mode != Mode::Shared)
+        {
+            return None;
+        }
+        let waiter = self.wait_queue.next_staying_waiter(now)?;
+        // Further permits of a semaphore are delegations of their own.
+        let is_compatible = waiter.mode == Mode::Shared || self.holders.is_empty();
         let LocalLockState::Delegated(delegation) = &mut self.state else {
             return None;
         };

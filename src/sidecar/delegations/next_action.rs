@@ -135,7 +135,7 @@ impl Delegations {
     ) -> Option<LockAction> {
         let lock = self.locks.get_mut(id)?;
         let freed_at = lock.freed_at;
-        let grant = may_grant.then(|| lock.grant_next()).flatten();
+        let grant = may_grant.then(|| lock.grant_next(now)).flatten();
         let delegation = lock.delegation_mut()?;
         if let Some(grant) = grant {
             let seq = delegation.seq;

@@ -162,17 +162,30 @@ impl Delegations {
     }
 
     /// Adds a claim to the queue of its lock.
-    pub fn enqueue(&mut self, key: ClaimKey, wanted: &LockRequest, priority: u8) -> LocalLockId {
+    pub fn enqueue(
+        &mut self,
+        now: Instant,
+        key: ClaimKey,
+        wanted: &LockRequest,
+        priority: u8,
+    ) -> LocalLockId {
         let id = match self.lock_for(wanted) {
             Some(id) => id,
             None => self.locks.insert(wanted.name.clone()),
         };
         if let Some(lock) = self.locks.get_mut(id) {
-            lock.enqueue(key, wanted.mode, priority);
+            lock.enqueue(now, key, wanted.mode, priority);
         }
         self.locks.set_idle(id, None);
         self.mark_unsettled(id);
         id
+    }
+
+    /// The app of a claim has given up without notice, before or just after the grant. Call this before [`Self::leave`].
+    pub fn record_give_up(&mut self, now: Instant, id: LocalLockId, key: ClaimKey) {
+        if let Some(lock) = self.locks.get_mut(id) {
+            lock.record_give_up(now, key);
+        }
     }
 
     /// A claim that waited for a lock or held it has ended. `report` is for the history.

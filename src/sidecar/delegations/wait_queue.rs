@@ -2,10 +2,16 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::ids::ClaimKey;
+use sidelock_platform::clock::Instant;
 use sidelock_table::apply::queue_scheduler::OVERTAKES_MAX;
 use sidelock_table::claim::Mode;
+use sidelock_timers::give_up_ages::GiveUpAges;
+
+/// About the time in which a local grant is written to its connection.
+const GRANT_DELAY: Duration = Duration::from_millis(1);
 
 /// A claim that waits here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +24,7 @@ pub struct LocalWaiter {
     pub priority: u8,
     /// How often a later claim with a higher priority got the lock first.
     times_passed: u32,
+    since: Instant,
 }
 
 /// The waiting claims. Their keys are in the order of arrival.
@@ -28,16 +35,19 @@ pub struct WaitQueue {
     /// Claims that were passed too often. They are next.
     promoted: BTreeSet<ClaimKey>,
     exclusive_count: usize,
+    /// Set while grants reach nobody.
+    give_up_ages: Option<Box<GiveUpAges>>,
 }
 
 impl WaitQueue {
     /// Adds a claim at the end.
-    pub fn push(&mut self, key: ClaimKey, mode: Mode, priority: u8) {
+    pub fn push(&mut self, now: Instant, key: ClaimKey, mode: Mode, priority: u8) {
         let waiter = LocalWaiter {
             key,
             mode,
             priority,
             times_passed: 0,
+            since: now,
         };
         self.exclusive_count += usize::from(mode == Mode::Exclusive);
         self.by_arrival.insert(key, waiter);
@@ -56,6 +66,9 @@ impl WaitQueue {
     /// Removes the claim that gets the lock. It has passed earlier claims with lower priorities.
     pub fn take(&mut self, waiter: LocalWaiter) {
         self.remove(waiter.key);
+        if let Some(ages) = &mut self.give_up_ages {
+            ages.record_grant();
+        }
         let Some(lower) = waiter.priority.checked_sub(1) else {
             return;
         };
@@ -76,6 +89,40 @@ impl WaitQueue {
         let promoted = self.promoted.first();
         let key = promoted.or_else(|| self.by_priority.first().map(|(_, key)| key))?;
         self.get(*key)
+    }
+
+    /// As [`Self::next_waiter`], but passes waiters that are about to give up if a later one has the same priority.
+    pub fn next_staying_waiter(&mut self, now: Instant) -> Option<LocalWaiter> {
+        self.give_up_ages.take_if(|ages| ages.is_over(now));
+        let first = self.next_waiter()?;
+        let Some(leaving) = self
+            .give_up_ages
+            .as_ref()
+            .and_then(|it| it.leaving_ages(now, GRANT_DELAY))
+        else {
+            return Some(first);
+        };
+        let priority = Reverse(first.priority);
+        let keys = self
+            .by_priority
+            .range((priority, first.key)..=(priority, ClaimKey(u64::MAX)));
+        let mut waiters = keys.filter_map(|(_, key)| self.get(*key));
+        waiters
+            .find(|it| !leaving.contains(&now.since(it.since)))
+            .or(Some(first))
+    }
+
+    /// The app of a claim has given up without notice. If the claim no longer waits, its grant has reached nobody.
+    pub fn record_give_up(&mut self, now: Instant, key: ClaimKey) {
+        match (self.get(key), &mut self.give_up_ages) {
+            (Some(waiter), Some(ages)) => {
+                ages.record_give_up(now, now.since(waiter.since), GRANT_DELAY)
+            }
+            (Some(_), None) => {}
+            (None, ages) => ages
+                .get_or_insert_with(|| Box::new(GiveUpAges::new(now)))
+                .record_lost_grant(now),
+        }
     }
 
     /// The highest priority.
@@ -160,7 +207,12 @@ mod tests {
             if dice < 45 {
                 // The lowest priority is rare, so that these claims wait long.
                 let priority = [2, 2, 2, 1, 0][usize::try_from(dice % 5).expect("small")];
-                queue.push(ClaimKey(step), Mode::Exclusive, priority);
+                queue.push(
+                    Instant::default(),
+                    ClaimKey(step),
+                    Mode::Exclusive,
+                    priority,
+                );
                 list.0.push(queue.get(ClaimKey(step)).expect("it waits"));
             } else if dice < 50 {
                 let key = ClaimKey(step.saturating_sub(dice % 40));

@@ -21,7 +21,7 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryUse, Priority};
 use sidelock_table::apply::policy::WAITERS_MAX;
-use sidelock_table::claim::EndCause;
+use sidelock_table::claim::{EndCause, Mode};
 use sidelock_table::id::{ClaimId, Seq};
 
 /// Live claims of a sidecar, also without a memory budget. The limit is far above what one pod uses.
@@ -277,8 +277,8 @@ impl LockManager {
         Completion::Pending(caller.id)
     }
 
-    /// A claim that outlives its block of code would cause false deadlocks. And a thread that asks again for a lock that it
-    /// holds expects the same answer as everybody else.
+    /// A claim that outlives its block of code would cause false deadlocks. And a thread that asks again for an exclusive
+    /// lock that it holds expects the same answer as everybody else.
     fn suits_implicit_owner(&self, request: &ClaimRequest) -> bool {
         let mut held = self
             .claims
@@ -286,7 +286,7 @@ impl LockManager {
             .flat_map(|claim| &claim.request.locks);
         !request.is_durable
             && request.min_hold.is_zero()
-            && !held.any(|held| request.locks.iter().any(|lock| lock.name == held.name))
+            && !held.any(|held| held.mode == Mode::Exclusive && request.locks.contains(held))
     }
 
     /// Adds a new claim to the queue of its lock here. If the lock is free, the result is ready at once.
@@ -298,7 +298,7 @@ impl LockManager {
     ) -> Completion<ClaimResult> {
         let claim = self.claims.get(key).expect("it was just created");
         let (wanted, priority) = (&claim.request.locks[0], claim.request.priority);
-        let lock = self.delegations.enqueue(key, wanted, priority);
+        let lock = self.delegations.enqueue(now, key, wanted, priority);
         self.claims.place_at_local_lock(key, lock);
         self.process_local_locks(now);
         match self.responses.take_claim_result(caller) {

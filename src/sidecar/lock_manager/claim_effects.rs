@@ -88,6 +88,7 @@ impl LockManager {
         if !self.claims.queue(now, key, claims_ahead, blocked_by) {
             return;
         }
+        self.plan_withdrawal(key, claims_ahead);
         let Some(claim) = self.claims.get(key) else {
             return;
         };
@@ -258,6 +259,17 @@ impl LockManager {
             (Placement::LocalLock(lock), cause) => {
                 if ended.held.is_none() {
                     self.telemetry.record_local_wait_end(claim, ended.waited);
+                }
+                let is_undelivered = ended.held.is_some() && cause == Some(EndCause::GrantTooLate);
+                if is_undelivered {
+                    self.telemetry
+                        .record(|| TelemetryEvent::LocalGrantUndelivered);
+                }
+                // A timeout is decided here, so it cannot cross a local grant.
+                if is_undelivered
+                    || (ended.held.is_none() && how.reason != Some(ClaimReason::WaitTimeout))
+                {
+                    self.delegations.record_give_up(now, lock, key);
                 }
                 let report = cause.map(|cause| EndReport {
                     claim_info: claim.info(),

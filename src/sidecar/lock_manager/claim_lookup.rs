@@ -10,7 +10,9 @@ use super::cluster_calls::{CallResult, LONG_POLL, get_request, plain_renewal, wh
 use super::responses::{CallerResponse, Completion, EventsResult, ReleaseResult, ViewResult};
 use super::state::LockManager;
 use crate::claims::claim::Claim;
-use crate::claims::reports::{is_unconfirmed, reported_claim, reported_end, reported_event};
+use crate::claims::reports::{
+    is_cancelled, is_unconfirmed, reported_claim, reported_end, reported_event,
+};
 use crate::durable::calls::{Access, CallPurpose};
 use crate::ids::{CallerId, ClaimKey};
 use crate::service::{
@@ -284,11 +286,13 @@ impl LockManager {
         let mut view = self.claim_view(now, &reported);
         let own = self.local_claim(id).filter(|claim| claim.is_durable());
         let attempt = own.and_then(|claim| claim.lease.at_cluster()?.attempt);
+        let is_withdrawn = own.is_some_and(|claim| claim.is_withdrawing()) && is_cancelled(report);
         let own = own.map(|claim| self.claim_view(now, claim));
         let is_given_back = self.give_backs.is_pending(id) && can_be_given_back(report);
         match (own, &report.stage) {
             (Some(own), stage) if own.state == ClaimState::Queued => {
-                if attempt != Some(report.attempt) || moved_refusal(stage).is_some() {
+                if attempt != Some(report.attempt) || is_withdrawn || moved_refusal(stage).is_some()
+                {
                     return Ok(own);
                 }
                 if view.state == ClaimState::Queued {

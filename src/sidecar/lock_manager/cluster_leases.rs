@@ -14,10 +14,12 @@ use super::state::LockManager;
 use crate::claims::claim::{Claim, ClaimPhase};
 use crate::claims::lease::ClusterLease;
 use crate::claims::lifecycle::EndOptions;
-use crate::claims::reports::reported_end;
+use crate::claims::reports::{is_cancelled, reported_end};
+use crate::claims::withdrawal::Withdrawal;
 use crate::durable::calls::{CallPurpose, LeaseStep};
 use crate::ids::ClaimKey;
 use crate::service::{ClaimError, ClaimReason, Unavailable};
+use crate::session::safe_deadline::safe_deadline;
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::Take;
@@ -38,6 +40,9 @@ impl LockManager {
         let Some((claim, lease)) = self.live_lease(key).filter(|(_, it)| it.call.is_none()) else {
             return;
         };
+        if matches!(claim.withdrawal(), Withdrawal::Applied(_)) {
+            return;
+        }
         if !lease.is_taken {
             return self.take_lease(now, key);
         }
@@ -131,8 +136,15 @@ impl LockManager {
                 self.watch_lease_later(now, key);
             }
             Ok(DurableReply::Found(report)) if Some(report.attempt) == attempt => {
-                let starts_lease = step == LeaseStep::Take && !is_inherited;
-                self.update_waiter(now, key, report, starts_lease.then_some(sent));
+                let lease_from = match step {
+                    LeaseStep::Take => Some(sent),
+                    // The grant may have been confirmed in advance. If little of it is known to be safe, a renewal follows all the same.
+                    LeaseStep::AwaitGrant => {
+                        Some(claim.requested_at).filter(|at| self.is_mostly_safe(now, *at, &report))
+                    }
+                    LeaseStep::Confirm | LeaseStep::Watch => None,
+                };
+                self.update_waiter(now, key, report, lease_from.filter(|_| !is_inherited));
             }
             Ok(DurableReply::Renewed(report)) if Some(report.attempt) == attempt => {
                 self.update_waiter(now, key, report, Some(sent));
@@ -164,6 +176,13 @@ impl LockManager {
             }
             Err(error) => self.handle_lease_failure(now, key, step, error),
         }
+    }
+
+    /// Whether two thirds of a lease are still safe, if it has begun `queued_ms` after `requested_at`.
+    fn is_mostly_safe(&self, now: Instant, requested_at: Instant, report: &DurableView) -> bool {
+        let [queued, ttl] =
+            [report.queued_ms, report.ttl_ms].map(|ms| Duration::from_millis(ms.into()));
+        safe_deadline(requested_at, queued + ttl, self.clock_margin) >= now + ttl * 2 / 3
     }
 
     /// Takes over what the cluster reports about a claim that holds.
@@ -254,6 +273,9 @@ impl LockManager {
         report: DurableView,
         renewed_after: Option<Instant>,
     ) {
+        if is_cancelled(&report) && self.claims.get(key).is_some_and(Claim::is_withdrawing) {
+            return self.finish_withdrawal(now, key);
+        }
         let (ahead, blocked_by) = match &report.stage {
             DurableStage::Ended { cause, refusal } => {
                 return self.end_reported(now, key, *cause, refusal.clone());
@@ -285,7 +307,7 @@ impl LockManager {
         else {
             return;
         };
-        let id = claim.id.clone();
+        let (id, has_waited) = (claim.id.clone(), claim.queue_entry.is_some());
         let promised_from = renewed_after.filter(|_| report.number >= lease.confirming_renewal());
         match (promised_from, ending) {
             (None, None) => {
@@ -299,6 +321,9 @@ impl LockManager {
             (Some(sent), _) => self
                 .promises
                 .record(&id, report.clone(), sent, self.clock_margin),
+        }
+        if has_waited {
+            self.grant_rate.record_grant(now);
         }
         self.give_backs.dismiss(&id);
         self.moving_claims.forget_slot(key);
@@ -362,7 +387,7 @@ impl LockManager {
     }
 
     /// The attempt has left nothing at the cluster. If the claim is requested again, that is a new attempt.
-    fn forget_attempt(&mut self, key: ClaimKey) {
+    pub(super) fn forget_attempt(&mut self, key: ClaimKey) {
         if let Some(claim) = self.claims.get(key) {
             self.give_backs.dismiss(&claim.id);
         }

@@ -213,6 +213,9 @@ impl LockManager {
             OperationPurpose::Acquire(key) => self.handle_acquire_reply(now, key, seq, reply),
             OperationPurpose::Delegate(lock) => self.handle_delegate_reply(now, lock, seq, reply),
             OperationPurpose::Release(claim) => self.handle_release_reply(now, claim, reply),
+            OperationPurpose::Withdraw(key, claim) => {
+                self.handle_withdrawal_reply(now, key, claim, reply.as_ref())
+            }
             OperationPurpose::KeepMinHold(claim) => {
                 self.handle_min_hold_reply(claim, reply.as_ref());
             }
@@ -381,6 +384,7 @@ impl LockManager {
             // The callers of claims and releases get their responses when the claims end.
             OperationPurpose::Acquire(_)
             | OperationPurpose::Release(_)
+            | OperationPurpose::Withdraw(..)
             | OperationPurpose::KeepMinHold(_)
             | OperationPurpose::PublishInitialValue
             | OperationPurpose::Delegate(_)
@@ -392,6 +396,9 @@ impl LockManager {
 
     /// The cluster does not know a claim any more.
     pub(super) fn handle_missing_claim(&mut self, now: Instant, key: ClaimKey) {
+        if self.claims.get(key).is_some_and(|it| it.is_withdrawing()) {
+            return self.finish_withdrawal(now, key);
+        }
         match self.claims.get(key).map(|claim| &claim.phase) {
             // The stored reply is still to come, and contains how the claim has ended.
             Some(ClaimPhase::Requested) => self.claims.mark_missing(key),

@@ -26,3 +26,4 @@ pub mod state;
 pub mod status;
 pub mod timeouts;
 pub mod transactions;
+mod withdrawals;

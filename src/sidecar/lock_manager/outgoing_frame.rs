@@ -40,6 +40,7 @@ impl LockManager {
         let room = FRAME_REQUESTS_MAX - calls.len();
         let mut frame = OutgoingFrame {
             calls,
+            is_ready_for_grants: self.grant_rate.is_high(now) && !self.is_draining,
             queries: self.reads.take_queries(stream, role, room),
             ..OutgoingFrame::default()
         };

@@ -6,6 +6,7 @@ use crate::claims::claim::ClaimPhase;
 use crate::claims::lifecycle::EndOptions;
 use crate::claims::reports::reported_end;
 use crate::claims::timeouts::ClaimTimeout;
+use crate::delegations::local_lock::LocalLockState;
 use crate::ids::{CallerId, ClaimKey};
 use crate::outage::Outage;
 use crate::service::{
@@ -59,6 +60,7 @@ impl LockManager {
                     let error = self.wait_timeout_error(now, key);
                     self.end_waits(now, key, callers, &error);
                 }
+                ClaimTimeout::Withdrawal => self.advance_withdrawal(now, key),
                 ClaimTimeout::Cancel(reason) => self.cancel_claim(now, key, reason),
                 ClaimTimeout::CallCluster => self.continue_lease(now, key),
                 ClaimTimeout::Expire => {
@@ -126,7 +128,12 @@ impl LockManager {
         {
             // The wait has ended while the claim moved from the queue here to that of the cluster.
             return self.wait_timeout_error(now, key);
-        } else if matches!(self.session.outage(), Outage::SlowDisk { .. }) {
+        } else if self.awaits_usage_report(key) {
+            let retry_after = self.retry_estimator.for_missing_quorum();
+            Unavailable::DelegateUnreachable { retry_after }
+        } else if !self.session.is_busy()
+            || matches!(self.session.outage(), Outage::SlowDisk { .. })
+        {
             self.unavailable_error()
         } else {
             self.overloaded_error()
@@ -135,6 +142,20 @@ impl LockManager {
             Some(claim) => error.with_unknown_outcome(Some(claim.id.clone())).into(),
             None => error.into(),
         }
+    }
+
+    /// Whether the cluster has replied to a claim that is still undecided. Only a try waits like that, for the sidecar that has
+    /// the delegation.
+    fn awaits_usage_report(&self, key: ClaimKey) -> bool {
+        self.claims
+            .get(key)
+            .is_some_and(|claim| match (claim.local_lock(), claim.seq()) {
+                (Some(lock), _) => self
+                    .delegations
+                    .get(lock)
+                    .is_some_and(|it| matches!(it.state, LocalLockState::Queued { .. })),
+                (None, seq) => seq.is_some_and(|seq| seq < self.session.first_unanswered()),
+            })
     }
 
     fn wait_timeout_error(&mut self, now: Instant, key: ClaimKey) -> ClaimError {

@@ -169,6 +169,7 @@ impl SidecarTelemetry {
                 }
             }
             TelemetryEvent::ClusterReplied(took) => self.metrics.record_core_answer(took),
+            TelemetryEvent::LocalGrantUndelivered => self.metrics.record_undelivered_grant(),
             TelemetryEvent::JeopardyEntered => self.metrics.record_jeopardy(),
         }
     }

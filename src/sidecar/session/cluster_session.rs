@@ -393,6 +393,16 @@ impl ClusterSession {
         self.operations.has_capacity()
     }
 
+    /// See [`OperationQueue::first_unanswered`].
+    pub fn first_unanswered(&self) -> Seq {
+        self.operations.first_unanswered()
+    }
+
+    /// See [`OperationQueue::is_busy`].
+    pub fn is_busy(&self) -> bool {
+        self.operations.is_busy()
+    }
+
     /// So many requests for durable claims are unanswered. They count for [`Self::has_capacity`].
     pub fn set_durable_requests(&mut self, count: usize) {
         self.operations.set_durable_requests(count);

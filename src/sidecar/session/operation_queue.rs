@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 
 use super::backoff::ResendBackoff;
-use super::concurrency_limit::ConcurrencyLimit;
+use super::concurrency_limit::{ConcurrencyLimit, LIMIT_MIN};
 use crate::ids::{CallerId, ClaimKey, LocalLockId};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
@@ -35,6 +35,8 @@ pub enum OperationPurpose {
     Acquire(ClaimKey),
     /// Releases or cancels the claim with this number.
     Release(Seq),
+    /// Withdraws the claim, which has this number, unless it is granted.
+    Withdraw(ClaimKey, Seq),
     /// Leaves the minimum hold of the claim with this number to the cluster.
     KeepMinHold(Seq),
     /// Publishes the value of a claim for this caller.
@@ -222,6 +224,11 @@ impl OperationQueue {
         self.open_requests() < self.concurrency_limit.in_flight_max()
     }
 
+    /// Whether this sidecar has enough open requests to be the cause of slow replies.
+    pub fn is_busy(&self) -> bool {
+        self.open_requests() >= LIMIT_MIN / 2
+    }
+
     /// How long requests wait for their replies at present.
     pub fn average_delay(&self) -> Duration {
         self.concurrency_limit.average_delay()
@@ -279,6 +286,7 @@ impl OperationQueue {
                 OperationPurpose::Acquire(key) if !queued.is_answered => Some(key),
                 OperationPurpose::Acquire(_)
                 | OperationPurpose::Release(_)
+                | OperationPurpose::Withdraw(..)
                 | OperationPurpose::KeepMinHold(_)
                 | OperationPurpose::PublishValue(..)
                 | OperationPurpose::PublishInitialValue
@@ -520,6 +528,7 @@ fn operation_bytes(operation: &Operation) -> usize {
         Operation::ReportInUse { .. } | Operation::ReassignWaiter { .. } => CLAIM_INFO_BYTES_MAX,
         Operation::Denied(lock) => lock.as_str().len() + 32,
         Operation::Release(_)
+        | Operation::Withdraw { .. }
         | Operation::KeepMinHold(_)
         | Operation::RefillTokens { .. }
         | Operation::CloseSession => 64,

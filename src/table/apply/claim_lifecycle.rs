@@ -40,6 +40,8 @@ pub(crate) struct EndDetails {
     pub(crate) is_recorded: bool,
     /// Whether the sidecar returns a delegation and reports the tokens that it granted.
     pub(crate) is_returned: bool,
+    /// Whether the sidecar would have delivered a grant until now.
+    pub(crate) is_withdrawn: bool,
 }
 
 impl EndDetails {
@@ -52,7 +54,14 @@ impl EndDetails {
             refusal: None,
             is_recorded: true,
             is_returned: false,
+            is_withdrawn: false,
         }
+    }
+
+    fn is_abandoned(&self) -> bool {
+        matches!(self.cause, EndCause::Cancelled | EndCause::GrantTooLate)
+            && self.refusal.is_none()
+            && !self.is_withdrawn
     }
 }
 
@@ -238,6 +247,10 @@ impl Table {
         details: EndDetails,
     ) -> Revision {
         let claim = self.claims.get(&claim_ref).expect(CLAIM_IS_LIVE);
+        if details.is_abandoned() {
+            let (locks, arrival) = (claim.locks.clone(), claim.position().map(|it| it.arrival));
+            context.effects.push(Effect::Abandoned { locks, arrival });
+        }
         // The end of a durable claim, for those who ask for its id.
         let ended_lease = claim_ref.is_durable().then(|| {
             let is_deadlock = details.cause == EndCause::Deadlock;
@@ -441,7 +454,7 @@ impl Table {
 
     /// The reverse of [`Self::remove_claim`].
     pub(crate) fn add_claim(&mut self, claim_ref: ClaimRef, claim: Box<ClaimRecord>) {
-        self.claims_by_owner.insert(owner_claim(claim_ref, &claim));
+        let entry = owner_claim(claim_ref, &claim);
         for quota in &claim.quotas {
             *self.claim_counts.entry(quota.clone()).or_default() += 1;
         }
@@ -450,13 +463,14 @@ impl Table {
         let is_new = self.claims.insert(claim_ref, claim).is_none();
         self.dirty_keys
             .record_put(StoredKey::Claim(claim_ref), is_new);
+        self.insert_owner_claim(entry);
     }
 
     /// Removes a claim from all maps except the queues and holders of its locks.
     pub(crate) fn remove_claim(&mut self, claim_ref: ClaimRef) -> Box<ClaimRecord> {
         let claim = self.claims.remove(&claim_ref).expect(CLAIM_IS_LIVE);
         self.dirty_keys.record_removal(StoredKey::Claim(claim_ref));
-        self.claims_by_owner.remove(&owner_claim(claim_ref, &claim));
+        self.remove_owner_claim(&owner_claim(claim_ref, &claim));
         self.usage.remove_claim(claim_ref, &claim);
         for quota in &claim.quotas {
             if let Some(count) = self.claim_counts.get_mut(quota) {
@@ -531,7 +545,7 @@ impl Table {
         self.record_joint_claim(&requests, revision);
         self.waiting_claims.remove(&claim_ref);
         self.claims_by_owner.remove(&owner_entry);
-        self.claims_by_owner.insert(OwnerClaim {
+        self.insert_owner_claim(OwnerClaim {
             is_holding: true,
             ..owner_entry
         });

@@ -34,6 +34,7 @@ impl Table {
         command: &Command,
     ) -> (Reply, Vec<Effect>) {
         let before = self.counters;
+        self.entry_hints.take_if(|(entry, _)| *entry != index);
         let mut context = ApplyContext::new(index, self.entry_budget.next_command_budget(index));
         if self.has(Feature::RecordDetails) {
             context.time = RecordTime::of_entry(unix_ms);
@@ -146,6 +147,10 @@ impl Table {
                 Reply::Done
             }
             Command::Fleet(command) => Reply::Fleet(self.apply_fleet_command(context, command)),
+            Command::Hint(hints) => {
+                self.entry_hints = Some((context.log_index, hints.clone()));
+                Reply::Done
+            }
             Command::SetTableVersion(version) => {
                 self.raise_version(*version);
                 Reply::Done
@@ -206,6 +211,7 @@ impl Table {
             if self.rules.are_first() {
                 self.serve_queue(context, &name, QueuePosition::FIRST);
             } else if context.budget.has_remaining() && self.deferred_queues.get(&name).is_none() {
+                self.serve_past_leaving_waiters(context, &name);
                 self.serve_queue(context, &name, from);
             } else {
                 self.defer_queue(&name, from);

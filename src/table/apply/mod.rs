@@ -3,6 +3,7 @@ pub mod break_lock;
 pub mod claim_lifecycle;
 mod closure;
 pub mod dispatch;
+mod hot_locks;
 pub mod policy;
 pub mod policy_set;
 pub mod queue_scheduler;

@@ -1,10 +1,10 @@
 //! Grants locks to waiting claims, by priority and then by arrival.
 //!
-//! A claim is never overtaken within its priority, and at most 64 times by claims of higher priority.
+//! A claim is overtaken at most 64 times by claims of higher priority. Within its priority, only `hot_locks.rs` lets others pass it.
 
 use crate::claim::{EndCause, LockRequest, Mode};
 use crate::collections::lock_queue::QueuePosition;
-use crate::collections::lock_queue::QueuedClaim;
+use crate::collections::lock_queue::{Link, QueuedClaim};
 use crate::collections::occupancy::Occupancy;
 use crate::id::{ClaimRef, LockName, PRIORITY_MAX};
 use crate::state::apply_context::ApplyContext;
@@ -85,9 +85,11 @@ impl Table {
                     claim: claim_ref,
                     mode: request.mode,
                     is_try,
+                    link: Link::None,
                 });
         }
         self.waiting_claims.insert(claim_ref);
+        self.link_waiter(claim_ref);
     }
 
     /// Grants a lock to all waiters from a position on that can have it. A waiter that is passed over because it also
@@ -263,7 +265,11 @@ impl Table {
         self.change_rank(context, claim_ref, rank_of(priority));
     }
 
-    fn first_waiter_from(&self, name: &LockName, from: QueuePosition) -> Option<QueuedClaim> {
+    pub(super) fn first_waiter_from(
+        &self,
+        name: &LockName,
+        from: QueuePosition,
+    ) -> Option<QueuedClaim> {
         let queue = &self.locks.get(name)?.queue;
         queue.range(from, QueuePosition::LAST).next().copied()
     }

@@ -302,6 +302,9 @@ impl Table {
                 self.reassign_waiter(context, claim_ref(*claim), info)
             }
             Operation::Release(release) => self.release(context, claim_ref(release.claim), release),
+            Operation::Withdraw { claim, waited_ms } => {
+                self.withdraw(context, claim_ref(*claim), *waited_ms)
+            }
             Operation::KeepMinHold(keep) => {
                 self.keep_min_hold(context, claim_ref(keep.claim), keep)
             }

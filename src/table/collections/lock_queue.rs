@@ -45,6 +45,18 @@ pub struct QueuedClaim {
     /// Whether the claim may still be refused, depending on reports from sidecars; see
     /// [`crate::delegation::pending_tries`].
     pub is_try: bool,
+    pub link: Link,
+}
+
+/// How the owner of a waiter connects this queue with other locks or claims, for the detection of deadlocks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Link {
+    #[default]
+    None,
+    /// The owner holds locks, and waits only here.
+    Holds,
+    /// The claim has several locks, or the owner has another waiting claim.
+    Waits,
 }
 
 /// All waiters of one lock. Equal queues may be divided into different chunks. Only the run time depends on that.
@@ -59,6 +71,8 @@ struct QueueChunk {
     /// Sorted by position.
     waiters: Vec<QueuedClaim>,
     totals: QueueTotals,
+    /// The greatest link among the waiters.
+    link_max: Link,
 }
 
 /// The total occupancy of some waiters, and the limits that they state.
@@ -146,7 +160,22 @@ impl QueueTotals {
 impl QueueChunk {
     fn new(waiters: Vec<QueuedClaim>) -> Self {
         let totals = QueueTotals::of(&waiters);
-        Self { waiters, totals }
+        let mut chunk = Self {
+            waiters,
+            totals,
+            link_max: Link::None,
+        };
+        chunk.update_link_max();
+        chunk
+    }
+
+    fn update_link_max(&mut self) {
+        self.link_max = self
+            .waiters
+            .iter()
+            .map(|it| it.link)
+            .max()
+            .unwrap_or_default();
     }
 
     fn last(&self) -> Option<&QueuedClaim> {
@@ -191,10 +220,21 @@ impl LockQueue {
         from: QueuePosition,
         to: QueuePosition,
     ) -> impl DoubleEndedIterator<Item = &QueuedClaim> {
+        self.linked_range(from, to, Link::None)
+    }
+
+    /// The waiters of [`Self::range`] that have at least this link.
+    pub(crate) fn linked_range(
+        &self,
+        from: QueuePosition,
+        to: QueuePosition,
+        link: Link,
+    ) -> impl DoubleEndedIterator<Item = &QueuedClaim> {
         let (first, start) = self.locate(from);
         let (last, end) = self.locate(to);
         let chunks = self.chunks.iter().enumerate();
         let chunks = chunks.skip(first).take((last + 1).saturating_sub(first));
+        let chunks = chunks.filter(move |(_, chunk)| chunk.link_max >= link);
         chunks.flat_map(move |(chunk_index, chunk)| {
             let start = if chunk_index == first { start } else { 0 };
             let end = if chunk_index == last {
@@ -202,8 +242,20 @@ impl LockQueue {
             } else {
                 chunk.waiters.len()
             };
-            &chunk.waiters[start.min(end)..end]
+            let waiters = chunk.waiters[start.min(end)..end].iter();
+            waiters.filter(move |waiter| waiter.link >= link)
         })
+    }
+
+    /// Has no effect unless a claim waits at this position.
+    pub(crate) fn set_link(&mut self, position: QueuePosition, link: Link) {
+        let (chunk_index, index) = self.locate(position);
+        if let Some(chunk) = self.chunks.get_mut(chunk_index)
+            && chunk.waiters[index].position == position
+            && std::mem::replace(&mut chunk.waiters[index].link, link) != link
+        {
+            chunk.update_link_max();
+        }
     }
 
     /// The totals of all waiters ahead of a position.
@@ -274,6 +326,7 @@ impl LockQueue {
                 Some(chunk) if chunk.waiters.len() < CHUNK_LEN_MAX => {
                     chunk.waiters.push(waiter);
                     chunk.totals.add(&waiter);
+                    chunk.link_max = chunk.link_max.max(waiter.link);
                 }
                 _ => self.chunks.push(QueueChunk::new(vec![waiter])),
             }
@@ -285,9 +338,11 @@ impl LockQueue {
         }
         chunk.waiters.insert(index, waiter);
         chunk.totals.add(&waiter);
+        chunk.link_max = chunk.link_max.max(waiter.link);
         if chunk.waiters.len() > CHUNK_LEN_MAX {
             let rest = chunk.waiters.split_off(CHUNK_LEN_MAX / 2);
             chunk.totals = QueueTotals::of(&chunk.waiters);
+            chunk.update_link_max();
             self.chunks.insert(chunk_index + 1, QueueChunk::new(rest));
         }
         true
@@ -304,6 +359,9 @@ impl LockQueue {
             chunk.totals = QueueTotals::of(&chunk.waiters);
         } else {
             chunk.totals.remove(&waiter);
+        }
+        if waiter.link > Link::None {
+            chunk.update_link_max();
         }
         if chunk.waiters.is_empty() {
             self.chunks.remove(chunk_index);
@@ -364,6 +422,7 @@ mod tests {
                 1 | 2 => Mode::Shared,
                 _ => Mode::Semaphore { permits, limit },
             },
+            link: Link::None,
             is_try: number.is_multiple_of(7),
         }
     }

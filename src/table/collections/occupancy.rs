@@ -33,6 +33,15 @@ impl Occupancy {
         }
     }
 
+    /// `part` must be included in `self`.
+    pub(crate) fn minus(self, part: Self) -> Self {
+        Self {
+            exclusive: self.exclusive - part.exclusive,
+            shared: self.shared - part.shared,
+            permits: self.permits - part.permits,
+        }
+    }
+
     pub(crate) fn shared_count(self) -> usize {
         self.shared as usize
     }

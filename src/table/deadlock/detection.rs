@@ -248,7 +248,9 @@ impl Table {
 
     /// Every command that may have closed a deadlock searches for it.
     fn needs_search(&self, context: &mut ApplyContext, owner: &OwnerKey) -> bool {
-        !mutants::is_active(Mutant::DeadlockMissed) && self.may_be_deadlocked(context, owner)
+        !mutants::is_active(Mutant::DeadlockMissed)
+            && self.may_be_deadlocked(context, owner)
+            && self.may_be_on_cycle(context, owner)
     }
 
     /// Whether this owner waits and others wait for it. Otherwise the owner is on no cycle.

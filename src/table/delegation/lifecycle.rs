@@ -383,7 +383,7 @@ impl Table {
         let ClaimStage::Waiting { position, .. } = claim.stage else {
             return OperationReply::Acknowledged;
         };
-        self.claims_by_owner.remove(&owner_claim(claim_ref, claim));
+        self.remove_owner_claim(&owner_claim(claim_ref, claim));
         let claim = self.claims.get_mut(&claim_ref).expect(CLAIM_IS_LIVE);
         self.usage.remove_claim(claim_ref, claim);
         // `change_priority` sets the priority below, because it also moves the claim in its queues.
@@ -392,13 +392,14 @@ impl Table {
             ..info.clone()
         };
         self.usage.add_claim(claim_ref, claim);
-        self.claims_by_owner.insert(OwnerClaim {
+        self.insert_owner_claim(OwnerClaim {
             owner: (claim_ref.session, info.owner.clone()),
             is_holding: false,
             seq: claim_ref.seq,
         });
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
         self.wait_changes.record(claim_ref);
+        self.link_waiter(claim_ref);
         if position.rank > 0 {
             self.change_priority(context, claim_ref, info.priority);
         }

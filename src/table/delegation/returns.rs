@@ -15,7 +15,7 @@ use crate::id::{ClaimRef, Revision, Seq, SessionId, Token};
 use crate::reply::OperationReply;
 use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::DelegationState;
-use crate::state::lock_table::{CLAIM_IS_LIVE, owner_claim};
+use crate::state::lock_table::CLAIM_IS_LIVE;
 use crate::state::lock_table::{
     ClaimRecord, ClaimStage, HistoryEvent, NewestTokens, StoredKey, Table,
 };
@@ -330,13 +330,8 @@ impl Table {
                 break_requested: false,
             },
         };
-        self.claims_by_owner.insert(owner_claim(claim_ref, &claim));
         // The claim holds already, so the quota cannot refuse it.
-        let bytes = self.usage.add_claim(claim_ref, &claim);
-        self.count_unstored(bytes);
-        let is_new = self.claims.insert(claim_ref, Box::new(claim)).is_none();
-        self.dirty_keys
-            .record_put(StoredKey::Claim(claim_ref), is_new);
+        self.add_claim(claim_ref, Box::new(claim));
         context.budget.spend(1);
         let revision = if is_recorded {
             let tokens = Arc::new([retained.token]);

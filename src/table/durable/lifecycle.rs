@@ -246,6 +246,7 @@ impl Table {
     ) {
         if let Some(lease) = self.leases.get(claim).cloned() {
             let lease = Lease {
+                number: RenewalNumber(self.is_confirmed_in_advance(claim, &lease).into()),
                 renewed_at: revision,
                 clock_ms: self.clock_after_step(),
                 changed_at: revision,

@@ -14,6 +14,7 @@ use super::waits::{EarlierClaims, no_deadlock_remains, no_waiter_could_be_grante
 use crate::apply::session::REPLIES_MAX;
 use crate::claim::Mode;
 use crate::collections::holders::{Holder, Holders, RecallState};
+use crate::collections::lock_queue::Link;
 use crate::collections::lock_queue::QueuePosition;
 use crate::collections::lock_queue::{LockQueue, QueuedClaim};
 use crate::collections::occupancy::SemaphoreLimits;
@@ -170,6 +171,14 @@ fn totals_agree_with_claims(table: &Table) -> Result<(), String> {
     let mut claims_by_owner = BTreeSet::new();
     let mut expected: BTreeMap<&LockName, (Holders, LockQueue, SemaphoreLimits)> = BTreeMap::new();
     let mut waiting_claims = BTreeSet::new();
+    // For each owner, the number of claims that wait and that hold.
+    let mut counts: BTreeMap<_, [usize; 2]> = BTreeMap::new();
+    for (name, claim) in &table.claims {
+        let of_owner = counts
+            .entry((name.session, claim.info.owner.clone()))
+            .or_default();
+        of_owner[usize::from(claim.position().is_none())] += 1;
+    }
     for (&name, claim) in &table.claims {
         let is_holding = matches!(claim.stage, ClaimStage::Holding { .. });
         let delegation_state = table.delegation_states.get(&name);
@@ -196,6 +205,14 @@ fn totals_agree_with_claims(table: &Table) -> Result<(), String> {
                         claim: name,
                         mode,
                         is_try,
+                        link: match (
+                            claim.locks.len(),
+                            counts[&(name.session, claim.info.owner.clone())],
+                        ) {
+                            (1, [1, 0]) => Link::None,
+                            (1, [1, _]) => Link::Holds,
+                            _ => Link::Waits,
+                        },
                     });
                 }
                 ClaimStage::Holding { tokens, .. } => {
@@ -235,6 +252,13 @@ fn totals_agree_with_claims(table: &Table) -> Result<(), String> {
         format!(
             "the index of owners is {:?}, expected {claims_by_owner:?}",
             table.claims_by_owner
+        )
+    })?;
+    counts.retain(|_, [waiting, holding]| *waiting > 0 && *waiting + *holding > 1);
+    ensure(table.nested_owners.iter().eq(counts.keys()), || {
+        format!(
+            "the nested owners are {:?}, expected {counts:?}",
+            table.nested_owners
         )
     })
 }

@@ -139,6 +139,7 @@ fn insert_claim(table: &mut Table, claim_ref: ClaimRef, claim: ClaimRecord) {
                     claim: claim_ref,
                     mode: request.mode,
                     is_try: false,
+                    link: Default::default(),
                 });
                 table.waiting_claims.insert(claim_ref);
                 table.contended_locks.insert(request.name.clone());
@@ -333,6 +334,7 @@ const CORRUPTIONS: &[Corruption] = &[
                 claim: claim_ref(2, 3),
                 mode: Mode::Exclusive,
                 is_try: false,
+                link: Default::default(),
             });
     }),
     ("locks_agree_with_claims", |t| {

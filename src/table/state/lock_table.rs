@@ -15,7 +15,7 @@ use crate::collections::lock_queue::LockQueue;
 use crate::collections::lock_queue::QueuePosition;
 use crate::collections::occupancy::SemaphoreLimits;
 use crate::collections::work_budget::EntryBudget;
-use crate::command::{Closure, Policy};
+use crate::command::{Closure, GrantHints, Policy};
 use crate::deadlock::wait_changes::WaitChanges;
 use crate::durable::ended_ids::{EndedId, EndedIds};
 use crate::durable::lease::{Lease, Leases};
@@ -51,6 +51,8 @@ pub struct Table {
     pub(crate) recalled_delegations: BTreeSet<ClaimRef>,
     /// The live claims of each owner. Waiting claims come first. Derived from `claims`.
     pub(crate) claims_by_owner: BTreeSet<OwnerClaim>,
+    /// Owners that have a waiting claim and another claim. Derived from `claims`.
+    pub(crate) nested_owners: BTreeSet<OwnerKey>,
     /// Locks with waiters. Derived from `locks`.
     pub(crate) contended_locks: BTreeSet<LockName>,
     /// Free locks that are kept for their newest tokens, ordered by their last change. Derived from `locks`.
@@ -88,6 +90,8 @@ pub struct Table {
     pub(crate) wait_changes: WaitChanges,
     /// Not replicated: the steps of the current log entry.
     pub(crate) entry_budget: EntryBudget,
+    /// Not stored: the hints of the current log entry, with its index.
+    pub(crate) entry_hints: Option<(u64, GrantHints)>,
     /// Not replicated: the rules of the command that is being applied.
     pub(crate) rules: Rules,
     /// Not replicated: all changed objects except history records since the last [`Table::take_changes`].
@@ -220,6 +224,16 @@ pub struct ClaimRecord {
     /// Unused arrival numbers for the claims that wait at the sidecar. `0..0` unless a delegation was requested.
     pub reserved_arrivals: Range<u64>,
     pub stage: ClaimStage,
+}
+
+impl ClaimRecord {
+    /// `None` once the claim holds.
+    pub(crate) fn position(&self) -> Option<QueuePosition> {
+        match self.stage {
+            ClaimStage::Waiting { position, .. } => Some(position),
+            ClaimStage::Holding { .. } => None,
+        }
+    }
 }
 
 /// An identity, and the prefix of a policy with [`Policy::claims_max`].
@@ -422,6 +436,7 @@ impl PartialEq for Table {
             delegation_states,
             recalled_delegations,
             claims_by_owner,
+            nested_owners,
             contended_locks,
             free_locks,
             policies,
@@ -445,6 +460,7 @@ impl PartialEq for Table {
             abandoned_searches: _,
             wait_changes: _,
             entry_budget: _,
+            entry_hints: _,
             rules: _,
             dirty_keys: _,
             unstored_large_bytes: _,
@@ -460,6 +476,7 @@ impl PartialEq for Table {
             && *delegation_states == other.delegation_states
             && *recalled_delegations == other.recalled_delegations
             && *claims_by_owner == other.claims_by_owner
+            && *nested_owners == other.nested_owners
             && *contended_locks == other.contended_locks
             && *free_locks == other.free_locks
             && *policies == other.policies

@@ -7,6 +7,7 @@ use super::lock_table::{
     ClaimRecord, ClaimStage, Counters, Lock, Origin, StoredKey, StoredObject, Table,
 };
 use crate::collections::holders::{Holder, RecallState};
+use crate::collections::lock_queue::Link;
 use crate::collections::lock_queue::QueuedClaim;
 use crate::deadlock::wait_changes::WaitChanges;
 use crate::id::{ClaimRef, LockName, SessionId};
@@ -68,6 +69,9 @@ impl TableLoader {
             .find(|(it, _)| !table.claims.contains_key(it))
         {
             return Err(LoadError::InvalidLease(claim));
+        }
+        for waiter in table.waiting_claims.clone() {
+            table.link_waiter(waiter);
         }
         table.index_delegations()?;
         table.index_locks()?;
@@ -436,6 +440,7 @@ impl Table {
                         claim: claim_ref,
                         mode: request.mode,
                         is_try: wait_reason != WaitReason::Lock,
+                        link: Link::None,
                     })
                 }
                 ClaimStage::Holding { tokens, .. } => {

@@ -16,7 +16,7 @@ use super::read::encode_history_record;
 use super::reply::{NodeAnswer, decode_operation_reply, encode_applied_reply};
 use crate::{convert_oneof, convert_struct, convert_wrapper, disk, v1};
 use sidelock_table::collections::lock_queue::QueuePosition;
-use sidelock_table::command::{BreakLock, Command};
+use sidelock_table::command::{BreakLock, Command, GrantHints, LeavingWaiters};
 use sidelock_table::id::{DelayNumber, Revision, Seq, SessionId, Token};
 use sidelock_table::reply::{OperationReply, SequencedReply};
 use sidelock_table::state::deferred_queues::DeferredQueue;
@@ -252,6 +252,9 @@ fn decode_stored_reply(
     }
 }
 
+convert_struct!(GrantHints <=> disk::GrantHints { id, leaving, ready_sessions });
+convert_struct!(LeavingWaiters <=> disk::LeavingWaiters { lock, from, to });
+
 convert_wrapper!(Command <=> disk::Command.command, else Newer);
 
 convert_oneof!(Command <=> disk::command::Command, in Command {
@@ -273,6 +276,7 @@ convert_oneof!(Command <=> disk::command::Command, in Command {
     ReleaseDurable(release_durable) <=> ReleaseDurable,
     AdvanceClock { since, ms } <=> AdvanceClock(disk::AdvanceClock),
     SetTableVersion(set_table_version) <=> SetTableVersion,
+    Hint(hint) <=> Hint,
     Fleet(fleet) <=> Fleet,
 } encode {
     Command::FirstFormat(command) => Wire::FirstFormat(Box::new(command.as_ref().into())),

@@ -101,6 +101,7 @@ pub fn encode_event(effect: &Effect) -> Option<(SessionId, v1::Event)> {
         | Effect::StartDelayTimer { .. }
         | Effect::OrderInverted(_)
         | Effect::UnmeasuredHold { .. }
+        | Effect::Abandoned { .. }
         | Effect::DurableChanged(_)
         | Effect::PoliciesChanged
         | Effect::ClosuresChanged

@@ -111,6 +111,12 @@ convert_oneof!(Operation <=> v1::operation::Operation, in Operation {
 } encode {
     Operation::AcquireReserved { acquire, .. } => Wire::Acquire(acquire.into()),
     Operation::KeepMinHold(keep) => Wire::Release(keep.into()),
+    Operation::Withdraw { claim, waited_ms } => Wire::Release(v1::Release {
+        cause: v1::EndCause::Cancelled.into(),
+        withdrawn_claim: claim.0,
+        waited_ms: *waited_ms,
+        ..v1::Release::default()
+    }),
     Operation::Denied(lock) => Wire::Denied(v1::Denied { lock: lock.to_string() }),
 } decode {
     Wire::Release(release) if release.min_hold_claim > 0 => Operation::KeepMinHold(KeepMinHold {
@@ -118,6 +124,10 @@ convert_oneof!(Operation <=> v1::operation::Operation, in Operation {
         left_ms: release.min_hold_left_ms,
         held_ms: release.held_ms,
     }),
+    Wire::Release(release) if release.withdrawn_claim > 0 => Operation::Withdraw {
+        claim: Seq(release.withdrawn_claim),
+        waited_ms: release.waited_ms,
+    },
     Wire::Denied(denied) => Operation::Denied(parse_lock_name("Denied.lock", &denied.lock)?),
 });
 
@@ -128,7 +138,7 @@ convert_struct!(Release <=> v1::Release {
     cause,
     waited_ms,
     held_ms;
-    unset min_hold_claim, min_hold_left_ms
+    unset min_hold_claim, min_hold_left_ms, withdrawn_claim
 });
 
 impl From<&KeepMinHold> for v1::Release {

@@ -131,6 +131,10 @@ pub fn operation(dice: &mut Dice, known: &KnownState) -> v1::Operation {
                 false => 0,
             },
             min_hold_left_ms: dice.usual_or_any32(&[1_000]),
+            withdrawn_claim: match dice.once_in(4) {
+                true => dice.usual_or_any(&known.claims),
+                false => 0,
+            },
         }),
         _ if dice.once_in(4) => Wire::CloseSession(v1::CloseSession {}),
         _ => Wire::SetValue(v1::SetValue {
@@ -316,6 +320,7 @@ pub fn frame(dice: &mut Dice, known: &KnownState) -> v1::SidecarFrame {
     v1::SidecarFrame {
         cluster_id: dice.text(&["cluster"]),
         to: dice.usual_or_any(&[1]),
+        ready_for_grants: dice.once_in(2),
         open: dice.once_in(2).then(|| open(dice, 1, 1)),
         renewals: (0..dice.below(2)).map(|_| renewal(dice, known)).collect(),
         operations: (0..=dice.below(3))

@@ -69,3 +69,37 @@ async fn an_implicit_owner_may_wait_for_its_own_lock() {
     take(&served, "outer", body.clone()).await;
     assert_eq!(put(&served, "inner", body).await.status, 202);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nested_reads_and_permits_deadlock_only_if_nobody_can_go_on() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let (read, write, permit) = (&json!({"mode": "shared"}), &json!({}), &json!({"limit": 2}));
+    let cases = [
+        vec![("one", read, 201), ("one", read, 201)],
+        vec![("one", read, 201), ("two", write, 202), ("one", read, 409)],
+        vec![("one", write, 201), ("one", read, 409)],
+        vec![("one", read, 201), ("two", read, 201), ("one", write, 409)],
+        vec![
+            ("one", permit, 201),
+            ("two", permit, 201),
+            ("one", permit, 202),
+            ("two", permit, 409),
+        ],
+    ];
+    for (case, steps) in cases.into_iter().enumerate() {
+        for (step, (thread, mode, status)) in steps.into_iter().enumerate() {
+            let mut body = mode.clone();
+            (body["lock"], body["implicit_owner"]) = (
+                json!(format!("lock-{case}")),
+                json!(format!("{thread}-{case}")),
+            );
+            (body["queue"], body["ttl_ms"]) = (json!(true), json!(600_000));
+            let response = put(&served, &format!("{case}-{step}"), body).await;
+            assert_eq!(response.status, status, "{case}, {step}: {}", response.body);
+            if status == 409 {
+                response.problem(409, "deadlock");
+            }
+        }
+    }
+}

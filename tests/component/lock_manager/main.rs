@@ -16,3 +16,4 @@ mod restarts;
 mod sessions;
 use sidelock_testkit::sidecar::test_bench;
 mod waits;
+mod withdrawals;

@@ -2,7 +2,9 @@
 
 use sidelock_sidecar::cluster_client::frame::ClusterEvent;
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
-use sidelock_sidecar::service::{ClaimAnswer, ClaimError, ClaimReason, ClaimState, ClaimView};
+use sidelock_sidecar::service::{
+    ClaimAnswer, ClaimError, ClaimReason, ClaimState, ClaimView, Unavailable,
+};
 use sidelock_table::claim::EndCause;
 use sidelock_table::id::Revision;
 use sidelock_table::reply::Refusal;
@@ -424,5 +426,35 @@ fn a_claim_with_queue_waits_as_long_as_its_last_caller() {
     assert_eq!(
         bench.state("c"),
         (ClaimState::Cancelled, Some(ClaimReason::WaitTimeout))
+    );
+}
+
+#[test]
+fn an_idle_sidecar_never_reports_overload() {
+    let mut bench = Bench::open();
+    // The cluster queues a try only to ask the sidecar that has the delegation.
+    let caller = bench.claim_later("try", request("a"));
+    bench.enqueue();
+    bench.pass_renewed(3_000);
+    let result = bench.claim_result(caller);
+    assert!(
+        matches!(
+            result,
+            Err(ClaimError::Unavailable(
+                Unavailable::DelegateUnreachable { .. }
+            ))
+        ),
+        "{result:?}"
+    );
+
+    let caller = bench.claim_later("unanswered", request("b"));
+    bench.pass_renewed(3_000);
+    let result = bench.claim_result(caller);
+    assert!(
+        matches!(
+            result,
+            Err(ClaimError::Unavailable(Unavailable::Outage { .. }))
+        ),
+        "{result:?}"
     );
 }

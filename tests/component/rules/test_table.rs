@@ -50,6 +50,19 @@ impl TestTable {
         (test, sessions)
     }
 
+    /// A table of this version, with one session.
+    pub fn of_version(version: u32) -> (Self, SessionId) {
+        let (mut test, sessions) = Self::with_sessions(1);
+        test.apply(Command::SetTableVersion(version));
+        (test, sessions[0])
+    }
+
+    /// Puts hints into the entry of the next command.
+    pub fn hint(&mut self, hints: GrantHints) {
+        self.table
+            .apply(self.log.len() as u64 + 1, &Command::Hint(hints));
+    }
+
     pub fn apply(&mut self, command: Command) -> (Reply, Vec<Effect>) {
         let result = self.table.apply(self.log.len() as u64 + 1, &command);
         self.log.push(command);

@@ -197,6 +197,10 @@ fn operation() -> impl Strategy<Value = Operation> {
             })
         }),
         delegation_return().prop_map(Operation::ReturnDelegation),
+        (1_u64.., any::<u64>()).prop_map(|(claim, waited_ms)| Operation::Withdraw {
+            claim: Seq(claim),
+            waited_ms
+        }),
         Just(Operation::CloseSession),
         lock_name().prop_map(Operation::Denied),
     ]

@@ -141,7 +141,7 @@ impl Outcome {
                 self.revisions.push(revision);
                 ComparedEffect::BreakRequested(claim)
             }
-            Effect::UnmeasuredHold { .. } => return, // the model measures no durations
+            Effect::UnmeasuredHold { .. } | Effect::Abandoned { .. } => return, // the model measures no durations
             Effect::DurableChanged(_)
             | Effect::PoliciesChanged
             | Effect::ClosuresChanged

@@ -161,6 +161,7 @@ impl ReferenceModel {
                 Reply::Done
             }
             Command::LimitHistory { .. } => Reply::Done,
+            Command::Hint(_) => unreachable!("the schedules have no hints"),
             Command::SetQuota { .. } => unreachable!("the schedules have no quota"),
             Command::SetTableVersion(version) => {
                 self.table_version = self.table_version.max(*version);
@@ -462,6 +463,7 @@ impl ReferenceModel {
                 let found = claim.map(|claim| claim.value = Some(value.clone()));
                 OperationReply::ValueSet(found.is_some())
             }
+            Operation::Withdraw { .. } => unreachable!("the schedules have no withdrawals"),
             Operation::KeepMinHold(_) => {
                 unreachable!("only durable claims have minimum holds in the schedules")
             }

@@ -12,6 +12,7 @@ use crate::world::World;
 /// A sidecar closes a stream when its link was blocked for this time, as gRPC's keep-alive does.
 const KEEP_ALIVE_US: u64 = 3_000_000;
 
+#[expect(clippy::large_enum_variant, reason = "few messages are under way")]
 pub enum Message {
     Call {
         call: Call,

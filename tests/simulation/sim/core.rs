@@ -13,9 +13,35 @@ use crate::settings::TTL_MS;
 use crate::world::{PODS, World, at};
 
 impl World {
-    pub fn apply(&mut self, command: &Command) -> Reply {
+    /// Makes one log entry of the hints and all commands that `apply` applies. Also returns the effects.
+    pub fn in_one_entry<R>(
+        &mut self,
+        hints: Option<Command>,
+        apply: impl FnOnce(&mut Self) -> R,
+    ) -> (R, Vec<Effect>) {
         self.index += 1;
+        self.entry_effects = Some(Vec::new());
+        if let Some(hints) = hints {
+            self.apply(&hints);
+        }
+        let result = apply(self);
+        let effects = self.entry_effects.take().expect("it was set above");
+        self.hot_locks
+            .apply_effects(at(self.now), &self.table, &effects);
+        (result, effects)
+    }
+
+    pub fn apply(&mut self, command: &Command) -> Reply {
+        let Some(entry_effects) = &mut self.entry_effects else {
+            let hints = self.hot_locks.hints(at(self.now), &self.table);
+            return self.in_one_entry(hints, |world| world.apply(command)).0;
+        };
         let (reply, effects) = self.table.apply(self.index, command);
+        entry_effects.extend_from_slice(&effects);
+        let proposed_at = self.hot_locks.proposed_at(&self.table);
+        self.waits
+            .apply_effects(at(self.now), &self.table, &effects, proposed_at);
+
         self.expiry
             .apply_effects(at(self.now), &self.table, &effects);
         self.applied
@@ -61,6 +87,13 @@ impl World {
 
     /// The leader handles a frame, as `core/sessions/sidecar_stream.rs` does.
     pub fn receive_frame(&mut self, pod: usize, frame: v1::SidecarFrame) {
+        // The random apps get too few grants to become ready. No promise may depend on that.
+        if let Some(session) = self.pods[pod]
+            .session
+            .filter(|_| self.durable.is_enabled && pod > 0)
+        {
+            self.hot_locks.record_ready(at(self.now), session);
+        }
         for renewal in frame.renewals {
             let renewal = Renewal::from(renewal);
             if self.pods[pod].session != Some(renewal.session) {

@@ -76,6 +76,7 @@ impl World {
                     return DurableReply::Unknown;
                 };
                 view.left_ms = self.lease_left_ms(&id);
+                view.queued_ms = self.waits.before_lease_ms(view.claim.claim);
                 return DurableReply::Found(view);
             }
             DurableRequest::Renew { id, ttl_ms, .. } => return self.renew_lease(&id, ttl_ms),

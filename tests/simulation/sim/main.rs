@@ -8,6 +8,8 @@ mod checks;
 mod core;
 mod durable_apps;
 mod durable_core;
+mod hot_locks;
+mod loaded_cluster;
 mod network;
 mod queue_order;
 use sidelock_testkit::sidecar::random_claims;

@@ -12,11 +12,14 @@ use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
 use sidelock_sidecar::recovery::record::SavedState;
 use sidelock_table::Table;
 use sidelock_table::command::Command;
+use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimId, SessionId};
 use sidelock_table::invariants::checker;
 use sidelock_timers::expiry_timers::ExpiryTimers;
+use sidelock_timers::hot_locks::HotLocks;
 use sidelock_timers::lease_timers::LeaseTimers;
 use sidelock_timers::revision_ages::RevisionAges;
+use sidelock_timers::wait_times::WaitTimes;
 use sidelock_wire::v1;
 
 use crate::belief::Beliefs;
@@ -126,6 +129,10 @@ pub struct World {
     pub expiry: ExpiryTimers,
     pub leases: LeaseTimers,
     pub applied: RevisionAges,
+    pub waits: WaitTimes,
+    pub hot_locks: HotLocks,
+    /// The effects so far of the entry that is being applied.
+    pub entry_effects: Option<Vec<Effect>>,
     pub term: u64,
     pub next_tick: u64,
     /// The leader is paused until then.
@@ -196,6 +203,9 @@ impl World {
             expiry: ExpiryTimers::default(),
             leases: LeaseTimers::default(),
             applied: RevisionAges::default(),
+            waits: WaitTimes::default(),
+            hot_locks: HotLocks::default(),
+            entry_effects: None,
             term: 1,
             next_tick: 0,
             stalled_until: 0,

@@ -237,7 +237,9 @@ impl Script {
                 format!("leave requested {}", self.claim_name(*claim))
             }
             Effect::DurableChanged(claim) => format!("changed {}", self.claim_name(*claim)),
-            Effect::LockChanged { .. } | Effect::UnmeasuredHold { .. } => return None,
+            Effect::LockChanged { .. }
+            | Effect::UnmeasuredHold { .. }
+            | Effect::Abandoned { .. } => return None,
         })
     }
 

@@ -174,20 +174,21 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
     /// Takes the next entry: the renewals of sessions, then at most `room` renewals of durable claims, commands of sidecars
     /// and commands of the timers. The entry is empty only if nothing waits.
     pub fn take_entry(&mut self, room: usize) -> EntryContents<R> {
-        let mut entry = EntryContents {
-            commands: Vec::new(),
-            receivers: Vec::new(),
-            bytes: 0,
-        };
-        self.take_renewals(&mut entry);
+        let mut entry = EntryContents::default();
+        self.fill_entry(&mut entry, room);
+        entry
+    }
+
+    /// As [`Self::take_entry`], behind the commands that an entry has already.
+    pub fn fill_entry(&mut self, entry: &mut EntryContents<R>, room: usize) {
+        self.take_renewals(entry);
         let end = entry.receivers.len() + room;
         let reserve = |waiting: usize| waiting.min(room / RESERVE_DIVISOR);
         let timers_start = end - reserve(self.timer_commands.len());
         let commands_start = timers_start - reserve(self.commands.len());
-        self.take_lease_renewals(&mut entry, commands_start);
-        self.take_commands(&mut entry, timers_start);
-        self.take_timer_commands(&mut entry, end);
-        entry
+        self.take_lease_renewals(entry, commands_start);
+        self.take_commands(entry, timers_start);
+        self.take_timer_commands(entry, end);
     }
 
     /// Empties the queue.
@@ -314,7 +315,22 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
     }
 }
 
+impl<R> Default for EntryContents<R> {
+    fn default() -> Self {
+        Self {
+            commands: Vec::new(),
+            receivers: Vec::new(),
+            bytes: 0,
+        }
+    }
+}
+
 impl<R: ReplyReceiver> EntryContents<R> {
+    /// Whether the entry is small enough to wait for further commands.
+    pub fn is_under_half(&self, room: usize) -> bool {
+        self.has_room(room / 2, ENTRY_BYTES_MAX / 2)
+    }
+
     fn has_room(&self, receivers_max: usize, bytes_max: usize) -> bool {
         self.receivers.len() < receivers_max && self.bytes < bytes_max
     }
@@ -339,6 +355,7 @@ fn urgency(command: &Command) -> Urgency {
             | Operation::AcquireReserved { .. }
             | Operation::Delegate { .. } => false,
             Operation::Release(_)
+            | Operation::Withdraw { .. }
             | Operation::KeepMinHold(_)
             | Operation::ReturnDelegation(_)
             | Operation::ReportInUse { .. }

@@ -1,7 +1,6 @@
 //! A log entry that is being written, and the receivers of its replies.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -38,6 +37,7 @@ pub struct PendingOperation {
     pub outbox: Arc<StreamOutbox>,
     /// For the metrics.
     pub kind: &'static str,
+    pub may_free_lock: bool,
     pub arrived: Instant,
     pub span: SpanHandle,
 }
@@ -50,21 +50,20 @@ pub struct ProposedEntry {
     /// Recorded only if one of the operations is traced.
     pub span: Arc<SpanHandle>,
     pub unix_ms: u64,
-    started: Instant,
-    /// How long it took to collect the commands.
-    pub collect_time: Duration,
+    pub started: Instant,
+
     command_count: usize,
 }
 
 impl ProposedEntry {
-    /// The proposer has begun to collect the contents at `started`.
-    pub fn new(
-        contents: EntryContents<ReplyTo>,
-        started: Instant,
-        telemetry: &LeaderTelemetry,
-    ) -> Self {
+    pub fn new(contents: EntryContents<ReplyTo>, telemetry: &LeaderTelemetry) -> Self {
+        let started = telemetry.now();
         let operations = contents.receivers.iter().filter_map(ReplyTo::operation);
-        let oldest_arrival = operations.map(|pending| pending.arrived).min();
+        // Changes of a queue may have waited for the release that frees the lock.
+        let oldest_arrival = operations
+            .filter(|it| it.may_free_lock)
+            .map(|pending| pending.arrived)
+            .min();
         telemetry.record_proposal(Some(oldest_arrival.unwrap_or(started)));
         Self {
             span: Arc::new(entry_span(&contents)),
@@ -73,7 +72,6 @@ impl ProposedEntry {
             receivers: contents.receivers,
             unix_ms: telemetry.unix_ms(),
             started,
-            collect_time: telemetry.now().since(started),
         }
     }
 

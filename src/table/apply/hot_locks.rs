@@ -1,0 +1,209 @@
+//! Keeps a contended lock busy with useful work: rules H1 to H4 of `docs/internals/protocol.md`.
+
+use std::ops::RangeInclusive;
+
+use super::claim_lifecycle::EndDetails;
+use crate::claim::{EndCause, LockRequest, Mode};
+use crate::collections::lock_queue::{QueuePosition, QueuedClaim};
+use crate::command::{Acquire, Command, GrantHints, Operation};
+use crate::durable::lease::Lease;
+use crate::id::{ClaimRef, LockName};
+use crate::reply::{OperationReply, PreviousState};
+use crate::state::apply_context::ApplyContext;
+use crate::state::lock_table::{ClaimRecord, Lock, Table};
+use crate::version::Feature;
+use sidelock_mutants::{self as mutants, Mutant};
+
+/// Leases that a ready sidecar need not confirm, in milliseconds. A longer one would block the lock for too long if the sidecar
+/// has just died. A shorter one would lose too much of its safe time, which counts from the request.
+const READY_TTL_MS: RangeInclusive<u32> = 3_000..=60_000;
+
+impl Table {
+    /// Applies [`Operation::Withdraw`].
+    pub(crate) fn withdraw(
+        &mut self,
+        context: &mut ApplyContext,
+        claim_ref: ClaimRef,
+        waited_ms: u64,
+    ) -> OperationReply {
+        let claim = self
+            .claim(claim_ref)
+            .filter(|_| self.has(Feature::Withdrawals));
+        let previous_state = match claim.map(can_be_withdrawn) {
+            None => PreviousState::Gone,
+            Some(false) => PreviousState::Held,
+            Some(true) => {
+                let details = EndDetails {
+                    durations_ms: Some((waited_ms, 0)),
+                    is_withdrawn: true,
+                    ..EndDetails::new(EndCause::Cancelled)
+                };
+                self.end_claim(context, claim_ref, details);
+                PreviousState::Waiting
+            }
+        };
+        OperationReply::Ended {
+            revision: self.counters.revision,
+            previous_state,
+        }
+    }
+
+    /// The hints of the entry that is being applied, or was applied last.
+    pub fn grant_hints(&self) -> Option<&GrantHints> {
+        self.entry_hints.as_ref().map(|(_, hints)| hints)
+    }
+
+    /// Grants a lock as if its leaving waiters had left. Stays within the first priority of the queue, and leaves all other
+    /// grants to [`Self::serve_queue`].
+    pub(crate) fn serve_past_leaving_waiters(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &LockName,
+    ) {
+        while context.budget.has_remaining()
+            && let Some(waiter) = self.first_staying_waiter(name)
+        {
+            let locks = &self.claims[&waiter.claim].locks;
+            context.budget.spend(locks.len());
+            let is_grantable = self.session(waiter.claim.session).is_some()
+                && self.has_tokens(locks.len())
+                && locks
+                    .iter()
+                    .all(|it| self.fits_without_leaving_waiters(it, waiter.position));
+            if !is_grantable {
+                return;
+            }
+            // The waiters that the claim passes now wait for its owner.
+            context
+                .deadlock_suspects
+                .insert(self.owner_of(waiter.claim));
+            self.grant_waiter(context, waiter.claim);
+        }
+    }
+
+    /// `None` also if the lock has no hint.
+    fn first_staying_waiter(&self, name: &LockName) -> Option<QueuedClaim> {
+        self.grant_hints()?;
+        let first = *self.lock(name)?.queue.first()?;
+        let (from, to) = self.leaving_positions(name, first.position.rank)?;
+        if !(from..to).contains(&first.position) {
+            return Some(first);
+        }
+        self.first_waiter_from(name, to)
+            .filter(|next| next.position.rank == to.rank)
+    }
+
+    fn leaving_positions(
+        &self,
+        name: &LockName,
+        rank: u8,
+    ) -> Option<(QueuePosition, QueuePosition)> {
+        let all = &self.grant_hints()?.leaving;
+        let leaving = &all[all.binary_search_by(|it| it.lock.cmp(name)).ok()?];
+        let position = |arrival| QueuePosition { rank, arrival };
+        Some((
+            position(leaving.from),
+            position(leaving.to.max(leaving.from)),
+        ))
+    }
+
+    fn fits_without_leaving_waiters(&self, request: &LockRequest, position: QueuePosition) -> bool {
+        let name = &request.name;
+        let is_open =
+            |lock: &&Lock| lock.delay.is_none() && !lock.queue.has_tries() && !self.is_closed(name);
+        let Some(lock) = self.lock(name).filter(is_open) else {
+            return false;
+        };
+        let before = |end: QueuePosition| lock.queue.totals_before(end.min(position)).occupancy;
+        let mut ahead = lock.holders.occupancy().plus(before(position));
+        if let Some((from, to)) = self.leaving_positions(name, position.rank) {
+            ahead = ahead.minus(before(to).minus(before(from)));
+        }
+        ahead.admits(request.mode, self.limit_of(name, Some(lock)))
+    }
+
+    /// Whether the grant to a durable waiter counts as confirmed at once. That only pays while others wait behind it.
+    pub(crate) fn is_confirmed_in_advance(&self, claim: ClaimRef, lease: &Lease) -> bool {
+        self.is_ready(claim)
+            && READY_TTL_MS.contains(&lease.ttl_ms)
+            && lease.min_hold_ms == 0
+            && self.has_waiters_behind(claim)
+    }
+
+    /// Whether claims wait for a lock of this holder.
+    pub fn has_waiters_behind(&self, holder: ClaimRef) -> bool {
+        let has_waiters = |it: &LockRequest| {
+            self.lock(&it.name)
+                .is_some_and(|lock| !lock.queue.is_empty())
+        };
+        self.claim(holder)
+            .is_some_and(|it| it.locks.iter().any(has_waiters))
+    }
+
+    fn is_ready(&self, claim: ClaimRef) -> bool {
+        let is_listed = |it: &GrantHints| it.ready_sessions.binary_search(&claim.session).is_ok();
+        self.grant_hints().is_some_and(is_listed)
+            || mutants::is_active(Mutant::SilentSidecarConfirmed)
+    }
+
+    /// If a command would only join or leave queues, the locks of these queues. Empty if it would find no claim to end.
+    pub fn queues_changed_by<'a>(&'a self, command: &'a Command) -> Option<&'a [LockRequest]> {
+        let left_queues = |claim: Option<ClaimRef>| match claim.and_then(|it| self.claim(it)) {
+            Some(claim) => claim.position().map(|_| &*claim.locks),
+            None => Some(&[][..]),
+        };
+        let sequenced = match command {
+            Command::Operate(sequenced) => sequenced,
+            Command::Take(take) => return self.joined_queues(&take.acquire),
+            Command::ReleaseDurable(release) => {
+                return left_queues(self.leases.claim_of(&release.id));
+            }
+            _ => return None,
+        };
+        let own = |seq| ClaimRef {
+            session: sequenced.session,
+            seq,
+        };
+        match &sequenced.operation {
+            Operation::Acquire(acquire) => self.joined_queues(acquire),
+            // Other requests for a delegation hide waiters at their sidecar, whose order depends on a prompt recall.
+            Operation::Delegate { acquire, .. } if has_permits(&acquire.locks) => {
+                self.joined_queues(acquire)
+            }
+            Operation::Release(release) => left_queues(Some(own(release.claim))),
+            Operation::Withdraw { claim, .. } => {
+                Some(left_queues(Some(own(*claim))).unwrap_or_default())
+            }
+            _ => None,
+        }
+    }
+
+    /// The locks of a claim that has to wait, and that recalls nothing.
+    fn joined_queues<'a>(&self, acquire: &'a Acquire) -> Option<&'a [LockRequest]> {
+        let position = self.next_position(acquire.info.priority);
+        let may_recall = |lock: &Lock| match lock.queue.last() {
+            Some(last) => {
+                last.mode.limit().is_none() && self.delegation_state(last.claim).is_some()
+            }
+            None => lock.holders.may_be_unused(),
+        };
+        let requests = || acquire.locks.iter();
+        let only_joins = acquire.wait
+            && requests().any(|it| !self.is_grantable_at(it, position))
+            && !requests()
+                .filter_map(|it| self.lock(&it.name))
+                .any(may_recall);
+        only_joins.then_some(&acquire.locks)
+    }
+}
+
+fn has_permits(locks: &[LockRequest]) -> bool {
+    locks
+        .iter()
+        .any(|it| matches!(it.mode, Mode::Semaphore { .. }))
+}
+
+/// The app of a holder may have got the grant already.
+fn can_be_withdrawn(claim: &ClaimRecord) -> bool {
+    claim.position().is_some() || mutants::is_active(Mutant::WithdrawalEndsHolder)
+}

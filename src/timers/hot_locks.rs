@@ -1,0 +1,176 @@
+//! Follows the locks that change hands, and decides which hints a log entry gets and how long it may wait for the next release:
+//! rules H2 to H4 of `docs/internals/protocol.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::arrival_times::ArrivalTimes;
+use crate::give_up_ages::GiveUpAges;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::LockRequest;
+use sidelock_table::command::{Command, GrantHints, LeavingWaiters};
+use sidelock_table::effect::Effect;
+use sidelock_table::id::{LockName, SessionId};
+use sidelock_table::state::lock_table::Table;
+use sidelock_table::version::Feature;
+
+/// After a hand-over, changes of the lock's queue wait for four commit times, within these bounds. If the hold is longer, one
+/// entry ahead of its release costs under a fifth of the rate.
+const LINGER_COMMITS: u32 = 4;
+const LINGER_MIN: Duration = Duration::from_millis(25);
+const LINGER_MAX: Duration = Duration::from_millis(80);
+/// How long a sidecar counts as ready for durable grants after it has reported so.
+const READY_TIME: Duration = Duration::from_millis(250);
+/// Entries in each of the maps. With the longest names, the hints of a log entry stay below 140 KiB.
+const TRACKED_MAX: usize = 256;
+
+#[derive(Debug, Default)]
+pub struct HotLocks {
+    /// When locks last went to a waiter, within the last [`LINGER_MAX`].
+    hand_overs: BTreeMap<LockName, Instant>,
+    overloaded: BTreeMap<LockName, GiveUpAges>,
+    arrivals: ArrivalTimes,
+    ready_since: BTreeMap<SessionId, Instant>,
+    /// A moving average.
+    commit_time: Duration,
+    last_hints_at: Option<Instant>,
+}
+
+impl HotLocks {
+    /// `table` is the state after the entry.
+    pub fn apply_effects(&mut self, now: Instant, table: &Table, effects: &[Effect]) {
+        self.arrivals.record(now, table.counters().last_arrival);
+        self.hand_overs.retain(|_, at| now.since(*at) < LINGER_MAX);
+        self.overloaded.retain(|_, ages| !ages.is_over(now));
+        // An entry counts once for a lock, however many readers or permits it concerns.
+        let (mut granted, mut lost) = (BTreeSet::new(), BTreeSet::new());
+        for effect in effects {
+            match effect {
+                Effect::Granted(_) | Effect::Delegated(_) => {
+                    let claim = effect.claim().and_then(|it| table.claim(it));
+                    granted.extend(claim.into_iter().flat_map(|it| names(&it.locks)));
+                }
+                Effect::Abandoned {
+                    locks,
+                    arrival: None,
+                } => lost.extend(names(locks)),
+                Effect::Abandoned {
+                    locks,
+                    arrival: Some(arrival),
+                } => self.record_give_up(now, locks, *arrival),
+                _ => {}
+            }
+        }
+        for name in granted {
+            if has_room(&self.hand_overs, name) {
+                self.hand_overs.insert(name.clone(), now);
+            }
+            if lost.contains(name) && has_room(&self.overloaded, name) {
+                let ages = self.overloaded.entry(name.clone());
+                ages.or_insert_with(|| GiveUpAges::new(now))
+                    .record_lost_grant(now);
+            }
+            if let Some(ages) = self.overloaded.get_mut(name) {
+                ages.record_grant();
+            }
+        }
+    }
+
+    fn record_give_up(&mut self, now: Instant, locks: &[LockRequest], arrival: u64) {
+        for name in names(locks) {
+            if let Some(ages) = self.overloaded.get_mut(name)
+                && let Some(age) = self.arrivals.age(now, arrival)
+            {
+                ages.record_give_up(now, age, self.commit_time);
+            }
+        }
+    }
+
+    /// An entry took this long from its proposal to its replies.
+    pub fn record_commit(&mut self, took: Duration) {
+        self.commit_time = (self.commit_time * 7 + took) / 8;
+    }
+
+    /// A sidecar confirms its next durable grants in advance.
+    pub fn record_ready(&mut self, now: Instant, session: SessionId) {
+        if has_room(&self.ready_since, &session) {
+            self.ready_since.insert(session, now);
+        }
+    }
+
+    /// The stream of a sidecar has ended.
+    pub fn forget_ready(&mut self, session: SessionId) {
+        self.ready_since.remove(&session);
+    }
+
+    /// The command that goes before the others in an entry that is proposed now.
+    pub fn hints(&mut self, now: Instant, table: &Table) -> Option<Command> {
+        self.ready_since
+            .retain(|_, since| now.since(*since) < READY_TIME);
+        let leaving = self.overloaded.iter().filter_map(|(lock, ages)| {
+            let ages = ages.leaving_ages(now, self.commit_time)?;
+            Some(LeavingWaiters {
+                lock: lock.clone(),
+                from: self.arrivals.first_younger_than(now, ages.end),
+                to: self.arrivals.first_younger_than(now, ages.start),
+            })
+        });
+        let hints = GrantHints {
+            id: hints_id(now),
+            leaving: leaving.collect(),
+            ready_sessions: self.ready_since.keys().copied().collect(),
+        };
+        let is_empty = hints.leaving.is_empty() && hints.ready_sessions.is_empty();
+        self.last_hints_at = Some(now);
+        (!is_empty && table.has(Feature::GrantHints)).then_some(Command::Hint(hints))
+    }
+
+    /// When the last applied entry was proposed, if it has the last hints of this node.
+    pub fn proposed_at(&self, table: &Table) -> Option<Instant> {
+        let applied = table.grant_hints()?.id;
+        self.last_hints_at.filter(|at| hints_id(*at) == applied)
+    }
+
+    /// How much longer these commands may wait for the release of a hot lock. `None` if one of them is due.
+    pub fn linger_time(
+        &self,
+        now: Instant,
+        table: &Table,
+        commands: &[Command],
+    ) -> Option<Duration> {
+        let mut since = *self.hand_overs.values().max().filter(|_| lingers())?;
+        for command in commands
+            .iter()
+            .filter(|it| !matches!(it, Command::Renew(_)))
+        {
+            let locks = table.queues_changed_by(command)?;
+            if !locks.is_empty() {
+                since = since.min(
+                    *names(locks)
+                        .filter_map(|it| self.hand_overs.get(it))
+                        .max()?,
+                );
+            }
+        }
+        let linger = (self.commit_time * LINGER_COMMITS).clamp(LINGER_MIN, LINGER_MAX);
+        Some((since + linger).since(now)).filter(|left| !left.is_zero())
+    }
+}
+
+fn names(locks: &[LockRequest]) -> impl Iterator<Item = &LockName> {
+    locks.iter().map(|it| &it.name)
+}
+
+fn has_room<K: Ord, V>(map: &BTreeMap<K, V>, key: &K) -> bool {
+    map.len() < TRACKED_MAX || map.contains_key(key)
+}
+
+/// Nanoseconds since the boot, which the entries of two leaders do not share in practice.
+fn hints_id(at: Instant) -> u64 {
+    u64::try_from(at.since_boot().as_nanos()).unwrap_or(u64::MAX)
+}
+
+fn lingers() -> bool {
+    !mutants::is_active(Mutant::JoinsTakeEntries)
+}

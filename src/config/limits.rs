@@ -26,8 +26,8 @@ pub const BODY_READ_TIMEOUT: Duration = Duration::from_secs(10);
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// How often a connection checks its timeouts. They can be late by this much.
 pub const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A client that has closed its sending side still gets a response that is ready within this time. After that, it counts as closed,
-/// because a closed connection looks the same as a half-closed one.
+/// A client that has closed its sending side still gets a response that is ready within this time of its request. After that, it
+/// counts as closed, because a closed connection looks the same as a half-closed one.
 pub const HALF_CLOSED_GRACE: Duration = Duration::from_millis(100);
 /// Bytes that a client may send while its previous request is processed. Behind more data, the server could not see that
 /// the client has closed the connection, so it closes such a connection after two timeout checks.

@@ -18,3 +18,8 @@ pub mod storage_engine;
 
 /// The version of this program. In a release, the commit follows in parentheses.
 pub const VERSION: &str = env!("SIDELOCK_VERSION");
+
+/// Takes about half the CPU time of glibc's allocator on the path of a claim. It is declared here because `make build` does not
+/// optimise the crate of the binary, where each allocation would take three more calls.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

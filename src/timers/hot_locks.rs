@@ -8,7 +8,7 @@ use crate::arrival_times::ArrivalTimes;
 use crate::give_up_ages::GiveUpAges;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::claim::LockRequest;
+use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::command::{Command, GrantHints, LeavingWaiters};
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{LockName, SessionId};
@@ -54,7 +54,11 @@ impl HotLocks {
                 Effect::Abandoned {
                     locks,
                     arrival: None,
-                } => lost.extend(names(locks)),
+                } => {
+                    // A reader that has left keeps no other reader waiting.
+                    let blocking = locks.iter().filter(|it| it.mode != Mode::Shared);
+                    lost.extend(blocking.map(|it| &it.name));
+                }
                 Effect::Abandoned {
                     locks,
                     arrival: Some(arrival),

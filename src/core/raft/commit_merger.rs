@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::raft_types::{LogId, TypeConfig};
 
@@ -76,6 +76,24 @@ impl CommitMerger {
     }
 }
 
+/// Lets a follower learn of commits once in [`COMMIT_DELAY_MAX`] while entries keep coming. It then applies several entries for
+/// each wake-up of its apply thread. The last commit of a series arrives without entries, and is not held back.
+#[derive(Default)]
+pub(super) struct CommitPacer {
+    passed: Option<(Instant, Option<LogId>)>,
+}
+
+impl CommitPacer {
+    pub(super) fn pace(&mut self, now: Instant, append: &mut AppendRequest) {
+        match self.passed {
+            Some((at, commit)) if !append.entries.is_empty() && now < at + COMMIT_DELAY_MAX => {
+                append.leader_commit = append.leader_commit.min(commit);
+            }
+            _ => self.passed = Some((now, append.leader_commit)),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use openraft::EntryPayload;
@@ -138,6 +156,16 @@ mod tests {
             merged_appends(appends).await,
             [(0, 0, 0), (0, 3, 0), (3, 1, 3)]
         );
+    }
+
+    #[test]
+    fn a_follower_learns_of_commits_in_batches_and_of_the_last_one_at_once() {
+        let (mut pacer, start) = (CommitPacer::default(), crate::raft_runtime::timer_now());
+        for (ms, commit, last, passed) in [(0, 1, 2, 1), (4, 2, 3, 1), (5, 3, 4, 3), (6, 4, 4, 4)] {
+            let mut append = append(commit, last, commit);
+            pacer.pace(start + Duration::from_millis(ms), &mut append);
+            assert_eq!(append.leader_commit, Some(log_id(passed)));
+        }
     }
 
     #[tokio::test]

@@ -8,12 +8,14 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 use tokio::task::unconstrained;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::commit_merger::CommitPacer;
 use super::group::{CurrentGroup, RaftGroup};
 use super::leadership::read_state;
 use super::messages::{self, MalformedMessage};
 use super::network::MESSAGE_BYTES_MAX;
 use crate::raft_codec::vote_to_proto;
 use crate::raft_runtime::STORE_TIMEOUT;
+use crate::raft_runtime::timer_now;
 use crate::raft_types::TypeConfig;
 use crate::storage::data_dir::Storage;
 use crate::storage::snapshot_file::{IncomingSnapshot, Snapshot, SnapshotFile};
@@ -262,7 +264,9 @@ fn pipeline_appends(
     group: RaftGroup,
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>>,
 ) -> impl Stream<Item = AppendResult> {
-    let appends = input.map(move |rpc| {
+    let mut commits = CommitPacer::default();
+    let appends = input.map(move |mut rpc| {
+        commits.pace(timer_now(), &mut rpc);
         let group = group.clone();
         // Tokio's budget could make one append yield, and a later one pass it.
         unconstrained(async move {

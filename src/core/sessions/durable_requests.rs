@@ -27,6 +27,8 @@ use sidelock_wire::v1::query_reply::Reply;
 /// How often and for how long to look whether a new cluster has the newest table version.
 const FINALIZE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const FINALIZE_CHECKS: usize = 100;
+/// A long poll behind other waiters first waits this long. On a hot lock, a commit then saves it a round of heartbeats.
+const COMMIT_WAIT: Duration = Duration::from_millis(50);
 
 const UNFINISHED_UPGRADE: &str =
     "some nodes may run an earlier release: finish the upgrade with `sidelock cluster finalize`";
@@ -247,7 +249,19 @@ impl CallHandler {
         rights: &Rights,
         (after, wait): (Revision, Duration),
     ) -> DurableResult {
-        self.ensure_linearizable().await?;
+        let now = || self.proposer.telemetry().now();
+        let arrived = now();
+        let stage = || {
+            self.reader
+                .read(|table| Some(table.durable_view(id)?.stage))
+        };
+        if wait > COMMIT_WAIT && matches!(stage(), Some(DurableStage::Waiting { ahead: 1.., .. })) {
+            self.reader.wait_for_claim(id, after, COMMIT_WAIT).await;
+        }
+        if !self.proposer.has_committed_since(arrived) {
+            self.ensure_linearizable().await?;
+        }
+        let wait = wait.saturating_sub(now().since(arrived));
         self.check_rights(id, rights).await?;
         if self.is_at_other_cluster(id)? {
             return Ok(DurableReply::Unknown);

@@ -45,6 +45,8 @@ struct ProposerInner {
 struct ProposerState {
     queue: ProposalQueue<ReplyTo>,
     entry_limit: EntryLimit,
+    /// When the last entry that has committed was proposed.
+    last_commit_proposed_at: clock::Instant,
     /// Results of the background search. An entry ends at most one deadlock, with its first command.
     deadlocks: VecDeque<FoundDeadlock>,
     /// The Raft group has stopped, so nothing is accepted any more.
@@ -208,6 +210,12 @@ impl Proposer {
         }
     }
 
+    /// Whether this node has proposed and applied an entry after this moment. Like a round of heartbeats, that proves that its
+    /// table has everything that was acknowledged before.
+    pub(super) fn has_committed_since(&self, moment: clock::Instant) -> bool {
+        self.lock().last_commit_proposed_at > moment
+    }
+
     /// Proposes the renewals that wait for company.
     pub(super) fn flush_lease_renewals(&self) {
         if self.lock().queue.has_lease_renewals() {
@@ -369,14 +377,16 @@ impl Proposer {
         let (was_applied, count) = (result.is_ok(), entry.request_count());
         let earlier_work = collect_time + self.0.dispatcher.last_apply_time();
         let started = telemetry.now();
-        let commit_time = started.since(entry.started);
+        let proposed_at = entry.started;
         entry.send_replies(result, telemetry);
         if was_applied {
             self.0
                 .dispatcher
-                .with_hot_locks(|hot, _| hot.record_commit(commit_time));
+                .with_hot_locks(|hot, _| hot.record_commit(started.since(proposed_at)));
             let work = earlier_work + telemetry.now().since(started);
-            self.lock().entry_limit.record(count, work);
+            let mut state = self.lock();
+            state.entry_limit.record(count, work);
+            state.last_commit_proposed_at = proposed_at;
         }
     }
 

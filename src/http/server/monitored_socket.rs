@@ -17,6 +17,7 @@ use super::request_memory::RequestMemory;
 use super::server_limits::ServerLimits;
 use super::socket::ClientSocket;
 use sidelock_config::limits;
+use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_platform::memory_budget::MemoryBudget;
 
 /// See the module.
@@ -36,6 +37,7 @@ pub(super) struct MonitoredSocket<S> {
     write_stalled: bool,
     /// Whether the client has sent a FIN.
     fin_received: bool,
+    last_received: Instant,
     /// The status of a rejected request that no handler has seen. The response is sent when the connection closes.
     rejected_status: Option<u16>,
 }
@@ -58,6 +60,7 @@ impl<S: ClientSocket> MonitoredSocket<S> {
             read_pending: false,
             write_stalled: false,
             fin_received: false,
+            last_received: Instant::default(),
             rejected_status: None,
         }
     }
@@ -116,6 +119,7 @@ impl<S: ClientSocket> MonitoredSocket<S> {
         match ready!(Pin::new(&mut self.socket).poll_read(cx, buf)) {
             Ok(()) if buf.filled().len() > before => {
                 self.connection.mark_responses_read();
+                self.last_received = BootClock.now();
                 let (count, priority) = (
                     buf.filled().len() - before,
                     self.connection.request_priority(),
@@ -128,7 +132,8 @@ impl<S: ClientSocket> MonitoredSocket<S> {
             Ok(()) => {
                 self.fin_received = true;
                 self.connection.set_closed_by_client();
-                self.timer.set(sleep(limits::HALF_CLOSED_GRACE));
+                let grace_end = self.last_received + limits::HALF_CLOSED_GRACE;
+                self.timer.set(sleep(grace_end.since(BootClock.now())));
             }
             Err(error) => return Poll::Ready(self.report_error(error)),
         }

@@ -6,6 +6,7 @@ mod cuts;
 mod delegations;
 mod drain;
 mod durable;
+mod hot_locks;
 mod members;
 mod net;
 mod overload;

@@ -21,7 +21,8 @@ const WINDOW_MAX: Duration = Duration::from_secs(1);
 /// The weight of the last grant in the share of lost grants, and the share at which waiters are passed.
 const GRANT_WEIGHT: f32 = 0.1;
 const LOST_SHARE_MAX: f32 = 0.2;
-/// A lost grant widens the margin by a quarter and this step. Each grant narrows it by a hundredth, so under 5 % are lost.
+/// A lost grant widens the margin by a quarter, the share of lost grants, and this step. Each grant narrows it by a hundredth, so
+/// under 5 % are lost.
 const MARGIN_STEP: Duration = Duration::from_millis(2);
 /// The queue returns to strict order after this time without a waiter that gives up, or after the longer time without a lost grant.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -31,8 +32,8 @@ const LOSSLESS_TIME: Duration = Duration::from_secs(30);
 /// the waiter's sidecar.
 #[derive(Debug)]
 pub struct GiveUpAges {
-    /// The current period, then the two before it.
-    periods: [Period; 3],
+    /// The greatest age at which a waiter gave up, in the current period and in the two before it.
+    oldest: [Duration; 3],
     period_start: Instant,
     lost_share: f32,
     last_lost_grant: Instant,
@@ -40,16 +41,10 @@ pub struct GiveUpAges {
     extra_margin: Duration,
 }
 
-#[derive(Debug, Default, Clone, Copy)]
-struct Period {
-    give_ups: u32,
-    oldest: Duration,
-}
-
 impl GiveUpAges {
     pub fn new(now: Instant) -> Self {
         Self {
-            periods: Default::default(),
+            oldest: Default::default(),
             period_start: now,
             lost_share: 0.0,
             last_lost_grant: now,
@@ -64,26 +59,35 @@ impl GiveUpAges {
         self.extra_margin -= self.extra_margin / 100;
     }
 
-    /// A grant has reached nobody.
-    pub fn record_lost_grant(&mut self, now: Instant) {
+    /// A grant has reached nobody. `first_age` is that of the first claim that still waits.
+    pub fn record_lost_grant(
+        &mut self,
+        now: Instant,
+        first_age: Option<Duration>,
+        delay: Duration,
+    ) {
+        // In strict order, each waiter may get the lock just as it leaves, so that none is seen to leave the queue.
+        if let Some(age) = first_age.filter(|_| self.leaving_ages(now, delay).is_none()) {
+            self.record_give_up(now, age, delay);
+        }
+
         if self.has_collapsed {
-            self.extra_margin = (self.extra_margin * 5 / 4 + MARGIN_STEP).min(WINDOW_MAX);
+            self.extra_margin =
+                (self.extra_margin.mul_f32(1.25 + self.lost_share) + MARGIN_STEP).min(WINDOW_MAX);
         }
         self.last_lost_grant = now;
         self.lost_share += GRANT_WEIGHT;
         // One wave of cancellations ends by itself, and is no reason to change the order.
-        self.has_collapsed |= self.lost_share > LOST_SHARE_MAX && self.periods[2].give_ups > 0;
+        self.has_collapsed |= self.lost_share > LOST_SHARE_MAX && !self.oldest[2].is_zero();
     }
 
     /// A waiter of this age has left the queue.
     pub fn record_give_up(&mut self, now: Instant, age: Duration, delay: Duration) {
         if now.since(self.period_start) >= period(delay) {
-            self.periods = [Period::default(), self.periods[0], self.periods[1]];
+            self.oldest = [Duration::ZERO, self.oldest[0], self.oldest[1]];
             self.period_start = now;
         }
-        let current = &mut self.periods[0];
-        current.give_ups += 1;
-        current.oldest = current.oldest.max(age);
+        self.oldest[0] = self.oldest[0].max(age);
     }
 
     /// The ages of the waiters that later ones should pass now.
@@ -92,7 +96,7 @@ impl GiveUpAges {
         if !self.has_collapsed || !is_current || keeps_strict_order() {
             return None;
         }
-        let [current, last, earlier] = self.periods.map(|it| it.oldest);
+        let [current, last, earlier] = self.oldest;
         let end = current.max(last).max(earlier) + delay;
         // A stall raises the ages of one period, which must not move the start.
         let start = last

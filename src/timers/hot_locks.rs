@@ -71,9 +71,11 @@ impl HotLocks {
                 self.hand_overs.insert(name.clone(), now);
             }
             if lost.contains(name) && has_room(&self.overloaded, name) {
+                let first = table.lock(name).and_then(|lock| lock.queue.first());
+                let first_age = first.and_then(|it| self.arrivals.age(now, it.position.arrival));
                 let ages = self.overloaded.entry(name.clone());
                 ages.or_insert_with(|| GiveUpAges::new(now))
-                    .record_lost_grant(now);
+                    .record_lost_grant(now, first_age, self.commit_time);
             }
             if let Some(ages) = self.overloaded.get_mut(name) {
                 ages.record_grant();

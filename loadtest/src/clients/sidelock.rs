@@ -79,6 +79,9 @@ impl Sidelock {
     }
 }
 
+/// The longest lease with which a durable hand-over takes one log entry.
+const DURABLE_LEASE: Duration = Duration::from_secs(60);
+
 fn held(claim: &Value) -> Result<HeldLock, Failure> {
     let id = claim["claim_id"].as_str().context("no claim id")?;
     Ok(HeldLock(id.to_owned()))
@@ -122,6 +125,7 @@ impl Client for Sidelock {
         let mut body = body(request);
         if self.protocol == Protocol::SidelockDurable {
             body["durable"] = json!(true);
+            body["ttl_ms"] = json!(millis(DURABLE_LEASE));
         }
         match request.limit.map(|limit| (limit.by, limit.after)) {
             Some((GiveUp::Delete, after)) => Box::pin(self.claim_or_delete(&body, after)).await,

@@ -142,7 +142,15 @@ impl Delegations {
             return None;
         }
         let policy = &self.retention_policy;
-        let is_local = policy.should_retain(&wanted.name, now)
+        // Permits that claims wait for would be recalled at once, and each request would lengthen the search in `lock_for`.
+        let is_queued = |lock: &LocalLock| matches!(lock.state, LocalLockState::Queued { .. });
+        let is_exhausted = wants_permits
+            && self
+                .locks
+                .find_all(&wanted.name)
+                .filter_map(|id| self.get(id))
+                .any(is_queued);
+        let is_local = (policy.should_retain(&wanted.name, now) && !is_exhausted)
             || match wanted.mode {
                 Mode::Semaphore { .. } => self.lock_for(wanted).is_some(),
                 Mode::Exclusive | Mode::Shared => existing.is_some(),

@@ -114,6 +114,7 @@ impl WaitQueue {
 
     /// The app of a claim has given up without notice. If the claim no longer waits, its grant has reached nobody.
     pub fn record_give_up(&mut self, now: Instant, key: ClaimKey) {
+        let first_age = self.next_waiter().map(|it| now.since(it.since));
         match (self.get(key), &mut self.give_up_ages) {
             (Some(waiter), Some(ages)) => {
                 ages.record_give_up(now, now.since(waiter.since), GRANT_DELAY)
@@ -121,7 +122,7 @@ impl WaitQueue {
             (Some(_), None) => {}
             (None, ages) => ages
                 .get_or_insert_with(|| Box::new(GiveUpAges::new(now)))
-                .record_lost_grant(now),
+                .record_lost_grant(now, first_age, GRANT_DELAY),
         }
     }
 

@@ -84,6 +84,10 @@ impl GiveBacks {
         self.pending.contains_key(id)
     }
 
+    pub fn pending_attempt(&self, id: &ClaimId) -> Option<u64> {
+        self.pending.get(id)?.attempt
+    }
+
     pub fn pending_count(&self) -> u64 {
         self.pending.len() as u64
     }

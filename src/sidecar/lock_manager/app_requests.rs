@@ -143,9 +143,15 @@ impl LockManager {
         self.process_local_locks(now);
     }
 
-    /// Whether the cluster has yet to undo the request for a durable claim.
-    pub fn is_giving_back(&self, id: &ClaimId) -> bool {
-        self.give_backs.is_pending(id)
+    /// Ready unless the cluster has yet to undo the request for a durable claim. After a response, the caller checks again.
+    pub fn wait_for_give_back(&mut self, id: &ClaimId) -> Completion<()> {
+        match self.give_backs.pending_attempt(id) {
+            Some(attempt) => Completion::Pending(
+                self.responses
+                    .wait_for_release(AwaitedReply::GiveBack(attempt)),
+            ),
+            None => Completion::Ready(()),
+        }
     }
 
     /// A caller has left. If it was the last one that waited for a claim, the claim ends, unless it has `queue`.

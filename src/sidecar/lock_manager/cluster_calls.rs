@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use super::node_responses::QuorumEvidence;
-use super::responses::{CallAnswer, CallerResponse, Completion};
+use super::responses::{AwaitedReply, CallAnswer, CallerResponse, Completion};
 use super::state::LockManager;
 use crate::cluster_client::frame::{CallReply, CallRequest, CallResponse};
 use crate::durable::call_queue::QueuedCall;
 use crate::durable::calls::{Call, CallPurpose, LeaseStep};
 use crate::ids::{CallerId, StreamRef};
-use crate::service::Unavailable;
+use crate::service::{ReleaseAnswer, Unavailable};
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::{ClaimId, Revision};
@@ -177,6 +177,12 @@ impl LockManager {
             .is_err_and(|error| *error != Unavailable::Forbidden)
         {
             return self.give_backs.send_at(now + RETRY_INTERVAL, id);
+        }
+        if let Some(attempt) = self.give_backs.pending_attempt(&id) {
+            self.responses.finish_release(
+                AwaitedReply::GiveBack(attempt),
+                &Ok(ReleaseAnswer::Released),
+            );
         }
         self.give_backs.finish(&id);
         // A new request with the id may have waited for this.

@@ -74,6 +74,8 @@ pub enum AwaitedReply {
     MinHold(Seq),
     /// To the operation with this number, which returns a delegation.
     Return(Seq),
+    /// To the give-back of the durable claim with this attempt.
+    GiveBack(u64),
 }
 
 /// Responses that are ready, and callers that wait for a release.

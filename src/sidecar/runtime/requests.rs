@@ -34,7 +34,6 @@ use sidelock_wire::queries::{AnyOutput, AnyQuery, NamePrefix};
 const EVENTS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const LISTED_ITEMS_MAX: usize = 1_000;
 const LISTED_ITEM_BYTES: usize = 1_024;
-const GIVE_BACK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[async_trait]
 impl Sidecar for Driver {
@@ -465,11 +464,13 @@ impl Driver {
             state.lock_manager.give_back(now, id);
             now + state.lock_manager.no_quorum_after()
         });
-        while self.step(|state, _| state.lock_manager.is_giving_back(id)) {
-            if self.clock.now() >= end {
+        while let Err(waiting) =
+            self.step_or_wait(None, |state, _| state.lock_manager.wait_for_give_back(id))
+        {
+            let response = tokio::time::timeout(end.since(self.clock.now()), waiting.response());
+            if !matches!(response.await, Ok(Some(_))) {
                 return ReleaseAnswer::Accepted;
             }
-            tokio::time::sleep(GIVE_BACK_POLL_INTERVAL).await;
         }
         ReleaseAnswer::Released
     }

@@ -5,15 +5,20 @@ use crate::id::ClaimRef;
 use crate::state::lock_table::{OwnerClaim, OwnerKey, Table};
 
 impl Table {
+    /// For a waiter, [`Self::link_waiter`] or its grant must follow.
     pub(crate) fn insert_owner_claim(&mut self, entry: OwnerClaim) {
-        let owner = entry.owner.clone();
+        let holder = entry.is_holding.then(|| entry.owner.clone());
         self.claims_by_owner.insert(entry);
-        self.update_links(&owner);
+        if let Some(owner) = holder {
+            self.update_links(&owner);
+        }
     }
 
     pub(crate) fn remove_owner_claim(&mut self, entry: &OwnerClaim) {
         self.claims_by_owner.remove(entry);
-        self.update_links(&entry.owner);
+        if self.nested_owners.contains(&entry.owner) {
+            self.update_links(&entry.owner);
+        }
     }
 
     /// Sets the link of a claim that has entered its queues, or has got another owner.

@@ -166,6 +166,7 @@ fn insert_claim(table: &mut Table, claim_ref: ClaimRef, claim: ClaimRecord) {
     });
     table.usage.add_claim(claim_ref, &claim);
     table.claims.insert(claim_ref, Box::new(claim));
+    table.link_waiter(claim_ref);
 }
 
 /// Two sessions. `a` has a holder and a waiter, `s` has two shared holders, `p` has 3 of 4 permits in use, and `f` is

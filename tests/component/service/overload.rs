@@ -7,7 +7,7 @@ use sidelock::core::sessions::proposals::entry_limit::{
     ENTRY_COMMANDS_MAX, ENTRY_COMMANDS_MIN, EntryLimit,
 };
 use sidelock::core::sessions::proposals::proposal_queue::{
-    ProposalQueue, QUEUED_CLAIMS_MAX, ReplyReceiver, SidecarKey,
+    EntryContents, ProposalQueue, QUEUED_CLAIMS_MAX, ReplyReceiver, SidecarKey,
 };
 use sidelock::table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
 use sidelock::table::command::{
@@ -83,8 +83,14 @@ impl Leader {
         queued.expect("there is room");
     }
 
+    fn take_entry(&mut self, room: usize) -> EntryContents<Label> {
+        let mut entry = EntryContents::default();
+        self.0.fill_entry(&mut entry, room);
+        entry
+    }
+
     fn next_entry(&mut self) -> Vec<&'static str> {
-        let receivers = self.0.take_entry(ROOM).receivers;
+        let receivers = self.take_entry(ROOM).receivers;
         receivers.into_iter().map(|label| label.0).collect()
     }
 
@@ -314,7 +320,7 @@ fn renewals_beyond_a_limit_go_into_the_next_command() {
         for number in 1..=count {
             leader.renew_lease(BUSY, "", (number % value_every == 0).then_some("value"));
         }
-        let entries = std::iter::repeat_with(|| leader.0.take_entry(ENTRY_COMMANDS_MAX).commands);
+        let entries = std::iter::repeat_with(|| leader.take_entry(ENTRY_COMMANDS_MAX).commands);
         let commands = entries.take_while(|it| !it.is_empty()).flatten();
         let sizes = commands.map(|command| match command {
             Command::RenewLeases(renewals) => renewals.len(),

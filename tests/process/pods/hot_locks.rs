@@ -11,13 +11,19 @@ use sidelock_testkit::cluster::test_cluster::TestCluster;
 async fn each_grant_reaches_an_app_or_is_counted_and_timeouts_hold_nothing() {
     let cluster = TestCluster::of(3).start().await;
     cluster.until_finalized().await;
-    let pods = join_all([(); 2].map(|()| async { cluster.pod().flags(&["--no-delegations"]).start().await })).await;
+    let pods = join_all(
+        [(); 2].map(|()| async { cluster.pod().flags(&["--no-delegations"]).start().await }),
+    )
+    .await;
     let [ids, holds, timeouts, last_token] = [0; 4].map(AtomicU64::new);
     let work = async |worker: usize| {
         let pod = &pods[worker % 2];
         while holds.load(Relaxed) < 40 || timeouts.load(Relaxed) < 100 {
             let number = ids.fetch_add(1, Relaxed);
-            assert!(number < 20_000, "only {holds:?} holds and {timeouts:?} timeouts");
+            assert!(
+                number < 20_000,
+                "only {holds:?} holds and {timeouts:?} timeouts"
+            );
             let id = format!("claim-{number:020}");
             let wait_ms = if worker == 0 { 20_000 } else { 50 };
             let body = json!({"lock": "hot", "wait_ms": wait_ms, "ttl_ms": 60_000, "durable": worker % 4 > 1});
@@ -37,15 +43,34 @@ async fn each_grant_reaches_an_app_or_is_counted_and_timeouts_hold_nothing() {
     join_all((0..30).map(work)).await;
 
     // Behind all that is left of the timeouts, one more grant reaches nobody.
-    assert_eq!(pods[0].put("last", json!({"lock": "hot", "wait_ms": 20_000})).await.status, 201);
-    assert_eq!(pods[0].send(Method::DELETE, "/v1/claims/last?unused=true", None).await.status, 204);
-    let total = async |series| join_all((1..=3).map(|node| cluster.metric(node, series))).await.into_iter().sum::<Option<f64>>();
+    assert_eq!(
+        pods[0]
+            .put("last", json!({"lock": "hot", "wait_ms": 20_000}))
+            .await
+            .status,
+        201
+    );
+    assert_eq!(
+        pods[0]
+            .send(Method::DELETE, "/v1/claims/last?unused=true", None)
+            .await
+            .status,
+        204
+    );
+    let total = async |series| {
+        join_all((1..=3).map(|node| cluster.metric(node, series)))
+            .await
+            .into_iter()
+            .sum::<Option<f64>>()
+    };
     let adds_up = async || {
         let undelivered = total("sidelock_undelivered_grants_total").await?;
         let delivered = total("sidelock_core_grants_total").await? - undelivered;
         (undelivered >= 1.0 && delivered == holds.load(Relaxed) as f64).then_some(())
     };
-    cluster.until("the metrics account for each grant", adds_up).await;
+    cluster
+        .until("the metrics account for each grant", adds_up)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

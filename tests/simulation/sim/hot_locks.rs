@@ -128,7 +128,9 @@ impl Workers {
             self.take_responses();
         }
         // The check is quadratic in the length of the queue.
-if self.load.workers < 1_000 { checker::check(&self.cluster.world.table).expect("all invariants hold"); }
+        if self.load.workers < 1_000 {
+            checker::check(&self.cluster.world.table).expect("all invariants hold");
+        }
         Outcome {
             entries: std::mem::take(&mut self.cluster.entries),
             lost_grants: std::mem::take(&mut self.cluster.lost_grants),

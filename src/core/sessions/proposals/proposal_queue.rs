@@ -171,15 +171,8 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
         self.lease_renewals.len() > 0
     }
 
-    /// Takes the next entry: the renewals of sessions, then at most `room` renewals of durable claims, commands of sidecars
-    /// and commands of the timers. The entry is empty only if nothing waits.
-    pub fn take_entry(&mut self, room: usize) -> EntryContents<R> {
-        let mut entry = EntryContents::default();
-        self.fill_entry(&mut entry, room);
-        entry
-    }
-
-    /// As [`Self::take_entry`], behind the commands that an entry has already.
+    /// Adds to an entry the renewals of sessions, then at most `room` renewals of durable claims, commands of sidecars
+    /// and commands of the timers. Adds nothing only if nothing waits.
     pub fn fill_entry(&mut self, entry: &mut EntryContents<R>, room: usize) {
         self.take_renewals(entry);
         let end = entry.receivers.len() + room;

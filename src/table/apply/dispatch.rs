@@ -207,11 +207,11 @@ impl Table {
 
     /// Serves the scheduled queues, and defers those for which the budget of this command does not suffice.
     pub(crate) fn serve_scheduled_queues(&mut self, context: &mut ApplyContext) {
+        self.pass_leaving_waiters(context);
         while let Some((name, from)) = context.next_scheduled_queue() {
             if self.rules.are_first() {
                 self.serve_queue(context, &name, QueuePosition::FIRST);
             } else if context.budget.has_remaining() && self.deferred_queues.get(&name).is_none() {
-                self.serve_past_leaving_waiters(context, &name);
                 self.serve_queue(context, &name, from);
             } else {
                 self.defer_queue(&name, from);

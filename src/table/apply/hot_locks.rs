@@ -1,6 +1,6 @@
 //! Keeps a contended lock busy with useful work: rules H1 to H4 of `docs/internals/protocol.md`.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use super::claim_lifecycle::EndDetails;
 use crate::claim::{EndCause, LockRequest, Mode};
@@ -53,61 +53,70 @@ impl Table {
         self.entry_hints.as_ref().map(|(_, hints)| hints)
     }
 
-    /// Grants a lock as if its leaving waiters had left. Stays within the first priority of the queue, and leaves all other
-    /// grants to [`Self::serve_queue`].
-    pub(crate) fn serve_past_leaving_waiters(
+    /// Grants the scheduled locks as if their leaving waiters had left. [`Self::serve_queue`] makes all other grants afterwards.
+    pub(crate) fn pass_leaving_waiters(&mut self, context: &mut ApplyContext) {
+        let scheduled = context.scheduled_queues.iter().map(|(name, _)| name);
+        let overloaded = scheduled.filter(|name| self.leaving_arrivals(name).is_some());
+        for name in overloaded.cloned().collect::<Vec<_>>() {
+            while context.budget.has_remaining()
+                && self.grant_first_staying_waiter(context, &name).is_some()
+            {}
+        }
+    }
+
+    /// Stays within the first priority of the queue. `None` if nobody is granted.
+    fn grant_first_staying_waiter(
         &mut self,
         context: &mut ApplyContext,
         name: &LockName,
-    ) {
-        while context.budget.has_remaining()
-            && let Some(waiter) = self.first_staying_waiter(name)
-        {
-            let locks = &self.claims[&waiter.claim].locks;
-            context.budget.spend(locks.len());
-            let is_grantable = self.session(waiter.claim.session).is_some()
-                && self.has_tokens(locks.len())
-                && locks
-                    .iter()
-                    .all(|it| self.fits_without_leaving_waiters(it, waiter.position));
-            if !is_grantable {
-                return;
-            }
+    ) -> Option<()> {
+        let first = *self.lock(name)?.queue.first()?;
+        let leaving = self.leaving_positions(&first)?;
+        let waiter = match leaving.contains(&first.position) {
+            true => self.first_waiter_from(name, leaving.end)?,
+            false => first,
+        };
+        let locks = &self.claim(waiter.claim)?.locks;
+        context.budget.spend(locks.len());
+        let is_grantable = waiter.position.rank == first.position.rank
+            && self.session(waiter.claim.session).is_some()
+            && self.has_tokens(locks.len())
+            && locks
+                .iter()
+                .all(|it| self.fits_without(&leaving, it, waiter.position));
+        is_grantable.then(|| {
             // The waiters that the claim passes now wait for its owner.
             context
                 .deadlock_suspects
                 .insert(self.owner_of(waiter.claim));
             self.grant_waiter(context, waiter.claim);
-        }
+        })
     }
 
-    /// `None` also if the lock has no hint.
-    fn first_staying_waiter(&self, name: &LockName) -> Option<QueuedClaim> {
-        self.grant_hints()?;
-        let first = *self.lock(name)?.queue.first()?;
-        let (from, to) = self.leaving_positions(name, first.position.rank)?;
-        if !(from..to).contains(&first.position) {
-            return Some(first);
-        }
-        self.first_waiter_from(name, to)
-            .filter(|next| next.position.rank == to.rank)
-    }
-
-    fn leaving_positions(
-        &self,
-        name: &LockName,
-        rank: u8,
-    ) -> Option<(QueuePosition, QueuePosition)> {
+    fn leaving_arrivals(&self, name: &LockName) -> Option<(u64, u64)> {
         let all = &self.grant_hints()?.leaving;
         let leaving = &all[all.binary_search_by(|it| it.lock.cmp(name)).ok()?];
-        let position = |arrival| QueuePosition { rank, arrival };
-        Some((
-            position(leaving.from),
-            position(leaving.to.max(leaving.from)),
-        ))
+        (leaving.from < leaving.to).then_some((leaving.from, leaving.to))
     }
 
-    fn fits_without_leaving_waiters(&self, request: &LockRequest, position: QueuePosition) -> bool {
+    /// Joins the hints for all locks of a waiter, because a claim of several locks must be passed in each of its queues.
+    fn leaving_positions(&self, first: &QueuedClaim) -> Option<Range<QueuePosition>> {
+        let locks = self.claim(first.claim)?.locks.iter();
+        let hinted = locks.filter_map(|it| self.leaving_arrivals(&it.name));
+        let (from, to) = hinted.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))?;
+        let position = |arrival| QueuePosition {
+            arrival,
+            ..first.position
+        };
+        Some(position(from)..position(to))
+    }
+
+    fn fits_without(
+        &self,
+        leaving: &Range<QueuePosition>,
+        request: &LockRequest,
+        position: QueuePosition,
+    ) -> bool {
         let name = &request.name;
         let is_open =
             |lock: &&Lock| lock.delay.is_none() && !lock.queue.has_tries() && !self.is_closed(name);
@@ -115,10 +124,12 @@ impl Table {
             return false;
         };
         let before = |end: QueuePosition| lock.queue.totals_before(end.min(position)).occupancy;
-        let mut ahead = lock.holders.occupancy().plus(before(position));
-        if let Some((from, to)) = self.leaving_positions(name, position.rank) {
-            ahead = ahead.minus(before(to).minus(before(from)));
-        }
+        let passed = before(leaving.end).minus(before(leaving.start));
+        let ahead = lock
+            .holders
+            .occupancy()
+            .plus(before(position))
+            .minus(passed);
         ahead.admits(request.mode, self.limit_of(name, Some(lock)))
     }
 

@@ -180,7 +180,7 @@ impl Workers {
             }
             Kind::SeveralLocks => wanted
                 .locks
-                .extend(request(&format!("other-{}", claim % 7)).locks),
+                .extend(request(&format!("account-{}", claim % 7)).locks),
         }
         wanted
     }

@@ -34,7 +34,7 @@ COPY tests/tidy tests/tidy
 ARG SOURCE_DATE_EPOCH=0
 ARG REVISION
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/build/target \
-    SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH} SIDELOCK_COMMIT=${REVISION} cargo build --locked --release --bin sidelock \
+    SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH} SIDELOCK_COMMIT=${REVISION} cargo build --locked --release --package sidelock --bin sidelock \
     && install -D target/release/sidelock /out/sidelock
 
 FROM ${BUILD_IMAGE} AS prebuilt

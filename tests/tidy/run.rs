@@ -11,12 +11,8 @@ use std::sync::LazyLock;
 
 /// The root of the repository.
 fn root() -> &'static Path {
-    // Checkouts share their build output, so the one that runs the test may not have compiled it.
-    static ROOT: LazyLock<PathBuf> = LazyLock::new(|| {
-        let running = std::env::var_os("CARGO_MANIFEST_DIR");
-        let package = running.map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
-        package.join("../..")
-    });
+    static ROOT: LazyLock<PathBuf> =
+        LazyLock::new(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
     &ROOT
 }
 

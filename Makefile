@@ -4,15 +4,13 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 
-# Build output is kept outside of the checkout, so that RocksDB is compiled once for run, test and CI,
-# and for the next checkout too.
-CACHE := $(or $(SIDELOCK_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sidelock)
-export CARGO_TARGET_DIR ?= $(CACHE)/target
+# `make sim` and `make chaos` try other faults each time. SEED=N repeats a run.
+seed := $(or $(SEED),$(shell echo $$((RANDOM * 32768 + RANDOM))))
 
 .PHONY: help
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-9s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
-	@echo "  (build output: $(CARGO_TARGET_DIR))"
+	@. scripts/env && echo "  (build output: $$CARGO_BUILD_BUILD_DIR)"
 
 .PHONY: setup
 setup: ## Install what is missing to build, and compile RocksDB once
@@ -39,6 +37,10 @@ install: $(if $(SUDO_USER),,build) ## Install the binary: make install PREFIX=~/
 test: setup ## Run all tests except the slow ones
 	@scripts/test
 
+.PHONY: check
+check: setup ## Run before a commit: format, lint, tests, short simulations and the contract
+	@scripts/check
+
 .PHONY: lint
 lint: setup ## Run the linters and type checkers
 	@scripts/lint
@@ -48,9 +50,10 @@ slow: setup ## Run the slow tests
 	@scripts/test --slow
 
 .PHONY: sim
-sim: setup ## Simulate sidecars and whole clusters under faults: make sim SEEDS=5000
-	@scripts/sim $(or $(SEEDS),1000) $(or $(SEED),0)
-	@scripts/quorum $(or $(SEEDS),1000) $(or $(SEED),0)
+sim: setup ## Simulate sidecars and whole clusters under faults: make sim SEEDS=5000 SEED=0
+	@echo "to repeat this run: make sim SEEDS=$(or $(SEEDS),1000) SEED=$(seed)"
+	@scripts/sim $(or $(SEEDS),1000) $(seed)
+	@scripts/quorum $(or $(SEEDS),1000) $(seed)
 
 .PHONY: mutants
 mutants: setup ## Check that the tests find each of the deliberate bugs (src/mutants/lib.rs)
@@ -58,9 +61,10 @@ mutants: setup ## Check that the tests find each of the deliberate bugs (src/mut
 
 .PHONY: chaos
 chaos: build ## Kill and pause real processes for ten minutes, then run all gray failures: make chaos SECONDS=600 SEED=1
-	@SIDELOCK_CHAOS_SECONDS=$(or $(SECONDS),600) SIDELOCK_CHAOS_LOCKS=24 SIDELOCK_SEED=$(or $(SEED),1) \
+	@echo "to repeat these faults: make chaos SECONDS=$(or $(SECONDS),600) SEED=$(seed)"
+	@SIDELOCK_CHAOS_SECONDS=$(or $(SECONDS),600) SIDELOCK_CHAOS_LOCKS=24 SIDELOCK_SEED=$(seed) \
 		scripts/test --test chaos -- --ignored --nocapture no_guarantee_breaks
-	@SIDELOCK_SEED=$(or $(SEED),1) scripts/gray bin/sidelock all
+	@SIDELOCK_SEED=$(seed) scripts/gray bin/sidelock all
 
 .PHONY: micro
 micro: setup ## Compare single functions with the stored baseline: make micro STORE=1 stores a new one
@@ -132,5 +136,5 @@ reference: setup ## Generate the commands, settings, limits and metrics in docs/
 
 .PHONY: clean
 clean: ## Remove the binary and the build output (RocksDB stays compiled)
-	rm -rf bin
-	cargo clean --workspace
+	. scripts/env && cargo clean --workspace
+	rm -rf bin target

@@ -1,9 +1,11 @@
-"""Tests that the scripts of CI report skipped and failed checks as such.
+"""Tests that the scripts of CI report skipped and failed checks as such, and that `make build` takes its own binary.
 
     python3 tests/tidy/scripts.py
 """
 
+import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -26,7 +28,7 @@ class InFolder(unittest.TestCase):
 
     def expect(self, command, code, *texts):
         environment = os.environ | {"PATH": f"{self.folder}:{os.environ['PATH']}"}
-        done = subprocess.run(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        done = subprocess.run(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
         self.assertEqual(done.returncode, code, done.stdout)
         for text in texts:
             self.assertIn(text, done.stdout)
@@ -54,10 +56,76 @@ class Stages(InFolder):
                         "echo 0 passed, 1 failed, 0 ignored"):
             self.expect(self.stage(command), 1, "FAILED", "end\n0 passed, 1 failed")
 
-    def test_the_end_of_the_run_skips_a_stage_but_its_own_limit_fails_it(self):
-        script = '. "$0"; begin_stages "$1"; stage_until $2 name $3 sleep 600; end_stages end'
-        for end, limit, code, text in [("0", "60", 0, "out of time"), ("2", "60", 0, "out of time"), ("600", "1", 1, "longer than 1 s")]:
-            self.expect(["bash", "-c", script, ROOT / "scripts/stages", self.folder, end, limit], code, text, "end\n0 passed")
+    def script(self, lines):
+        return ["bash", "-uc", f'. "$0"; begin_stages "$1"; {lines}; end_stages end', ROOT / "scripts/stages", self.folder]
+
+    def test_a_stage_that_hangs_fails_however_late_it_starts(self):
+        for start in ("stage", "SECONDS=9000; stage", "SECONDS=97; stage_before 100", "beside lane stage"):
+            hang = "sh -c 'echo skipped: no Go; sleep 600'"
+            self.expect(self.script(f"{start} name 3 {hang}; rejoin"), 1, "FAILED (longer than 3 s)", "end\n0 passed, 1 failed")
+
+    def test_a_stage_that_is_too_late_does_not_start(self):
+        self.expect(self.script("stage_before 0 name 60 false"), 0, "out of time", "end\n0 passed, 0 failed, 1 skipped")
+
+    def test_the_main_stages_are_never_skipped_for_time(self):
+        always = re.findall(r"^ *(?:beside \S+ )?stage (\S+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+        for name in ("test", "slow", "properties", "sim", "quorum", "mutants", "contract", "upgrade", "gray"):
+            self.assertIn(name, always)
+
+    def test_a_killed_lane_fails_the_run(self):
+        lines = "die() { kill -9 $BASHPID; }; beside one die; beside two stage name 60 true; rejoin two; rejoin"
+        for overlap in ("yes", "no"):
+            self.expect(self.script(f"SIDELOCK_CI_OVERLAP={overlap}; {lines}"), 1, "lane-one", "end\n1 passed, 1 failed")
+
+    def test_limits_are_longer_until_a_complete_run_has_passed_with_these_tools(self):
+        for tools, stage, code, extra in [("old", "stage name 60 false", 1, 9), ("old", "stage_before 0 name 60 true", 0, 9),
+                                          ("old", "stage name 1 sleep 2", 0, 9), ("old", "stage name 60 true", 0, 0),
+                                          ("new", "stage name 60 true", 0, 9)]:
+            lines = f"tool_versions() {{ echo {tools}; }}; allow_for_installing 9; echo extra=$extra_seconds; {stage}"
+            self.expect(self.script(lines), code, f"extra={extra}")
+
+
+class Programs(InFolder):
+    def test_a_test_program_that_hangs_or_crashes_is_named(self):
+        self.write("cargo", f"#!/bin/sh\necho '  Executable main.rs ({self.folder}/program)'\n")
+        for seconds, command, text in [(1, "exec sleep 600", "did not end in time"), (60, "exit 255", "exited with 255")]:
+            self.write("program", f"#!/bin/sh\n{command}\n")
+            self.expect(["env", f"SIDELOCK_TEST_SECONDS={seconds}", ROOT / "scripts/test"], 1, f"program {text}", "0 passed, 1 failed")
+
+
+class Builds(InFolder):
+    """The real scripts and cargo, with a tiny program."""
+
+    def checkout(self, name):
+        for script in ("build", "env", "checkout-rustc", "optimised.toml"):
+            self.write(f"{name}/scripts/{script}", (ROOT / "scripts" / script).read_text())
+        for script in ("setup", "rocksdb"):
+            self.write(f"{name}/scripts/{script}", "#!/bin/sh\n")
+        self.write(f"{name}/Cargo.toml", '[package]\nname = "sidelock"\nedition = "2024"\n[features]\nmutants = []\n')
+        self.write(f"{name}/src/lib.rs", f'pub const NAME: &str = if cfg!(feature = "mutants") {{ "mutant" }} else {{ "{name}" }};')
+        self.write(f"{name}/src/main.rs", 'fn main() { println!("built from {}", sidelock::NAME) }')
+        self.shell(name, "cargo generate-lockfile --offline")
+
+    def shell(self, name, command, *texts):
+        self.expect(["env", "-C", self.folder / name, f"CARGO_BUILD_BUILD_DIR={self.folder}/cache", "bash", "-c", command], 0, *texts)
+
+    def test_checkouts_that_share_a_cache_get_their_own_binaries(self):
+        self.checkout("first")
+        self.checkout("second")
+        for name in ("first", "second", "first"):
+            self.shell(name, "scripts/build && bin/sidelock", f"built from {name}")
+
+    def test_a_build_that_ends_just_before_the_copy_does_not_replace_the_binary(self):
+        self.checkout("first")
+        self.write("cp", '#!/bin/sh\ncargo run --features mutants && exec /bin/cp "$@"\n')
+        self.shell("first", "scripts/build && bin/sidelock", "built from mutant", "built from first")
+
+
+class Workspace(unittest.TestCase):
+    def test_plain_cargo_leaves_out_only_the_benchmark_and_the_simulated_clusters(self):
+        workspace = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=ROOT, timeout=300))
+        left_out = {it["name"] for it in workspace["packages"] if it["id"] not in workspace["workspace_default_members"]}
+        self.assertEqual(left_out, {"sidelock-loadtest", "sidelock-quorum"})
 
 
 class Filters(InFolder):

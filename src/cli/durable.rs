@@ -6,13 +6,14 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::claim::acquire::{self, acquire};
-use super::claim::args::{ClaimArgs, ClaimSpec, DURABLE_TTL_DEFAULT, millis};
+use super::claim::args::{ClaimArgs, ClaimSpec, DURABLE_TTL_DEFAULT};
 use super::client::{Client, ClientError, REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
 use super::exit::{self, CommandResult, Failure};
 use super::print;
 use super::run::{Signals, wait_for_termination};
 use crate::config::duration;
 use crate::platform::detached;
+use crate::table::duration::millis;
 use crate::telemetry::output::STDOUT;
 use crate::views::policies::{PolicyList, TtlRule};
 

@@ -1,6 +1,7 @@
 //! Services of the operating system: clocks, storage, sockets and file descriptors. Simulations replace some of it.
 
 pub mod accept_loop;
+pub mod backoff;
 pub mod clock;
 pub mod connection_limit;
 pub mod delay_gauge;

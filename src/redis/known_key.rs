@@ -2,6 +2,7 @@
 
 use sidelock_platform::clock::Instant;
 use sidelock_table::durable::key_view::{KeyHolder, KeyView, LONGEST_TTL_MS};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{LockName, Revision};
 
 const ENTRY_BYTES: usize = 320;
@@ -93,7 +94,7 @@ impl KnownKey {
     }
 
     fn age_ms(&self, now: Instant) -> u32 {
-        u32::try_from(now.since(self.since).as_millis()).unwrap_or(u32::MAX)
+        millis_u32(now.since(self.since))
     }
 
     pub fn has_expired(&self, now: Instant) -> bool {

@@ -10,8 +10,8 @@ use sidelock_config::byte_size::HumanBytes;
 use sidelock_config::duration::HumanDuration;
 use sidelock_platform::memory_budget::BudgetFull;
 use sidelock_table::claim::{ClaimSummary, WaitEdge};
+use sidelock_table::duration::millis;
 use sidelock_table::id::{ClaimId, LockName, OwnerId};
-use sidelock_views::json_values::ms;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_views::waits::{ClaimSummaryBody, WaitEdgeBody, is_complete_cycle};
 
@@ -40,7 +40,7 @@ impl From<ClaimError> for Problem {
                 let detail =
                     format!("lock {lock:?} was not granted within {time}{cause}; try again");
                 contention_problem(ProblemCode::WaitTimeout, detail, &contention)
-                    .with_extension("waited_ms", ms(waited))
+                    .with_extension("waited_ms", millis(waited))
             }
             ClaimError::LockDelay { lock, delay } => {
                 let time = HumanDuration(delay);
@@ -49,7 +49,7 @@ impl From<ClaimError> for Problem {
                 );
                 Self::new(ProblemCode::LockDelay, detail)
                     .with_extension("lock", lock.as_str())
-                    .with_extension("lock_delay_ms", ms(delay))
+                    .with_extension("lock_delay_ms", millis(delay))
                     .with_retry_after(delay)
             }
             ClaimError::Deadlock(cycle) => deadlock_problem(&cycle),

@@ -11,6 +11,7 @@ pub mod command;
 pub mod deadlock;
 pub mod delegation;
 pub mod durable;
+pub mod duration;
 pub mod effect;
 pub mod fleet;
 pub mod id;

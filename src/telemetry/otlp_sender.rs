@@ -15,6 +15,7 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
+use sidelock_platform::backoff::{Backoff, equal_jitter};
 use sidelock_tls::http_client::root_cause;
 use tokio_util::sync::CancellationToken;
 use tonic::client::Grpc;
@@ -50,7 +51,7 @@ pub struct OtlpSender {
     transport: Transport,
     headers: HeaderMap,
     uses_gzip: bool,
-    backoff: Duration,
+    backoff: Backoff,
     /// Warned about once for each outage.
     last_error: String,
 }
@@ -94,7 +95,7 @@ impl OtlpSender {
             transport,
             headers: signal.headers(),
             uses_gzip: signal.uses_gzip(),
-            backoff: BACKOFF_MIN,
+            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
             last_error: String::new(),
         })
     }
@@ -112,8 +113,7 @@ impl OtlpSender {
             Err(failure) => failure,
         };
         self.report(failure.cause);
-        let backoff = self.backoff.mul_f64(rand::random_range(0.5..1.0));
-        self.backoff = BACKOFF_MAX.min(self.backoff * 2);
+        let backoff = equal_jitter(self.backoff.advance(), rand::random_range);
         match failure.retry {
             Retry::After(pause) => {
                 tokio::time::sleep(pause.clamp(backoff, REQUESTED_PAUSE_MAX)).await
@@ -129,7 +129,7 @@ impl OtlpSender {
     }
 
     fn accepted(&mut self, response: ExportResponse) -> Delivery {
-        self.backoff = BACKOFF_MIN;
+        self.backoff.reset();
         let partial = response.partial_success.unwrap_or_default();
         let rejected = usize::try_from(partial.rejected_log_records).unwrap_or(0);
         match (rejected, partial.error_message.as_str()) {

@@ -4,7 +4,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
-use super::json_values::ms;
+use sidelock_table::duration::millis;
 use sidelock_table::views::contention::{ContendedLock, ContentionView, WaitSample};
 
 /// The sidecars whose waits are counted.
@@ -131,7 +131,7 @@ impl<'a> ContentionBody<'a> {
             window: view.window.as_str(),
             scope: scope.as_str(),
             total: ContentionTotalsBody {
-                wait_ms: ms(view.totals.wait_time),
+                wait_ms: millis(view.totals.wait_time),
                 waits: view.totals.waits,
                 holds: view.totals.holds,
                 recalls: view.totals.recalls,
@@ -147,16 +147,16 @@ impl<'a> From<&'a ContendedLock> for ContendedLockBody<'a> {
     fn from(lock: &'a ContendedLock) -> Self {
         Self {
             lock: lock.name.as_str(),
-            wait_ms: ms(lock.wait_time),
+            wait_ms: millis(lock.wait_time),
             waits: lock.waits,
-            wait_max_ms: ms(lock.longest_wait),
+            wait_max_ms: millis(lock.longest_wait),
             waiters: lock.waiters,
             waiters_max: lock.peak_waiters,
             holds: lock.holds,
-            hold_ms: ms(lock.hold_time),
+            hold_ms: millis(lock.hold_time),
             recalls: lock.recalls,
             refused_tries: lock.refused_tries,
-            overcount_ms: ms(lock.overcount),
+            overcount_ms: millis(lock.overcount),
             samples: lock.samples.iter().map(WaitSampleBody::from).collect(),
         }
     }
@@ -168,10 +168,10 @@ impl<'a> From<&'a WaitSample> for WaitSampleBody<'a> {
             claim_id: &sample.claim_id,
             owner: &sample.owner,
             identity: &sample.identity,
-            waited_ms: ms(sample.wait_time),
+            waited_ms: millis(sample.wait_time),
             behind: sample.blocked_by.as_deref(),
             trace_id: &sample.trace_id,
-            ago_ms: ms(sample.ended_ago),
+            ago_ms: millis(sample.ended_ago),
         }
     }
 }

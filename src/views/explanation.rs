@@ -6,9 +6,10 @@ use utoipa::ToSchema;
 use super::explanation_text;
 use super::freshness::{Freshness, FreshnessBody};
 use super::history::HistoryItemBody;
-use super::json_values::{lock_state_name, ms};
+use super::json_values::lock_state_name;
 use super::locks::{HolderBody, WaiterBody};
 use super::waits::ClaimSummaryBody;
+use sidelock_table::duration::millis;
 use sidelock_table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
 
 /// A holder of the lock, and for how long it has held it.
@@ -33,7 +34,7 @@ impl<'a> From<&'a HolderDetails> for HolderExplanationBody<'a> {
     fn from(details: &'a HolderDetails) -> Self {
         Self {
             holder: (&details.holder).into(),
-            held_ms: ms(details.held_for),
+            held_ms: millis(details.held_for),
             delegated: details.is_delegated,
             user: details.local_holder.as_ref().map(ClaimSummaryBody::from),
         }

@@ -7,8 +7,8 @@ use http::{HeaderName, HeaderValue, header};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::json_values::ms;
 use super::problem::{Problem, ProblemCode};
+use sidelock_table::duration::millis;
 
 pub use sidelock_table::views::locks::UNKNOWN_AGE_MS;
 
@@ -43,9 +43,9 @@ impl Freshness {
         let Some(max_age) = max_age.filter(|max_age| self.age > *max_age) else {
             return Ok(());
         };
-        let age = match ms(self.age) >= UNKNOWN_AGE_MS.into() {
+        let age = match millis(self.age) >= UNKNOWN_AGE_MS.into() {
             true => "of unknown age".to_owned(),
-            false => format!("{} ms old", ms(self.age)),
+            false => format!("{} ms old", millis(self.age)),
         };
         let detail = format!(
             "the newest known state is {age}, more than max_age_ms={}: ask again later",
@@ -96,7 +96,7 @@ impl From<Freshness> for FreshnessBody {
     fn from(freshness: Freshness) -> Self {
         Self {
             consistency: freshness.consistency(),
-            age_ms: ms(freshness.age),
+            age_ms: millis(freshness.age),
             sidelock_mode: freshness.mode,
             missing_clusters: freshness.missing_names(),
         }

@@ -4,8 +4,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
-use super::json_values::ms;
 use super::waits::ClaimSummaryBody;
+use sidelock_table::duration::millis;
 use sidelock_table::views::held_locks::{HeldLock, HeldLocksView};
 
 /// A lock that is held.
@@ -38,7 +38,7 @@ impl<'a> From<&'a HeldLock> for HeldLockBody<'a> {
             mode: lock.mode.as_str(),
             holder: (&lock.holder).into(),
             holder_count: lock.holder_count,
-            held_ms: ms(lock.held_for),
+            held_ms: millis(lock.held_for),
             waiters: lock.waiter_count,
             delegated: lock.is_delegated,
         }

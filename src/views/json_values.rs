@@ -1,18 +1,12 @@
 //! Values that the JSON of several resources has in common.
 
 use std::borrow::Cow;
-use std::time::Duration;
 
 use axum::response::sse::Event;
 use serde::Serialize;
 
 use sidelock_config::inert_text::{escape_json, escape_serialized};
 use sidelock_table::claim::EndCause;
-
-/// Whole milliseconds, rounded down: a remaining time must never be overstated.
-pub fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
 
 /// The `state` of a lock.
 pub fn lock_state_name(held: bool, closed: bool) -> &'static str {

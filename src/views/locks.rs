@@ -9,8 +9,9 @@ use utoipa::ToSchema;
 
 use super::app::AppBody;
 use super::freshness::Freshness;
-use super::json_values::{lock_state_name, ms};
+use super::json_values::lock_state_name;
 use sidelock_table::claim::{ClaimInfo, Mode};
+use sidelock_table::duration::millis;
 use sidelock_table::views::locks::{HolderView, LockView, WaiterView};
 
 /// `permits` and `limit`.
@@ -165,7 +166,7 @@ impl<'a> LockBody<'a> {
             lock_delay_ms: view.lock_delay_ms,
             revision: view.revision.0,
             consistency: freshness.consistency(),
-            age_ms: ms(freshness.age),
+            age_ms: millis(freshness.age),
             sidelock_mode: freshness.mode,
         }
     }

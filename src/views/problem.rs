@@ -9,7 +9,8 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::json_values::{json_bytes, ms};
+use super::json_values::json_bytes;
+use sidelock_table::duration::millis;
 
 /// The `type` of a problem is this base and its code.
 pub const TYPE_BASE: &str = "https://sidelock.dev/problems/";
@@ -190,7 +191,7 @@ impl Problem {
             instance,
             code: code.as_str(),
             retryable: code.is_retryable(),
-            retry_after_ms: self.0.retry_after.map(ms),
+            retry_after_ms: self.0.retry_after.map(millis),
             trace_id,
             extensions: &self.0.extensions,
         }

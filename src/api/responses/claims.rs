@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_sidecar::service::{ClaimEventKind, ClaimReason, ClaimState, ClaimView, Page};
-use sidelock_views::json_values::ms;
+use sidelock_table::duration::millis;
 
 pub(crate) fn has_ended(state: ClaimState) -> bool {
     match state {
@@ -163,7 +163,7 @@ impl<'a> From<&'a ClaimView> for ClaimBody<'a> {
                 .leave_notice
                 .as_ref()
                 .filter(|_| !has_ended(view.state))
-                .map(|notice| ms(notice.deadline.since(BootClock.now()))),
+                .map(|notice| millis(notice.deadline.since(BootClock.now()))),
             token,
             locks: view
                 .locks
@@ -175,10 +175,10 @@ impl<'a> From<&'a ClaimView> for ClaimBody<'a> {
                     token: view.tokens.get(index).map(|token| token.get()),
                 })
                 .collect(),
-            expires_in_ms: view.expires_in.map(ms),
-            safe_for_ms: view.safe_for.map(ms),
-            safe_until_boottime_ms: view.safe_until.map(|until| ms(until.since_boot())),
-            waited_ms: ms(view.waited),
+            expires_in_ms: view.expires_in.map(millis),
+            safe_for_ms: view.safe_for.map(millis),
+            safe_until_boottime_ms: view.safe_until.map(|until| millis(until.since_boot())),
+            waited_ms: millis(view.waited),
             local: view.granted_locally,
             replayed: view.replayed,
             durable: view.is_durable.then_some(true),

@@ -7,8 +7,8 @@ use utoipa::ToSchema;
 
 use super::claims::has_ended;
 use sidelock_sidecar::service::{ClaimReason, ClaimState, ClaimView};
+use sidelock_table::duration::millis;
 use sidelock_table::id::ClaimId;
-use sidelock_views::json_values::ms;
 
 /// The state of the claims in a renewal. Each of them is in one of the two maps, under its id.
 #[derive(Debug, Default, Serialize, ToSchema)]
@@ -28,7 +28,7 @@ impl ClientRenewalBody {
             let reason = view.reason.map_or(view.state.as_str(), ClaimReason::as_str);
             self.ended.insert(id, reason.to_owned());
         } else {
-            self.safe_for_ms.insert(id, view.safe_for.map_or(0, ms));
+            self.safe_for_ms.insert(id, view.safe_for.map_or(0, millis));
         }
     }
 

@@ -7,7 +7,7 @@ use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse};
 use sidelock_sidecar::service::{
     ClusterMode, DrainView, ModeReason, ModeView, NodeConnectionView, SessionView, StatusView,
 };
-use sidelock_views::json_values::ms;
+use sidelock_table::duration::millis;
 
 /// Explains the reason of a mode to people.
 fn describe_reason(reason: ModeReason, view: &ModeView) -> String {
@@ -94,13 +94,13 @@ impl From<&ModeView> for ModeBody {
         Self {
             mode: view.status.mode.as_str(),
             sidelock_mode: view.status.mode.as_str(),
-            since_ms: ms(view.unchanged_for),
+            since_ms: millis(view.unchanged_for),
             reason: view.status.reason.map(ModeReason::as_str),
             detail: view
                 .status
                 .reason
                 .map(|reason| describe_reason(reason, view)),
-            quorum_seen_ms_ago: view.last_quorum_ago.map(ms),
+            quorum_seen_ms_ago: view.last_quorum_ago.map(millis),
             sessions: view.sessions.iter().map(SessionStatusBody::from).collect(),
             clusters: view.clusters.iter().map(ClusterModeBody::from).collect(),
         }
@@ -121,7 +121,7 @@ impl From<&SessionView> for SessionStatusBody {
     fn from(view: &SessionView) -> Self {
         Self {
             session: view.session_id,
-            safe_for_ms: ms(view.safe_for),
+            safe_for_ms: millis(view.safe_for),
             shard: 0,
         }
     }
@@ -219,7 +219,7 @@ impl<'a> StatusBody<'a> {
             claims_granted: view.granted,
             claims_queued: view.queued,
             in_flight: view.operations_in_flight,
-            uptime_ms: ms(view.uptime),
+            uptime_ms: millis(view.uptime),
             name_prefix: &view.name_prefix,
             cores: view.cores.iter().map(CoreNodeBody::from).collect(),
         }
@@ -255,7 +255,7 @@ impl From<DrainView> for DrainBody {
         Self {
             status: "draining",
             claims_granted: view.live_claims,
-            stops_in_ms: ms(view.time_left),
+            stops_in_ms: millis(view.time_left),
         }
     }
 }

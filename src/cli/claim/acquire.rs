@@ -6,14 +6,16 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::args::{ClaimSpec, millis};
+use super::args::ClaimSpec;
 use super::lease::Lease;
 use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::config::limits;
+use crate::platform::backoff::Backoff;
 use crate::platform::clock::{BootClock, Clock, Instant};
 use crate::sidecar::service::ClaimRequest;
+use crate::table::duration::millis;
 
 /// Longest wait that the API allows in one request.
 const WAIT_MAX: Duration = Duration::from_millis(limits::WAIT_MS_MAX);
@@ -218,16 +220,15 @@ async fn poll_while_queued(
     path: &str,
     queued_at: &mut Option<Instant>,
 ) -> ClientError {
-    let mut pause = RETRY_INTERVAL;
+    let mut backoff = Backoff::new(RETRY_INTERVAL, REQUEST_TIMEOUT);
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(backoff.advance()).await;
         match client.get(path).await {
             Ok(_) | Err(ClientError::Problem { .. }) => *queued_at = Some(BootClock.now()),
             // The claim itself was sent.
             Err(ClientError::NotConnected(text)) => return ClientError::Unreachable(text),
             Err(error) => return error,
         }
-        pause = (pause * 2).min(REQUEST_TIMEOUT);
     }
 }
 

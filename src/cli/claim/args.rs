@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::cli::client::SidecarEndpoint;
 use crate::config::{duration, limits};
 use crate::platform::host;
+use crate::table::duration::millis;
 
 /// The longest first lease of a durable claim. If the answer is lost, nobody knows the id, and the lock is free after this time.
 const FIRST_LEASE_MAX: Duration = Duration::from_secs(10);
@@ -151,10 +152,6 @@ impl ClaimSpec<'_> {
             "command": shorten(self.program),
         })
     }
-}
-
-pub fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn parse_permits(text: &str) -> Result<SemaphorePermits, String> {

@@ -12,6 +12,7 @@ use crate::cli::client::{Client, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::exit::{CommandResult, Failure, OK};
 use crate::cli::print;
 use crate::config::duration;
+use crate::table::duration::millis;
 
 /// How often `close` looks whether locks are still held.
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -53,7 +54,7 @@ pub async fn close(args: CloseArgs) -> CommandResult {
     let body = json!({
         "prefix": prefix,
         "reason": args.reason,
-        "grace_ms": u64::try_from(args.grace.as_millis()).unwrap_or(u64::MAX),
+        "grace_ms": millis(args.grace),
         "revoke": args.revoke,
     });
     let close = async |node: &Client| {

@@ -18,6 +18,7 @@ use super::process_tree;
 use super::process_tree::Process;
 use super::signals::ReceivedSignal;
 use crate::cli::exit::{CANNOT_EXECUTE, COMMAND_NOT_FOUND, FAILED, Failure};
+use crate::platform::backoff::Backoff;
 
 /// Shortest and longest pause between two checks for remaining processes. When a process becomes a daemon, no event
 /// reports it.
@@ -112,11 +113,10 @@ impl Child {
         let mut ended = self.exit_code.subscribe();
         let code = ended.wait_for(Option::is_some).await;
         let code = code.map_or(FAILED, |code| code.unwrap_or(FAILED));
-        let mut pause = POLL_PAUSE_MIN;
+        let mut backoff = Backoff::new(POLL_PAUSE_MIN, POLL_PAUSE_MAX);
         while !self.processes().is_empty() {
             // Check after the pause, or as soon as a child has ended.
-            timeout(pause, ended.changed()).await.ok();
-            pause = (pause * 2).min(POLL_PAUSE_MAX);
+            timeout(backoff.advance(), ended.changed()).await.ok();
         }
         code
     }
@@ -143,14 +143,13 @@ impl Child {
             _code = self.wait() => return,
             () = grace => {}
         }
-        let mut pause = POLL_PAUSE_MIN;
+        let mut backoff = Backoff::new(POLL_PAUSE_MIN, POLL_PAUSE_MAX);
         loop {
             self.signal_all(Signal::KILL);
             // The next round also ends processes that were started in the meantime.
-            if timeout(pause, self.wait()).await.is_ok() {
+            if timeout(backoff.advance(), self.wait()).await.is_ok() {
                 return;
             }
-            pause = (pause * 2).min(POLL_PAUSE_MAX);
         }
     }
 

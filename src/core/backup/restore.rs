@@ -13,6 +13,7 @@ use sidelock_config::limits::SESSION_TTL_DEFAULT;
 use sidelock_platform::{clock, private_files};
 use sidelock_table::Table;
 use sidelock_table::apply::restore::RestorePoint;
+use sidelock_table::duration::millis_u32;
 use sidelock_table::token_floor::{TokenFloor, UsedNumbers, restore_floor};
 
 /// The backup from which a new cluster starts.
@@ -108,7 +109,7 @@ fn initial_state(options: &RestoreOptions) -> Result<InitialState, BackupError> 
         predecessor: summary.cluster_id,
         floor,
         clock_lead,
-        quarantine_ms: u32::try_from(quarantine.as_millis()).unwrap_or(u32::MAX),
+        quarantine_ms: millis_u32(quarantine),
     });
     Ok(InitialState {
         table,

@@ -18,6 +18,7 @@ use crate::raft_runtime::timer_now;
 use crate::raft_types::{StoredMembership, split_raft_id};
 use crate::storage::data_dir::Storage;
 use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_table::duration::millis_u32;
 use sidelock_wire::v1;
 
 /// After a handover, a node takes the leadership back for this time only from a leader that does not work at all.
@@ -223,8 +224,8 @@ impl HealthMonitor<'_> {
         };
         tracing::warn!(
             node = split_raft_id(successor).map_or(0, |(node_id, _)| node_id),
-            delay_ms = whole_ms(health.delay_as_leader(own_id)),
-            disk_ms = whole_ms(health.disk(own_id).low),
+            delay_ms = millis_u32(health.delay_as_leader(own_id)),
+            disk_ms = millis_u32(health.disk(own_id).low),
             "handing the leadership to a node with a faster disk or network"
         );
         (self.serving_since, self.handed_over_at) = (None, Some(timer_now()));
@@ -260,8 +261,8 @@ fn report_from_proto(reply: &v1::HealthReply) -> HealthReport {
 
 fn delay_to_proto(delay: Delay) -> v1::MeasuredDelay {
     v1::MeasuredDelay {
-        low_ms: whole_ms(delay.low),
-        high_ms: whole_ms(delay.high),
+        low_ms: millis_u32(delay.low),
+        high_ms: millis_u32(delay.high),
     }
 }
 
@@ -271,8 +272,4 @@ fn delay_from_proto(delay: Option<v1::MeasuredDelay>) -> Delay {
         low: Duration::from_millis(delay.low_ms.into()),
         high: Duration::from_millis(delay.high_ms.into()),
     }
-}
-
-fn whole_ms(time: Duration) -> u32 {
-    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }

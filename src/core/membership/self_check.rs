@@ -19,6 +19,7 @@ use crate::raft::leadership::Leadership;
 use crate::raft_codec::member_to_proto;
 use crate::raft_types::Member;
 use crate::storage::disk_identity::Departure;
+use sidelock_platform::backoff::Backoff;
 use sidelock_wire::v1;
 
 /// An election usually takes less time, so only a longer loss of the leader needs a check.
@@ -30,29 +31,29 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(4);
 /// Returns only if this disk must not take part in the cluster any more.
 pub async fn monitor(node: &LocalNode, group: &RaftGroup) -> Departure {
     let mut leadership = group.leadership();
-    let mut pause = CHECK_DELAY;
+    let mut backoff = Backoff::new(CHECK_DELAY, CHECK_INTERVAL_MAX);
     let mut is_first = true;
     loop {
         if let Some(departure) = check(node, group, is_first).await {
             return departure;
         }
         is_first = false;
-        // Waits for a problem that remains after `pause`.
+        // Waits for a problem that remains after the pause.
         loop {
             if is_connected(node, group, &leadership.borrow_and_update()) {
                 node.clear_inactive_reason();
-                pause = CHECK_DELAY;
+                backoff.reset();
                 let problem = leadership.wait_for(|now| !is_connected(node, group, now));
                 if problem.await.is_err() {
                     return std::future::pending().await; // the group has stopped
                 }
             }
-            sleep(pause).await;
+            sleep(backoff.pause()).await;
             if !is_connected(node, group, &leadership.borrow_and_update()) {
                 break;
             }
         }
-        pause = (pause * 2).min(CHECK_INTERVAL_MAX);
+        backoff.advance();
     }
 }
 

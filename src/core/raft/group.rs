@@ -36,6 +36,7 @@ use crate::storage::snapshot_file::SnapshotFile;
 use crate::storage::state_machine::AppliedTable;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::command::Command;
+use sidelock_table::duration::millis;
 use sidelock_table::reply::Reply;
 use sidelock_telemetry::traces::SpanHandle;
 use sidelock_wire::v1;
@@ -540,7 +541,6 @@ impl RaftGroup {
 }
 
 fn raft_config(timings: RaftTimings, retention: LogRetention) -> openraft::Config {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     openraft::Config {
         cluster_name: "sidelock".into(),
         heartbeat_interval: millis(timings.heartbeat_interval),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use sidelock_config::limits::{ATTEMPTS_KEPT_MAX, TRY_SERIES_GAP_MAX};
 use sidelock_table::claim::EndCause;
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, ClaimRef, OwnerId, Revision, Seq, SessionId};
 use sidelock_table::state::lock_table::{HistoryEvent, HistoryRecord};
 use sidelock_table::state::record_details::{RecordDetails, RecordTime, saturate};
@@ -45,7 +46,7 @@ impl AttemptLog {
             },
             details: RecordDetails {
                 time: RecordTime::of_entry(unix_ms).earlier_by(ago_ms),
-                waited_ms: saturate(attempts.duration.as_millis()),
+                waited_ms: millis_u32(attempts.duration),
                 refused_tries: attempts.refused_tries,
                 ..RecordDetails::default()
             },

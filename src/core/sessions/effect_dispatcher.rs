@@ -20,6 +20,7 @@ use crate::storage::state_machine::ApplyListener;
 use sidelock_platform::clock::{Instant, SharedClock, WallTime};
 use sidelock_table::command::{Closure, Command, FleetCommand};
 use sidelock_table::durable::lease::CLOCK_STEP_MS;
+use sidelock_table::duration::millis_u32;
 use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::SlotState;
@@ -580,7 +581,7 @@ impl ReplicaTimers {
         let passed = self.applied_times.min_age(now, self.clock_revision);
         Some(Command::AdvanceClock {
             since: self.clock_revision,
-            ms: u32::try_from(passed.as_millis()).unwrap_or(u32::MAX),
+            ms: millis_u32(passed),
         })
     }
 

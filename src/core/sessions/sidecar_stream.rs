@@ -24,6 +24,7 @@ use crate::raft::leadership::{Leadership, MemberList, Slowness};
 use sidelock_config::limits::{ATTEMPTS_REPORTED_MAX, SESSION_TTL_MAX, SIDECAR_NAME_BYTES_MAX};
 use sidelock_table::Table;
 use sidelock_table::command::{Command, OpenSession, Operation, Renewal, SequencedOperation};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{Revision, SessionId, SessionKey};
 use sidelock_table::reply::{Reply, SequencedReply};
@@ -333,7 +334,7 @@ impl SidecarStream {
     /// Opens a session, or finds the existing one with the same key. Older streams of that session end at once, and
     /// their queued commands are dropped.
     fn open_session(&mut self, serving: bool, mut open: OpenSession) -> Result<(), Status> {
-        let ttl_max = u32::try_from(SESSION_TTL_MAX.as_millis()).unwrap_or(u32::MAX);
+        let ttl_max = millis_u32(SESSION_TTL_MAX);
         open.ttl_ms = open.ttl_ms.min(ttl_max);
         if open.identity.len() > SIDECAR_NAME_BYTES_MAX {
             let end = open.identity.floor_char_boundary(SIDECAR_NAME_BYTES_MAX);
@@ -498,8 +499,7 @@ impl SidecarStream {
             address,
             term: leadership.term,
             serving: leadership.serving,
-            quorum_silence_ms: u32::try_from(leadership.quorum_silence.as_millis())
-                .unwrap_or(u32::MAX),
+            quorum_silence_ms: millis_u32(leadership.quorum_silence),
             open_failed: std::mem::take(&mut self.open_failed),
             slow: leadership.slowness.is_some_and(Slowness::delays_commits),
             slow_disk_node: match leadership.slowness {

@@ -21,6 +21,7 @@ use sidelock_table::durable::key_view::{KeyView, KeysReply, LONGEST_TTL_MS};
 use sidelock_table::durable::lease::{Lease, LeaseTimer};
 use sidelock_table::durable::pending_consent::PendingConsent;
 use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::duration::{millis, millis_u32};
 use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::{ClaimId, ClaimRef, LockName, RenewalNumber, Revision};
@@ -190,9 +191,7 @@ impl TableReader {
     fn age_ms(&self) -> u32 {
         let now = self.0.clock.now();
         let age = self.complete_until().map(|at| now.since(at));
-        age.map_or(UNKNOWN_AGE_MS, |age| {
-            u32::try_from(age.as_millis()).unwrap_or(UNKNOWN_AGE_MS)
-        })
+        age.map_or(UNKNOWN_AGE_MS, millis_u32)
     }
 
     /// Milliseconds by which the data of these locks may be stale. A sidecar need not report what happens to a delegated
@@ -304,7 +303,7 @@ impl TableReader {
     /// Fills in the times of a durable claim that the nodes measure.
     pub fn fill_claim_times(&self, view: &mut DurableView) {
         let waited = self.0.dispatcher.waited(view.claim.claim);
-        view.waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+        view.waited_ms = millis(waited);
         if let DurableStage::Holding {
             leave_request: Some(request),
             ..
@@ -528,7 +527,7 @@ impl TableReader {
     /// The most that can be left of a time that began with a revision, in milliseconds.
     pub(super) fn time_left(&self, whole_ms: u32, since: Revision) -> u32 {
         let age = self.0.dispatcher.applied_age(since);
-        whole_ms.saturating_sub(u32::try_from(age.as_millis()).unwrap_or(u32::MAX))
+        whole_ms.saturating_sub(millis_u32(age))
     }
 
     /// The most that can be left of the leases of the durable claims that hold a lock, in milliseconds. `None` if there is

@@ -16,6 +16,7 @@ use super::snapshot_file::{Snapshot, SnapshotDir, SnapshotDraft, SnapshotFile};
 use super::stored_messages::read_message;
 use crate::raft_codec;
 use crate::raft_types::{SnapshotMeta, TypeConfig};
+use sidelock_platform::backoff::Backoff;
 use sidelock_platform::storage_engine::{KeyReader, Keyspace};
 use sidelock_telemetry::core_metrics::CountedEvent;
 use sidelock_wire::disk;
@@ -132,7 +133,7 @@ impl openraft::RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         while let Some(disk) = self.disk.upgrade() {
             let built = self.attempt(&disk).await;
             if let Some(metrics) = disk.metrics.get() {
@@ -148,9 +149,9 @@ impl openraft::RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             }
             disk.writer.wait_until_durable().await?;
             drop(disk);
+            let pause = backoff.advance();
             tracing::error!(%error, retry_in_s = pause.as_secs(), "snapshot failed, so the log keeps growing");
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
         Err(io::Error::other("the node has stopped"))
     }

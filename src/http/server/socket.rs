@@ -10,6 +10,7 @@ use tokio_rustls::server::TlsStream;
 
 use sidelock_config::limits;
 use sidelock_platform::accept_loop::SocketListener;
+use sidelock_table::duration::millis_u32;
 
 const UNSENT_BYTES_MAX: u32 = 16 * 1024;
 
@@ -105,7 +106,7 @@ pub(super) fn limit_unsent_bytes(socket: &TcpStream) -> io::Result<()> {
 
 /// Makes the kernel probe a silent client. Another machine may disappear without closing its connections.
 pub(super) fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
-    let timeout_ms = u32::try_from(limits::KEEPALIVE_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+    let timeout_ms = millis_u32(limits::KEEPALIVE_TIMEOUT);
     sockopt::set_tcp_keepidle(socket, limits::KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepintvl(socket, limits::KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_user_timeout(socket, timeout_ms)?;

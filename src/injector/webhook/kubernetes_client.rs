@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::kubernetes_version::KubernetesVersion;
 use crate::sidecar_spec::SERVICE_ACCOUNT_DIR;
+use sidelock_platform::backoff::Backoff;
 use sidelock_platform::detached;
 use sidelock_tls::credentials::{CredentialFiles, Credentials};
 use sidelock_tls::http_client;
@@ -70,7 +71,7 @@ impl ApiServer {
 
     /// Retries until the API server has returned its version.
     pub async fn discover_version(&self, version: &watch::Sender<Option<KubernetesVersion>>) {
-        let mut delay = RETRY_DELAY_MIN;
+        let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         loop {
             match self.fetch_version().await {
                 Ok(kubernetes) => {
@@ -83,8 +84,7 @@ impl ApiServer {
                     "cannot read the Kubernetes version; pods get no sidecars until it is known"
                 ),
             }
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(RETRY_DELAY_MAX);
+            tokio::time::sleep(backoff.advance()).await;
         }
     }
 

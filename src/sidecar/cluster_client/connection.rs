@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
 use prost::Message;
-use rand::Rng;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::AsciiMetadataValue;
@@ -26,6 +25,7 @@ use super::stream_error::{StreamError, error_with_causes, find_credential_error}
 use crate::ids::StreamRef;
 use sidelock_config::token_file::TokenFile;
 use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::backoff::{Backoff, full_jitter};
 use sidelock_platform::clock::Instant;
 use sidelock_tls::connector::Connector;
 use sidelock_wire::v1::cluster_client::ClusterClient;
@@ -108,7 +108,7 @@ pub struct ConnectOptions {
 
 /// Keeps a stream to a node open for as long as the node is needed.
 pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: String) {
-    let mut pause = RECONNECT_PAUSE_MIN;
+    let mut backoff = Backoff::new(RECONNECT_PAUSE_MIN, RECONNECT_PAUSE_MAX);
     let mut was_logged = false;
     let mut logged_error = None;
     let mut last_raft_id = None;
@@ -155,12 +155,12 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
             }
             Err(error) => tracing::debug!(address, %error, "cannot connect to a cluster node"),
         }
-        pause = if has_worked {
-            RECONNECT_PAUSE_MIN
+        if has_worked {
+            backoff.reset();
         } else {
-            (pause * 2).min(RECONNECT_PAUSE_MAX)
-        };
-        let jittered = pause.mul_f64(rand::rng().random_range(0.0..1.0));
+            backoff.advance();
+        }
+        let jittered = full_jitter(backoff.pause(), rand::random_range);
         host.links().pause_before_connect(jittered).await;
     }
 }

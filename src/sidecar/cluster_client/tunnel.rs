@@ -16,6 +16,7 @@ use super::links::{Link, Links};
 use super::route::{Route, Target, find_route, unreached_members};
 use super::stream_error::{StreamError, describe_credential_error, error_with_causes};
 use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::backoff::{Backoff, equal_jitter};
 use sidelock_platform::clock::Instant;
 
 /// Followers name a leader that was killed for some tens of milliseconds. No sidecar acts before this time.
@@ -113,7 +114,7 @@ async fn search_route<H: StreamHost>(host: &H, node: usize, need: &Need) -> Rout
         Need::Leader(leader) => Some(leader),
         Need::Search => None,
     };
-    let mut pause = SEARCH_PAUSE_MIN;
+    let mut backoff = Backoff::new(SEARCH_PAUSE_MIN, SEARCH_PAUSE_MAX);
     loop {
         // A carrier's connection may be dead too. Then there are other ways to try.
         let links = host.links();
@@ -129,7 +130,7 @@ async fn search_route<H: StreamHost>(host: &H, node: usize, need: &Need) -> Rout
             (Err(Some(error)), Some(leader)) => {
                 let failure = describe_failure(leader, &error);
                 let (leader, error) = (&*failure.address, &*failure.why);
-                match pause == SEARCH_PAUSE_MIN {
+                match backoff.pause() == SEARCH_PAUSE_MIN {
                     true => tracing::info!(leader, error, "no tunnel to the leader"),
                     false => tracing::debug!(leader, error, "no tunnel to the leader"),
                 }
@@ -137,8 +138,7 @@ async fn search_route<H: StreamHost>(host: &H, node: usize, need: &Need) -> Rout
             }
             (Err(_), _) => {}
         }
-        sleep(jittered(pause)).await;
-        pause = (pause * 2).min(SEARCH_PAUSE_MAX);
+        sleep(equal_jitter(backoff.advance(), rand::random_range)).await;
     }
 }
 
@@ -183,7 +183,7 @@ async fn use_tunnels<H: StreamHost>(
                 tracing::info!(leader, through, error, "tunnel to the leader has ended");
                 // A leader that ends each stream at once must not cause a busy loop.
                 if host.now().since(started_at) < SEARCH_PAUSE_MAX {
-                    sleep(jittered(2 * SEARCH_PAUSE_MIN)).await;
+                    sleep(equal_jitter(2 * SEARCH_PAUSE_MIN, rand::random_range)).await;
                 }
                 return true;
             }
@@ -279,10 +279,6 @@ async fn replace_when_stalled<H: StreamHost>(host: &H, node: usize, tunnel: &Lin
             route = search_route(host, node, &need) => return TunnelEnd::Replaced(route),
         }
     }
-}
-
-fn jittered(pause: Duration) -> Duration {
-    pause.mul_f64(rand::rng().random_range(0.5..1.0))
 }
 
 /// How long the direct way must work before the sidecar returns to it.

@@ -10,6 +10,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, EndCause, Mode};
 use sidelock_table::command::EndedClaim;
 use sidelock_table::delegation::lifecycle::ENDED_CLAIMS_MAX;
+use sidelock_table::duration::millis;
 use sidelock_table::id::TokenBlock;
 use sidelock_table::id::{LockName, Revision, Seq, Token};
 
@@ -512,8 +513,4 @@ fn is_open_to_next(delegation: &Delegation) -> bool {
 
 fn obeys_recall(delegation: &Delegation) -> bool {
     delegation.is_recalled && !mutants::is_active(Mutant::RecallIgnored)
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -8,6 +8,7 @@ use crate::session::safe_deadline::{ClockMargin, safe_deadline};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Priority, Reservation};
 use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, RenewalNumber};
 
 /// Promises that are remembered, some 50 MB. The one that ends first is forgotten first, and its claim counts as unsafe.
@@ -42,7 +43,7 @@ impl Promise {
     /// The claim as the renewal left it, with the rest of the grace if its lock was closed.
     pub fn claim_at(&self, now: Instant) -> DurableView {
         let mut claim = self.claim.clone();
-        let left_ms = u32::try_from(self.expires_at.since(now).as_millis()).unwrap_or(u32::MAX);
+        let left_ms = millis_u32(self.expires_at.since(now));
         let age_ms = claim.ttl_ms.saturating_sub(left_ms);
         if let DurableStage::Holding {
             leave_request: Some(request),

@@ -17,6 +17,7 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimSummary, EndCause, WaitEdge};
 use sidelock_table::command::{Operation, Release};
+use sidelock_table::duration::millis;
 use sidelock_table::id::{Seq, Token};
 use sidelock_table::reply::Refusal;
 
@@ -356,8 +357,4 @@ impl LockManager {
 
 fn releases_late_grants() -> bool {
     !mutants::is_active(Mutant::LateGrantKept)
-}
-
-pub(super) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

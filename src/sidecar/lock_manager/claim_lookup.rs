@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cluster_calls::{CallResult, LONG_POLL, get_request, plain_renewal, whole_ms};
+use super::cluster_calls::{CallResult, LONG_POLL, get_request, plain_renewal};
 use super::responses::{CallerResponse, Completion, EventsResult, ReleaseResult, ViewResult};
 use super::state::LockManager;
 use crate::claims::claim::Claim;
@@ -24,6 +24,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::DurableRelease;
 use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, RenewalNumber};
 use sidelock_table::reply::{DurableReply, Refusal};
 use sidelock_wire::convert::durable::DurableRequest;
@@ -88,7 +89,7 @@ impl LockManager {
         };
         let request = DurableRequest::Renew {
             id: id.clone(),
-            ttl_ms: ttl.map_or(0, whole_ms),
+            ttl_ms: ttl.map_or(0, millis_u32),
             value,
         };
         self.access_at_cluster(now, id, access, request)

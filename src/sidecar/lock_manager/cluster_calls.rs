@@ -15,6 +15,7 @@ use crate::ids::{CallerId, StreamRef};
 use crate::service::{ReleaseAnswer, Unavailable};
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_platform::clock::Instant;
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, Revision};
 use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
@@ -197,7 +198,7 @@ pub(super) fn get_request(id: &ClaimId, after: Option<u64>, wait: Duration) -> D
     DurableRequest::Get {
         id: id.clone(),
         after_revision: Revision(after.unwrap_or(0)),
-        wait_ms: after.map_or(0, |_| whole_ms(wait.min(LONG_POLL))),
+        wait_ms: after.map_or(0, |_| millis_u32(wait.min(LONG_POLL))),
     }
 }
 
@@ -208,8 +209,4 @@ pub(super) fn plain_renewal(id: &ClaimId) -> DurableRequest {
         ttl_ms: 0,
         value: None,
     }
-}
-
-pub(super) fn whole_ms(time: Duration) -> u32 {
-    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use rand::Rng;
 
-use super::cluster_calls::{
-    CallResult, LONG_POLL, RETRY_INTERVAL, get_request, plain_renewal, whole_ms,
-};
+use super::cluster_calls::{CallResult, LONG_POLL, RETRY_INTERVAL, get_request, plain_renewal};
 use super::lock_effects::build_acquire;
 use super::node_responses::NOT_UNDERSTOOD;
 use super::state::LockManager;
@@ -24,6 +22,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::Take;
 use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::SessionId;
 use sidelock_table::reply::{DurableReply, Refusal};
 use sidelock_wire::convert::durable::{DurableRequest, fingerprint};
@@ -224,9 +223,9 @@ impl LockManager {
             attempt: 0,
             fingerprint: 0,
             acquire,
-            ttl_ms: whole_ms(claim.request.ttl),
-            min_hold_ms: whole_ms(claim.request.min_hold),
-            hold_max_ms: claim.request.stated_hold_max.map(whole_ms),
+            ttl_ms: millis_u32(claim.request.ttl),
+            min_hold_ms: millis_u32(claim.request.min_hold),
+            hold_max_ms: claim.request.stated_hold_max.map(millis_u32),
         };
         take.fingerprint = fingerprint(&take);
         let earlier_attempt = lease.attempt;

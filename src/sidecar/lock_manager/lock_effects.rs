@@ -4,7 +4,6 @@
 //! the other until nothing is left to do. Only the public methods of the lock manager call it, at their end. So an
 //! action can change further locks without calling itself.
 
-use super::claim_effects::millis;
 use super::state::LockManager;
 use crate::claims::store::Claims;
 use crate::delegations::local_lock::{LocalHolder, LocalLock};
@@ -18,6 +17,7 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimSummary, Mode};
 use sidelock_table::command::{Acquire, DelegationReturn, Operation, RetainedClaim};
+use sidelock_table::duration::millis;
 use sidelock_table::id::{ClaimRef, Seq, SessionId, Token};
 use sidelock_wire::queries::NamePrefix;
 

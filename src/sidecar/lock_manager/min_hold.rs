@@ -3,7 +3,6 @@
 //! The cluster keeps it, because the sidecar may end with its app. A cluster below table version 3 replies that it has found
 //! no claim. The sidecar then keeps the claim in its session, and releases it when the time is over.
 
-use super::claim_effects::millis;
 use super::responses::AwaitedReply;
 use super::state::LockManager;
 use crate::claims::claim::ClaimPhase;
@@ -12,6 +11,7 @@ use crate::service::ReleaseAnswer;
 use crate::session::operation_queue::OperationPurpose;
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::{KeepMinHold, Operation};
+use sidelock_table::duration::millis;
 use sidelock_table::id::Seq;
 use sidelock_table::reply::{OperationReply, PreviousState};
 

@@ -2,7 +2,6 @@
 //!
 //! A cluster below table version 4 replies that it has found no claim. The sidecar then cancels the claim when its wait is over.
 
-use super::claim_effects::millis;
 use super::state::LockManager;
 use crate::claims::claim::Claim;
 use crate::claims::withdrawal::Withdrawal;
@@ -10,6 +9,7 @@ use crate::ids::ClaimKey;
 use crate::session::operation_queue::OperationPurpose;
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::Operation;
+use sidelock_table::duration::millis;
 use sidelock_table::id::Seq;
 use sidelock_table::reply::{OperationReply, PreviousState};
 

@@ -11,6 +11,7 @@ use crate::service::{ClaimReason, ClaimRequest, ClaimState};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::ClaimInfo;
 use sidelock_table::command::Acquire;
+use sidelock_table::duration::millis;
 use sidelock_table::id::{ClaimId, Generation, Seq, SessionId, SessionKey, Token};
 use sidelock_wire::state::record::Newer;
 use sidelock_wire::{first_format, state, v1};
@@ -282,10 +283,6 @@ fn number_of<T: PartialEq>(list: &[T], one: &T) -> u32 {
 
 fn list_index(number: u32) -> Option<usize> {
     usize::try_from(number).ok()
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn micros(duration: Duration) -> u64 {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use sidelock_platform::backoff::{Backoff, full_jitter};
 use sidelock_table::id::Seq;
 
 /// The longest pause after the first refusal.
@@ -17,12 +18,22 @@ const BUDGET_PERCENT: i64 = 20;
 const BUDGET_MAX: i64 = 1_000;
 
 /// Exponential backoff with full jitter (Brooker, 2015), and a budget: one in five operations can be sent again.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ResendBackoff {
-    consecutive_refusals: u32,
+    backoff: Backoff,
     /// In hundredths of an operation.
     budget: i64,
     newest_seq: Seq,
+}
+
+impl Default for ResendBackoff {
+    fn default() -> Self {
+        Self {
+            backoff: Backoff::new(RESEND_PAUSE_MIN, RESEND_PAUSE_MAX),
+            budget: 0,
+            newest_seq: Seq::default(),
+        }
+    }
 }
 
 impl ResendBackoff {
@@ -38,7 +49,7 @@ impl ResendBackoff {
 
     /// The cluster has answered an operation.
     pub fn record_reply(&mut self) {
-        self.consecutive_refusals = 0;
+        self.backoff.reset();
     }
 
     /// How long to wait before operations are sent again.
@@ -46,11 +57,9 @@ impl ResendBackoff {
         let longest = if self.budget < 0 {
             RESEND_PAUSE_MAX
         } else {
-            RESEND_PAUSE_MIN
-                .saturating_mul(1 << self.consecutive_refusals.min(5))
-                .min(RESEND_PAUSE_MAX)
+            self.backoff.pause()
         };
-        self.consecutive_refusals += 1;
-        longest.mul_f64(rng.random_range(0.0..1.0))
+        self.backoff.advance();
+        full_jitter(longest, |range| rng.random_range(range))
     }
 }

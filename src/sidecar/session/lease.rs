@@ -10,6 +10,7 @@ use crate::recovery::record::SavedSession;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::{OpenSession, Renewal};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{Generation, RenewalNumber, SessionId, SessionKey};
 
 /// With more unanswered renewals than this, the acknowledgement of the oldest one does not count any more.
@@ -198,7 +199,7 @@ impl SessionLease {
     pub fn open_request(&self) -> OpenSession {
         OpenSession {
             key: self.key,
-            ttl_ms: u32::try_from(self.config.ttl.as_millis()).unwrap_or(u32::MAX),
+            ttl_ms: millis_u32(self.config.ttl),
             identity: self.config.identity.clone(),
             generation: self.generation,
             principal: None,

@@ -8,6 +8,7 @@ use super::error::{
 };
 use crate::{convert_struct, v1};
 use sidelock_table::claim::ClaimSummary;
+use sidelock_table::duration::millis;
 use sidelock_table::id::{ClaimId, LockName, Revision};
 use sidelock_table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock_table::views::diagnostics::{
@@ -148,7 +149,7 @@ impl From<&LockExplanation> for v1::LockExplanation {
             holders: holders
                 .map(|(holder, about)| v1::HolderDetails {
                     holder: Some(holder),
-                    held_ms: u64::try_from(about.held_for.as_millis()).unwrap_or(u64::MAX),
+                    held_ms: millis(about.held_for),
                     is_delegated: about.is_delegated,
                     local_holder: about.local_holder.as_ref().map(Into::into),
                 })

@@ -9,6 +9,7 @@ use super::page::merge_sorted;
 use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
 use crate::convert::error::{ConvertResult, decode_all, encode_all, parse_lock_name};
 use crate::{truncate_to_bytes, v1};
+use sidelock_table::duration::{millis, millis_u32};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::locks::{
@@ -159,10 +160,8 @@ impl Query for ListHistory {
             limit: u32::try_from(self.query.limit).unwrap_or(u32::MAX),
             after: self.query.after.0,
             attempts: self.query.source == HistorySource::Attempts,
-            since_ms: self.since.map_or(0, |since| {
-                u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1)
-            }),
-            wait_ms: u32::try_from(self.wait.as_millis()).unwrap_or(u32::MAX),
+            since_ms: self.since.map_or(0, |since| millis(since).max(1)),
+            wait_ms: millis_u32(self.wait),
         }
     }
 

@@ -7,6 +7,7 @@ use super::page::Page;
 use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
 use crate::convert::error::{ConvertResult, FieldProblem, decode_all, invalid, parse_lock_name};
 use crate::{truncate_to_bytes, v1};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::views::locks::{ListQuery, LockStateFilter, LockView, PAGE_MAX};
 use sidelock_table::views::name_filter::NameFilter;
@@ -65,7 +66,7 @@ impl Query for GetLock {
         v1::GetLock {
             name: self.name.to_string(),
             after_revision: self.waits_after().unwrap_or_default().0,
-            wait_ms: u32::try_from(self.wait().as_millis()).unwrap_or(u32::MAX),
+            wait_ms: millis_u32(self.wait()),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
 use crate::platform::clock::{BootClock, Clock};
+use crate::table::duration::millis_u32;
 use crate::table::version::Feature;
 use crate::views::fleet::body::JointClaimBody;
 use crate::views::fleet::membership::{self, Standing};
@@ -221,7 +222,7 @@ async fn run_move(
     pinning: Pinning,
     progress: &mut MoveProgress,
 ) -> Result<Option<Owner>, Failure> {
-    let max_closed_ms = u32::try_from(options.max_closed.as_millis()).unwrap_or(u32::MAX);
+    let max_closed_ms = millis_u32(options.max_closed);
     let state = SlotMove::new(planned.clone(), max_closed_ms, pinning);
     let started = BootClock.now();
     let outcome = drive(clusters, state).await?;

@@ -17,6 +17,7 @@ use sidelock::core::storage::rocksdb_engine::RocksDbEngine;
 use sidelock::platform::storage_engine::{Engine, KeyReader, Keyspace, WriteBatch};
 use sidelock::table::state::lock_table::StoredKey;
 use sidelock::wire::{disk, v1};
+use sidelock_testkit::cluster::live_copy::copy_live_dir;
 use support::{Workload, append, bytes, entry, log_id, open, read_all, replay, run, vote};
 use tempfile::TempDir;
 
@@ -27,21 +28,8 @@ fn temporary() -> TempDir {
 /// Copies a directory while it is in use, as a crash would leave it.
 fn crashed(dir: &Path) -> TempDir {
     let copy = temporary();
-    copy_all(dir, copy.path());
+    copy_live_dir(dir, copy.path());
     copy
-}
-
-fn copy_all(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("can be made");
-    for file in fs::read_dir(from).expect("is there") {
-        let file = file.expect("is there");
-        let target = to.join(file.file_name());
-        if file.file_type().expect("is there").is_dir() {
-            copy_all(&file.path(), &target);
-        } else {
-            fs::copy(file.path(), target).expect("can be copied");
-        }
-    }
 }
 
 fn wal(dir: &Path) -> PathBuf {
@@ -297,7 +285,8 @@ async fn a_changed_value_stops_the_node_and_names_the_key() {
             builder.build_snapshot().await.expect("can be built");
         }
         {
-            let engine = RocksDbEngine::open(&dir.path().join("db")).expect("opens");
+            let engine = support::open_when_closed(|| RocksDbEngine::open(&dir.path().join("db")));
+            let engine = engine.expect("opens");
             let (from, to) = keys::group_range();
             let mut last = None;
             let scanned = engine.scan(space, &from, &to, &mut |key, value| {
@@ -424,6 +413,8 @@ async fn a_flipped_bit_anywhere_never_changes_the_state_of_a_node() {
     builder.build_snapshot().await.expect("builds");
     node.log.purge(log_id(1, 10)).await.expect("purges");
     run(&mut node, &mut workload, 60).await;
+    // RocksDB may still delete files of the open directory, so the list of files comes from a copy.
+    let dir = crashed(dir.path());
     let expected = everything(crashed(dir.path()).path()).await.expect("opens");
     assert_eq!(expected.entries.len(), 49);
 

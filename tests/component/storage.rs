@@ -1,6 +1,7 @@
 //! The storage on a real disk: openraft's own test suite, restarts, snapshots, and failing fsyncs.
 
 use sidelock_testkit::cluster::storage as support;
+use sidelock_testkit::cluster::wait::in_time;
 
 use std::io;
 use std::ops::ControlFlow;
@@ -130,7 +131,9 @@ async fn snapshot_of(machine: &mut StateMachine) -> Snapshot {
         .try_create_snapshot_builder(true)
         .await
         .expect("there is always a builder");
-    builder.build_snapshot().await.expect("the disk takes it")
+    in_time(builder.build_snapshot())
+        .await
+        .expect("the disk takes it")
 }
 
 fn transfer(snapshot: &Snapshot, storage: &Storage) -> SnapshotFile {
@@ -165,7 +168,7 @@ async fn a_replayed_log_and_a_snapshot_give_the_same_state() {
         .await
         .expect("there is always a builder");
     run(&mut leader, &mut workload, 150).await;
-    let snapshot = builder.build_snapshot().await.expect("builds");
+    let snapshot = in_time(builder.build_snapshot()).await.expect("builds");
     assert_eq!(snapshot.meta.last_log_id, Some(log_id(1, 99)));
 
     let follower = open(to.path()).expect("opens");
@@ -430,8 +433,8 @@ async fn a_vote_and_an_entry_wait_until_they_are_durable() {
     for waiter in syncer.0.lock().expect("no panic").drain(..) {
         waiter(Ok(()));
     }
-    voted.await.expect("durable");
-    appended.await.expect("durable");
+    in_time(voted).await.expect("durable");
+    in_time(appended).await.expect("durable");
 }
 
 #[tokio::test]
@@ -457,7 +460,7 @@ async fn one_fsync_serves_all_that_gathered() {
         waiting.push(durable);
     }
     for durable in waiting {
-        durable.await.expect("called").expect("durable");
+        in_time(durable).await.expect("called").expect("durable");
     }
     let syncs = engine.syncs.load(Ordering::SeqCst) - before;
     assert!(syncs < 400, "{syncs} syncs for 400 appends");
@@ -499,7 +502,7 @@ async fn entries_are_read_and_applied_while_their_writes_stall() {
     assert!(!node.storage.disk_delay().pending.is_zero());
 
     drop(stall);
-    let snapshot = builder.build_snapshot().await.expect("built");
+    let snapshot = in_time(builder.build_snapshot()).await.expect("built");
     assert_eq!(snapshot.meta.last_log_id, Some(log_id(1, 2_999)));
 }
 
@@ -541,7 +544,7 @@ async fn appends_wait_without_blocking_when_too_much_is_unwritten() {
     let mut more = Box::pin(queue(&mut log, blank_entries(1, 40_000..80_000)));
     assert!(futures::poll!(&mut more).is_pending());
     drop(stall);
-    more.await;
+    in_time(more).await;
 }
 
 #[tokio::test]
@@ -555,7 +558,7 @@ async fn no_write_follows_a_failed_one() {
     let mut second = Box::pin(append(&mut log, blank_entries(1, 1..2)));
     assert!(futures::poll!(&mut second).is_pending());
     drop(stall);
-    let error = second.await.expect_err("not durable");
+    let error = in_time(second).await.expect_err("not durable");
     assert!(error.to_string().contains("write failed"), "{error}");
     let key = sidelock::core::storage::keys::entry(1);
     assert_eq!(engine.get(Keyspace::Log, &key).expect("readable"), None);
@@ -604,13 +607,10 @@ async fn a_crash_during_the_install_of_a_large_snapshot_loses_nothing() {
             .await;
         drop(follower);
         engine.writes_left.store(i64::MAX, Ordering::SeqCst);
-        // The threads of the storage release the directory when they end.
-        let reopened = loop {
-            match Storage::open_with_engine(dir.path(), Arc::clone(&engine) as Arc<dyn Engine>) {
-                Err(StorageError::InUse { .. }) => tokio::task::yield_now().await,
-                other => break opened(other.unwrap()).unwrap(),
-            }
-        };
+        let storage = support::open_when_closed(|| {
+            Storage::open_with_engine(dir.path(), Arc::clone(&engine) as Arc<dyn Engine>)
+        });
+        let reopened = opened(storage.unwrap()).unwrap();
         let expected = if writes == 0 { before } else { state(&leader) };
         assert!(state(&reopened) == expected, "after {writes} writes");
         assert!(!dir.path().join("snapshots/installing").exists());

@@ -9,7 +9,9 @@ use sidelock::core::raft_types::raft_id;
 use sidelock::wire::v1;
 use sidelock::wire::v1::raft_client::RaftClient;
 use sidelock_testkit::cluster::binary;
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 
 use crate::fixture::{Fixture, NODES};
 
@@ -71,10 +73,12 @@ async fn refuses_old_nodes(cluster: &TestCluster, fixture: &Fixture) -> bool {
         to: raft_id(2, 1),
     });
     let client = RaftClient::connect(format!("http://{}", cluster.grpc(2))).await;
-    let reply = client
-        .expect("connects")
-        .read_index(v1::ReadIndexRequest { route })
-        .await;
+    let reply = in_time(
+        client
+            .expect("connects")
+            .read_index(v1::ReadIndexRequest { route }),
+    )
+    .await;
     reply.is_err_and(|status| status.message().contains("upgrade all other nodes"))
 }
 
@@ -112,7 +116,7 @@ async fn cluster_continues(name: &str) {
     let written = Command::new(binary::path())
         .args(["backup", "--core-url", &url, "--out"])
         .arg(&backup)
-        .output();
+        .output_in_time();
     assert!(
         written.as_ref().is_ok_and(|it| it.status.success()),
         "{written:?}"

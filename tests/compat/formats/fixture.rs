@@ -8,6 +8,7 @@ use sidelock::table::Table;
 use sidelock::table::id::LockName;
 use sidelock::table::invariants::checker;
 use sidelock::table::state::delegation_state::DelegationState;
+use sidelock_testkit::cluster::child::TimedCommand;
 use tempfile::TempDir;
 
 pub const ALL: [&str; 6] = [
@@ -36,7 +37,7 @@ impl Fixture {
         let status = Command::new("tar")
             .args(["-xmzf", &archive])
             .current_dir(&dir)
-            .status();
+            .status_in_time();
         assert!(status.expect("tar is installed").success());
         let expected = std::fs::read(dir.path().join("expected.json")).expect("is there");
         let expected = serde_json::from_slice(&expected).expect("is JSON");

@@ -18,6 +18,7 @@ use sidelock::injector::webhook::server;
 use sidelock::injector::webhook::server::{Config, ShutdownTokens};
 use sidelock::injector::webhook::tls_files;
 use sidelock::platform::file_descriptors;
+use sidelock_testkit::cluster::wait::in_time;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -98,7 +99,7 @@ impl Webhook {
         let socket = TcpStream::connect(self.address).await?;
         let name = ServerName::try_from(NAME).expect("a name");
         let connector = TlsConnector::from(Arc::new(config));
-        connector.connect(name, socket).await
+        in_time(connector.connect(name, socket)).await
     }
 
     async fn client(&self) -> SendRequest<Full<Bytes>> {
@@ -132,12 +133,12 @@ async fn call(
         .header("host", NAME)
         .body(Full::new(body.into()))
         .expect("a request");
-    client.ready().await.expect("an open connection");
-    let response = client.send_request(request).await.expect("a response");
+    in_time(client.ready()).await.expect("an open connection");
+    let response = in_time(client.send_request(request))
+        .await
+        .expect("a response");
     let status = response.status().as_u16();
-    let body = response
-        .into_body()
-        .collect()
+    let body = in_time(response.into_body().collect())
         .await
         .expect("a body")
         .to_bytes();

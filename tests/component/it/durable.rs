@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::AsyncWriteExt;
 
 use crate::claims::{until_queued, until_state};
@@ -267,7 +268,7 @@ async fn an_unread_grant_is_given_back_unless_another_response_has_reported_it()
     let repeated = put(one, "repeated", &durable("repeated", json!({}))).await;
     assert_eq!(repeated.status, 200, "{}", repeated.body);
     // The sidecar may not have received its reply yet.
-    while ms(&get(one, "read").await, "safe_for_ms") == 0 {}
+    in_time(async { while ms(&get(one, "read").await, "safe_for_ms") == 0 {} }).await;
     apps.into_iter().for_each(drop);
     take(two, "next", &json!({ "lock": "unread", "wait_ms": MINUTE })).await;
     for id in ["repeated", "read"] {

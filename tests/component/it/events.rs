@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sidelock_testkit::cluster::wait::in_call_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -91,34 +92,40 @@ impl Stream {
 
     /// The data of the next event that has this field.
     pub async fn data_with(&mut self, field: &str) -> Value {
-        loop {
-            let block = self.block().await.expect("the stream goes on");
-            let data = block.lines().find_map(|line| line.strip_prefix("data: "));
-            let data: Value = serde_json::from_str(data.unwrap_or("{}")).expect("JSON");
-            if data.get(field).is_some() {
-                return data;
+        in_call_time(async {
+            loop {
+                let block = self.block().await.expect("the stream goes on");
+                let data = block.lines().find_map(|line| line.strip_prefix("data: "));
+                let data: Value = serde_json::from_str(data.unwrap_or("{}")).expect("JSON");
+                if data.get(field).is_some() {
+                    return data;
+                }
             }
-        }
+        })
+        .await
     }
 
     /// The next event; comments are skipped.
     pub async fn event(&mut self) -> Option<Event> {
-        loop {
-            let block = self.block().await?;
-            if block.starts_with(':') {
-                continue;
+        in_call_time(async {
+            loop {
+                let block = self.block().await?;
+                if block.starts_with(':') {
+                    continue;
+                }
+                let field = |name: &str| {
+                    let line = block.lines().find_map(|line| line.strip_prefix(name));
+                    line.unwrap_or_else(|| panic!("{name} in {block:?}"))
+                        .to_owned()
+                };
+                return Some(Event {
+                    name: field("event: "),
+                    id: field("id: "),
+                    data: serde_json::from_str(&field("data: ")).expect("JSON"),
+                });
             }
-            let field = |name: &str| {
-                let line = block.lines().find_map(|line| line.strip_prefix(name));
-                line.unwrap_or_else(|| panic!("{name} in {block:?}"))
-                    .to_owned()
-            };
-            return Some(Event {
-                name: field("event: "),
-                id: field("id: "),
-                data: serde_json::from_str(&field("data: ")).expect("JSON"),
-            });
-        }
+        })
+        .await
     }
 }
 
@@ -200,7 +207,7 @@ async fn a_head_request_binds_nothing() {
     let cluster = Cluster::start().await;
     let served = cluster.serve().await;
     served
-        .send("PUT", "/v1/claims/c-1", r#"{"lock":"a","ttl_ms":1000}"#)
+        .send("PUT", "/v1/claims/c-1", r#"{"lock":"a","ttl_ms":3000}"#)
         .await;
     let path = "/v1/claims/c-1/events?bind=true";
     let answer = served.send("HEAD", path, "").await;

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use sidelock::platform::clock::BootClock;
 use sidelock::platform::memory_budget::{MemoryBudget, MemoryUse};
 use sidelock::sidecar::runtime::driver::Driver;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::AsyncWriteExt;
 
 use crate::redis::{RELEASE, Redis};
@@ -127,7 +128,7 @@ async fn streams_beyond_the_budget_leave_room_for_renewals_and_releases() {
         let mut socket = api.connect().await;
         let stream = request("GET", &(path("holder") + "/events"), "", "");
         socket.write_all(stream.as_bytes()).await.unwrap();
-        socket.readable().await.unwrap();
+        in_time(socket.readable()).await.unwrap();
         streams.push(socket);
     }
     claim(&api, "further", false)

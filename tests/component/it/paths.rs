@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use sidelock::config::api_token::ApiToken;
 use sidelock::config::watched_file::WatchedFile;
+use sidelock_testkit::cluster::wait::until;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -504,9 +505,10 @@ async fn a_node_checks_origins_as_the_sidecar_does() {
     );
     // The page itself and clients that are not browsers.
     let serving = "/v1/locks/a?consistency=linearizable";
-    while send("GET", serving, "", "").await.status != 200 {
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    until("a leader", async || {
+        (send("GET", serving, "", "").await.status == 200).then_some(())
+    })
+    .await;
     let own = "sec-fetch-site: same-origin\r\n";
     for headers in [own, ""] {
         let answer = send("POST", "/v1/locks/a/break", headers, broken).await;

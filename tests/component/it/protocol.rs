@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sidelock::api;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::refuser::Refuser;
@@ -87,7 +88,7 @@ async fn slow_headers_and_slow_bodies_time_out() {
         let answer = read_answer(&mut socket).await.expect("it answers");
         answer.problem(408, "request-timeout");
         assert_eq!(
-            socket.read(&mut [0]).await.expect("a close"),
+            in_time(socket.read(&mut [0])).await.expect("a close"),
             0,
             "the rest is not a request"
         );
@@ -221,7 +222,7 @@ async fn idle_connections_make_room_for_new_ones() {
         silent.push(served.connect().await);
         assert_eq!(served.send("GET", "/v1/mode", "").await.status, 200);
     }
-    let first = silent[0].read(&mut [0]).await;
+    let first = in_time(silent[0].read(&mut [0])).await;
     assert!(
         matches!(first, Ok(0) | Err(_)),
         "the first connection was closed"

@@ -7,8 +7,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sidelock::config::api_token::ApiToken;
 use sidelock::config::watched_file::WatchedFile;
+use sidelock::platform::clock::{BootClock, Clock};
 use sidelock::redis::server;
 use sidelock::sidecar::service::Sidecar;
+use sidelock_testkit::cluster::wait::in_call_time;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -64,13 +66,15 @@ impl Client {
     }
 
     pub async fn send(&mut self, bytes: &[u8]) {
-        let sent = self.0.get_mut().write_all(bytes).await;
+        let sent = in_call_time(self.0.get_mut().write_all(bytes)).await;
         sent.expect("the server reads");
     }
 
     pub async fn reply(&mut self) -> Value {
         let mut line = String::new();
-        self.0.read_line(&mut line).await.expect("a reply");
+        in_call_time(self.0.read_line(&mut line))
+            .await
+            .expect("a reply");
         let (kind, rest) = line.trim_end().split_at(1);
         match kind {
             "+" => json!(rest),
@@ -79,7 +83,9 @@ impl Client {
             "$" | "*" if rest == "-1" => Value::Null,
             "$" => {
                 let mut bytes = vec![0; rest.parse::<usize>().expect("a length") + 2];
-                self.0.read_exact(&mut bytes).await.expect("a reply");
+                in_call_time(self.0.read_exact(&mut bytes))
+                    .await
+                    .expect("a reply");
                 json!(String::from_utf8_lossy(&bytes[..bytes.len() - 2]))
             }
             "*" => {
@@ -102,7 +108,9 @@ impl Client {
     /// Waits until the server closes the connection. Returns what it has sent.
     pub async fn rest(&mut self) -> String {
         let mut rest = String::new();
-        self.0.read_to_string(&mut rest).await.expect("text");
+        in_call_time(self.0.read_to_string(&mut rest))
+            .await
+            .expect("text");
         rest
     }
 }
@@ -410,8 +418,11 @@ async fn a_lease_ends_by_itself() {
     let taken = tokio::time::timeout(Duration::from_secs(30), taken).await;
     taken.expect("the lease has ended");
     assert_eq!(two.call(&["TTL", "a"]).await, -1);
+    let renewed_at = BootClock.now();
     two.call(&["EXPIRE", "a", "86400"]).await;
-    assert_eq!(two.call(&["TTL", "a"]).await, 86_400);
+    let left = two.call(&["TTL", "a"]).await.as_f64().expect("a number");
+    let passed = BootClock.now().since(renewed_at).as_secs_f64().round();
+    assert!((86_400.0 - passed..=86_400.0).contains(&left), "{left}");
 }
 
 #[tokio::test]
@@ -458,5 +469,5 @@ async fn a_stopping_sidecar_waits_until_redis_clients_have_released_their_locks(
     assert!(futures::poll!(&mut drained).is_pending());
     client.error(&["SET", "b", "1", "NX"]).await;
     assert_eq!(client.call(&["EVAL", RELEASE, "1", "a", "1"]).await, 1);
-    drained.await;
+    in_call_time(drained).await;
 }

@@ -5,6 +5,7 @@ use sidelock::sidecar::service::{Consistency, TypedRead};
 use sidelock::table::id::{LockName, Token};
 use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::http;
+use sidelock_testkit::cluster::wait::in_time;
 
 use crate::redis::{Client, RELEASE, Setup};
 use crate::support::current;
@@ -54,7 +55,10 @@ impl Setup {
             202
         );
         let path = format!("/v1/locks/{lock}");
-        while current(|| self.http.send("GET", &path, "")).await.json()["queue_length"] != 1 {}
+        in_time(async {
+            while current(|| self.http.send("GET", &path, "")).await.json()["queue_length"] != 1 {}
+        })
+        .await;
     }
 }
 
@@ -151,10 +155,13 @@ async fn commands_without_keys_wait_for_exec() {
 async fn the_expiry_of_a_watched_key_aborts_the_transaction() {
     let setup = Setup::start().await;
     let mut client = setup.one.client().await;
-    while client.run("SET a 1 PX 300; WATCH a; EXISTS a").await == 0 {
-        client.run("UNWATCH").await;
-    }
-    while client.run("EXISTS a").await == 1 {}
+    in_time(async {
+        while client.run("SET a 1 PX 300; WATCH a; EXISTS a").await == 0 {
+            client.run("UNWATCH").await;
+        }
+    })
+    .await;
+    in_time(async { while client.run("EXISTS a").await == 1 {} }).await;
     assert_eq!(
         client.run("MULTI; SET a 1 PX 60000; EXEC").await,
         Value::Null

@@ -9,6 +9,7 @@ use sidelock::api;
 use sidelock::sidecar::runtime::driver::Driver;
 use sidelock::sidecar::service::Sidecar;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_call_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -84,7 +85,7 @@ impl Served {
     pub async fn stop(mut self) {
         drop(self.stop.take());
         let task = self.task.take().expect("stopped only once");
-        task.await.expect("serving does not panic");
+        in_call_time(task).await.expect("serving does not panic");
     }
 
     pub async fn connect(&self) -> TcpStream {
@@ -94,7 +95,9 @@ impl Served {
     /// Sends these bytes on a new connection and reads one response.
     pub async fn raw(&self, bytes: impl AsRef<[u8]>) -> Answer {
         let mut socket = self.connect().await;
-        socket.write_all(bytes.as_ref()).await.expect("it reads");
+        in_call_time(socket.write_all(bytes.as_ref()))
+            .await
+            .expect("it reads");
         read_answer(&mut socket).await.expect("it answers")
     }
 
@@ -128,7 +131,7 @@ pub async fn read_answer(socket: &mut TcpStream) -> Option<Answer> {
         if let Some(end) = bytes.windows(4).position(|part| part == b"\r\n\r\n") {
             break end + 4;
         }
-        if socket.read_buf(&mut bytes).await.ok()? == 0 {
+        if in_call_time(socket.read_buf(&mut bytes)).await.ok()? == 0 {
             return None;
         }
     };
@@ -144,7 +147,7 @@ pub async fn read_answer(socket: &mut TcpStream) -> Option<Answer> {
         None => 0,
     };
     while bytes.len() < end + length {
-        if socket.read_buf(&mut bytes).await.ok()? == 0 {
+        if in_call_time(socket.read_buf(&mut bytes)).await.ok()? == 0 {
             return None;
         }
     }

@@ -7,6 +7,7 @@ use sidelock::core::raft::group::RaftTimings;
 use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_client::ClusterClient;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -49,16 +50,19 @@ pub struct Client {
 impl Client {
     /// Connects, and waits until the node serves.
     pub async fn connect(cluster: &TestCluster) -> Self {
-        let mut client = loop {
-            match Self::dial(cluster).await {
-                Ok(client) => break client,
-                // The cluster is not formed yet.
-                Err(status) => {
-                    assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
-                    tokio::time::sleep(Duration::from_millis(20)).await;
+        let mut client = in_time(async {
+            loop {
+                match Self::dial(cluster).await {
+                    Ok(client) => break client,
+                    // The cluster is not formed yet.
+                    Err(status) => {
+                        assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
+                        tokio::time::sleep(Duration::from_millis(20)).await;
+                    }
                 }
             }
-        };
+        })
+        .await;
         while !client.leaders.last().is_some_and(|leader| leader.serving) {
             client.read().await.expect("a leader frame");
         }
@@ -126,8 +130,7 @@ impl Client {
         if frame.to == 0 {
             frame.to = self.node;
         }
-        self.sender
-            .send(frame)
+        in_time(self.sender.send(frame))
             .await
             .expect("the stream takes frames");
     }

@@ -7,6 +7,7 @@ use sidelock::wire::v1::operation_reply::Outcome;
 use sidelock::wire::v1::query::Query;
 use sidelock::wire::v1::query_reply::Reply;
 use sidelock::wire::v1::renewal_reply::Outcome as Renewed;
+use sidelock_testkit::cluster::wait::in_call_time;
 
 use crate::client::{Client, acquire_operation, cluster, cluster_with, release_operation};
 
@@ -193,14 +194,17 @@ async fn only_a_session_that_stops_renewing_expires() {
     let token = granted(dying.acquire(1, "a", false).await).tokens[0];
     living.acquire(1, "a", true).await;
     let mut number = 0;
-    let granted = loop {
-        number += 1;
-        assert_eq!(living.renew(number).await, Renewed::RenewedTtlMs(TTL_MS));
-        let event = tokio::time::timeout(std::time::Duration::from_millis(50), living.event());
-        if let Ok(event) = event.await {
-            break event;
+    let granted = in_call_time(async {
+        loop {
+            number += 1;
+            assert_eq!(living.renew(number).await, Renewed::RenewedTtlMs(TTL_MS));
+            let event = tokio::time::timeout(std::time::Duration::from_millis(50), living.event());
+            if let Ok(event) = event.await {
+                break event;
+            }
         }
-    };
+    })
+    .await;
     let took = BootClock.now().since(before);
     assert!(
         took.as_millis() >= TTL_MS.into(),

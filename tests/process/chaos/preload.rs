@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use sidelock_testkit::cluster::child::TimedCommand;
+
 /// A library that reads its orders from the file or directory `$FAULT_CONTROL`.
 pub struct Preload {
     pub control: PathBuf,
@@ -21,7 +23,7 @@ impl Preload {
             .args(["-shared", "-fPIC", "-o"])
             .args([&library, &source])
             .arg("-ldl");
-        assert!(compiler.status().expect("cc runs").success());
+        assert!(compiler.status_in_time().expect("cc runs").success());
         Self {
             launcher: [
                 "env".to_owned(),

@@ -8,6 +8,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use sidelock::telemetry::{output, panics};
+use sidelock_testkit::cluster::child::TimedPipe;
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
@@ -27,7 +28,9 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
 }
 
 fn lines(pipe: &mut PipeReader) -> impl Iterator<Item = String> {
-    let lines = BufReader::new(pipe).lines().map(|it| it.expect("text"));
+    let lines = BufReader::new(TimedPipe(pipe))
+        .lines()
+        .map(|it| it.expect("text"));
     lines.filter(|line| !line.is_empty())
 }
 

@@ -4,6 +4,8 @@ use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
+use sidelock_testkit::cluster::child::{TimedChild, TimedCommand, TimedPipe};
+use sidelock_testkit::cluster::wait::until_blocking;
 
 use crate::fake_sidecar::{sidelock, with_default_signals};
 use crate::{panics, ports};
@@ -13,7 +15,7 @@ const PORTS: u16 = 40;
 
 pub struct DevCluster {
     process: Child,
-    stdout: Lines<BufReader<ChildStdout>>,
+    stdout: Lines<BufReader<TimedPipe<ChildStdout>>>,
     log: tempfile::NamedTempFile,
     first_port: u16,
 }
@@ -41,7 +43,7 @@ impl DevCluster {
         let stdout = process.stdout.take().expect("it is piped");
         Self {
             process,
-            stdout: BufReader::new(stdout).lines(),
+            stdout: BufReader::new(TimedPipe(stdout)).lines(),
             log,
             first_port,
         }
@@ -78,7 +80,7 @@ impl DevCluster {
             .args(["run", "--url", &self.url(1), "-w", "60s", "orders/42", "--"])
             .args([env!("CARGO_BIN_EXE_sidelock"), "locks", "why", "orders/42"])
             .args(["--url", &self.url(other)])
-            .output()
+            .output_in_time()
             .expect("it runs");
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
@@ -102,7 +104,7 @@ impl Status {
             .iter()
             .find(|(what, _)| what.starts_with(description));
         let (_, command) = found.unwrap_or_else(|| panic!("no {description:?} in {self:?}"));
-        let status = Command::new("sh").args(["-c", command]).status();
+        let status = Command::new("sh").args(["-c", command]).status_in_time();
         assert!(status.expect("it runs").success(), "{command}");
     }
 
@@ -171,7 +173,10 @@ fn locks_survive_the_leader_and_ctrl_c_ends_all_processes() {
 
     let pid = Pid::from_raw(cluster.process.id().cast_signed()).expect("not zero");
     kill_process(pid, Signal::INT).expect("it runs");
-    assert_eq!(cluster.process.wait().expect("it ends").code(), Some(0));
+    assert_eq!(
+        cluster.process.wait_in_time().expect("it ends").code(),
+        Some(0)
+    );
     let running: Vec<_> = complete.pids().filter(|pid| is_running(pid)).collect();
     assert_eq!(running, Vec::<&String>::new());
 }
@@ -187,9 +192,7 @@ fn no_process_outlives_a_killed_parent() {
     cluster.lock_and_look(1);
     cluster.process.kill().expect("it runs");
     for pid in status.pids() {
-        while is_running(pid) {
-            std::thread::yield_now();
-        }
+        until_blocking("the end of a process", || !is_running(pid));
     }
 }
 
@@ -199,7 +202,7 @@ fn impossible_clusters_are_refused() {
         let output = sidelock()
             .arg("dev")
             .args(arguments)
-            .output()
+            .output_in_time()
             .expect("it runs");
         assert_eq!(output.status.code(), Some(code), "{output:?}");
         let error = String::from_utf8_lossy(&output.stderr);

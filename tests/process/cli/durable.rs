@@ -1,8 +1,9 @@
 //! `sidelock acquire`, `renew` and `release`: a lock that outlives the command that took it.
 
-use std::process::Output;
+use std::process::{Output, Stdio};
 
 use serde_json::Value;
+use sidelock_testkit::cluster::child::TimedChild;
 
 use crate::fake_sidecar::{Behavior, FakeSidecar, sidelock};
 use crate::operate::Dev;
@@ -110,7 +111,8 @@ fn acquire_gives_the_lock_back_if_nobody_reads_the_id() {
     drop(reader);
     let mut command = sidelock();
     command.args(["acquire", "job", "--ttl", "1h", "--url", &dev.url]);
-    let failed = command.stdout(writer).output().expect("it runs");
+    let child = command.stdout(writer).stderr(Stdio::piped()).spawn();
+    let failed = child.expect("it starts").output_in_time().expect("it runs");
     assert!(
         String::from_utf8_lossy(&failed.stderr).contains("cannot print the claim id"),
         "{failed:?}"
@@ -122,7 +124,7 @@ fn acquire_gives_the_lock_back_if_nobody_reads_the_id() {
 #[test]
 fn a_lost_lock_exits_with_75() {
     let dev = Dev::start(&[]);
-    let lost = dev.expect(0, &["acquire", "job", "--ttl", "500ms"]);
+    let lost = dev.expect(0, &["acquire", "job", "--ttl", "2s"]);
     // Somebody else can get the lock only after its lease.
     dev.expect(0, &["acquire", "job", "--wait", "1m"]);
     dev.expect(75, &["renew", &lost]);

@@ -9,6 +9,7 @@ use sidelock::config::token_file::TokenFile;
 use sidelock::config::watched_file::WatchedFile;
 use sidelock::config::{address, duration, list, text_file};
 use sidelock::core::auth::rules::{AccessRules, Right};
+use sidelock_testkit::cluster::child::TimedCommand;
 use tempfile::NamedTempFile;
 
 use crate::fake_sidecar::sidelock;
@@ -213,7 +214,7 @@ fn blank_variables_switch_nothing_off() {
             .args(["sidecar", "--config"])
             .arg(file.path())
             .env(variable, "");
-        let error = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        let error = String::from_utf8(command.output_in_time().unwrap().stderr).unwrap();
         assert!(error.lines().next().unwrap().contains(named), "{error}");
     }
     // A blank host would allow the header `Origin: null`.
@@ -298,7 +299,7 @@ fn doubtful_policies_are_refused_with_file_and_line() {
         let output = sidelock()
             .args(["policies", "apply", "--core-url", &url])
             .arg(file.path())
-            .output()
+            .output_in_time()
             .unwrap();
         assert_names(&String::from_utf8_lossy(&output.stderr), cause, line);
     }

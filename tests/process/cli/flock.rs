@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Signal, kill_process, test_kill_process};
+use sidelock_testkit::cluster::child::{TimedChild, TimedCommand};
 
 use crate::fake_sidecar::{Behavior, FakeSidecar, sidelock};
 use crate::run::{assert_gone, first_line, output, pid};
@@ -131,7 +132,7 @@ fn a_lock_that_is_held_is_no_message() {
         );
     }
     drop(holder.stdin.take());
-    holder.wait().expect("it ends");
+    holder.wait_in_time().expect("it ends");
     // Wrong usage and outages do cause a message, whatever -E says.
     for (status, code, exit) in [
         (409, "semaphore-limit", 0),
@@ -172,7 +173,11 @@ fn signals_that_were_ignored_at_the_start_stay_ignored() {
         kill_process(run, signal).expect("it lives");
         // Signals are forwarded in the order of their numbers, so the ignored one would arrive first.
         kill_process(run, Signal::USR1).expect("it lives");
-        assert_eq!(started.wait().expect("it ends").code(), Some(5), "{name}");
+        assert_eq!(
+            started.wait_in_time().expect("it ends").code(),
+            Some(5),
+            "{name}"
+        );
     }
 }
 
@@ -210,7 +215,7 @@ fn the_lock_is_held_until_all_that_the_command_has_started_has_ended() {
         assert_eq!(sidecar.count("DELETE"), 0, "{script}");
         let mut stdin = run.stdin.take().expect("it is piped");
         stdin.write_all(b"go on\n").expect("it reads");
-        let output = run.wait_with_output().expect("it ends");
+        let output = run.output_in_time().expect("it ends");
         assert_eq!(output.status.code(), Some(code), "{script}");
         assert_eq!(output.stdout, b"worker ended\n", "{script}");
         assert_eq!(sidecar.count("DELETE"), 1);
@@ -234,6 +239,6 @@ fn a_closed_stderr_does_not_change_the_exit_code() {
     drop(reader);
     let mut run = sidelock();
     let run = run.args(["run", "--url", "http://127.0.0.1:1", "x", "true"]);
-    let status = run.stderr(writer).status().expect("it runs");
+    let status = run.stderr(writer).status_in_time().expect("it runs");
     assert_eq!(status.code(), Some(69));
 }

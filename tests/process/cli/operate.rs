@@ -6,6 +6,9 @@ use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use sidelock_testkit::cluster::child::{TimedChild, TimedCommand, TimedPipe};
+use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::wait::WAIT_MAX;
 
 use crate::fake_sidecar::sidelock;
 use crate::panics;
@@ -27,13 +30,14 @@ impl Dev {
             .stderr(log.reopen().expect("it can be opened again"))
             .spawn()
             .expect("it starts");
-        let mut lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();
+        let mut stdout = process.stdout.take().expect("it is piped");
+        let mut lines = BufReader::new(TimedPipe(&mut stdout)).lines();
         let line = lines.next().expect("a welcome").expect("text");
         let url = line.strip_prefix("Sidelock is ready on ");
         let url = url.expect("the welcome names the address");
         let url = url.replace("localhost", "127.0.0.1");
         // Read the rest, or the process would block on a full pipe.
-        std::thread::spawn(move || lines.for_each(drop));
+        std::thread::spawn(move || std::io::copy(&mut stdout, &mut std::io::sink()));
         Self { process, url, log }
     }
 
@@ -41,7 +45,7 @@ impl Dev {
         let output = sidelock()
             .args(arguments)
             .env("SIDELOCK_URL", &self.url)
-            .output();
+            .output_in_time();
         output.expect("it runs")
     }
 
@@ -65,7 +69,9 @@ impl Dev {
             .expect("it starts");
         let mut line = String::new();
         let stdout = run.stdout.as_mut().expect("it is piped");
-        BufReader::new(stdout).read_line(&mut line).expect("a line");
+        BufReader::new(TimedPipe(stdout))
+            .read_line(&mut line)
+            .expect("a line");
         assert!(line.starts_with("run-"), "{line}");
         run
     }
@@ -73,7 +79,7 @@ impl Dev {
     fn stop(mut self, signal: Signal) -> Option<i32> {
         let id = Pid::from_raw(self.process.id().cast_signed()).expect("not zero");
         kill_process(id, signal).expect("it lives");
-        self.process.wait().expect("it ends").code()
+        self.process.wait_in_time().expect("it ends").code()
     }
 }
 
@@ -135,7 +141,7 @@ fn operators_list_get_verify_and_break() {
     let broken = dev.run_command(&["locks", "break", "orders/42", "--reason", "a test"]);
     assert_eq!(broken.status.code(), Some(0), "{broken:?}");
     // `run` notices it and stops its command.
-    assert_eq!(run.wait().expect("it ends").code(), Some(75));
+    assert_eq!(run.wait_in_time().expect("it ends").code(), Some(75));
     let list = dev.json(&["locks", "list", "--json"]);
     assert_eq!(list["items"], json!([]));
 }
@@ -172,7 +178,7 @@ fn the_history_names_holders_and_can_be_followed() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("it starts");
-    let mut lines = BufReader::new(follow.stdout.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(TimedPipe(follow.stdout.take().expect("it is piped"))).lines();
     let mut next = || -> Value {
         let line = lines.next().expect("a line").expect("text");
         serde_json::from_str(&line).expect("a record")
@@ -186,9 +192,9 @@ fn the_history_names_holders_and_can_be_followed() {
     let mut holder = dev.hold(&["other"]);
     assert_eq!(next()["event"], "granted");
     follow.kill().expect("it runs");
-    follow.wait().expect("it ends");
+    follow.wait_in_time().expect("it ends");
     drop(holder.stdin.take());
-    holder.wait().expect("it ends");
+    holder.wait_in_time().expect("it ends");
 }
 
 #[test]
@@ -222,7 +228,7 @@ fn a_paused_sidecar_ends_the_command_before_the_lock_is_lost() {
     let _stdin = run.stdin.take();
     let id = Pid::from_raw(dev.process.id().cast_signed()).expect("not zero");
     kill_process(id, Signal::STOP).expect("it lives");
-    let ended = run.wait().expect("it ends").code();
+    let ended = run.wait_in_time().expect("it ends").code();
     kill_process(id, Signal::CONT).expect("it lives");
     assert_eq!(ended, Some(75));
     assert!(dev.process.try_wait().expect("it can be output").is_none());
@@ -250,7 +256,7 @@ fn tokens_keep_growing_after_a_restart_with_a_data_dir() {
                 "-c",
                 "echo $SIDELOCK_FENCING_TOKEN",
             ])
-            .output()
+            .output_in_time()
             .expect("it runs");
         assert_eq!(output.status.code(), Some(0), "{}: {output:?}", dev.url);
         text(&output.stdout).trim().parse().expect("a token")
@@ -283,7 +289,7 @@ fn the_error_names_a_port_that_is_in_use() {
         &["dev", "--http", &address][..],
         &["sidecar", "--core", "127.0.0.1:1", "--http", &address],
     ] {
-        let output = sidelock().args(command).output().expect("it runs");
+        let output = sidelock().args(command).output_in_time().expect("it runs");
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         assert!(text(&output.stderr).contains(&address), "{output:?}");
     }
@@ -303,7 +309,7 @@ fn the_admin_address_serves_probes_only_and_for_any_host() {
         &admin,
     ]);
     let mut process = command.stderr(Stdio::piped()).spawn().expect("it starts");
-    let mut lines = BufReader::new(process.stderr.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(TimedPipe(process.stderr.take().expect("it is piped"))).lines();
     let up = lines.any(|line| line.is_ok_and(|line| line.contains("probes")));
     assert!(up, "it ended");
     // Probes succeed although no node answers: an outage of the cluster must not restart all pods.
@@ -317,7 +323,7 @@ fn the_admin_address_serves_probes_only_and_for_any_host() {
         assert_eq!(get_status(&admin, target), status, "{target}");
     }
     process.kill().expect("it lives");
-    process.wait().expect("it ends");
+    process.wait_in_time().expect("it ends");
 }
 
 #[test]
@@ -333,7 +339,7 @@ fn the_socket_has_its_permissions_before_clients_can_connect() {
         .args(["--socket", path(&socket), "--socket-mode", "0620"])
         .args(["--socket-owner", &owner]);
     let mut process = command.stderr(Stdio::piped()).spawn().expect("it starts");
-    let mut lines = BufReader::new(process.stderr.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(TimedPipe(process.stderr.take().expect("it is piped"))).lines();
     let up = lines.any(|line| line.is_ok_and(|line| line.contains("listening")));
     assert!(up, "it ended");
     let found = std::fs::metadata(&socket).expect("a socket");
@@ -343,11 +349,11 @@ fn the_socket_has_its_permissions_before_clients_can_connect() {
         .count();
     assert_eq!(here, 1, "nothing else is left there");
     process.kill().expect("it lives");
-    process.wait().expect("it ends");
+    process.wait_in_time().expect("it ends");
     // The option needs --socket.
     let output = sidelock()
         .args(["sidecar", "--core", "127.0.0.1:1", "--socket-mode", "0660"])
-        .output();
+        .output_in_time();
     assert_eq!(output.expect("it runs").status.code(), Some(64));
 }
 
@@ -359,17 +365,17 @@ fn http_none_serves_only_the_socket() {
     let mut command: Command = sidelock();
     command.args(sidecar).args(["--socket", path(&socket)]);
     let mut process = command.stderr(Stdio::piped()).spawn().expect("it starts");
-    let mut lines = BufReader::new(process.stderr.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(TimedPipe(process.stderr.take().expect("it is piped"))).lines();
     let up = lines.any(|line| line.is_ok_and(|line| line.contains("listening on unix:")));
     assert!(up, "it ended");
     let healthy = sidelock()
         .args(["healthcheck", &format!("unix:{}", path(&socket))])
-        .status();
+        .status_in_time();
     assert!(healthy.expect("it runs").success());
     assert_eq!(listening(process.id()), 0, "TCP ports");
     process.kill().expect("it lives");
-    process.wait().expect("it ends");
-    let status = sidelock().args(sidecar).status();
+    process.wait_in_time().expect("it ends");
+    let status = sidelock().args(sidecar).status_in_time();
     assert_eq!(
         status.expect("it runs").code(),
         Some(64),
@@ -402,6 +408,7 @@ fn listening(process: u32) -> usize {
 fn get_status(address: &str, target: &str) -> String {
     use std::io::{Read, Write};
     let mut stream = std::net::TcpStream::connect(address).expect("it listens");
+    stream.set_read_timeout(Some(WAIT_MAX)).expect("not zero");
     let request = format!("GET {target} HTTP/1.1\r\nHost: pod-1:9\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("it reads");
     let mut answer = String::new();
@@ -410,8 +417,7 @@ fn get_status(address: &str, target: &str) -> String {
 }
 
 fn free_address() -> String {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    free.local_addr().expect("it is bound").to_string()
+    format!("127.0.0.1:{}", free_port())
 }
 
 fn path(path: &Path) -> &str {

@@ -1,6 +1,8 @@
 //! Options: precedence of flags, environment and config file, and error messages.
 
-use std::process::Output;
+use std::process::{Output, Stdio};
+
+use sidelock_testkit::cluster::child::{TimedChild, TimedCommand};
 
 use crate::fake_sidecar::sidelock;
 
@@ -53,7 +55,10 @@ fn flag_beats_environment_beats_file() {
         if let Some(url) = flag {
             command.args(["--url", url]);
         }
-        let output = command.args(["x", "true"]).output().expect("it runs");
+        let output = command
+            .args(["x", "true"])
+            .output_in_time()
+            .expect("it runs");
         assert_eq!(output.status.code(), Some(69), "{}", text(&output));
         text(&output)
     };
@@ -73,7 +78,7 @@ fn a_file_supplies_required_options_lists_and_switches() {
             .arg("core")
             .arg("--config")
             .arg(&file)
-            .output()
+            .output_in_time()
             .expect("it runs");
         assert_eq!(output.status.code(), Some(64), "{}", text(&output));
         text(&output)
@@ -101,7 +106,7 @@ fn peers_must_have_different_ids_and_addresses() {
     ] {
         let mut command = sidelock();
         let command = command.args(["core", "--node-id", "1", "--peers", peers]);
-        let output = command.arg("--data-dir").arg(&data).output();
+        let output = command.arg("--data-dir").arg(&data).output_in_time();
         let output = output.expect("it runs");
         assert_eq!(output.status.code(), Some(64), "{}", text(&output));
         assert!(text(&output).contains(word), "{}", text(&output));
@@ -121,7 +126,7 @@ fn a_config_file_of_the_environment_may_have_options_of_other_commands() {
             false => command.env("SIDELOCK_CONFIG", &file),
         };
         let command = command.args(["run", "x", "true"]);
-        let output = command.output().expect("it runs");
+        let output = command.output_in_time().expect("it runs");
         (output.status.code(), text(&output))
     };
     // `run` uses `url` and ignores the option of another command.
@@ -149,7 +154,7 @@ fn boolean_variables_accept_yes_no_and_similar() {
             .args(["--tls-cert", "none.pem", "--tls-key", "none.pem"])
             .args(["--tls-ca", "none.pem"])
             .env("SIDELOCK_INSECURE_PLAINTEXT", switch)
-            .output()
+            .output_in_time()
             .expect("it runs");
         assert_eq!(output.status.code(), Some(64), "{}", text(&output));
         text(&output)
@@ -167,7 +172,7 @@ fn certs_overwrites_no_files() {
     let made = |more: &[&str]| {
         let mut command = sidelock();
         let command = command.args(["certs", "--out"]).arg(&out).args(more);
-        command.output().expect("it runs").status.code()
+        command.output_in_time().expect("it runs").status.code()
     };
     let authority = || std::fs::read(out.join("ca.pem")).expect("it is there");
     assert_eq!(made(&["--if-absent"]), Some(0));
@@ -191,7 +196,7 @@ fn certs_refuses_two_identities_with_the_same_file_name() {
         let command = command
             .args(["certs", "--sidecar", clash, "--out"])
             .arg(&out);
-        let output = command.output().expect("it runs");
+        let output = command.output_in_time().expect("it runs");
         assert_eq!(output.status.code(), Some(64), "{clash}: {}", text(&output));
         assert!(!out.exists(), "{clash}");
     }
@@ -219,7 +224,10 @@ fn wrong_usage_exits_with_64_and_help_with_0() {
         &["claims", "list", "--limit", "0"],
         &["cluster", "transfer", "0"],
     ] {
-        let output = sidelock().args(arguments).output().expect("it runs");
+        let output = sidelock()
+            .args(arguments)
+            .output_in_time()
+            .expect("it runs");
         assert_eq!(
             output.status.code(),
             Some(64),
@@ -233,7 +241,10 @@ fn wrong_usage_exits_with_64_and_help_with_0() {
         &["--version"],
         &["version"],
     ] {
-        let output = sidelock().args(arguments).output().expect("it runs");
+        let output = sidelock()
+            .args(arguments)
+            .output_in_time()
+            .expect("it runs");
         assert_eq!(
             output.status.code(),
             Some(0),
@@ -251,7 +262,7 @@ fn an_error_after_a_redirect_names_both_servers() {
     );
     let output = sidelock()
         .args(["cluster", "transfer", "--core-url", &url])
-        .output()
+        .output_in_time()
         .expect("it runs");
     assert_eq!(output.status.code(), Some(69), "{}", text(&output));
     let message = format!("the core at http://127.0.0.3:1, to which {url} redirected: ");
@@ -264,7 +275,9 @@ fn lists_that_are_not_current_come_with_a_note() {
         "HTTP/1.1 200 OK\r\nsidelock-mode: normal\r\nsidelock-consistency: cached\r\nage: 3\r\n\
          content-length: 12\r\n\r\n{\"items\":[]}",
     );
-    let output = sidelock().args(["locks", "list", "--url", &url]).output();
+    let output = sidelock()
+        .args(["locks", "list", "--url", &url])
+        .output_in_time();
     let output = output.expect("it runs");
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
     let message = "this answer is cached, at most 3.0 s old";
@@ -308,14 +321,14 @@ fn whatever_is_no_answer_of_a_sidecar_exits_with_69() {
             let output = sidelock()
                 .args(arguments)
                 .env("SIDELOCK_URL", &url)
-                .output();
+                .output_in_time();
             let output = output.expect("it runs");
             let case = format!("{arguments:?}, {answer:?}: {output:?}");
             assert_eq!(output.status.code(), Some(69), "{case}");
             assert!(output.stdout.is_empty(), "{case}");
             assert!(text(&output).contains(&url), "{case}");
         }
-        let healthy = sidelock().args(["healthcheck", &url]).output();
+        let healthy = sidelock().args(["healthcheck", &url]).output_in_time();
         let code = healthy.expect("it runs").status.code();
         assert_eq!(code, Some(1), "{answer:?}");
     }
@@ -328,7 +341,7 @@ fn cluster_commands_detect_that_the_server_is_a_sidecar() {
     );
     let status = sidelock()
         .args(["cluster", "status", "--core-url", &url])
-        .output();
+        .output_in_time();
     let status = status.expect("it runs");
     assert_eq!(status.status.code(), Some(69), "{status:?}");
     assert!(text(&status).contains("--core-url"), "{status:?}");
@@ -354,7 +367,10 @@ fn errors_repeat_the_url_as_it_was_given() {
             "unix:/nowhere/socket",
         ),
     ] {
-        let output = sidelock().args(arguments).output().expect("it runs");
+        let output = sidelock()
+            .args(arguments)
+            .output_in_time()
+            .expect("it runs");
         let message = text(&output);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}: {message}");
         assert!(message.contains(word), "{arguments:?}: {message}");
@@ -366,7 +382,7 @@ fn completion_names_every_command() {
     for shell in ["bash", "zsh", "fish"] {
         let output = sidelock()
             .args(["completion", shell])
-            .output()
+            .output_in_time()
             .expect("it runs");
         let script = String::from_utf8_lossy(&output.stdout);
         for name in [
@@ -382,7 +398,12 @@ fn a_closed_stdout_is_not_an_error() {
     for arguments in [&["completion", "bash"][..], &["version"]] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
-        let output = sidelock().args(arguments).stdout(writer).output();
+        let child = sidelock()
+            .args(arguments)
+            .stdout(writer)
+            .stderr(Stdio::piped())
+            .spawn();
+        let output = child.expect("it starts").output_in_time();
         let output = output.expect("it runs");
         assert_eq!(output.status.code(), Some(0), "{}", text(&output));
         assert_eq!(text(&output), "");

@@ -6,6 +6,8 @@ use std::process::{Child, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use sidelock_testkit::cluster::child::{TimedCommand, TimedPipe};
+use sidelock_testkit::cluster::http;
 
 use crate::dev_cluster::DevCluster;
 use crate::fake_sidecar::sidelock;
@@ -13,7 +15,10 @@ use crate::fake_sidecar::sidelock;
 const LOCK: &str = "orders/42";
 
 fn run(arguments: &[&str]) -> Output {
-    let output = sidelock().args(arguments).output().expect("it runs");
+    let output = sidelock()
+        .args(arguments)
+        .output_in_time()
+        .expect("it runs");
     assert_eq!(output.status.code(), Some(0), "{arguments:?}: {output:?}");
     output
 }
@@ -24,7 +29,7 @@ fn record_incident(backup: &str) {
     let mut cluster = DevCluster::start(&["--nodes", "3", "--sidecars", "2"]);
     let status = cluster.next_status();
     let mut paused = sidelock()
-        .args(["run", "--url", &cluster.url(1), "--ttl", "1s", LOCK, "--"])
+        .args(["run", "--url", &cluster.url(1), "--ttl", "3s", LOCK, "--"])
         .args(["sh", "-c", "echo held; read line"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -32,7 +37,9 @@ fn record_incident(backup: &str) {
         .expect("it starts");
     let mut line = String::new();
     let stdout = paused.stdout.as_mut().expect("it is piped");
-    BufReader::new(stdout).read_line(&mut line).expect("a line");
+    BufReader::new(TimedPipe(stdout))
+        .read_line(&mut line)
+        .expect("a line");
     assert_eq!(line, "held\n");
 
     status.run("Stop the leader");
@@ -110,7 +117,7 @@ fn check_printed_events(backup: &str) -> [Value; 2] {
     );
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(words(&text).contains(&words(&lost)), "{text}");
-    [lines.swap_remove(0), lines.swap_remove(1)]
+    [lines[0].clone(), lines[2].clone()]
 }
 
 fn check_served_revisions(backup: &str, [first, second]: &[Value; 2]) {
@@ -202,7 +209,9 @@ impl ReplayServer {
             .expect("it starts");
         let stdout = process.stdout.as_mut().expect("it is piped");
         let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line).expect("a line");
+        BufReader::new(TimedPipe(stdout))
+            .read_line(&mut line)
+            .expect("a line");
         let (_, url) = line.split_once(" on ").expect("it names the address");
         let url = url.trim().strip_suffix("/ui#lock=orders%2F42");
         Self {
@@ -215,9 +224,7 @@ impl ReplayServer {
     /// Sends a request and returns the body.
     fn expect(&self, status: u16, method: &str, path: &str, body: Option<Value>) -> Value {
         let method = method.parse().expect("a method");
-        let client = sidelock_tls::http_client::plaintext().build();
-        let client = client.expect("a plain client can be made");
-        let mut request = client.request(method, format!("{}{path}", self.url));
+        let mut request = http::client().request(method, format!("{}{path}", self.url));
         if let Some(body) = &body {
             request = request.json(body);
         }

@@ -6,20 +6,25 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::cluster::child::{TimedChild, TimedCommand, TimedPipe};
+use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::wait::until_blocking;
 
 use crate::fake_sidecar::{Behavior, FakeSidecar, TOKEN, sidelock, with_default_signals};
 
 const LEASE_MS: u64 = 10_000;
 
 pub fn output(command: &mut Command) -> Output {
-    command.output().expect("it runs")
+    command.output_in_time().expect("it runs")
 }
 
 /// The first line that a command prints.
 pub fn first_line(child: &mut Child) -> String {
     let stdout = child.stdout.as_mut().expect("it is piped");
     let mut line = String::new();
-    BufReader::new(stdout).read_line(&mut line).expect("a line");
+    BufReader::new(TimedPipe(stdout))
+        .read_line(&mut line)
+        .expect("a line");
     line.trim().to_owned()
 }
 
@@ -122,23 +127,21 @@ fn a_sidecar_that_restarts_is_waited_for() {
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert_eq!(sidecar.count("PUT"), 2);
 
-    let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = free.local_addr().expect("it is bound").to_string();
-    drop(free);
+    let address = format!("127.0.0.1:{}", free_port());
     let mut run = sidelock()
         .args(["run", "-w", "600", "--url", &format!("http://{address}")])
         .args(["x", "true"])
         .stderr(Stdio::piped())
         .spawn()
         .expect("it starts");
-    let mut lines = BufReader::new(run.stderr.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(TimedPipe(run.stderr.take().expect("it is piped"))).lines();
     let message = lines
         .next()
         .expect("a message about the wait")
         .expect("text");
     assert!(message.ends_with("; trying again"), "{message}");
     let _sidecar = FakeSidecar::start_at(&address, Behavior::Good, LEASE_MS);
-    assert_eq!(run.wait().expect("it ends").code(), Some(0));
+    assert_eq!(run.wait_in_time().expect("it ends").code(), Some(0));
 }
 
 #[test]
@@ -183,7 +186,11 @@ fn signals_are_forwarded_to_the_command() {
             .expect("it starts");
         assert_eq!(first_line(&mut run), "ready");
         kill_process(pid(&run.id().to_string()), signal).expect("it lives");
-        assert_eq!(run.wait().expect("it ends").code(), Some(5), "{name}");
+        assert_eq!(
+            run.wait_in_time().expect("it ends").code(),
+            Some(5),
+            "{name}"
+        );
     }
 }
 
@@ -196,12 +203,12 @@ fn a_command_that_dies_of_a_signal_exits_with_128_and_its_number() {
 
 #[test]
 fn the_lease_is_renewed_while_the_command_lives() {
-    let sidecar = FakeSidecar::start(Behavior::Good, 900);
+    let sidecar = FakeSidecar::start(Behavior::Good, 3_000);
     let mut run = sidecar
         .run()
         .args([
             "--ttl",
-            "900ms",
+            "3s",
             "x",
             "--",
             "sh",
@@ -218,11 +225,11 @@ fn the_lease_is_renewed_while_the_command_lives() {
         .strip_prefix("PUT ")
         .expect("the claim")
         .to_owned();
-    // Four renewals at a third of 900 ms each: longer than the lease, so they have kept the claim alive.
+    // Four renewals at a third of 3 s each: longer than the lease, so they have kept the claim alive.
     sidecar.wait_for_more(&format!("POST {id}/renew"), 3);
     drop(run.stdin.take());
     assert_eq!(
-        run.wait().expect("it ends").code(),
+        run.wait_in_time().expect("it ends").code(),
         Some(1),
         "the code of a read at the end of input"
     );
@@ -243,7 +250,7 @@ fn a_lost_lock_ends_the_whole_group_and_exits_with_75() {
         .expect("it starts");
     let pids = first_line(&mut run);
     sidecar.revoke();
-    let output = run.wait_with_output().expect("it ends");
+    let output = run.output_in_time().expect("it ends");
     assert_eq!(output.status.code(), Some(75));
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
@@ -272,7 +279,7 @@ fn a_silent_sidecar_ends_the_group_before_the_safe_deadline() {
         let deadline = BootClock.now() + lease;
         let line = first_line(&mut run);
         if line.is_empty() {
-            run.wait().expect("it ends");
+            run.wait_in_time().expect("it ends");
             return None;
         }
         Some((sidecar, run, before, deadline, line))
@@ -280,13 +287,16 @@ fn a_silent_sidecar_ends_the_group_before_the_safe_deadline() {
     let (_sidecar, mut run, before, deadline, line) = started.expect("the command starts");
     let pids: Vec<Pid> = line.split(' ').map(pid).collect();
     // Both are gone before the deadline of the grant, though they ignore SIGTERM...
-    while pids.iter().any(|pid| !is_gone(*pid)) {
-        assert!(BootClock.now() < deadline, "still there at the deadline");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until_blocking("the end of the group", || {
+        // The clock comes first: a delay of this thread after the check must not count against `run`.
+        let is_late = BootClock.now() >= deadline;
+        let are_gone = pids.iter().all(|pid| is_gone(*pid));
+        assert!(are_gone || !is_late, "still there at the deadline");
+        are_gone
+    });
     // ... and not much too early: the work had most of the lease.
     assert!(BootClock.now().since(before) > lease / 2, "ended too early");
-    assert_eq!(run.wait().expect("it ends").code(), Some(75));
+    assert_eq!(run.wait_in_time().expect("it ends").code(), Some(75));
 }
 
 #[test]
@@ -300,12 +310,12 @@ fn the_command_can_clean_up_when_the_lock_is_lost() {
         .stderr(Stdio::null())
         .spawn()
         .expect("it starts");
-    let mut lines = BufReader::new(run.stdout.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(TimedPipe(run.stdout.take().expect("it is piped"))).lines();
     let mut next = || lines.next().map(|line| line.expect("text"));
     assert_eq!(next().as_deref(), Some("ready"));
     sidecar.revoke();
     assert_eq!(next().as_deref(), Some("cleaned"));
-    assert_eq!(run.wait().expect("it ends").code(), Some(75));
+    assert_eq!(run.wait_in_time().expect("it ends").code(), Some(75));
 }
 
 /// Whether a process has ended, even if its parent has not collected the exit code yet.
@@ -315,9 +325,5 @@ fn is_gone(pid: Pid) -> bool {
 }
 
 pub fn assert_gone(pid: Pid) {
-    let bound = BootClock.now() + Duration::from_secs(5);
-    while !is_gone(pid) {
-        assert!(BootClock.now() < bound, "{pid} lives on");
-        std::thread::yield_now();
-    }
+    until_blocking(&format!("the end of {pid}"), || is_gone(pid));
 }

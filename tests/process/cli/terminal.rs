@@ -3,6 +3,9 @@
 use std::io::{Read, Write};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use sidelock_testkit::cluster::child::{TimedChild, TimedPipe};
+use sidelock_testkit::cluster::wait::until_blocking;
+
 use crate::fake_sidecar::{Behavior, FakeSidecar, with_default_signals};
 
 /// A command on its own terminal.
@@ -35,7 +38,7 @@ impl Terminal {
 
     /// Waits until the terminal shows this, after all that was waited for before. Returns what it showed until then.
     fn wait_for(&mut self, text: &str) -> String {
-        let stdout = self.script.stdout.as_mut().expect("it is piped");
+        let mut stdout = TimedPipe(self.script.stdout.as_mut().expect("it is piped"));
         let mut byte = [0];
         while !self.shown.ends_with(text) {
             let read = stdout.read(&mut byte).expect("it is open");
@@ -56,9 +59,9 @@ impl Terminal {
     /// The rest of the output, and the exit status.
     fn end(mut self) -> (String, ExitStatus) {
         let mut rest = String::new();
-        let stdout = self.script.stdout.as_mut().expect("it is piped");
+        let mut stdout = TimedPipe(self.script.stdout.as_mut().expect("it is piped"));
         stdout.read_to_string(&mut rest).expect("text");
-        (rest, self.script.wait().expect("it ends"))
+        (rest, self.script.wait_in_time().expect("it ends"))
     }
 }
 
@@ -125,9 +128,7 @@ fn ctrl_z_stops_it_and_fg_continues_it() {
     terminal.wait_for("prompt: ");
     // Bash waits for `run` only. The command would read the next key if it had not stopped yet.
     let stat = || std::fs::read_to_string(format!("/proc/{command}/stat")).expect("it lives");
-    while !stat().contains(") T ") {
-        std::thread::yield_now();
-    }
+    until_blocking("the stop of the command", || stat().contains(") T "));
     answer_after_fg(terminal);
 }
 

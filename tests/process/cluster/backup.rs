@@ -5,13 +5,14 @@ use std::process::Command;
 
 use serde_json::json;
 use sidelock::core::backup::reader::BackupReader;
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 /// Runs a command of the binary. Returns whether it succeeded, and what it printed.
 fn sidelock(args: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_sidelock"))
         .args(args)
-        .output()
+        .output_in_time()
         .expect("the binary that cargo built can be started");
     let text = [output.stdout, output.stderr].concat();
     (

@@ -4,6 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 use super::operator::{command, run, single_node, succeed};
@@ -66,7 +67,7 @@ async fn only_the_owner_can_read_backups_and_data() {
     );
     let mut redirected = command(&cluster, 1, &["backup", "--out", "-"]);
     redirected.stdout(readable_file(&dir.join("redirected")));
-    assert!(redirected.output().unwrap().status.success());
+    assert!(redirected.status_in_time().unwrap().success());
     assert_eq!(entries(dir).len(), 5);
     assert_contents_are_private(dir);
 

@@ -11,7 +11,7 @@ use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
-use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::cluster::wait::{in_time, until};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -183,7 +183,7 @@ impl Scene {
                 let mut connection = TcpStream::connect(&self.redis).await.expect("connects");
                 let command = b"*2\r\n$6\r\nEXISTS\r\n$5\r\nlater\r\n";
                 connection.write_all(command).await.expect("is sent");
-                let line = BufReader::new(connection).lines().next_line().await;
+                let line = in_time(BufReader::new(connection).lines().next_line()).await;
                 line.expect("a reply").as_deref() == Some(":0")
             }
         }

@@ -50,6 +50,7 @@ async fn two_of_three_new_cores_wait_for_the_third() {
     }
     cluster.start(3, &["--peers", &peers]);
     cluster.leader().await;
+    cluster.until_ready().await;
     assert_eq!(cluster.members(1).await.len(), 3);
 }
 

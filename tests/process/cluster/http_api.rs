@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use sidelock_testkit::cluster::http::client;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -173,7 +174,9 @@ async fn a_node_answers_malformed_http_with_a_problem() {
     let mut socket = TcpStream::connect(cluster.http(1)).await.expect("a socket");
     socket.write_all(b"not http\r\n\r\n").await.expect("sent");
     let mut response = String::new();
-    socket.read_to_string(&mut response).await.expect("text");
+    in_time(socket.read_to_string(&mut response))
+        .await
+        .expect("text");
     assert!(response.starts_with("HTTP/1.1 400"), "{response}");
     assert!(response.contains("\"invalid-request\""), "{response}");
 }

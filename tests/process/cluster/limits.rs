@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use sidelock::sidecar::service::{ClaimAnswer, Sidecar, TraceContext};
 use sidelock::table::id::ClaimId;
+use sidelock_testkit::cluster::child::TimedCommand;
+use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -74,9 +77,7 @@ async fn nodes_are_idle_while_others_are_gone() {
 async fn a_sidecar_is_idle_while_all_nodes_are_gone() {
     let folder = tempfile::tempdir().expect("a folder");
     let log = folder.path().join("log");
-    let node = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = node.local_addr().expect("an address").to_string();
-    drop(node);
+    let address = format!("127.0.0.1:{}", free_port());
     let mut sidecar = Command::new(env!("CARGO_BIN_EXE_sidelock"))
         .args(["sidecar", "--http", "127.0.0.1:0", "--core", &address])
         .stdin(Stdio::null())
@@ -109,9 +110,7 @@ async fn silent_connections_leave_a_node_its_descriptors_and_its_callers() {
 
     let driver = cluster.sidecar("newcomer");
     let id = ClaimId::parse("newcomer").expect("an id");
-    let answer = driver
-        .claim(id, exclusive_claim("lock"), TraceContext::default())
-        .await;
+    let answer = in_time(driver.claim(id, exclusive_claim("lock"), TraceContext::default())).await;
     assert!(matches!(answer, Ok(ClaimAnswer::Granted(_))), "{answer:?}");
     assert_eq!(
         cluster.get(1, "/livez").await.map(|answer| answer.0),
@@ -124,7 +123,7 @@ async fn silent_connections_leave_a_node_its_descriptors_and_its_callers() {
         // It may end with a reset.
         drop(ended.expect("in time"));
     }
-    driver.shutdown().await;
+    in_time(driver.shutdown()).await;
 }
 
 /// Sends one request over a new connection, as the kubelet does.
@@ -219,7 +218,7 @@ async fn the_usage_command_shows_the_quota_of_the_leader() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
         let output = command
             .args(["cluster", "usage", "--core-url", &url])
-            .output();
+            .output_in_time();
         String::from_utf8(output.unwrap().stdout).unwrap()
     };
     let shown = async {

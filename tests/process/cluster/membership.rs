@@ -60,6 +60,9 @@ async fn a_new_node_is_added_promoted_led_by_and_removed() {
     // The removed node logs it once and leaves the others alone, also after a restart.
     let term = cluster.status(next).await.expect("it answers")["term"].clone();
     cluster.not_ready(4, "was removed from the cluster").await;
+    cluster
+        .until_logged(4, "was removed from the cluster")
+        .await;
     assert_eq!(
         cluster.count_log_lines(4, "was removed from the cluster"),
         1

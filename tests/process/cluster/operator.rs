@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 /// A cluster of one node, at the newest table version.
@@ -27,7 +28,7 @@ pub async fn fleet() -> (TestCluster, TestCluster) {
 /// Returns the exit code and all output. The umask hides nothing.
 pub fn run(cluster: &TestCluster, node: u16, args: &[&str]) -> (Option<i32>, String) {
     let output = command(cluster, node, args)
-        .output()
+        .output_in_time()
         .expect("the command runs");
     let text = [output.stdout, output.stderr].concat();
     (

@@ -1,6 +1,7 @@
 //! `sidelock policies apply` changes all policies in one log entry, or none.
 
 use serde_json::{Value, json};
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
@@ -96,7 +97,7 @@ async fn acquire_gets_the_lease_of_the_policy_for_the_prefixed_name() {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
         let output = command
             .args(["acquire", lock, "--json", "--url", &url])
-            .output()
+            .output_in_time()
             .unwrap();
         let claim: Value = serde_json::from_slice(&output.stdout).expect("a claim");
         assert!(

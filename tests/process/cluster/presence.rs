@@ -1,8 +1,9 @@
 //! Nodes whose address has changed, and nodes that share an id or a disk.
 
-use std::path::Path;
 use std::process::{Command, Output};
 
+use sidelock_testkit::cluster::child::TimedCommand;
+use sidelock_testkit::cluster::live_copy::copy_live_dir;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 #[tokio::test]
@@ -115,7 +116,7 @@ async fn a_copy_of_a_running_nodes_directory_is_refused_for_good() {
     // A copy finds the original by its address in the membership, which the node must have stored first.
     until_membership_is_stored(&cluster, leader, node_id).await;
     let copy = cluster.data_dir(node_id).with_extension("copy");
-    copy_dir(&cluster.data_dir(node_id), &copy);
+    copy_live_dir(&cluster.data_dir(node_id), &copy);
     let copy = copy.display().to_string();
     let id = node_id.to_string();
     let start = || {
@@ -164,19 +165,5 @@ async fn until_membership_is_stored(cluster: &TestCluster, leader: u16, node_id:
 
 fn sidelock(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
-    command.args(arguments).output().expect("it runs")
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a directory");
-    for entry in std::fs::read_dir(from).expect("a directory") {
-        let entry = entry.expect("an entry");
-        let to = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy_dir(&entry.path(), &to);
-        } else {
-            // RocksDB may have deleted the file meanwhile.
-            std::fs::copy(entry.path(), to).ok();
-        }
-    }
+    command.args(arguments).output_in_time().expect("it runs")
 }

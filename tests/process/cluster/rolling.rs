@@ -11,6 +11,7 @@ use sidelock::sidecar::service::{
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::id::{ClaimId, LockName};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 
 const WORKERS: u64 = 8;
 /// Claims between two restarts, so that each restart interrupts traffic.
@@ -55,13 +56,12 @@ async fn a_rolling_restart_fails_no_claim_and_loses_no_lease() {
     let mut cluster = TestCluster::of(3).start().await;
     let driver = cluster.sidecar("rolling");
     let held = ClaimId::parse("held").expect("an id");
-    let answer = driver
-        .claim(
-            held.clone(),
-            exclusive_claim("held"),
-            TraceContext::default(),
-        )
-        .await;
+    let answer = in_time(driver.claim(
+        held.clone(),
+        exclusive_claim("held"),
+        TraceContext::default(),
+    ))
+    .await;
     let Ok(ClaimAnswer::Granted(before)) = answer else {
         panic!("{answer:?}")
     };
@@ -94,7 +94,7 @@ async fn a_rolling_restart_fails_no_claim_and_loses_no_lease() {
             .await;
     }
     stop.store(true, Ordering::Relaxed);
-    while let Some(worker) = workers.join_next().await {
+    while let Some(worker) = in_time(workers.join_next()).await {
         worker.expect("every claim was granted and released");
     }
     let after = driver
@@ -105,5 +105,5 @@ async fn a_rolling_restart_fails_no_claim_and_loses_no_lease() {
         (after.state, after.tokens),
         (ClaimState::Granted, before.tokens)
     );
-    driver.shutdown().await;
+    in_time(driver.shutdown()).await;
 }

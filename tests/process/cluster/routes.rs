@@ -7,6 +7,7 @@ use sidelock::wire::v1;
 use sidelock::wire::v1::membership_client::MembershipClient;
 use sidelock::wire::v1::raft_client::RaftClient;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::TcpStream;
 use tonic::Code;
@@ -67,34 +68,37 @@ async fn a_wrong_route_is_refused() {
             vote: Some(old_vote),
             ..v1::AppendRequest::default()
         };
-        let refused = client.vote(vote.clone()).await.expect_err("a vote");
+        let refused = in_time(client.vote(vote.clone()))
+            .await
+            .expect_err("a vote");
         assert_eq!(refused.code(), expected, "{route:?}");
-        let refused = client.pre_vote(vote).await.expect_err("a pre-vote");
+        let refused = in_time(client.pre_vote(vote))
+            .await
+            .expect_err("a pre-vote");
         assert_eq!(refused.code(), expected, "{route:?}");
-        let refused = client
-            .heartbeat(append.clone())
+        let refused = in_time(client.heartbeat(append.clone()))
             .await
             .expect_err("a heartbeat");
         assert_eq!(refused.code(), expected, "{route:?}");
-        let answers = client
-            .append(tokio_stream::once(append))
+        let answers = in_time(client.append(tokio_stream::once(append)))
             .await
             .expect("a stream opens");
-        let refused = answers.into_inner().message().await.expect_err("an append");
+        let refused = in_time(answers.into_inner().message())
+            .await
+            .expect_err("an append");
         assert_eq!(refused.code(), expected, "{route:?}");
         let chunk = v1::SnapshotChunk {
             route: Some(route.clone()),
             ..v1::SnapshotChunk::default()
         };
-        let sent = client.install_snapshot(tokio_stream::once(chunk)).await;
+        let sent = in_time(client.install_snapshot(tokio_stream::once(chunk))).await;
         assert_eq!(sent.expect_err("a snapshot").code(), expected, "{route:?}");
         let transfer = v1::TransferRequest {
             route: Some(route.clone()),
             from_leader: Some(old_vote),
             ..v1::TransferRequest::default()
         };
-        let refused = client
-            .transfer_leader(transfer)
+        let refused = in_time(client.transfer_leader(transfer))
             .await
             .expect_err("a transfer");
         assert_eq!(refused.code(), expected, "{route:?}");
@@ -105,7 +109,10 @@ async fn a_wrong_route_is_refused() {
         vote: Some(old_vote),
         ..v1::VoteRequest::default()
     };
-    let reply = client.vote(vote).await.expect("it is meant").into_inner();
+    let reply = in_time(client.vote(vote))
+        .await
+        .expect("it is meant")
+        .into_inner();
     assert!(!reply.granted);
 }
 
@@ -115,8 +122,7 @@ async fn a_message_without_a_route_is_refused() {
     let mut client = RaftClient::connect(format!("http://{}", cluster.grpc(2)))
         .await
         .expect("it listens");
-    let refused = client
-        .vote(v1::VoteRequest::default())
+    let refused = in_time(client.vote(v1::VoteRequest::default()))
         .await
         .expect_err("no route");
     assert_eq!(refused.code(), Code::InvalidArgument);
@@ -128,8 +134,7 @@ async fn a_disk_of_a_cluster_cannot_be_given_to_another() {
     let mut client = MembershipClient::connect(format!("http://{}", cluster.grpc(1)))
         .await
         .expect("it listens");
-    let who = client
-        .identify(v1::IdentifyRequest {})
+    let who = in_time(client.identify(v1::IdentifyRequest {}))
         .await
         .expect("it answers")
         .into_inner();
@@ -144,7 +149,9 @@ async fn a_disk_of_a_cluster_cannot_be_given_to_another() {
             cluster_id,
             member: Some(member.clone()),
         };
-        let refused = client.admit(admit).await.expect_err("it has an identity");
+        let refused = in_time(client.admit(admit))
+            .await
+            .expect_err("it has an identity");
         assert_eq!(refused.code(), Code::FailedPrecondition);
     }
 }
@@ -335,7 +342,7 @@ async fn a_connection_stays_usable_after_a_refusal() {
         ("DELETE /v1/policies/none", "localhost", 404),
         ("GET /livez", "localhost", 200),
     ] {
-        let got = exchange(&mut node, request, host).await;
+        let got = in_time(exchange(&mut node, request, host)).await;
         assert_eq!(got, status, "{request} {host}");
     }
 }

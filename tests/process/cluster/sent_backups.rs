@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use sidelock::tls::http_client;
+use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tempfile::NamedTempFile;
 
@@ -33,7 +33,7 @@ fn start_waiting(cluster: &mut TestCluster, node: u16) {
 }
 
 async fn send(cluster: &TestCluster, node: u16, bytes: Vec<u8>) -> (u16, Value) {
-    let client = http_client::plaintext().build().expect("a client");
+    let client = http::client();
     let request = client
         .put(cluster.url(node, "/v1/backup/restore"))
         .body(bytes);

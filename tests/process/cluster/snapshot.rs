@@ -70,10 +70,11 @@ async fn a_late_node_is_sent_a_snapshot() {
         seen["members"][1]["lag"] == 0 && seen["applied"].as_u64() > Some(120)
     })
     .await;
-    assert!(
-        metric(&cluster, 2, "sidelock_raft_snapshot_index").await > 40,
-        "it came by a snapshot, since the log was purged"
-    );
+    until(
+        "a snapshot at the late node, since the log was purged",
+        async || metric(&cluster, 2, "sidelock_raft_snapshot_index").await > 40,
+    )
+    .await;
     cluster.shutdown(2).await;
     cluster.shutdown(1).await;
 }

@@ -16,12 +16,13 @@ use sidelock::table::command::{Compare, Transaction};
 use sidelock::table::id::{Revision, SessionId};
 use sidelock::wire::queries::history::ListHistory;
 use sidelock::wire::queries::locks::GetLock;
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::claims::{exclusive, id, name, waiting};
 use sidelock_testkit::cluster::test_cluster::{TestCluster, clock};
-use sidelock_testkit::cluster::wait::in_time;
+use sidelock_testkit::cluster::wait::{in_call_time, in_time};
 
 /// How long the sidecar waits for a cluster that does not answer.
-const OUTAGE_TIMEOUT: Duration = Duration::from_millis(500);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The first cluster has all slots.
 struct TestFleet {
@@ -79,15 +80,18 @@ impl TestFleet {
 /// Waits until a claim is asked to leave.
 async fn until_asked(sidecar: &dyn Sidecar, claim: &str) {
     let (claim, mut seen) = (id(claim), Some(0));
-    loop {
-        let changed = sidecar.claim_view(&claim, seen, Duration::from_secs(10));
-        let view = in_time(changed).await.expect("the claim is known");
-        if view.leave_notice.is_some() {
-            return;
+    in_call_time(async {
+        loop {
+            let changed = sidecar.claim_view(&claim, seen, Duration::from_secs(10));
+            let view = in_time(changed).await.expect("the claim is known");
+            if view.leave_notice.is_some() {
+                return;
+            }
+            assert!(!view.state.has_ended(), "{view:?}");
+            seen = Some(view.revision);
         }
-        assert!(!view.state.has_ended(), "{view:?}");
-        seen = Some(view.revision);
-    }
+    })
+    .await;
 }
 
 /// A sidecar that takes no slow cluster for a silent one. Without delegations, the clusters see each claim.
@@ -109,7 +113,7 @@ async fn fleet_command(cluster: &TestCluster, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
     command.arg("fleet").args(arguments);
     command.args(["--core-url", &url]);
-    let output = tokio::task::spawn_blocking(move || command.output());
+    let output = tokio::task::spawn_blocking(move || command.output_in_time());
     output.await.expect("no panic").expect("the program runs")
 }
 
@@ -187,8 +191,11 @@ async fn a_queued_durable_claim_has_its_turn_before_its_lock_moves() {
             }
         }
     };
-    let (report, after, ()) =
-        tokio::join!(fleet.run(&options), read, fleet.leave_when_asked("first"));
+    let (report, after, ()) = tokio::join!(
+        fleet.run(&options),
+        in_call_time(read),
+        fleet.leave_when_asked("first")
+    );
     assert!(report.contains("moved from main to second"), "{report}");
     assert!(after.tokens[0] > before.tokens[0]);
 }

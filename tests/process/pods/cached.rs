@@ -33,11 +33,11 @@ async fn a_cached_read_of_a_delegated_lock_states_the_age_of_its_last_change() {
     let age = read.body["age_ms"].as_u64().expect("an age");
     assert!(u128::from(age) >= QUIET.as_millis(), "{read:?}");
     // On a busy machine, it can take a while until the node knows how current its table is.
-    loop {
-        let other = reader.get("/v1/locks/busy?consistency=cached").await;
-        let age = other.body["age_ms"].as_u64().expect("an age");
-        if u128::from(age) < QUIET.as_millis() {
-            break;
-        }
-    }
+    reader
+        .until("a young answer", async || {
+            let other = reader.get("/v1/locks/busy?consistency=cached").await;
+            let age = other.body["age_ms"].as_u64().expect("an age");
+            (u128::from(age) < QUIET.as_millis()).then_some(())
+        })
+        .await;
 }

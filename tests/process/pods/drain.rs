@@ -7,6 +7,7 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
+use sidelock_testkit::cluster::child::{TimedChild, TimedCommand};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 async fn cluster_of_one() -> TestCluster {
@@ -172,7 +173,7 @@ async fn without_claims_a_sidecar_returns_its_delegations_and_stops_at_once() {
 #[tokio::test]
 async fn a_holder_that_outlasts_the_drain_timeout_keeps_its_lock_until_the_session_expires() {
     let cluster = cluster_of_one().await;
-    let arguments = ["--drain-timeout", "300ms", "--session-ttl", "2s"];
+    let arguments = ["--drain-timeout", "300ms", "--session-ttl", "5s"];
     let mut pod = cluster.pod().flags(&arguments).start().await;
     let other = cluster.pod().start().await;
     pod.take("stays", "a").await;
@@ -202,7 +203,7 @@ async fn the_drain_command_shows_progress_and_returns_when_the_sidecar_has_stopp
         let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
         command.args(["drain", "--url", &url]).args(more);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        command.spawn().expect("it starts").wait_with_output()
+        command.spawn().expect("it starts").output_in_time()
     };
     let begun = drain(&["--no-wait"]).expect("it ends");
     let message = String::from_utf8_lossy(&begun.stdout).into_owned();
@@ -219,7 +220,7 @@ async fn the_drain_command_shows_progress_and_returns_when_the_sidecar_has_stopp
     let url = format!("unix:{}", pod.socket().display());
     let done = Command::new(env!("CARGO_BIN_EXE_sidelock"))
         .args(["drain", "--url", &url])
-        .output()
+        .output_in_time()
         .expect("it runs");
     let message = String::from_utf8_lossy(&done.stdout).into_owned();
     assert!(

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 use sidelock_testkit::cluster::pod::{Answer, Pod};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
-use sidelock_testkit::cluster::wait::WAIT_MAX;
+use sidelock_testkit::cluster::wait::{WAIT_MAX, in_call_time};
 
 /// Longer than an election and a restart on a busy machine.
 const TTL: Duration = Duration::from_secs(20);
@@ -60,21 +60,24 @@ impl DurableRequests for Pod {
     /// Waits for a lock, also while there is no quorum. Returns the claim and when it was granted.
     async fn wait_for_lock(&self, lock: &str) -> (Value, Instant) {
         let mut attempt = 0;
-        loop {
-            attempt += 1;
-            let path = format!("/v1/claims/waits-{attempt}");
-            let body = json!({ "lock": lock, "ttl_ms": MINUTE, "wait_ms": MINUTE });
-            let answer = self.until("an answer", async || {
-                let answer = self.try_send(Method::PUT, &path, Some(body.clone()));
-                answer.await.filter(|answer| answer.status != 503)
-            });
-            let answer = answer.await;
-            if matches!(answer.status, 200 | 201) {
-                return (answer.body, BootClock.now());
+        in_call_time(async {
+            loop {
+                attempt += 1;
+                let path = format!("/v1/claims/waits-{attempt}");
+                let body = json!({ "lock": lock, "ttl_ms": MINUTE, "wait_ms": MINUTE });
+                let answer = self.until("an answer", async || {
+                    let answer = self.try_send(Method::PUT, &path, Some(body.clone()));
+                    answer.await.filter(|answer| answer.status != 503)
+                });
+                let answer = answer.await;
+                if matches!(answer.status, 200 | 201) {
+                    return (answer.body, BootClock.now());
+                }
+                // After an outage, the outcome of an attempt may be unknown, and its id is used up.
+                assert_eq!(answer.status, 410, "{answer:?} {}", self.log());
             }
-            // After an outage, the outcome of an attempt may be unknown, and its id is used up.
-            assert_eq!(answer.status, 410, "{answer:?} {}", self.log());
-        }
+        })
+        .await
     }
 }
 

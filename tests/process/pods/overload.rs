@@ -7,6 +7,7 @@ use sidelock::sidecar::reads::pending::READS_MAX;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_call_time;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -29,7 +30,9 @@ async fn redis(address: &str, command: &str) -> String {
     let written = socket.write_all(request.as_bytes()).await;
     written.expect("it reads");
     let mut reply = String::new();
-    socket.read_line(&mut reply).await.expect("a reply");
+    in_call_time(socket.read_line(&mut reply))
+        .await
+        .expect("a reply");
     reply.trim_end().to_owned()
 }
 
@@ -48,6 +51,7 @@ async fn fill_with_polls(pod: &Pod) -> Vec<UnixStream> {
         let mut socket = pod.until("room in the backlog", connect).await;
         socket.write_all(poll.as_bytes()).await.expect("it reads");
         polls.push(socket);
+        assert!(polls.len() < 2 * READS_MAX, "no read was refused");
     }
     polls
 }

@@ -66,6 +66,7 @@ async fn all_claims_of_a_full_memory_budget_survive_kill_9() {
     let mut pod = setup.cluster.pod().flags(&arguments).start().await;
     let mut tokens = Vec::new();
     let refused = loop {
+        assert!(tokens.len() < 5_000, "the budget has no effect");
         let id = tokens.len().to_string();
         let body = json!({ "lock": id, "ttl_ms": 3_600_000, "value": "v".repeat(4_000) });
         let answer = pod.put(&id, body).await;

@@ -16,12 +16,12 @@ use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::in_time;
 
 const LONG: Duration = Duration::from_secs(30);
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT: Duration = Duration::from_secs(3);
 
 #[tokio::test]
 async fn claims_survive_an_interruption_shorter_than_the_session() {
     let cluster = TestCluster::of(1).start_in_process().await;
-    let (driver, proxy) = cluster.sidecar_behind_proxy(LONG).await;
+    let (driver, proxy) = cluster.patient_sidecar_behind_proxy(LONG).await;
     let before = claim_granted(&driver, "c", exclusive("a")).await;
     proxy.cut();
     proxy.restore();
@@ -40,7 +40,7 @@ async fn claims_survive_an_interruption_shorter_than_the_session() {
 async fn a_grant_during_an_interruption_is_reported_afterwards() {
     let cluster = TestCluster::of(1).start_in_process().await;
     let other = cluster.sidecar("other");
-    let (driver, proxy) = cluster.sidecar_behind_proxy(LONG).await;
+    let (driver, proxy) = cluster.patient_sidecar_behind_proxy(LONG).await;
     claim_granted(&other, "c", exclusive("a")).await;
     let waiter = {
         let driver = Arc::clone(&driver);
@@ -111,7 +111,7 @@ async fn interruptions_under_load_lose_and_repeat_no_claims() {
 async fn claims_are_lost_after_an_interruption_longer_than_the_session() {
     let cluster = TestCluster::of(1).start_in_process().await;
     let other = cluster.sidecar("other");
-    let (driver, proxy) = cluster.sidecar_behind_proxy(SHORT).await;
+    let (driver, proxy) = cluster.patient_sidecar_behind_proxy(SHORT).await;
     let lost = claim_granted(&driver, "c", exclusive("a")).await;
     proxy.cut();
     // Only the timer of the cluster can free the lock. The sidecar must report jeopardy before.
@@ -176,13 +176,16 @@ async fn without_a_connection_claims_are_refused_and_releases_accepted() {
     // The sidecar sends the release without another request, so the lock becomes free.
     claim_granted(&other, "e", waiting("a")).await;
     // The first attempts may fail, because the sidecar has not connected yet.
-    loop {
-        match claim(&driver, "d", waiting("b")).await {
-            Ok(ClaimAnswer::Granted(_)) => break,
-            Err(ClaimError::Unavailable(_)) => tokio::task::yield_now().await,
-            other => panic!("{other:?}"),
+    in_time(async {
+        loop {
+            match claim(&driver, "d", waiting("b")).await {
+                Ok(ClaimAnswer::Granted(_)) => break,
+                Err(ClaimError::Unavailable(_)) => tokio::task::yield_now().await,
+                other => panic!("{other:?}"),
+            }
         }
-    }
+    })
+    .await;
     let lock = name("a");
     let read = in_time(driver.read(GetLock::now(lock.clone()), Consistency::Linearizable));
     assert!(read.await.is_ok());

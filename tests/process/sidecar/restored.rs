@@ -62,13 +62,11 @@ async fn a_sidecar_follows_a_restored_cluster() {
     let view = view.expect("known");
     assert_eq!(view.reason, Some(ClaimReason::ClusterRestored));
     // Refused until the quarantine is over.
-    let next = loop {
+    let next = wait::until("the end of the quarantine", async || {
         let request = driver.claim(id("next"), waiting("c"), Default::default());
-        if let Ok(answer) = in_time(request).await {
-            break answer;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+        request.await.ok()
+    })
+    .await;
     let next = match next {
         sidelock::sidecar::service::ClaimAnswer::Granted(view) => view,
         other => panic!("not granted: {other:?}"),

@@ -9,6 +9,7 @@ use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_server::{Cluster, ClusterServer};
 use sidelock::wire::v1::query_reply::Reply;
 use sidelock_testkit::cluster::test_cluster::clock;
+use sidelock_testkit::cluster::wait::until;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -83,15 +84,11 @@ async fn a_reply_to_another_query_is_reported_as_unusable() {
     let server = tokio::spawn(server);
     let driver = Driver::start(Config::new(vec![address], "asks".into()), clock());
     let lock = LockName::parse("a").expect("a name");
-    let mut read = driver
-        .read(GetLock::now(lock.clone()), Consistency::Linearizable)
-        .await;
-    // Retry until the sidecar is connected.
-    while matches!(read, Err(Unavailable::Outage { .. })) {
-        read = driver
-            .read(GetLock::now(lock.clone()), Consistency::Linearizable)
-            .await;
-    }
+    let read = until("a connection", async || {
+        let read = driver.read(GetLock::now(lock.clone()), Consistency::Linearizable);
+        Some(read.await).filter(|read| !matches!(read, Err(Unavailable::Outage { .. })))
+    })
+    .await;
     assert!(
         matches!(read, Err(Unavailable::UnusableReply { .. })),
         "{read:?}"

@@ -10,7 +10,7 @@ use opentelemetry_proto::tonic::collector::logs::v1::{
 };
 use prost::Message;
 use sidelock::platform::clock::{BootClock, Clock, Instant};
-use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::cluster::wait::{in_time, until};
 
 use crate::collector::Collector;
 use crate::processes::{Processes, waiting};
@@ -99,7 +99,7 @@ async fn refused_records_count_as_lost_and_do_not_hold_up_later_ones() {
         };
         until("a later record", arrived).await;
         assert_eq!(attempts(&requests, "/v1/logs").len(), 1);
-        assert!(processes.log().contains(cause), "{}", processes.log());
+        processes.until_logged(cause).await;
     }
 }
 
@@ -152,7 +152,7 @@ async fn a_collector_that_never_answers_holds_up_neither_grants_nor_the_exit() {
         ])
         .await;
         let sidecar = processes.sidecar("pod").await;
-        let _silent = listener.accept().await.unwrap();
+        let _silent = in_time(listener.accept()).await.unwrap();
         for number in 0..100 {
             let id = format!("c{number}");
             let claimed = processes.claim(&sidecar, &id, waiting(&id, 30_000), "");

@@ -6,6 +6,7 @@ use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value;
 use serde_json::json;
 use sidelock::telemetry::names::{METRICS, ReportedBy};
+use sidelock_testkit::cluster::wait::until;
 
 use crate::collector::Collector;
 use crate::processes::{Processes, waiting};
@@ -67,8 +68,9 @@ async fn waits_beyond_the_budget_count_while_their_policy_exists() {
         let (status, problem) = processes.claim(&url, id, body, "").await;
         assert_eq!(status, 409, "{problem}");
     }
-    let text = processes.text(&metrics).await;
-    assert!(text.contains(&format!("{counter} 2\n")), "{text}");
+    processes
+        .text_when(&metrics, |text| text.contains(&format!("{counter} 2\n")))
+        .await;
     processes.set_policy("a", None).await;
     processes
         .text_when(&metrics, |text| !text.contains(counter))
@@ -91,20 +93,22 @@ async fn wait_times_have_trace_ids_as_exemplars() {
     let (waiter, _) = tokio::join!(
         processes.claim(&url, "waits", waiting("a", 20_000), trace),
         async {
-            loop {
+            until("a waiter", async || {
                 let lock = processes
                     .get(&format!("{url}/v1/locks/a"))
                     .await
                     .expect("a lock");
-                if lock["queue_length"] == 1 {
-                    return processes.release(&url, "holds").await;
-                }
-            }
+                (lock["queue_length"] == 1).then_some(())
+            })
+            .await;
+            processes.release(&url, "holds").await
         }
     );
     assert_eq!(waiter.0, 201);
-    let text = processes.text(&format!("{url}/metrics")).await;
-    assert!(text.contains("sidelock_wait_seconds_count 1"), "{text}");
+    let has_wait = |text: &str| text.contains("sidelock_wait_seconds_count 1");
+    let text = processes
+        .text_when(&format!("{url}/metrics"), has_wait)
+        .await;
     assert!(
         text.contains("# {trace_id=\"0af7651916cd43dd8448eb211c80319c\"}"),
         "{text}"

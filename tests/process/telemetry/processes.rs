@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
-use sidelock_testkit::cluster::wait::WAIT_MAX;
+use sidelock_testkit::cluster::wait::until;
 
 pub struct Processes {
     pods: Vec<Pod>,
@@ -62,11 +62,16 @@ impl Processes {
     }
 
     /// Reads a page until it is as expected.
-    pub async fn text_when(&self, url: &str, is_expected: impl Fn(&str) -> bool) {
-        let expected = async { while !is_expected(&self.text(url).await) {} };
-        tokio::time::timeout(WAIT_MAX, expected)
-            .await
-            .expect("the expected text");
+    pub async fn text_when(&self, url: &str, is_expected: impl Fn(&str) -> bool) -> String {
+        until("the expected text", async || {
+            Some(self.text(url).await).filter(|text| is_expected(text))
+        })
+        .await
+    }
+
+    /// Waits for a log line. A thread writes the log, so a line can appear after the effect that it reports.
+    pub async fn until_logged(&self, words: &str) {
+        until(words, async || self.log().find(words)).await;
     }
 
     /// Sets or deletes the policy of a prefix.

@@ -84,5 +84,5 @@ async fn b3_and_tracestate_reach_all_spans() {
         assert_eq!(service, "shop locks");
         assert!(!format!("{span:?}").contains("denied"), "{span:?}");
     }
-    assert!(processes.log().contains("xray"));
+    processes.until_logged("xray").await;
 }

@@ -3,6 +3,7 @@
 use serde_json::json;
 use sidelock::telemetry::names;
 use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::wait::in_call_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::collector::{Collector, text};
@@ -66,8 +67,7 @@ async fn use_redis(address: &str) {
         .await
         .expect("it is writable");
     let mut replies = String::new();
-    socket
-        .read_to_string(&mut replies)
+    in_call_time(socket.read_to_string(&mut replies))
         .await
         .expect("the replies");
     assert!(

@@ -2,6 +2,7 @@
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use sidelock::telemetry::names;
+use sidelock_testkit::cluster::wait::until;
 
 use crate::collector::{Collector, text};
 use crate::processes::{Processes, waiting};
@@ -80,15 +81,15 @@ async fn contended(protocol: &str) {
         processes.claim(&two, "waits", waiting("orders/42", 20_000), WAITER),
         async {
             // Release the lock once the other claim is in the queue.
-            loop {
+            until("a waiter", async || {
                 let lock = processes
                     .get(&format!("{one}/v1/locks/orders%2F42"))
                     .await
                     .expect("a lock");
-                if lock["queue_length"] == 1 {
-                    return processes.release(&one, "holds").await;
-                }
-            }
+                (lock["queue_length"] == 1).then_some(())
+            })
+            .await;
+            processes.release(&one, "holds").await
         }
     );
     assert_eq!((waiter.0, release), (201, 204));
@@ -251,16 +252,16 @@ async fn a_recalled_hold_links_to_the_waiting_claim() {
     let (waiter, _) = tokio::join!(
         processes.claim(&two, "waits", waiting("kept", 20_000), WAITER),
         async {
-            loop {
+            until("the recall", async || {
                 let claim = processes
                     .get(&format!("{one}/v1/claims/holds"))
                     .await
                     .expect("a claim");
                 // `recall-requested` is a change of the claim.
-                if claim["revision"].as_u64() > Some(2) {
-                    return processes.release(&one, "holds").await;
-                }
-            }
+                (claim["revision"].as_u64() > Some(2)).then_some(())
+            })
+            .await;
+            processes.release(&one, "holds").await
         }
     );
     assert_eq!(waiter.0, 201);

@@ -15,6 +15,7 @@ use sidelock::wire::v1::membership_client::MembershipClient;
 use sidelock::wire::v1::raft_client::RaftClient;
 use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -58,10 +59,12 @@ async fn open(
             ..v1::SidecarFrame::default()
         };
         let frames = tokio_stream::once(frame).chain(tokio_stream::pending());
-        let mut answers = client.session(frames).await?.into_inner();
+        let mut answers = in_time(client.session(frames)).await?.into_inner();
         let mut leads = true;
         while leads {
-            let answer = answers.message().await?.expect("the stream stands");
+            let answer = in_time(answers.message())
+                .await?
+                .expect("the stream stands");
             if let Some(attached) = answer.attached {
                 return Ok((attached.session, answers));
             }
@@ -103,7 +106,7 @@ async fn only_clients_with_a_certificate_can_take_locks() {
     let identify = async |credentials: Option<Credentials>| -> Result<(), String> {
         let channel = channel(&node, credentials).await?;
         let mut client = MembershipClient::new(channel);
-        let answer = client.identify(v1::IdentifyRequest {}).await;
+        let answer = in_time(client.identify(v1::IdentifyRequest {})).await;
         answer.map(drop).map_err(|status| format!("{status:?}"))
     };
     assert!(identify(None).await.is_err());
@@ -127,13 +130,10 @@ async fn a_sidecar_is_no_node() {
     let channel = channel(&cluster.grpc(1), Some(till))
         .await
         .expect("a connection");
-    let answer = MembershipClient::new(channel.clone())
-        .identify(v1::IdentifyRequest {})
-        .await;
+    let answer =
+        in_time(MembershipClient::new(channel.clone()).identify(v1::IdentifyRequest {})).await;
     assert_eq!(answer.expect_err("no node").code(), Code::PermissionDenied);
-    let vote = RaftClient::new(channel)
-        .vote(v1::VoteRequest::default())
-        .await;
+    let vote = in_time(RaftClient::new(channel).vote(v1::VoteRequest::default())).await;
     assert_eq!(vote.expect_err("no node").code(), Code::PermissionDenied);
 }
 
@@ -199,14 +199,18 @@ async fn status_of(cluster: &TestCluster, file: &str, path: &str) -> u16 {
     let socket = TcpStream::connect(at).await.expect("it listens");
     let name = ServerName::try_from("localhost").expect("a name");
     let connector = TlsConnector::from(Arc::new(config));
-    let mut stream = connector.connect(name, socket).await.expect("a handshake");
+    let mut stream = in_time(connector.connect(name, socket))
+        .await
+        .expect("a handshake");
     let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n");
     stream
         .write_all(request.as_bytes())
         .await
         .expect("it reads");
     let mut head = [0; 12];
-    stream.read_exact(&mut head).await.expect("it answers");
+    in_time(stream.read_exact(&mut head))
+        .await
+        .expect("it answers");
     let status = std::str::from_utf8(&head[9..]).expect("digits");
     status.parse().expect("a number")
 }

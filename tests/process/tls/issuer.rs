@@ -14,6 +14,7 @@ use sidelock::tls::listener::{ClientAuth, ListenerTls};
 use sidelock::wire::v1::cluster_client::ClusterClient;
 use sidelock_testkit::cluster::binary;
 use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::until;
@@ -313,7 +314,7 @@ fn an_issuer_without_https_needs_a_key_file() {
         ])
         .arg(certificates.path("data"))
         .args(certificates.flags("core"))
-        .output()
+        .output_in_time()
         .unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.contains("must begin with https://"), "{error}");

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use sidelock_testkit::cluster::certificates::replace;
+use sidelock_testkit::cluster::child::TimedCommand;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -20,7 +21,7 @@ impl Networks {
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-o"]);
         compiler.args([&library, &source]).arg("-ldl");
-        assert!(compiler.status().expect("cc runs").success());
+        assert!(compiler.status_in_time().expect("cc runs").success());
         Self(dir)
     }
 

@@ -5,6 +5,7 @@ use std::process::Command;
 use reqwest::Method;
 use serde_json::json;
 use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::http::send_to_node;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
@@ -171,7 +172,7 @@ async fn without_rules_no_certificate_may_change_the_cluster() {
         .args(["cluster", "status", "--core-url"])
         .arg(cluster.url(1, ""))
         .args(cluster.certificates().flags("ops"))
-        .output()
+        .output_in_time()
         .expect("it runs");
     let message = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(

@@ -2,6 +2,8 @@
 
 use std::process::{Command, Output};
 
+use sidelock_testkit::cluster::child::TimedCommand;
+
 fn core(args: &[&str]) -> Output {
     let dir = tempfile::tempdir().expect("a folder");
     Command::new(env!("CARGO_BIN_EXE_sidelock"))
@@ -15,7 +17,7 @@ fn core(args: &[&str]) -> Output {
         ])
         .arg(dir.path().join("data"))
         .args(args)
-        .output()
+        .output_in_time()
         .expect("it runs")
 }
 
@@ -50,7 +52,7 @@ fn a_sidecar_listens_beyond_this_machine_only_with_the_option() {
     let sidelock = |args: &[&str]| {
         let output = Command::new(env!("CARGO_BIN_EXE_sidelock"))
             .args(args)
-            .output()
+            .output_in_time()
             .expect("it runs");
         let message = String::from_utf8_lossy(&output.stderr).into_owned();
         (output.status.code(), message)
@@ -104,7 +106,7 @@ fn certs_writes_private_keys_that_only_the_owner_can_read() {
                 "--out",
             ])
             .arg(dir.path())
-            .output()
+            .output_in_time()
             .expect("it runs")
     };
     assert!(certs().status.success());

@@ -8,7 +8,7 @@ use sidelock::tls::certificate_authority::CertificateAuthority;
 use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::http::send_to_node;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
-use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::cluster::wait::{WAIT_MAX, until};
 
 use reqwest::Method;
 
@@ -168,7 +168,7 @@ async fn a_node_whose_certificate_has_expired_is_not_ready() {
     // Keeps its connection, because a new one would fail.
     let probe =
         sidelock::tls::http_client::with_credentials(&cluster.certificates().credentials(None));
-    let probe = probe.unwrap().build().unwrap();
+    let probe = probe.unwrap().timeout(WAIT_MAX).build().unwrap();
     let readiness = async || {
         let answer = probe.get(cluster.url(1, "/readyz")).send().await;
         answer.unwrap().text().await.unwrap()

@@ -123,7 +123,7 @@ impl Nodes {
             report.send(()).ok();
             released.recv().ok();
         });
-        blocked.await.expect("the edge runs");
+        in_time(blocked).await.expect("the edge runs");
         release
     }
 
@@ -190,7 +190,7 @@ async fn a_flood_of_handshakes_ends_only_dead_sessions_and_causes_no_election() 
         channel.connect_with_connector_lazy(Connector::new(nodes.cluster.credentials("pod")));
     let (frames, outgoing) = tokio::sync::mpsc::channel(1);
     let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
-    let dead = ClusterClient::new(channel).session(outgoing).await;
+    let dead = in_time(ClusterClient::new(channel).session(outgoing)).await;
     let mut dead = dead.unwrap().into_inner();
 
     // Other work takes most of the edge, in steps that are too short for a stall.
@@ -288,7 +288,9 @@ async fn the_mark_of_a_node_gives_a_sidecar_neither_rights_nor_the_thread_of_raf
     nodes.leader().await;
     let channel = nodes.marked_channel(1, "pod");
     let mut client = MembershipClient::new(channel.clone());
-    let refused = client.identify(v1::IdentifyRequest {}).await.unwrap_err();
+    let refused = in_time(client.identify(v1::IdentifyRequest {}))
+        .await
+        .unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
     // Only the edge has this service.
     let client = ClusterClient::new(channel);
@@ -297,7 +299,9 @@ async fn the_mark_of_a_node_gives_a_sidecar_neither_rights_nor_the_thread_of_raf
     })
     .await;
     let mut client = ClusterClient::new(nodes.marked_channel(1, "core"));
-    let refused = client.session(tokio_stream::pending()).await.unwrap_err();
+    let refused = in_time(client.session(tokio_stream::pending()))
+        .await
+        .unwrap_err();
     assert_eq!(refused.code(), Code::Unimplemented);
     assert!(nodes.metric(1, "sidelock_raft_connections_total").await > 0.0);
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::http::send_to_node;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
@@ -128,7 +129,7 @@ impl Site {
         command.args(["cluster", "status", "--core-url", &url]);
         let output = command
             .args(self.cluster.certificates().flags("ops"))
-            .output();
+            .output_in_time();
         String::from_utf8_lossy(&output.expect("runs").stdout).into_owned()
     }
 

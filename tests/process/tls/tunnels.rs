@@ -10,11 +10,12 @@ use sidelock::tls::connector::Connector;
 use sidelock::wire::v1;
 use sidelock::wire::v1::tunnel_client::TunnelClient;
 use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::http::send_to_node;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::sidecars::PodBuilder;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
-use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::cluster::wait::{in_time, until};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
@@ -242,7 +243,7 @@ async fn operators_see_the_tunnel_and_another_node_takes_it_over() {
             &site.cluster.url(leader, ""),
         ])
         .args(site.cluster.certificates().flags("ops"))
-        .output();
+        .output_in_time();
     let status = String::from_utf8(status.unwrap().stdout).unwrap();
     let line = format!("({POD})\" reaches node {leader} only through node {carrier}");
     assert!(status.contains(&line), "{status}");
@@ -328,7 +329,7 @@ async fn open_tunnel(site: &Site, at: u16, caller: Caller, to: u16) -> Code {
     let channel = endpoint
         .expect("valid")
         .connect_with_connector_lazy(connector);
-    let opened = TunnelClient::new(channel).open(request).await;
+    let opened = in_time(TunnelClient::new(channel).open(request)).await;
     opened.map_or_else(|status| status.code(), |_| Code::Ok)
 }
 

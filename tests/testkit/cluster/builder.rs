@@ -112,11 +112,11 @@ impl ClusterBuilder {
         self.0
     }
 
-    /// Starts the nodes as processes, and waits for a leader.
+    /// Starts the nodes as processes, and waits until each knows the members and one leads.
     pub fn start(self) -> LocalBoxFuture<'static, TestCluster> {
         Box::pin(async move {
             let cluster = self.spawn();
-            cluster.leader().await;
+            cluster.until_formed().await;
             cluster
         })
     }
@@ -130,13 +130,14 @@ impl ClusterBuilder {
         })
     }
 
-    /// Starts the nodes in this process. On return they listen, but may have no leader yet.
+    /// Starts the nodes in this process, and waits as [`Self::start`] does.
     pub fn start_in_process(self) -> LocalBoxFuture<'static, TestCluster> {
         let mut cluster = self.0;
         Box::pin(async move {
             for node_id in cluster.founders() {
                 cluster.start_in_process(cluster.config(node_id)).await;
             }
+            cluster.until_formed().await;
             cluster
         })
     }

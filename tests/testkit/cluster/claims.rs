@@ -11,7 +11,7 @@ use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_wire::queries::locks::GetLock;
 
-use super::wait::in_time;
+use super::wait::{in_call_time, in_time};
 
 pub fn id(text: &str) -> ClaimId {
     ClaimId::parse(text).expect("a valid id in a test")
@@ -79,18 +79,21 @@ pub async fn until(driver: &Driver, claim: &str, kind: ClaimEventKind) -> Vec<Cl
 pub async fn until_waiters(driver: &Driver, lock: &str, waiters: u32) {
     use sidelock_sidecar::service::Consistency;
     let mut after = None;
-    loop {
-        let wait = Duration::from_secs(10);
-        let query = GetLock {
-            name: name(lock),
-            after,
-            wait,
-        };
-        let read = in_time(driver.read(query, Consistency::Linearizable)).await;
-        let view = read.expect("the cluster is available").value;
-        if view.waiter_count == waiters {
-            return;
+    in_call_time(async {
+        loop {
+            let wait = Duration::from_secs(10);
+            let query = GetLock {
+                name: name(lock),
+                after,
+                wait,
+            };
+            let read = in_time(driver.read(query, Consistency::Linearizable)).await;
+            let view = read.expect("the cluster is available").value;
+            if view.waiter_count == waiters {
+                return;
+            }
+            after = Some(view.revision);
         }
-        after = Some(view.revision);
-    }
+    })
+    .await;
 }

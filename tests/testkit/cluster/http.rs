@@ -1,16 +1,26 @@
 //! The HTTP clients of tests.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
-use reqwest::{Method, RequestBuilder};
+use reqwest::{ClientBuilder, Method, RequestBuilder};
 use serde_json::Value;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::http_client;
 
-use super::wait::WAIT_MAX;
+use super::wait::{CALL_MAX, WAIT_MAX};
+
+/// A node closes a connection after 10 idle seconds. A test that blocks its runtime for that long, as by running a command,
+/// misses the close, and would send its next request into the dead connection.
+const POOL_IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// Takes the place of `reqwest::Client::new`, which panics without a TLS configuration.
 pub fn client() -> reqwest::Client {
-    http_client::plaintext().build().expect("a client")
+    plain_builder().timeout(CALL_MAX).build().expect("a client")
+}
+
+pub(super) fn plain_builder() -> ClientBuilder {
+    http_client::plaintext().pool_idle_timeout(POOL_IDLE_MAX)
 }
 
 pub(super) fn tls_client(credentials: &Credentials) -> reqwest::Client {

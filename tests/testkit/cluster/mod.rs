@@ -3,8 +3,10 @@
 pub mod binary;
 pub mod builder;
 pub mod certificates;
+pub mod child;
 pub mod claims;
 pub mod http;
+pub mod live_copy;
 pub mod node_api;
 pub mod panics;
 pub mod pod;

@@ -158,6 +158,18 @@ impl TestCluster {
         .await
     }
 
+    /// A leader needs only a majority, so another founder may not have received the membership yet.
+    pub(super) async fn until_formed(&self) {
+        for node_id in self.founders() {
+            self.until("the membership at each founder", async || {
+                let voters = self.metric(node_id, "sidelock_raft_voters").await?;
+                (voters > 0.0).then_some(())
+            })
+            .await;
+        }
+        self.leader().await;
+    }
+
     /// Waits until all founders are ready.
     pub async fn until_ready(&self) {
         for node_id in self.founders() {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::ports::free_port;
 use super::process::Process;
-use super::wait::{WAIT_MAX, retry};
+use super::wait::{WAIT_MAX, in_call_time, retry};
 
 /// A sidecar with a client.
 pub struct Pod {
@@ -225,18 +225,21 @@ pub struct Events {
 impl Events {
     /// The name and the data of the next event, or `None` at the end of the stream.
     pub async fn next(&mut self) -> Option<(String, Value)> {
-        loop {
-            while let Some((one, rest)) = self.text.split_once("\n\n") {
-                let (one, rest) = (one.to_owned(), rest.to_owned());
-                self.text = rest;
-                if let Some(event) = parse(&one) {
-                    return Some(event);
+        in_call_time(async {
+            loop {
+                while let Some((one, rest)) = self.text.split_once("\n\n") {
+                    let (one, rest) = (one.to_owned(), rest.to_owned());
+                    self.text = rest;
+                    if let Some(event) = parse(&one) {
+                        return Some(event);
+                    }
                 }
+                let bytes = self.answer.chunk().await.ok()??;
+                let text = std::str::from_utf8(&bytes).expect("events are text");
+                self.text.push_str(text);
             }
-            let bytes = self.answer.chunk().await.ok()??;
-            let text = std::str::from_utf8(&bytes).expect("events are text");
-            self.text.push_str(text);
-        }
+        })
+        .await
     }
 
     /// The data of the next event with this name. Other events are skipped.

@@ -14,12 +14,13 @@ const BLOCK: u16 = 1_000;
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let (first, _guard) = block();
-    loop {
+    for _ in 1..BLOCK {
         let port = first + 1 + NEXT.fetch_add(1, Ordering::Relaxed) % (BLOCK - 1);
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
     }
+    panic!("all ports of the block from {first} are in use");
 }
 
 /// The first port of the block. This process listens on it, so that no other test process takes the block.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::wait::in_call_time;
 use super::{binary, panics};
 
 /// The lines of each log that a failed test shows.
@@ -72,14 +73,17 @@ impl Process {
 
     /// Polls, because a blocking wait would keep a test that has given up from killing the process.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        loop {
-            let child = self.child.as_mut().expect("the process runs");
-            if let Some(status) = child.try_wait().expect("the process is ours") {
-                self.child = None;
-                return status;
+        in_call_time(async {
+            loop {
+                let child = self.child.as_mut().expect("the process runs");
+                if let Some(status) = child.try_wait().expect("the process is ours") {
+                    self.child = None;
+                    return status;
+                }
+                tokio::time::sleep(Duration::from_millis(2)).await;
             }
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        })
+        .await
     }
 
     pub fn read_log(&self) -> String {

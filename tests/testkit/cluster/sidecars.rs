@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use sidelock_sidecar::runtime::driver::{Config, Driver};
+use sidelock_sidecar::service::Sidecar;
 
 use super::pod::Pod;
 use super::process::{self, owned};
 use super::proxy::Proxy;
 use super::test_cluster::{TestCluster, clock};
-use super::wait::PATIENCE;
+use super::wait::{PATIENCE, until};
 
 impl TestCluster {
     /// A sidecar process that knows all founders.
@@ -61,7 +62,13 @@ impl TestCluster {
         let mut config = Config::new(vec![proxy.address.to_string()], "proxied".to_owned());
         config.lock_manager.session_ttl = ttl;
         config.lock_manager.no_quorum_after = no_quorum_after;
-        (Driver::start(config, clock()), proxy)
+        let driver = Driver::start(config, clock());
+        // Opening the session can take longer than `no_quorum_after`, which would fail the first request.
+        until("a session", async || {
+            driver.mode_view().sessions.first()?.session_id
+        })
+        .await;
+        (driver, proxy)
     }
 
     /// A new proxy in front of a node's gRPC port.

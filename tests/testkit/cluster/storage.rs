@@ -23,6 +23,8 @@ use sidelock_table::id::{
 use sidelock_table::state::lock_table::{StoredKey, StoredObject};
 use sidelock_table::{Command, Reply, Table};
 
+use super::wait::{WAIT_MAX, in_call_time, poll_blocking};
+
 const SESSIONS: usize = 4;
 
 /// The commands of an entry depend only on its index.
@@ -172,7 +174,14 @@ pub struct Opened {
 }
 
 pub fn open(dir: &Path) -> Result<Opened, StorageError> {
-    opened(Storage::open(dir)?)
+    opened(open_when_closed(|| Storage::open(dir))?)
+}
+
+/// The thread of a snapshot reports its result before it lets go of the database, so a directory can stay locked for a
+/// moment after its storage was dropped.
+pub fn open_when_closed<T>(open: impl Fn() -> Result<T, StorageError>) -> Result<T, StorageError> {
+    let attempt = || Some(open()).filter(|it| !matches!(it, Err(StorageError::InUse { .. })));
+    poll_blocking(WAIT_MAX, attempt).expect("the directory should be unlocked in time")
 }
 
 pub fn opened(storage: Storage) -> Result<Opened, StorageError> {
@@ -208,7 +217,9 @@ pub fn vote(term: u64) -> Vote {
 pub async fn append(log: &mut LogStore, entries: Vec<LogEntry>) -> std::io::Result<()> {
     let (sender, durable) = TypeConfig::oneshot();
     log.append(entries, IOFlushed::signal(sender)).await?;
-    durable.await.expect("every callback is called")
+    in_call_time(durable)
+        .await
+        .expect("every callback is called")
 }
 
 pub async fn apply(machine: &mut StateMachine, entries: Vec<LogEntry>) -> std::io::Result<()> {

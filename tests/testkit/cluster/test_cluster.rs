@@ -18,6 +18,7 @@ use super::certificates::Certificates;
 use super::http;
 use super::ports::free_port;
 use super::process::{self, Process, owned};
+use super::wait::in_call_time;
 
 /// The nodes of one cluster, running or not. Node ids start at 1.
 pub struct TestCluster {
@@ -65,7 +66,7 @@ pub fn clock() -> SharedClock {
 
 impl TestCluster {
     pub(super) fn new(founder_count: u16) -> Self {
-        let client = sidelock_tls::http_client::plaintext().timeout(Duration::from_secs(45));
+        let client = http::plain_builder().timeout(Duration::from_secs(45));
         let mut cluster = Self {
             nodes: Vec::new(),
             founder_count,
@@ -186,7 +187,9 @@ impl TestCluster {
     /// Stops a node in this process in order.
     pub fn shutdown(&mut self, node_id: u16) -> BoxFuture<'static, ()> {
         let node = self.node_mut(node_id).in_process.take();
-        Box::pin(node.expect("the node runs in this process").shutdown())
+        Box::pin(in_call_time(
+            node.expect("the node runs in this process").shutdown(),
+        ))
     }
 
     /// Stops the process with SIGTERM. Returns whether it reported success.

@@ -25,7 +25,7 @@ impl Page {
         let mut process = command.spawn().expect("it starts");
         let mut lines = BufReader::new(process.stdout.take().expect("piped")).lines();
         let Some(url) = in_time(lines.next_line()).await.expect("text") else {
-            panic!("{:?}", process.wait_with_output().await);
+            panic!("{:?}", in_time(process.wait_with_output()).await);
         };
         let base = url.strip_suffix("/ui").expect("a URL").to_owned();
         Self { process, base }

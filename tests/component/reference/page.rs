@@ -2,10 +2,8 @@
 
 use std::path::PathBuf;
 
-/// The checkout in which cargo runs the test. Checkouts share their build output, so it may not be the one that compiled it.
 pub fn root() -> PathBuf {
-    let running = std::env::var_os("CARGO_MANIFEST_DIR");
-    running.map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from)
+    env!("CARGO_MANIFEST_DIR").into()
 }
 
 /// Fails unless the page has these parts. With `REWRITE=1`, writes them first.

@@ -66,4 +66,4 @@ class Driver:
 
     def kill(self) -> None:
         self.process.kill()
-        self.process.wait()
+        self.process.wait(STEP_MAX)

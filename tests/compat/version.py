@@ -26,7 +26,7 @@ PLACES = [
 
 
 def stated_versions(binary):
-    yield "sidelock --version", subprocess.check_output([binary, "--version"], text=True).split()[1]
+    yield "sidelock --version", subprocess.check_output([binary, "--version"], text=True, timeout=180).split()[1]
     python = tomllib.loads((ROOT / "clients/python/pyproject.toml").read_text())["tool"]["hatch"]["version"]
     for name, pattern in [*PLACES, (f"clients/python/{python['path']}", python["pattern"])]:
         found = re.search(pattern, (ROOT / name).read_text(), re.MULTILINE)

@@ -87,7 +87,7 @@ class Process:
     def kill(self):
         if self.process:
             self.signal(signal.SIGKILL)
-            self.process.wait()
+            self.process.wait(WAIT_SECONDS)
 
 
 def stop_all(processes, patience):

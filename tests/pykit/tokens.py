@@ -41,5 +41,5 @@ class TokenIssuer:
         now = int(time.time())
         claims = {"iss": ISSUER, "aud": [AUDIENCE], "sub": subject, "nbf": now, "exp": now + TTL_SECONDS}
         message = ".".join(_encode(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "1"}, claims))
-        signature = subprocess.check_output(["openssl", "dgst", "-sha256", "-sign", self._key_file], input=message.encode())
+        signature = subprocess.check_output(["openssl", "dgst", "-sha256", "-sign", self._key_file], input=message.encode(), timeout=180)
         return f"{message}.{_encode(signature)}"

@@ -1,6 +1,9 @@
-"""Waits for an event by polling."""
+"""Waits for an event, with a deadline."""
 
+import queue
+import threading
 import time
+from typing import IO
 
 WAIT_SECONDS = 60.0  # only a test that fails waits for so long
 
@@ -23,3 +26,23 @@ def wait_for(what, observe, accept=bool, *, seconds=WAIT_SECONDS, pause=0.05, pa
 def eventually(observe, accept=bool, **timing):
     """For suites that report the line of a failure, so that the event needs no name."""
     return wait_for("a change", observe, accept, **timing)
+
+
+def join_all(*threads: threading.Thread, seconds: float = 3 * WAIT_SECONDS) -> None:
+    """The threads should be daemons, or one that hangs keeps the failed test from exiting."""
+    deadline = time.monotonic() + seconds
+    for thread in threads:
+        thread.join(max(0.0, deadline - time.monotonic()))
+        if thread.is_alive():
+            raise Failed(f"waited {seconds:.0f} s for the end of {thread.name}")
+
+
+def read_line(what: str, pipe: IO[str], seconds: float = WAIT_SECONDS) -> str:
+    """Returns "" at the end of the pipe. After a failure, kill the writer before closing the pipe."""
+    lines: queue.Queue[str] = queue.Queue()
+    # `select` would miss a line that is already in the buffer, and accept half of one.
+    threading.Thread(target=lambda: lines.put(pipe.readline()), daemon=True).start()
+    try:
+        return lines.get(timeout=seconds)
+    except queue.Empty:
+        raise Failed(f"waited {seconds:.0f} s for {what}") from None

@@ -141,7 +141,7 @@ class Recorder:
         """Each refused claim is a log entry that leaves no trace in the table."""
         self.start_sidecar("c", "--no-delegations")
         self.wait_for_sidecars()
-        connection = http.client.HTTPConnection(self.sidecars["c"].http)
+        connection = http.client.HTTPConnection(self.sidecars["c"].http, timeout=60)
         for _ in range(SNAPSHOT_ENTRIES):
             connection.request("POST", "/v1/claims", b'{"lock":"early/queue"}', {"content-type": "application/json"})
             connection.getresponse().read()

@@ -21,7 +21,7 @@ def write(sources, folder, pattern):
 
 
 def call(folder, *command, **variables):
-    subprocess.run(command, cwd=folder, env=os.environ | variables, check=True)
+    subprocess.run(command, cwd=folder, env=os.environ | variables, check=True, timeout=600)
 
 
 def python(sources, environment, folder):

@@ -19,11 +19,11 @@ class Release:
     more_steps: tuple = ()  # for its drivers, after those of its scenario
 
     def is_in_history(self):
-        return subprocess.run(["git", "cat-file", "-e", self.commit], cwd=ROOT, capture_output=True).returncode == 0
+        return subprocess.run(["git", "cat-file", "-e", self.commit], cwd=ROOT, timeout=180, capture_output=True).returncode == 0
 
     def extract(self, tree):
-        archive = subprocess.check_output(["git", "archive", self.commit, "clients", "demo", "docs/guide", "tests"], cwd=ROOT)
-        subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True)
+        archive = subprocess.check_output(["git", "archive", self.commit, "clients", "demo", "docs/guide", "tests"], cwd=ROOT, timeout=180)
+        subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True, timeout=180)
         for name, old, new in self.edits:
             text = (tree / name).read_text()
             assert old in text, f"{name} does not contain {old}"

@@ -6,7 +6,7 @@ import subprocess
 
 def names(binary):
     # Unlike the help, the completion script also has hidden commands and flags.
-    script = subprocess.check_output([binary, "completion", "elvish"], text=True)
+    script = subprocess.check_output([binary, "completion", "elvish"], text=True, timeout=180)
     for path, candidates in re.findall(r"(?ms)^ +&'([\w;-]+)'= \{\n(.*?)^ +\}", script):
         words = path.split(";")
         if "help" in words:
@@ -16,6 +16,6 @@ def names(binary):
             yield f"{'flag' if name.startswith('-') else 'command'} {command}", name
         if command == "sidelock":
             continue  # its help lists only the commands, and each of them has the global variables
-        text = subprocess.check_output([binary, *words[1:], "--help"], text=True)
+        text = subprocess.check_output([binary, *words[1:], "--help"], text=True, timeout=180)
         for variable in re.findall(r"\[env:\s+(\w+)", text):
             yield f"variable {command}", variable

@@ -11,7 +11,7 @@ import threading
 import time
 import uuid
 
-from pykit import wait_for
+from pykit import join_all, wait_for
 
 LOCKS = 4  # shared by the workers of both sidecars
 WORKERS = 4  # for each sidecar
@@ -59,8 +59,7 @@ class Apps:
     def stop(self):
         self.stopped.set()
         self.running.set()
-        for thread in self.threads:
-            thread.join()
+        join_all(*self.threads)
 
     def claims(self):
         """How many claims were granted and released so far."""

@@ -16,7 +16,7 @@ def chart_with_values_of(commit, work):
     chart = shutil.copytree(CHART, os.path.join(work, f"reused-{commit}"))
     for name in ["values.yaml", *(file for files in PROFILES.values() for file in files)]:
         with open(os.path.join(chart, name), "wb") as file:
-            file.write(subprocess.check_output(["git", "show", f"{commit}:helm/sidelock/{name}"], cwd=ROOT))
+            file.write(subprocess.check_output(["git", "show", f"{commit}:helm/sidelock/{name}"], cwd=ROOT, timeout=180))
     return chart
 
 

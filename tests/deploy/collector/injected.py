@@ -14,7 +14,7 @@ import urllib.request
 from pathlib import Path
 
 import received
-from pykit import Cluster, Process, Sidecar, get, reserve_address, stop_all, wait_for
+from pykit import Cluster, Process, Sidecar, get, read_line, reserve_address, stop_all, wait_for
 
 HERE = Path(__file__).resolve().parent
 PATIENCE = 60
@@ -105,7 +105,7 @@ class Deployment:
         """Returns the trace ids of holder and waiter."""
         lock = f"{kind}-{holder}"
         first = self.app(holder, lock, kind)
-        held = first.stdout.readline().strip()
+        held = read_line("the holder's trace id", first.stdout).strip()
         second = self.app(waiter, lock, kind)
         wait_for("the waiter", lambda: (get(self.sidecars[holder], f"/v1/locks/{lock}") or {}).get("queue_length") == 1)
         first.communicate(timeout=PATIENCE)
@@ -143,7 +143,7 @@ def judge_processes(collector, spans):
 def check(binary, go_app, directory, new_collector):
     """Yields (statement, whether it is true)."""
     os.mkdir(directory)
-    subprocess.run([binary, "certs", "--out", directory], check=True, capture_output=True)
+    subprocess.run([binary, "certs", "--out", directory], check=True, timeout=180, capture_output=True)
     collector = new_collector(directory, f", tls: {{cert_file: {directory}/core.pem, key_file: {directory}/core-key.pem}}")
     with contextlib.ExitStack() as running:
         running.callback(stop_all, [collector], patience=5.0)

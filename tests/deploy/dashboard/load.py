@@ -5,6 +5,8 @@ import itertools
 import json
 import threading
 
+from pykit import join_all
+
 WAIT_MS = 2000
 HOLD_SECONDS = 0.01
 
@@ -113,7 +115,7 @@ class Load:
         self._add(deadlock, sidecars[1], "right", "carts/1", "stock/1", self.barrier)
 
     def _add(self, behaviour, sidecar, *more):
-        self.threads.append(threading.Thread(target=self._run, args=(behaviour, sidecar, more)))
+        self.threads.append(threading.Thread(target=self._run, args=(behaviour, sidecar, more), daemon=True))
 
     def _run(self, behaviour, sidecar, more):
         try:
@@ -131,5 +133,4 @@ class Load:
     def __exit__(self, *_):
         self.stopped.set()
         self.barrier.abort()
-        for thread in self.threads:
-            thread.join()
+        join_all(*self.threads)

@@ -83,7 +83,7 @@ class Docker:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self.process.wait(STOP_MAX)
             self.process.kill()
-            self.process.wait()
+            self.process.wait(STOP_MAX)
         # The engine's control groups remain after it has stopped. Their name contains this process's id.
         for group in glob.glob(f"/sys/fs/cgroup/{self.group}") + glob.glob(f"/sys/fs/cgroup/*/{self.group}"):
             for folder, _, _ in os.walk(group, topdown=False):

@@ -96,20 +96,20 @@ def has_separate_symbols(world):
     assert not symbols(binary), "the image's binary contains symbols"
     assert any(line.endswith(" T main") for line in symbols(debug)), "no `main` among the symbols"
     link = f"{world.directory}/link"
-    subprocess.run(["objcopy", "--dump-section", f".gnu_debuglink={link}", binary, "/dev/null"], check=True)
+    subprocess.run(["objcopy", "--dump-section", f".gnu_debuglink={link}", binary, "/dev/null"], check=True, timeout=180)
     with open(link, "rb") as file:
         assert file.read().startswith(b"sidelock.debug\0")
 
 
 def symbols(file):
-    return subprocess.run(["nm", "--defined-only", file], capture_output=True, text=True).stdout.splitlines()
+    return subprocess.run(["nm", "--defined-only", file], capture_output=True, text=True, timeout=180).stdout.splitlines()
 
 
 def runs_without_privileges(world):
     """The image runs without a writable root, network, capabilities and new privileges."""
     bare = ["run", "--rm", *SHUT, "--network", "none", world.image]
     said = world.docker(*bare, "version")
-    ours = subprocess.run([world.binary, "version"], capture_output=True, text=True, check=True).stdout.strip()
+    ours = subprocess.run([world.binary, "version"], capture_output=True, text=True, timeout=180, check=True).stdout.strip()
     assert said == ours, (said, ours)
     elsewhere = ["core", "--node-id", "1", "--data-dir", "/elsewhere", "--peers", "1=127.0.0.1:5626"]
     refused = world.docker.tried(*bare, *elsewhere)
@@ -121,7 +121,7 @@ def runs_without_privileges(world):
 def is_released_as_an_archive(world):
     """`scripts/packages-image` writes an archive. The image in it runs after `docker load`."""
     command = [f"{os.path.dirname(__file__)}/../../../scripts/packages-image", world.directory, world.binary]
-    subprocess.run(command, env=world.docker.environment | {"BASE_IMAGE": world.base}, check=True, capture_output=True)
+    subprocess.run(command, env=world.docker.environment | {"BASE_IMAGE": world.base}, check=True, timeout=180, capture_output=True)
     [archive] = glob.glob(f"{world.directory}/sidelock-*-image-*.tar.gz")
     name = world.docker("load", "--input", archive).removeprefix("Loaded image: ")
     assert world.docker("run", "--rm", name, "version").startswith("sidelock "), name

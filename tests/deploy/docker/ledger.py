@@ -105,4 +105,4 @@ class Ledger:
     def stop(self):
         for process, _ in self._followers:
             process.kill()
-            process.wait()
+            process.wait(30)

@@ -20,7 +20,7 @@ sys.dont_write_bytecode = True
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(f"{HERE}/../..")
 
-from pykit import Cluster, Failed, Process, Report, call, expect, get, reserve_port, stop_all, wait_for
+from pykit import Cluster, Failed, Process, Report, call, expect, get, join_all, reserve_port, stop_all, wait_for
 
 SILENT_S = 20.0  # longer than 15 s, Envoy's default timeout for a route
 
@@ -125,11 +125,11 @@ def checks(program, binary, directory, http2):
         expect(409, claim(other, "mesh/a"))
         yield "a held lock is refused to others"
         waited = []
-        waiter = threading.Thread(target=lambda: waited.append(claim(other, "mesh/a", wait_ms=30_000)))
+        waiter = threading.Thread(target=lambda: waited.append(claim(other, "mesh/a", wait_ms=30_000)), daemon=True)
         waiter.start()
         wait_for("a waiting claim", lambda: call(one, "GET", "/v1/locks/mesh%2Fa")[1].get("queue"))
         release(one, held)
-        waiter.join()
+        join_all(waiter)
         second = expect(201, waited[0])
         if second["token"] <= held["token"]:
             raise Failed(f"token {second['token']} after {held['token']}")

@@ -9,15 +9,17 @@ import json
 import os
 import pty
 import re
+import select
 import signal
 import subprocess
 import sys
+import time
 import unittest
 import uuid
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
 
-from pykit import call, eventually, lock_path
+from pykit import WAIT_SECONDS, call, eventually, lock_path
 from secure_fleet import RULES, SecureFleet
 
 UNAVAILABLE = 69
@@ -226,9 +228,13 @@ class Terminal(FleetTest):
         command, shown = [BINARY, "fleet", "remove", "eu", *self.main.arguments()], b""
         with subprocess.Popen(command, stdout=terminal, stderr=terminal, env=self.fleet.environment) as moving:
             os.close(terminal)
+            deadline = time.monotonic() + 3 * WAIT_SECONDS
             with contextlib.suppress(OSError):  # Linux reports the end of a terminal as an error
-                while chunk := os.read(screen, 4096):
-                    shown += chunk
+                while time.monotonic() < deadline:
+                    if select.select([screen], [], [], 1)[0]:
+                        shown += os.read(screen, 4096)
+                moving.kill()
+                self.fail(f"the command has not ended: {shown!r}")
         self.assertEqual(moving.returncode, 1)
         self.assertRegex(shown.decode(), r"(?s)0/2 slots.*\(app\) holds \{foo\}.*busy slots: [\d, ]*918")
         self.assertNotIn(b"moved from", shown)

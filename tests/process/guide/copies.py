@@ -101,7 +101,7 @@ class Copy:
                 self._process.wait(20)
             except subprocess.TimeoutExpired:
                 os.killpg(self._process.pid, signal.SIGKILL)
-                self._process.wait()
+                self._process.wait(20)
         living.discard(self)
 
     def wrong(self, what):

@@ -120,7 +120,7 @@ def breaking(oasdiff, old, new):
     """Returns the breaking changes as lines of text."""
     done = subprocess.run(
         [oasdiff, "breaking", "--fail-on", "WARN", "--severity-levels", LEVELS, "--format", "singleline", old, new],
-        capture_output=True, text=True,
+        capture_output=True, text=True, timeout=180,
     )
     if done.returncode not in (0, 1) or (done.returncode == 1 and not done.stdout.strip()):
         raise SystemExit(f"oasdiff exited with {done.returncode}: {done.stdout}{done.stderr}")

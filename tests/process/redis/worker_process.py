@@ -20,7 +20,7 @@ OUTAGE = re.compile("NOQUORUM|Timeout|RedisConnectionException")
 
 
 def install_workers():
-    subprocess.run([HERE / "../../../scripts/setup", "redis-workers"], check=True)
+    subprocess.run([HERE / "../../../scripts/setup", "redis-workers"], check=True, timeout=1800)
 
 
 def worker_commands(age):

@@ -5,7 +5,7 @@ import os
 import re
 import subprocess
 
-from pykit import Sidecar, wait_for
+from pykit import Sidecar, read_line, wait_for
 from pykit.production import NAME_PREFIX
 
 TIMEOUT_SECONDS = 20.0  # for the page to show the current data of the API
@@ -122,7 +122,7 @@ def page_url(server):
     command = [server.command[0], "ui", "--no-browser", "--this-node", *server.arguments()]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as proxy:
         try:
-            url = proxy.stdout.readline().strip()
+            url = read_line("the URL", proxy.stdout).strip()
             assert url, proxy.stderr.read()
             yield url
         finally:

@@ -8,7 +8,7 @@ import tempfile
 import time
 
 from browser import open_page, wait_until_equal
-from pykit import Cluster, exchange, lock_path, wait_for
+from pykit import Cluster, exchange, lock_path, read_line, wait_for
 from pykit.production import MACHINE_IDENTITY, NAME_PREFIX
 from pykit.servers import Server
 from workload import CONSENT_LOCKS, NIGHTLY, SPECIAL_CHARACTERS, STATIC_LOCKS, WORKERS_PER_LOCK, hold, release, wait, workers
@@ -468,7 +468,7 @@ def replay_of_backup(node):
         command = [binary, "replay", backup, "--http", "127.0.0.1:0"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
             try:
-                yield Server("replay", command, None, http=re.search("http://([^/]+)/ui", server.stdout.readline())[1])
+                yield Server("replay", command, None, http=re.search("http://([^/]+)/ui", read_line("the URL", server.stdout))[1])
             finally:
                 server.kill()
 

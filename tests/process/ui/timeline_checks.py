@@ -64,7 +64,7 @@ def url_state(ui):
 
 
 def run_command(env, *arguments):
-    return subprocess.run([env.incident().fleet.binary, *arguments], capture_output=True, text=True, check=False)
+    return subprocess.run([env.incident().fleet.binary, *arguments], capture_output=True, text=True, timeout=180, check=False)
 
 
 @check

@@ -325,5 +325,11 @@ fn is_gone(pid: Pid) -> bool {
 }
 
 pub fn assert_gone(pid: Pid) {
-    until_blocking(&format!("the end of {pid}"), || is_gone(pid));
+    let deadline = BootClock.now() + Duration::from_secs(5);
+    until_blocking(&format!("the end of {pid}"), || {
+        let is_late = BootClock.now() >= deadline;
+        let has_ended = is_gone(pid);
+        assert!(has_ended || !is_late, "{pid} lives on");
+        has_ended
+    });
 }

@@ -1,8 +1,21 @@
 //! Finds the program that cargo has built for the running test.
 
-/// Cargo sets `CARGO_BIN_EXE_sidelock` only for the tests themselves. It puts them into `deps/`, beside the program.
+use std::io::Write;
+
+const VARIABLE: &str = "CARGO_BIN_EXE_sidelock";
+
+/// Cargo sets the variable when it runs a test, and so do the scripts that run test programs themselves. The path cannot be
+/// derived from that of the test: with a shared cache, another checkout's program may lie beside it.
 pub fn path() -> String {
-    let test = std::env::current_exe().expect("the test has a path");
-    let folder = test.ancestors().nth(2).expect("the test is in deps/");
-    folder.join("sidelock").display().to_string()
+    let path = std::env::var(VARIABLE).ok();
+    path.filter(|it| std::path::Path::new(it).is_file())
+        .unwrap_or_else(|| {
+            // A panic would fail only this test, and so count as the discovery of a mutant.
+            writeln!(
+                std::io::stderr(),
+                "{VARIABLE} names no program: run this test with cargo"
+            )
+            .ok();
+            std::process::exit(2)
+        })
 }

@@ -302,6 +302,8 @@ mutants! {
     LeavingWaitersGranted by "sim a_lock_keeps_its_rate_while_waiters_hang_up",
     /// A claim that joins the queue of a hot lock gets a log entry at once, ahead of the next release.
     JoinsTakeEntries by "sim a_hand_over_takes_one_entry",
+    /// Every waiter of an overloaded lock joins the cluster's queue.
+    AllWaitersJoin by "sim thousands_of_attempts_a_second_cost_the_cluster_few_commands",
     /// The table confirms a durable grant for a sidecar that may be dead.
     SilentSidecarConfirmed by "rules only_a_ready_sidecar_gets_a_confirmed_grant",
     /// The quick check for deadlocks skips waiters that also wait for another lock.

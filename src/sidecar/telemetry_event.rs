@@ -52,6 +52,8 @@ pub enum TelemetryEvent {
     JeopardyEntered,
     /// A grant under a delegation has reached no app.
     LocalGrantUndelivered,
+    /// A claim waits at this sidecar, because the queue of its lock is overloaded.
+    WaiterDeferred,
 }
 
 impl TelemetryEvent {

@@ -66,6 +66,7 @@ pub const METRICS: &[Metric] = &[
     metric(Sidecar, "sidelock_wait_budget_exceeded", Counter, &["policy"], "Waits beyond `wait_budget_ms` of a policy, with or without a grant; the label is the prefix of the policy"),
     metric(Sidecar, "sidelock_hold_seconds", Histogram, &[], "Time from the grant of a claim to its end"),
     metric(Both, "sidelock_hand_over_seconds", Traced, &[], "Time for which a lock was free although claims waited for it"),
+    metric(Sidecar, "sidelock_deferred_waiters", Counter, &[], "Claims that waited at the sidecar instead of joining the queue of an overloaded lock"),
     metric(Both, "sidelock_undelivered_grants", Counter, &[], "Grants that reached nobody, because the app had given up. A sidecar counts only the grants of its delegations"),
     metric(Both, "sidelock_recalls", Counter, &[], "Delegations that the cluster recalled"),
     metric(Sidecar, "sidelock_delegations", Gauge, &[], "Delegations of this sidecar"),

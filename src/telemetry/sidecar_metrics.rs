@@ -28,6 +28,7 @@ pub struct SidecarMetrics {
     recalls: Counter,
     jeopardy: Counter,
     undelivered_grants: Counter,
+    deferred_waiters: Counter,
     core_answer: Histogram,
     certificate: OptionalGauge,
     scraped: ScrapedMetrics,
@@ -141,6 +142,7 @@ impl Default for SidecarMetrics {
             recalls: registry.register("sidelock_recalls", Counter::default()),
             undelivered_grants: registry
                 .register("sidelock_undelivered_grants", Counter::default()),
+            deferred_waiters: registry.register("sidelock_deferred_waiters", Counter::default()),
             jeopardy: registry.register("sidelock_jeopardy", Counter::default()),
             core_answer: registry.seconds_histogram("sidelock_core_answer_seconds"),
             certificate: registry.optional_gauge("sidelock_certificate_valid_seconds"),
@@ -233,6 +235,10 @@ impl SidecarMetrics {
 
     pub fn record_undelivered_grant(&self) {
         self.undelivered_grants.inc();
+    }
+
+    pub fn record_deferred_waiter(&self) {
+        self.deferred_waiters.inc();
     }
 
     /// Sets the seconds until the certificate expires, if there is one.

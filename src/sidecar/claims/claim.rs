@@ -426,6 +426,11 @@ impl Claim {
         matches!(self.withdrawal(), Withdrawal::Sent(_))
     }
 
+    /// Whether the claim waits at this sidecar, because the queue of its lock is overloaded.
+    pub fn is_deferred(&self) -> bool {
+        matches!(self.withdrawal(), Withdrawal::Deferred(_))
+    }
+
     /// When the last wait for the claim ends. `None` without a limit.
     pub fn wait_end(&self) -> Option<Instant> {
         let of_callers = self.callers.iter().map(|it| it.wait_deadline).max();

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::claim::{Claim, ClaimOutcome, ClaimPhase, Placement, end_event_kind};
+use super::lease::ClaimLease;
 use super::store::Claims;
 use crate::ids::{CallerId, ClaimKey, LocalLockId};
 use crate::service::{ClaimEventKind, ClaimReason, ClaimState, QueueEntry};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimSummary, EndCause};
+use sidelock_table::durable::shown_id::shown_id;
 use sidelock_table::id::{Revision, Seq, Token};
 
 /// An ended claim is remembered at least this long.
@@ -117,6 +119,18 @@ impl Claims {
             });
         }
         applies
+    }
+
+    /// The claim is about to wait without a request to the cluster. The id of a durable one is looked up at `lookup_at`.
+    pub fn prepare_deferral(&mut self, key: ClaimKey, lookup_at: Instant) {
+        self.touch(key, |claim| {
+            claim.requested_queueing = true;
+            if let ClaimLease::Cluster(lease) = &mut claim.lease {
+                // Telemetry reports the wait, and must not see the whole id.
+                lease.shown_id = Some(shown_id(&claim.id, Revision(0)));
+                lease.call_at = (!claim.request.has_new_id).then_some(lookup_at);
+            }
+        });
     }
 
     /// Ends a claim. `None` if it had ended before.

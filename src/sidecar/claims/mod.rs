@@ -6,6 +6,7 @@ pub mod ended_ids;
 pub mod footprint;
 pub mod lease;
 pub mod lifecycle;
+pub mod long_queues;
 pub mod moving;
 pub mod reports;
 pub mod store;

@@ -22,6 +22,8 @@ pub enum Withdrawal {
     Sent(Instant),
     /// The claim has left the queue, for a wait that ends at this time.
     Applied(Instant),
+    /// The claim has not joined the queue, and does so at this time (rule H5).
+    Deferred(Instant),
 }
 
 impl Withdrawal {
@@ -34,14 +36,16 @@ impl Withdrawal {
         Self::Planned((reply_time * 2).min(wait / 4).max(LEAD_MIN))
     }
 
-    /// When to leave the queue, or to join it again because a repeated request has extended the wait. `wait_end` is `None` for a
-    /// wait without a limit.
+    /// When to leave the queue, or to join it because the wait lasts longer than expected. `wait_end` is `None` for a wait
+    /// without a limit.
     pub fn next_step(self, wait_end: Option<Instant>) -> Option<Instant> {
         match self {
             Self::Planned(lead) => Some(Instant::from_boot(
                 wait_end?.since_boot().saturating_sub(lead),
             )),
-            Self::Applied(end) => wait_end.is_none_or(|it| it > end).then_some(end),
+            Self::Applied(end) | Self::Deferred(end) => {
+                wait_end.is_none_or(|it| it > end).then_some(end)
+            }
             Self::Unplanned | Self::Sent(_) => None,
         }
     }

@@ -12,6 +12,8 @@ use sidelock_table::id::ClaimId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseStep {
     Take,
+    /// Whether the id of a deferred claim is in use.
+    Lookup,
     /// A long poll for a claim that waits.
     AwaitGrant,
     /// The renewal that confirms a grant.

@@ -275,10 +275,14 @@ impl LockManager {
         let caller = self.new_waiting_caller(now, &request);
         let key = self.claims.insert(Claim::new(id, request, trace, now));
         self.claims.add_caller(key, caller);
-        if is_local {
+        // The wait of an owner with other claims may close a deadlock, which only the cluster can find.
+        let is_deferred = !owner_has_claims && self.defer_if_surplus(now, key);
+        if is_local && !is_deferred {
             return self.claim_locally(now, key, caller.id);
         }
-        self.request_claim(now, key);
+        if !is_deferred {
+            self.request_claim(now, key);
+        }
         self.process_local_locks(now);
         Completion::Pending(caller.id)
     }

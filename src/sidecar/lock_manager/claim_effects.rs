@@ -8,6 +8,7 @@ use super::responses::{CallerResponse, ClaimResult};
 use super::state::LockManager;
 use crate::claims::claim::{Claim, ClaimPhase, Placement};
 use crate::claims::lifecycle::EndOptions;
+use crate::claims::long_queues::{QueueReport, WaitOutcome};
 use crate::delegations::local_lock::EndReport;
 use crate::ids::ClaimKey;
 use crate::service::{ClaimAnswer, ClaimError, ClaimReason, ClaimState, LeaveNotice};
@@ -42,6 +43,7 @@ impl LockManager {
     pub(super) fn grant_claim(&mut self, now: Instant, key: ClaimKey, tokens: Vec<Token>) {
         let token = tokens.first().copied();
         let value = self.claims.grant(now, key, tokens);
+        self.record_wait_outcome(now, key, WaitOutcome::Granted);
         let Some(claim) = self.claims.get(key) else {
             return;
         };
@@ -82,11 +84,26 @@ impl LockManager {
         claims_ahead: u32,
         blocked_by: Option<Box<ClaimSummary>>,
     ) {
+        let report = QueueReport {
+            claims_ahead,
+            blocked_by,
+        };
+        let is_new_in_cluster =
+            |it: &&Claim| matches!(it.phase, ClaimPhase::Requested) && it.local_lock().is_none();
+        if let Some(claim) = self.claims.get(key).filter(is_new_in_cluster) {
+            self.long_queues
+                .record_queued(now, key, &claim.request, &report);
+        }
+        self.enter_queued_phase(now, key, report);
+    }
+
+    pub(super) fn enter_queued_phase(&mut self, now: Instant, key: ClaimKey, report: QueueReport) {
+        let claims_ahead = report.claims_ahead;
         let is_first = self
             .claims
             .get(key)
             .is_some_and(|it| it.queue_entry.is_none());
-        if !self.claims.queue(now, key, claims_ahead, blocked_by) {
+        if !self.claims.queue(now, key, claims_ahead, report.blocked_by) {
             return;
         }
         self.plan_withdrawal(key, claims_ahead);
@@ -98,11 +115,13 @@ impl LockManager {
             self.telemetry
                 .record(|| TelemetryEvent::ClaimQueued(lock.clone()));
         }
-        let view = self.claim_view(now, claim);
-        for caller in self.claims.take_queueing_callers(key) {
-            let answer = Ok(ClaimAnswer::Queued(view.clone()));
-            self.responses
-                .respond(caller, CallerResponse::Claim(answer));
+        if claim.callers.iter().any(|it| it.wants_queued_response) {
+            let view = self.claim_view(now, claim);
+            for caller in self.claims.take_queueing_callers(key) {
+                let answer = Ok(ClaimAnswer::Queued(view.clone()));
+                self.responses
+                    .respond(caller, CallerResponse::Claim(answer));
+            }
         }
         self.cancel_if_abandoned(now, key, ClaimReason::CallerGone);
     }
@@ -242,6 +261,9 @@ impl LockManager {
         let Some(ended) = self.claims.end(now, key, &how) else {
             return;
         };
+        if ended.held.is_none() {
+            self.record_wait_outcome(now, key, wait_outcome(how.reason));
+        }
         let Some(claim) = self.claims.get(key) else {
             return;
         };
@@ -352,6 +374,14 @@ impl LockManager {
             .iter()
             .filter(|(_, claim)| claim.is_held() && !claim.is_durable());
         held.map(|(key, _)| key).collect()
+    }
+}
+
+fn wait_outcome(reason: Option<ClaimReason>) -> WaitOutcome {
+    match reason {
+        Some(ClaimReason::WaitTimeout) => WaitOutcome::TimedOut,
+        Some(ClaimReason::Deleted | ClaimReason::CallerGone) => WaitOutcome::Left,
+        _ => WaitOutcome::Refused,
     }
 }
 

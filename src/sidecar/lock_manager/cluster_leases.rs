@@ -42,6 +42,10 @@ impl LockManager {
         if matches!(claim.withdrawal(), Withdrawal::Applied(_)) {
             return;
         }
+        if claim.is_deferred() {
+            let request = get_request(&claim.id, None, Duration::ZERO);
+            return self.call_for_lease(now, key, LeaseStep::Lookup, request);
+        }
         if !lease.is_taken {
             return self.take_lease(now, key);
         }
@@ -129,6 +133,7 @@ impl LockManager {
         let (id, attempt, is_inherited) = (claim.id.clone(), lease.attempt, lease.is_inherited);
         let is_limited_take = step == LeaseStep::Take && claim.request.stated_hold_max.is_some();
         match result {
+            _ if step == LeaseStep::Lookup => self.handle_lookup_reply(now, key, &result),
             Ok(DurableReply::Found(report)) if step == LeaseStep::Watch => {
                 self.promises.compare(&id, &report);
                 self.update_holder(now, key, &report);
@@ -141,7 +146,7 @@ impl LockManager {
                     LeaseStep::AwaitGrant => {
                         Some(claim.requested_at).filter(|at| self.is_mostly_safe(now, *at, &report))
                     }
-                    LeaseStep::Confirm | LeaseStep::Watch => None,
+                    LeaseStep::Lookup | LeaseStep::Confirm | LeaseStep::Watch => None,
                 };
                 self.update_waiter(now, key, report, lease_from.filter(|_| !is_inherited));
             }

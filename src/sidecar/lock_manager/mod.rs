@@ -6,6 +6,7 @@ pub mod claim_effects;
 pub mod claim_lookup;
 pub mod cluster_calls;
 pub mod cluster_leases;
+mod deferred_waiters;
 mod drain;
 pub mod incoming_frame;
 mod leave_notices;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::state::LockManager;
 use crate::claims::claim::{Claim, ClaimPhase};
 use crate::claims::lifecycle::EndOptions;
+use crate::claims::long_queues::WaitOutcome;
 use crate::claims::moving::DepartedClaim;
 use crate::ids::ClaimKey;
 use crate::service::{ClaimReason, ClaimState, Unavailable};
@@ -39,6 +40,7 @@ impl LockManager {
         self.respond_to_claim_callers(key, &Err(error.into()));
         if goes_on {
             self.claims.restart_request(key);
+            self.record_wait_outcome(now, key, WaitOutcome::Refused);
             if let Some(claim) = self.claims.extract(key) {
                 let departed = DepartedClaim { claim, slot };
                 self.moving_claims.departed.push(departed);

@@ -15,6 +15,7 @@ pub use super::responses::{CallerResponse, Completion};
 use super::retry_estimator::RetryEstimator;
 use super::silent_drain::SilentDrain;
 use crate::claims::claim::Claim;
+use crate::claims::long_queues::LongQueues;
 use crate::claims::moving::MovingClaims;
 use crate::claims::store::Claims;
 use crate::claims::view::{ViewContext, claim_view};
@@ -72,6 +73,7 @@ pub struct LockManager {
     pub(super) memory: MemoryBudget,
     pub(super) claims: Claims,
     pub(super) delegations: Delegations,
+    pub(super) long_queues: LongQueues,
     pub(super) session: ClusterSession,
     pub(super) call_queue: CallQueue,
     pub(super) reads: PendingReads,
@@ -113,6 +115,7 @@ impl LockManager {
             started_at: now,
             claims: Claims::new(config.persist_claims, &config.memory, hash_key),
             delegations: Delegations::new(config.delegations_enabled, &config.memory),
+            long_queues: LongQueues::default(),
             session: ClusterSession::new(session_config, node_count, no_quorum_after, rng, now),
             call_queue: CallQueue::default(),
             reads: PendingReads::default(),

@@ -28,9 +28,10 @@ impl LockManager {
 
     /// Takes the step of [`Withdrawal::next_step`].
     pub(super) fn advance_withdrawal(&mut self, now: Instant, key: ClaimKey) {
-        if let Some(Withdrawal::Applied(_)) = self.claims.get(key).map(Claim::withdrawal) {
-            self.claims.restart_request(key);
-            return self.request_claim(now, key);
+        if let Some(Withdrawal::Applied(_) | Withdrawal::Deferred(_)) =
+            self.claims.get(key).map(Claim::withdrawal)
+        {
+            return self.join_queue(now, key);
         }
         let sent = self.send_withdrawal(now, key);
         self.claims

@@ -170,6 +170,7 @@ impl SidecarTelemetry {
             }
             TelemetryEvent::ClusterReplied(took) => self.metrics.record_core_answer(took),
             TelemetryEvent::LocalGrantUndelivered => self.metrics.record_undelivered_grant(),
+            TelemetryEvent::WaiterDeferred => self.metrics.record_deferred_waiter(),
             TelemetryEvent::JeopardyEntered => self.metrics.record_jeopardy(),
         }
     }

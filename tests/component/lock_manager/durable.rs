@@ -21,7 +21,7 @@ use crate::test_bench::{Bench, NO_QUORUM_AFTER, config, id, ms, queueing, reques
 
 const ID: &str = "the-secret-id";
 
-fn durable(request: ClaimRequest) -> ClaimRequest {
+pub fn durable(request: ClaimRequest) -> ClaimRequest {
     ClaimRequest {
         is_durable: true,
         ..request
@@ -48,7 +48,7 @@ fn open_persistent() -> Bench {
 }
 
 /// The only call that is sent now, with its id.
-fn sent(bench: &mut Bench) -> (u64, DurableRequest) {
+pub fn sent(bench: &mut Bench) -> (u64, DurableRequest) {
     let mut calls: Vec<_> = bench.send().into_iter().flat_map(|it| it.calls).collect();
     assert_eq!(calls.len(), 1, "{calls:?}");
     let call = calls.remove(0);
@@ -73,7 +73,7 @@ fn apply_give_back(bench: &mut Bench, attempt: u64) {
     respond(bench, call, Ok(DurableReply::Unknown));
 }
 
-fn respond(bench: &mut Bench, call: u64, result: Result<DurableReply, NodeRefusal>) {
+pub fn respond(bench: &mut Bench, call: u64, result: Result<DurableReply, NodeRefusal>) {
     let response = CallResponse {
         id: call,
         linearizable: true,
@@ -271,7 +271,7 @@ fn a_longest_hold_that_the_nodes_do_not_know_is_refused_with_the_reason() {
     );
 }
 
-fn granted(take: Take, queued_ms: u32) -> DurableReply {
+pub fn granted(take: Take, queued_ms: u32) -> DurableReply {
     DurableReply::Found(DurableView {
         claim: ClaimSummary {
             claim: ClaimRef {

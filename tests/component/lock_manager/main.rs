@@ -2,6 +2,7 @@
 
 mod async_releases;
 mod claim_ids;
+mod deferred_waiters;
 mod delegations;
 mod drain;
 mod durable;

@@ -60,6 +60,8 @@ struct Outcome {
     holds: u64,
     give_ups: u64,
     entries: u64,
+    /// Claims that the cluster got.
+    joins: u64,
     lost_grants: u64,
     latest_timeout_ms: u64,
     /// How much later than a patient claim another one has arrived that was served first.
@@ -133,6 +135,7 @@ impl Workers {
         }
         Outcome {
             entries: std::mem::take(&mut self.cluster.entries),
+            joins: std::mem::take(&mut self.cluster.joins),
             lost_grants: std::mem::take(&mut self.cluster.lost_grants),
             ..std::mem::take(&mut self.outcome)
         }
@@ -350,6 +353,51 @@ fn a_lock_keeps_its_rate_with_thousands_of_waiters_and_with_short_waits() {
             });
         }
     }
+}
+
+#[test]
+fn thousands_of_attempts_a_second_cost_the_cluster_few_commands() {
+    let ways = [GiveUp::Timeout, GiveUp::HangUp, GiveUp::Delete];
+    let others = [Kind::Shared, Kind::Semaphore, Kind::SeveralLocks]
+        .into_iter()
+        .zip(ways);
+    let loads = [Kind::Session, Kind::Durable].map(|kind| ways.map(|way| (kind, way)));
+    for (kind, give_up) in loads.into_iter().flatten().chain(others) {
+        let load = Load {
+            workers: 2_500,
+            ..overload(kind, give_up)
+        };
+        let outcome = measure(load);
+        assert!(outcome.joins * 3 < outcome.give_ups);
+        match give_up {
+            GiveUp::Timeout => {
+                assert!(outcome.latest_timeout_ms <= 10);
+                assert!(outcome.overtaken_ms == 0 || kind == Kind::Shared);
+            }
+            _ => assert!(outcome.overtaken_ms <= load.patience_ms * 3 / 2),
+        }
+    }
+}
+
+#[test]
+fn an_overload_with_deferred_waiters_ends_with_its_cause() {
+    let mut workers = Workers::start(Load {
+        workers: 1_000,
+        ..overload(Kind::Session, GiveUp::HangUp)
+    });
+    let outcome = workers.run(500);
+    assert!(outcome.joins * 2 < outcome.give_ups, "{outcome:?}");
+    workers.load.give_up = GiveUp::Never;
+    assert!(workers.run(1_500).holds > 110);
+    let queue = &workers
+        .cluster
+        .world
+        .table
+        .lock(&request("hot").locks[0].name);
+    assert!(
+        queue.is_some_and(|it| it.queue.len() > 990),
+        "all workers have joined"
+    );
 }
 
 #[test]

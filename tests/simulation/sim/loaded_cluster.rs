@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use sidelock_sidecar::cluster_client::codec;
-use sidelock_table::command::{Command, SequencedOperation};
+use sidelock_table::command::{Command, Operation, SequencedOperation};
 use sidelock_table::effect::Effect;
 use sidelock_table::version::NEWEST;
 use sidelock_wire::convert::durable::DurableRequest;
@@ -24,6 +24,7 @@ struct Entry {
 pub struct LoadedCluster {
     pub world: World,
     pub entries: u64,
+    pub joins: u64,
     pub lost_grants: u64,
     next: Entry,
     /// With its hints, and the time of its commit.
@@ -43,6 +44,7 @@ impl LoadedCluster {
         Self {
             world,
             entries: 0,
+            joins: 0,
             lost_grants: 0,
             next: Entry::default(),
             proposed: None,
@@ -125,6 +127,7 @@ impl LoadedCluster {
         let Some((entry, hints, _)) = self.proposed.take_if(|it| it.2 <= self.world.now) else {
             return;
         };
+        self.joins += entry.commands.iter().filter(|it| is_claim(it)).count() as u64;
         // Long polls see only the state after the whole entry.
         let polls: Vec<_> = self
             .world
@@ -147,6 +150,16 @@ impl LoadedCluster {
         self.entries += 1;
         let is_lost = |it: &&Effect| matches!(it, Effect::Abandoned { arrival: None, .. });
         self.lost_grants += effects.iter().filter(is_lost).count() as u64;
+    }
+}
+
+fn is_claim(command: &Command) -> bool {
+    match command {
+        Command::Operate(it) => matches!(
+            it.operation,
+            Operation::Acquire(_) | Operation::AcquireReserved { .. } | Operation::Delegate { .. }
+        ),
+        other => matches!(other, Command::Take(_)),
     }
 }
 

@@ -4,7 +4,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::limits::{DURABLE_TTL_MS_MAX, HISTORY_AGE_MAX, SESSION_TTL_MAX, TTL_MS_MAX, TTL_MS_MIN};
+use super::limits::{
+    DURABLE_TTL_MS_MAX, HISTORY_AGE_MAX, MAX_HOLD_MS_MAX, SESSION_TTL_MAX, TTL_MS_MAX, TTL_MS_MIN,
+};
 
 /// Explains the value name `TIME` in the help of each command that has such an option.
 pub const HELP: &str =
@@ -137,6 +139,16 @@ pub fn parse_durable_lease(text: &str) -> Result<Duration, DurationError> {
 /// Parses a minimum hold: up to 31 days.
 pub fn parse_min_hold(text: &str) -> Result<Duration, DurationError> {
     parse_up_to(text, DURABLE_MAX)
+}
+
+/// Parses a maximum hold time: 500 ms to 30 days.
+pub fn parse_max_hold(text: &str) -> Result<Duration, DurationError> {
+    let [min, max] = [TTL_MS_MIN, MAX_HOLD_MS_MAX].map(Duration::from_millis);
+    let range = DurationError::Range { min, max };
+    match parse_up_to(text, max) {
+        Err(DurationError::Range { .. }) => Err(range),
+        parsed => check_range(parsed?, min, max),
+    }
 }
 
 /// Parses the lease of a session: 1 s to 5 minutes. A shorter one would end after one lost packet. With a longer one, a

@@ -23,10 +23,10 @@ use super::raft::log_trimmer;
 use super::raft::network::{Network, PeerChannels, ReplicaId};
 use super::raft::peer_addresses::PeerAddresses;
 use super::runtimes::Runtimes;
+use super::sessions::age_exchange;
 use super::sessions::applied_times::AppliedTimesLog;
 use super::sessions::replicated_table::ReplicatedTable;
 use super::sessions::table_age;
-use super::sessions::table_reader::TableReader;
 use super::storage::data_dir::Storage;
 use super::storage::disk_identity::{ClusterBinding, Departure};
 use sidelock_platform::clock::SharedClock;
@@ -119,7 +119,8 @@ impl NodeLifecycle {
             self.peer_channels.clone(),
             self.local_node.peer_addresses().clone(),
         );
-        let applied_times = AppliedTimesLog::open(&self.storage).await;
+        let applied_times =
+            AppliedTimesLog::open(&self.storage, &replica_id.cluster_id, self.clock.now()).await;
         let (group, leadership) = RaftGroup::build(
             replica_id,
             self.config.timings,
@@ -139,13 +140,12 @@ impl NodeLifecycle {
         table.set_history_retention(self.config.history);
         table.set_quota(self.config.table_quota);
         table.watch_edge_delay(self.edge_delay.clone());
-        let reader = table.reader().clone();
         tracing::info!(
             cluster_id = group.cluster_id(),
             raft_id = group.raft_id(),
             "joined cluster"
         );
-        self.table.send_replace(Some(table));
+        self.table.send_replace(Some(table.clone()));
         self.group.send_replace(Some(group.clone()));
         // `self_check` permits elections when no other process runs from a copy of this disk.
         group.hold_elections(ElectionHold::CopyCheck, true);
@@ -179,7 +179,7 @@ impl NodeLifecycle {
             departure = self_check::monitor(&self.local_node, &group) => {
                 Ok(GroupEnd::Departed(departure))
             }
-            () = self.support_group(&group, &reader, &network, &health) => {
+            () = self.support_group(&table, &network, &health) => {
                 Ok(GroupEnd::Stopped("the Raft group ended".into()))
             }
             _ = tasks.join_next() => Ok(GroupEnd::Stopped("the Raft group ended".into())),
@@ -190,17 +190,18 @@ impl NodeLifecycle {
     /// and the age of the table up to date, and the log short. Runs on the edge, and never ends.
     async fn support_group(
         &self,
-        group: &RaftGroup,
-        reader: &TableReader,
+        table: &ReplicatedTable,
         network: &Network,
         health: &LatestHealth,
     ) {
+        let group = table.group();
         tokio::join!(
             bootstrap::initialize_group(&self.local_node, group),
             finalize::finalize_new_cluster(&self.local_node, group),
             settings_check::monitor(&self.local_node, group),
             preferred_leader::give_way(&self.local_node, group, health),
-            table_age::track(group, reader, network, &self.clock),
+            table_age::track(group, table.reader(), network, &self.clock),
+            age_exchange::learn_ages(table, network, &self.clock),
             log_trimmer::trim_by_size(group, self.config.log_retention),
         );
     }

@@ -23,6 +23,7 @@ use super::node_config::{Config, StartError};
 use super::raft::group::CurrentGroup;
 use super::raft::service::raft_server;
 use super::runtimes::Runtimes;
+use super::sessions::age_exchange::timers_server;
 use super::sessions::replicated_table::CurrentTable;
 use super::sessions::service::session_server;
 use super::storage::data_dir::Storage;
@@ -247,7 +248,9 @@ impl GrpcListener {
 fn node_routes(services: &GrpcServices, access: &AccessControl) -> Routes {
     let raft = raft_server(services.group.clone(), services.storage.clone());
     let membership = membership_server(services.local_node.clone());
+    let timers = timers_server(services.group.clone(), services.table.clone());
     Routes::new(InterceptedService::new(raft, access.nodes_only()))
+        .add_service(InterceptedService::new(timers, access.nodes_only()))
         .add_service(InterceptedService::new(membership, access.nodes_only()))
 }
 

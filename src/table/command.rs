@@ -179,14 +179,14 @@ impl Take {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseRenewal {
     pub claim: ClaimRef,
-    /// How long the claim holds from now on, in milliseconds. 0: as long as before.
+    /// How long the claim holds from now on, in milliseconds. 0: as long as before; a last lease then keeps its end.
     pub ttl_ms: u32,
     /// The renewal that was the last one when the leader chose `ttl_ms`, which ends no earlier than that renewal. If
     /// another renewal came in between, `ttl_ms` does not shorten it.
     pub based_on: RenewalNumber,
     /// A new value to publish.
     pub value: Option<Arc<str>>,
-    /// Whether the longest hold ends with this lease, so that further renewals are refused.
+    /// Whether the maximum hold time ends with this lease.
     pub is_last: bool,
 }
 

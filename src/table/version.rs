@@ -82,6 +82,10 @@ pub enum Feature {
     GrantHints,
     /// A quick check precedes the search for a deadlock, so commands have more steps left for other work.
     CycleFilter,
+    /// The field [`crate::state::lock_table::LockDelay::since`].
+    DatedDelays,
+    /// The state [`crate::durable::lease::LeaseState::Last`]. A lease that spans the whole maximum hold time ends with that cause.
+    LastLeases,
 }
 
 impl Feature {
@@ -111,7 +115,11 @@ impl Feature {
             | Self::Quota
             | Self::KeptMinHolds
             | Self::NamePrefixes => 3,
-            Self::Withdrawals | Self::GrantHints | Self::CycleFilter => 4,
+            Self::Withdrawals
+            | Self::GrantHints
+            | Self::CycleFilter
+            | Self::DatedDelays
+            | Self::LastLeases => 4,
         }
     }
 }

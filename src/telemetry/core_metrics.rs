@@ -58,9 +58,11 @@ pub enum CountedEvent {
     LostLogRecord,
     /// Raft's thread got a connection of another node.
     RaftConnection,
+    /// Another node has applied revisions earlier, so timers end sooner.
+    TimerCorrection,
 }
 
-const EVENT_COUNTERS: [(CountedEvent, &str); 11] = [
+const EVENT_COUNTERS: [(CountedEvent, &str); 12] = [
     (CountedEvent::Election, "sidelock_elections"),
     (CountedEvent::Grant, "sidelock_core_grants"),
     (CountedEvent::SessionExpired, "sidelock_sessions_expired"),
@@ -78,6 +80,7 @@ const EVENT_COUNTERS: [(CountedEvent, &str); 11] = [
     (CountedEvent::SnapshotFailure, "sidelock_snapshot_failures"),
     (CountedEvent::LostLogRecord, "sidelock_history_records_lost"),
     (CountedEvent::RaftConnection, "sidelock_raft_connections"),
+    (CountedEvent::TimerCorrection, "sidelock_timer_corrections"),
 ];
 
 /// These counters exist from the start: an alert would miss the first increase of a counter that is not there yet.

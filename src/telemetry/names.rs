@@ -132,6 +132,7 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_drill_last_success_seconds", Gauge, &[], "Unix time of the last successful `sidelock drill` with a backup of this node; 0 if there was none"),
     metric(Core, "sidelock_token_keys_age_seconds", Gauge, &[], "Time since this node's keys for tokens were fetched from the issuer, or since its start if it has none; 0 without OIDC discovery"),
     metric(Both, "sidelock_certificate_valid_seconds", Gauge, &[], "Time until the certificate expires; only with TLS"),
+    metric(Core, "sidelock_timer_corrections", Counter, &[], "Times that this node, after catching up, learned from another one that leases and other timers began earlier"),
     metric(Core, "sidelock_stalls", Counter, &[], "Late timer ticks, and periods in which the edge delay exceeded 0.25 s; after each, no session expires for a while"),
     metric(Core, "sidelock_edge_delay_seconds", Histogram, &[], "Time that a message or a TLS handshake waits for the threads that serve sidecars; sampled 4 to 20 times a second"),
     metric(Core, "sidelock_raft_connections", Counter, &[], "Connections of nodes that Raft's own thread has accepted; those of older releases and of proxies share the threads of sidecars"),

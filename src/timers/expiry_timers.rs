@@ -16,9 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::grace_period::GracePeriod;
+use super::revision_ages::RevisionAges;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::Command;
+use sidelock_table::duration::millis_u32;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{DelayNumber, LockName, RenewalNumber, SessionId};
 use sidelock_table::state::lock_table::Table;
@@ -132,8 +134,8 @@ impl ExpiryTimers {
         }
     }
 
-    /// Replaces all timers after a restart or a snapshot. Every session and every lock-delay gets its full time, because
-    /// only the lost timers knew how much of it had passed.
+    /// Replaces all timers after a restart or a snapshot. Every session gets its full time, and so does every lock-delay until
+    /// [`Self::age_delays`].
     pub fn reload(&mut self, now: Instant, table: &Table) {
         if mutants::is_active(Mutant::TimersSurviveElection) {
             return;
@@ -152,6 +154,30 @@ impl ExpiryTimers {
             if let Some(delay) = lock.delay {
                 self.start_delay_timer(now, name, delay.number, delay.duration_ms);
             }
+        }
+    }
+
+    /// Takes the time that has certainly passed off all lock-delays.
+    pub fn age_delays(&mut self, now: Instant, table: &Table, applied: &RevisionAges) {
+        for lock in self.delays.keys().cloned().collect::<Vec<_>>() {
+            self.age_delay(now, table, &lock, applied);
+        }
+    }
+
+    /// The same for one lock. A delay from before table version 4 does not state when it began.
+    pub fn age_delay(
+        &mut self,
+        now: Instant,
+        table: &Table,
+        lock: &LockName,
+        applied: &RevisionAges,
+    ) {
+        if let Some(delay) = table.lock(lock).and_then(|lock| lock.delay)
+            && let Some(since) = delay.since
+        {
+            let age_ms = millis_u32(applied.min_age(now, since));
+            let left_ms = delay.duration_ms.saturating_sub(age_ms);
+            self.start_delay_timer(now, lock, delay.number, left_ms);
         }
     }
 

@@ -20,6 +20,27 @@ const RESOLUTIONS: [(Duration, Duration); 4] = [
     ),
 ];
 
+/// Samples have their times this much later than the clock, so that those from before the boot have one too. Longer than any timer.
+const TIME_OFFSET: Duration = Duration::from_hours(64 * 24);
+/// Other samples are merged only if one of them is older by more than this. Nodes that keep up differ by less.
+const MERGE_GAIN_MIN: Duration = Duration::from_millis(250);
+
+/// Least ages of some revisions, oldest first.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct AgeSamples {
+    /// When the revisions had these ages.
+    pub at: Instant,
+    pub ages: Vec<(Revision, Duration)>,
+}
+
+impl AgeSamples {
+    pub fn last_revision(&self) -> Revision {
+        self.ages
+            .last()
+            .map_or(Revision(0), |(revision, _)| *revision)
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct RevisionAges {
     /// When the table reached which revision; one list for each of [`RESOLUTIONS`], oldest sample first.
@@ -29,6 +50,38 @@ pub struct RevisionAges {
 impl RevisionAges {
     /// Records the revision after an applied entry.
     pub fn record(&mut self, now: Instant, revision: Revision) {
+        self.push(now + TIME_OFFSET, revision);
+    }
+
+    /// Takes over the ages that another node or an earlier process has measured, where they are greater. Returns whether that has
+    /// changed anything.
+    pub fn merge(&mut self, other: &AgeSamples) -> bool {
+        let is_gain = |(revision, age): &(Revision, Duration)| {
+            *age > self.min_age(other.at, *revision) + MERGE_GAIN_MIN
+        };
+        if !other.ages.iter().any(is_gain) {
+            return false;
+        }
+        let at = (other.at + TIME_OFFSET).since_boot();
+        let others = other.ages.iter();
+        let others =
+            others.map(|(revision, age)| (Instant::from_boot(at.saturating_sub(*age)), *revision));
+        let mut all: Vec<_> = self
+            .samples
+            .iter()
+            .flatten()
+            .copied()
+            .chain(others)
+            .collect();
+        all.sort_unstable();
+        *self = Self::default();
+        for (at, revision) in all {
+            self.push(at, revision);
+        }
+        true
+    }
+
+    fn push(&mut self, now: Instant, revision: Revision) {
         for (samples, (interval, age_max)) in self.samples.iter_mut().zip(RESOLUTIONS) {
             if samples.back().is_some_and(|(_, last)| revision <= *last) {
                 continue;
@@ -52,6 +105,7 @@ impl RevisionAges {
 
     /// The greatest possible age of the revision; `None` if it is older than the first sample.
     pub fn max_age(&self, now: Instant, revision: Revision) -> Option<Duration> {
+        let now = now + TIME_OFFSET;
         let lists = self.samples.iter().zip(RESOLUTIONS);
         lists.into_iter().find_map(|(samples, (interval, _))| {
             let next = samples.partition_point(|(_, sampled)| *sampled < revision);
@@ -65,6 +119,7 @@ impl RevisionAges {
 
     /// The least possible age of the revision.
     pub fn min_age(&self, now: Instant, revision: Revision) -> Duration {
+        let now = now + TIME_OFFSET;
         let reached_at = |samples: &VecDeque<(Instant, Revision)>| {
             let first = samples.partition_point(|(_, sampled)| *sampled < revision);
             // If the revision is older than all samples of this list, a coarser list knows more.
@@ -77,16 +132,27 @@ impl RevisionAges {
         now.since(at)
     }
 
-    /// All samples, oldest first.
-    pub fn samples(&self) -> Vec<(Instant, Revision)> {
-        let mut samples: Vec<_> = self.samples.iter().flatten().copied().collect();
+    /// The samples of the revisions after this one.
+    pub fn samples_after(&self, now: Instant, after: Revision) -> AgeSamples {
+        let later = self.samples.iter().flat_map(|samples| {
+            samples.range(samples.partition_point(|(_, sampled)| *sampled <= after)..)
+        });
+        let mut samples: Vec<_> = later.collect();
         samples.sort_unstable();
         samples.dedup();
-        samples
+        let age = |at: Instant| (now + TIME_OFFSET).since(at);
+        let ages = samples
+            .into_iter()
+            .map(|(at, revision)| (*revision, age(*at)));
+        AgeSamples {
+            at: now,
+            ages: ages.collect(),
+        }
     }
 
     /// The newest revision that is certainly older than `age`.
     pub fn newest_older_than(&self, now: Instant, age: Duration) -> Option<Revision> {
+        let now = now + TIME_OFFSET;
         let newest = |samples: &VecDeque<(Instant, Revision)>| {
             let older = samples.partition_point(|(at, _)| now.since(*at) > age);
             let (_, revision) = samples.get(older.checked_sub(1)?)?;
@@ -129,6 +195,30 @@ mod tests {
         assert_eq!(max_age(8), Some(9_000), "not older than the last sample");
         assert_eq!(max_age(10), Some(1_000));
         assert_eq!(max_age(3), None, "the loaded table had it already");
+    }
+
+    #[test]
+    fn a_node_that_has_just_booted_takes_over_greater_ages() {
+        let day = 24 * 60 * 60 * 1_000;
+        let mut peer = RevisionAges::default();
+        for (now, revision) in [(0, 1), (day, 5), (3 * day, 9), (3 * day + 9_000, 12)] {
+            peer.record(at(now), Revision(revision));
+        }
+        let mut late = RevisionAges::default();
+        late.record(at(1_000), Revision(12));
+        let samples = AgeSamples {
+            at: at(2_500),
+            ..peer.samples_after(at(3 * day + 10_000), Revision(0))
+        };
+        assert!(late.merge(&samples));
+        assert!(!late.merge(&samples));
+        late.record(at(3_000), Revision(13));
+        let age = |revision| late.min_age(at(3_500), Revision(revision)).as_millis() as u64;
+        assert_eq!(
+            [1, 4, 9].map(age),
+            [3 * day, 2 * day, 0].map(|it| it + 11_000)
+        );
+        assert_eq!([12, 13].map(age), [2_500, 500], "its own are greater");
     }
 
     #[test]

@@ -46,6 +46,10 @@ pub struct ClaimArgs {
     /// starts on several machines at about the same time and must run only once
     #[arg(long, value_name = "TIME", value_parser = duration::parse_min_hold)]
     pub min_hold: Option<Duration>,
+    /// Lose the lock after this time, 500ms to 30d, however often it is renewed. `run` stops the command before that. For a job
+    /// that may hang
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_max_hold)]
+    pub max_hold: Option<Duration>,
     /// Text that others can read while the lock is held, such as the address of a leader; at most 4096 bytes
     #[arg(long, value_name = "TEXT")]
     pub value: Option<String>,
@@ -136,6 +140,9 @@ impl ClaimSpec<'_> {
         }
         if let Some(min_hold) = self.args.min_hold {
             body["min_hold_ms"] = json!(millis(min_hold));
+        }
+        if let Some(max_hold) = self.args.max_hold {
+            body["max_hold_ms"] = json!(millis(max_hold));
         }
         if let Some(value) = &self.args.value {
             body["value"] = json!(value);

@@ -26,6 +26,11 @@ impl Lease {
         }
     }
 
+    /// A lease of this length that begins with this one.
+    pub fn with_length(self, valid_for: Duration) -> Self {
+        Self { valid_for, ..self }
+    }
+
     /// After a third of the time, so that two more attempts fit in.
     pub fn renew_at(self) -> Instant {
         self.sent_at + self.valid_for / 3

@@ -135,6 +135,8 @@ async fn run_command(
         on_terminal,
     )?;
     let mut watching = pin!(acquire::wait_for_end(client, &lock.claim_id));
+    // The last renewals promise less and less, which would leave the command no time after SIGTERM.
+    let hold = args.claim.max_hold.map(|it| lock.lease.with_length(it));
     loop {
         let reason = tokio::select! {
             biased;
@@ -145,11 +147,15 @@ async fn run_command(
                 child.forward(signal);
                 continue;
             }
-            () = wait_until_term(&lease) => {
+            () = wait_until_term(&lease, hold) => {
                 let kill_at = lease.borrow().kill_at();
                 child.terminate(sleep_until(kill_at)).await;
-                // This also happens when `run` itself was stopped by Ctrl-Z.
-                return Ok(CommandEnd::LockLost("it could not be renewed in time".to_owned()));
+                let reason = match hold {
+                    Some(hold) if hold.term_at() <= kill_at => "the time of --max-hold is over",
+                    // This also happens when `run` itself was stopped by Ctrl-Z.
+                    _ => "it could not be renewed in time",
+                };
+                return Ok(CommandEnd::LockLost(reason.to_owned()));
             }
         };
         let kill_at = lease
@@ -161,10 +167,12 @@ async fn run_command(
     }
 }
 
-/// Waits until the command has to be stopped. Renewals postpone that.
-async fn wait_until_term(lease: &watch::Receiver<Lease>) {
+/// Waits until the command has to be stopped. Renewals postpone that, up to the end of the maximum hold time.
+async fn wait_until_term(lease: &watch::Receiver<Lease>, hold: Option<Lease>) {
     loop {
-        let left = lease.borrow().term_at().since(BootClock.now());
+        let term_at = lease.borrow().term_at();
+        let term_at = hold.map_or(term_at, |hold| term_at.min(hold.term_at()));
+        let left = term_at.since(BootClock.now());
         if left.is_zero() {
             return;
         }

@@ -30,11 +30,13 @@ use crate::raft_codec::vote_to_proto;
 use crate::raft_runtime::STORE_TIMEOUT;
 use crate::raft_types::{Member, TypeConfig, Vote, split_raft_id};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
+use sidelock_table::id::Revision;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::node_mark::NODE_WINDOW_BYTES;
 use sidelock_wire::v1;
 use sidelock_wire::v1::membership_client::MembershipClient;
 use sidelock_wire::v1::raft_client::RaftClient;
+use sidelock_wire::v1::timers_client::TimersClient;
 
 /// Bytes of a message between nodes. The log reader returns far less.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -154,12 +156,37 @@ impl Network {
         Ok(reply.into_inner().index)
     }
 
+    /// Asks a member how long ago it applied the revisions after this one.
+    ///
+    /// # Errors
+    /// If the node does not answer, or runs 0.3.0 or earlier.
+    pub async fn revision_ages(
+        &self,
+        id: u64,
+        address: &str,
+        after: Revision,
+    ) -> Result<v1::RevisionAgesReply, Status> {
+        let link = self.link_at(id, address);
+        let channel = link.channel();
+        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+        let (route, after) = (Some(link.route), after.0);
+        let request = v1::RevisionAgesRequest { route, after };
+        let reply = TimersClient::new(channel)
+            .get_revision_ages(request)
+            .await?;
+        Ok(reply.into_inner())
+    }
+
     fn link(&self, to: u64, node: &Member) -> PeerLink {
+        self.link_at(to, &node.grpc_address)
+    }
+
+    fn link_at(&self, to: u64, address: &str) -> PeerLink {
         PeerLink {
             route: self.replica_id.route_to(to),
             channels: self.channels.clone(),
             peer_addresses: self.peer_addresses.clone(),
-            initial_address: node.grpc_address.clone(),
+            initial_address: address.to_owned(),
             is_unreachable: false,
         }
     }

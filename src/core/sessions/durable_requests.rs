@@ -11,14 +11,15 @@ use crate::auth::access::Rights;
 use crate::auth::redact;
 use crate::auth::rules::Right;
 use sidelock_mutants::{self as mutants, Mutant};
-use sidelock_table::claim::LockRequest;
+use sidelock_table::claim::{EndCause, LockRequest};
 use sidelock_table::command::{
     Change, Command, Compare, ConsentVote, DurableRelease, LeaseRenewal, Take, Transaction,
 };
 use sidelock_table::durable::key_view::LONGEST_TTL_MS;
-use sidelock_table::durable::view::DurableStage;
+use sidelock_table::durable::lease::LeaseState;
+use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::id::{ClaimId, Revision, SessionId};
-use sidelock_table::reply::{DurableReply, Refusal, Reply as TableReply, VoteReply};
+use sidelock_table::reply::{DurableReply, Refusal, RenewedLease, Reply as TableReply, VoteReply};
 use sidelock_table::version::Feature;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::v1;
@@ -29,6 +30,10 @@ const FINALIZE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const FINALIZE_CHECKS: usize = 100;
 /// A long poll behind other waiters first waits this long. On a hot lock, a commit then saves it a round of heartbeats.
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
+
+/// A renewal of the last lease gives its sidecar a safe time, but moves the end of the lease by a commit time. It does so only until
+/// the lease ends this long after the maximum hold time.
+const LAST_LEASE_SLIP_MS: u32 = 250;
 
 const UNFINISHED_UPGRADE: &str =
     "some nodes may run an earlier release: finish the upgrade with `sidelock cluster finalize`";
@@ -287,10 +292,17 @@ impl CallHandler {
             self.reader
                 .read(|table| table.value_quota_refusal(current.claim, value))
         });
-        let hold_left_ms = current.hold_left_ms.unwrap_or(u32::MAX);
+        let (hold_left_ms, has_value) = (current.hold_left_ms.unwrap_or(u32::MAX), value.is_some());
+        let was_last = current.lease.state == LeaseState::Last;
+        let keeps_end = was_last
+            && (hold_left_ms == 0
+                || current.left_ms.saturating_sub(hold_left_ms) > LAST_LEASE_SLIP_MS);
         let renewal = LeaseRenewal {
             claim: current.claim,
-            ttl_ms: requested_ms.min(hold_left_ms).max(current.left_ms),
+            ttl_ms: match keeps_end {
+                true => 0,
+                false => requested_ms.min(hold_left_ms).max(current.left_ms).max(1),
+            },
             based_on: current.lease.number,
             value: value.filter(|_| refusal.is_none()),
             is_last: requested_ms >= hold_left_ms,
@@ -308,10 +320,18 @@ impl CallHandler {
         };
         let renewed = self.proposer.renew_lease(renewal, is_urgent, &self.origin);
         let (renewed, queued) = renewed.await.map_err(|error| proposal_error(&error))?;
-        if let Some(refusal) = refusal.filter(|_| renewed.is_some()) {
+        // The time by which the last lease has slipped is not promised.
+        let promised_max_ms = if was_last { hold_left_ms } else { u32::MAX };
+        let renewed = renewed.map(|it| RenewedLease {
+            ttl_ms: it.ttl_ms.min(promised_max_ms),
+            ..it
+        });
+        let mut reply = self.reader.renewal_reply(id, renewed);
+        // To a sidecar, a claim that is ending and was not renewed has not published its value.
+        let is_published = keeps_end && has_value && hide_last_lease(&mut reply);
+        if let Some(refusal) = refusal.filter(|_| renewed.is_some() || is_published) {
             return Ok(DurableReply::Refused(refusal));
         }
-        let reply = self.reader.renewal_reply(id, renewed);
         Ok(with_queue_time(reply, queued.min(hold_after_lease)))
     }
 
@@ -374,6 +394,18 @@ impl CallHandler {
         let confirmed = self.reader.ensure_linearizable().await;
         confirmed.map_err(read_error)
     }
+}
+
+/// Returns whether the claim holds its last lease.
+fn hide_last_lease(reply: &mut DurableReply) -> bool {
+    let DurableReply::Found(DurableView {
+        stage: DurableStage::Holding { ending, .. },
+        ..
+    }) = reply
+    else {
+        return false;
+    };
+    ending.take_if(|it| *it == EndCause::MaxHold).is_some()
 }
 
 /// With slow disks, a request waits for the fsync of the entry before it. That time would otherwise be missing from the promise.

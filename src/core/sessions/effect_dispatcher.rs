@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::applied_times::AppliedTime;
 use super::expiry_timers::ExpiryTimers;
 use super::history_retention::{HistoryRetention, HistoryTrimmer};
 use super::late_revisions::LateRevisions;
 use super::leader_telemetry::LeaderTelemetry;
 use super::lease_timers::LeaseTimers;
-use super::revision_ages::RevisionAges;
+use super::revision_ages::{AgeSamples, RevisionAges};
 use super::stream_outbox::SessionStreams;
 use super::table_quota::QuotaSetter;
 use crate::storage::state_machine::ApplyListener;
@@ -64,9 +63,11 @@ struct ReplicaTimers {
     /// When validators must have decided about each claim.
     consents: BTreeMap<ClaimRef, Instant>,
     revision_ages: RevisionAges,
-    /// When this node applied which revision, also in earlier processes. Unlike `revision_ages`, it survives snapshots: it
+    /// When this node, its earlier processes or its peers applied which revision. Unlike `revision_ages`, it survives snapshots: it
     /// gives only least ages.
     applied_times: RevisionAges,
+    /// The last revision of the ages that were merged and are not saved yet.
+    merged_until: Option<Revision>,
     late_revisions: LateRevisions,
     /// The last revision in the `applied_times` of an earlier process.
     restored_revision: Revision,
@@ -193,38 +194,66 @@ impl EffectDispatcher {
         self.timers().quota.wanted = bytes;
     }
 
-    /// Continues with the times of an earlier process. Call it before the table reports its state.
-    pub fn restore_applied_times(&self, times: &[AppliedTime]) {
+    /// Continues with the ages of an earlier process. Call it before the table reports its state.
+    pub fn restore_applied_ages(&self, samples: &AgeSamples) {
         let mut timers = self.timers();
-        for (at, revision) in times {
-            timers.applied_times.record(*at, *revision);
-            timers.restored_revision = *revision;
+        timers.applied_times.merge(samples);
+        timers.restored_revision = samples.last_revision();
+    }
+
+    /// Takes over the ages of another node. If they are greater, this returns true, and the caller restarts the timers.
+    pub fn merge_applied_ages(&self, samples: &AgeSamples) -> bool {
+        let mut timers = self.timers();
+        let has_changed = timers.applied_times.merge(samples);
+        if has_changed {
+            timers.merged_until = timers.merged_until.max(Some(samples.last_revision()));
         }
+        has_changed
     }
 
-    /// The last change of the table, and when this node applied it.
-    pub fn last_change(&self) -> Option<AppliedTime> {
+    /// True once after [`Self::merge_applied_ages`] has changed something, when this node has applied those revisions.
+    pub fn take_has_merged_ages(&self) -> bool {
+        let mut timers = self.timers();
+        let applied = timers.last_revision;
+        timers.merged_until.take_if(|it| *it <= applied).is_some()
+    }
+
+    /// Computes again when the times end that count from a revision. Call it under the table's lock.
+    pub fn restart_timers(&self, table: &Table) {
+        let now = self.clock.now();
+        self.timers().restart_timers(now, table);
+    }
+
+    /// The last revision that this node has applied while it caught up.
+    pub fn last_late_revision(&self) -> Revision {
+        self.timers().late_revisions.last()
+    }
+
+    /// The last change of the table, and how long ago it was applied.
+    pub fn last_change(&self) -> AgeSamples {
         let timers = self.timers();
-        let now = self.clock.now();
-        let age = timers.applied_times.min_age(now, timers.last_revision);
-        let at = Instant::from_boot(now.since_boot().saturating_sub(age));
-        (timers.last_revision > Revision(0)).then_some((at, timers.last_revision))
+        let (at, revision) = (self.clock.now(), timers.last_revision);
+        let ages = vec![(revision, timers.applied_times.min_age(at, revision))];
+        AgeSamples { at, ages }
     }
 
-    /// A selection of all changes that [`Self::last_change`] has returned, oldest first.
-    pub fn applied_times(&self) -> Vec<AppliedTime> {
-        self.timers().applied_times.samples()
+    /// A selection of the changes after a revision that this node has applied.
+    pub fn applied_ages(&self, after: Revision) -> AgeSamples {
+        let timers = self.timers();
+        let mut samples = timers.applied_times.samples_after(self.clock.now(), after);
+        samples.ages.retain(|(it, _)| *it <= timers.last_revision);
+        samples
     }
 
-    /// The same as [`Self::applied_times`], with the Unix time of each change in milliseconds.
+    /// A selection of the changes since the boot, oldest first, with the Unix time of each in milliseconds.
     pub fn applied_unix_times(&self) -> Vec<(Revision, u64)> {
-        let now = self.clock.now();
+        let AgeSamples { at: now, ages } = self.applied_ages(Revision(0));
         let joined_at = self.timers().late_revisions.joined_at();
-        let times = self.applied_times().into_iter();
-        times
-            .filter(|(_, revision)| *revision >= joined_at)
-            .map(|(at, revision)| (revision, self.wall_time.unix_ms(now, at)))
-            .collect()
+        let times = ages.into_iter().filter_map(|(revision, age)| {
+            let at = Instant::from_boot(now.since_boot().checked_sub(age)?);
+            (revision >= joined_at).then(|| (revision, self.wall_time.unix_ms(now, at)))
+        });
+        times.collect()
     }
 
     /// How long ago this node certainly applied a revision, also in an earlier process.
@@ -458,13 +487,19 @@ impl ReplicaTimers {
 
     /// How long ago this node applied a history record; `None` if it does not know.
     fn record_age(&self, now: Instant, revision: Revision) -> Option<Duration> {
-        let is_known = self.applied_times.max_age(now, revision).is_some();
-        is_known.then(|| self.applied_times.min_age(now, revision))
+        self.applied_times.max_age(now, revision)?;
+        // Nobody knows how long the machine was down.
+        Some(self.applied_times.min_age(now, revision)).filter(|age| *age <= now.since_boot())
     }
 
     fn apply_lease_effects(&mut self, now: Instant, table: &Table, effects: &[Effect]) {
         let applied = &self.applied_times;
         self.leases.apply_effects(now, table, effects, applied);
+        for effect in effects {
+            if let Effect::StartDelayTimer { lock, .. } = effect {
+                self.expiry.age_delay(now, table, lock, applied);
+            }
+        }
         self.waits
             .apply_effects(now, table, effects, self.hot_locks.proposed_at(table));
         if effects.contains(&Effect::ClosuresChanged) {
@@ -560,8 +595,13 @@ impl ReplicaTimers {
     }
 
     fn reload_leases(&mut self, now: Instant, table: &Table) {
-        self.leases.reload(now, table, &self.applied_times);
         self.waits.reload(now, table, &self.applied_times);
+        self.restart_timers(now, table);
+    }
+
+    fn restart_timers(&mut self, now: Instant, table: &Table) {
+        self.leases.reload(now, table, &self.applied_times);
+        self.expiry.age_delays(now, table, &self.applied_times);
         self.time_closures(now, table);
         self.time_consents(now, table);
         self.time_closing_slots(now, table);

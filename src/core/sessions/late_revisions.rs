@@ -49,6 +49,10 @@ impl LateRevisions {
         }
     }
 
+    pub fn last(&self) -> Revision {
+        self.ranges.keys().next_back().copied().unwrap_or_default()
+    }
+
     pub fn contains(&self, revision: Revision) -> bool {
         let range = self.ranges.range(revision..).next();
         range.is_some_and(|(_, before)| *before < revision)

@@ -1,5 +1,6 @@
 //! Serves sidecars on the leader: their streams, log entries for their requests, session timers, and reads.
 
+pub mod age_exchange;
 pub mod applied_times;
 mod attempt_log;
 mod calls;

@@ -53,7 +53,7 @@ impl ReplicatedTable {
         let telemetry = LeaderTelemetry::new(metrics, export, clock.clone());
         let dispatcher = Arc::new(EffectDispatcher::new(clock.clone(), telemetry.clone()));
         let applied_times = applied_times.map(|mut log| {
-            dispatcher.restore_applied_times(&std::mem::take(&mut log.restored));
+            dispatcher.restore_applied_ages(&std::mem::take(&mut log.restored));
             log
         });
         group.applied_table().set_listener(dispatcher.clone());
@@ -197,9 +197,9 @@ impl ReplicatedTable {
         let dispatcher = &self.0.dispatcher;
         while let Some(open) = log {
             tokio::time::sleep(TICK_INTERVAL).await;
-            let saved = open
-                .save(dispatcher.last_change(), || dispatcher.applied_times())
-                .await;
+            let (last, is_outdated) = (dispatcher.last_change(), dispatcher.take_has_merged_ages());
+            let all = || dispatcher.applied_ages(Revision(0));
+            let saved = open.save(last, is_outdated, all).await;
             log = saved.inspect_err(|error| {
                 tracing::warn!(%error, "cannot save when entries were applied: after a restart, leases start anew");
             }).ok();

@@ -209,8 +209,9 @@ fn holder_event(report: &DurableView, after: u64) -> ClaimEventKind {
     match &report.stage {
         DurableStage::Holding { granted_at, .. } if granted_at.0 > after => ClaimEventKind::Granted,
         DurableStage::Holding {
-            ending: Some(_), ..
-        } => ClaimEventKind::RecallRequested,
+            ending: Some(cause),
+            ..
+        } if *cause != EndCause::MaxHold => ClaimEventKind::RecallRequested,
         DurableStage::Holding {
             leave_request: Some(request),
             ..

@@ -435,7 +435,7 @@ pub(super) fn repeat_answer(mut view: ClaimView) -> Result<ClaimAnswer, ClaimErr
 fn renewal_answer(mut view: ClaimView, result: &CallResult, has_value: bool) -> ViewResult {
     if let Ok(DurableReply::Found(report)) = result
         && let DurableStage::Holding { ending: Some(cause), .. } = report.stage
-        // A lease that reaches the policy's limit already cannot grow, but the claim is not lost before that limit.
+        // The last lease cannot grow, but the claim is not lost before its end. Below table version 4, it takes no value.
         && (cause != EndCause::MaxHold || has_value)
     {
         let how = reported_end(cause, None);

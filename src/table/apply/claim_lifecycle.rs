@@ -21,6 +21,7 @@ use crate::state::lock_table::{
     ClaimRecord, ClaimStage, HistoryEvent, Lock, LockDelay, OwnerClaim, OwnerKey, StoredKey, Table,
 };
 use crate::state::record_details::saturate;
+use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// The note in history when a lock is taken from a session that had it as a delegation.
@@ -354,7 +355,7 @@ impl Table {
                         lock.newest_tokens.record_grant(request.mode, last);
                     }
                     if details.cause.is_death() {
-                        self.start_lock_delay(context, &request.name);
+                        self.start_lock_delay(context, &request.name, revision);
                     }
                     true
                 }
@@ -566,7 +567,8 @@ impl Table {
         (grant, has_promoted)
     }
 
-    fn start_lock_delay(&mut self, context: &mut ApplyContext, name: &LockName) {
+    fn start_lock_delay(&mut self, context: &mut ApplyContext, name: &LockName, at: Revision) {
+        let since = self.has(Feature::DatedDelays).then_some(at);
         let delay_ms = self.lock_delay_of(name);
         if !closes_after_death(delay_ms) {
             return;
@@ -578,6 +580,7 @@ impl Table {
         lock.delay = Some(LockDelay {
             number: delay,
             duration_ms: delay_ms,
+            since,
         });
         context.effects.push(Effect::StartDelayTimer {
             lock: name.clone(),

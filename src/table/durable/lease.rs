@@ -45,6 +45,8 @@ pub struct Lease {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseState {
     Renewable,
+    /// The lease reaches the end of the maximum hold time. The leader does not extend it any more, but the claim is not revoked.
+    Last,
     /// The claim holds until its lease is over, and renewals are refused.
     Revoked(EndCause),
     /// The claim has ended for the app. Its locks stay closed for the rest of its minimum hold.
@@ -107,7 +109,7 @@ impl Leases {
                 }
                 None
             }
-            LeaseState::Renewable | LeaseState::Revoked(_) => {
+            LeaseState::Renewable | LeaseState::Last | LeaseState::Revoked(_) => {
                 self.by_id.insert(lease.id.clone(), claim)
             }
         };

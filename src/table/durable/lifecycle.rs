@@ -107,7 +107,7 @@ impl Table {
         Ok(())
     }
 
-    /// Renews a lease. `None` if the claim does not hold, or its renewals are refused.
+    /// Renews a lease. `None` if the claim does not hold, if its renewals are refused, or if it keeps its last lease.
     pub(crate) fn renew_lease(
         &mut self,
         context: &mut ApplyContext,
@@ -123,6 +123,9 @@ impl Table {
         if let Some(value) = &renewal.value {
             self.set_value(context, renewal.claim, value);
         }
+        if lease.state == LeaseState::Last && renewal.ttl_ms == 0 {
+            return None;
+        }
         let revision = self.next_revision();
         let renewed = RenewedLease {
             number: RenewalNumber(lease.number.0 + 1),
@@ -135,9 +138,12 @@ impl Table {
             renewed_at: revision,
             clock_ms: self.clock_after_step(),
             changed_at: revision,
-            state: match renewal.is_last {
-                true => LeaseState::Revoked(EndCause::MaxHold),
-                false => lease.state,
+            state: match (renewal.is_last, lease.state) {
+                (true, _) if self.has(Feature::LastLeases) => LeaseState::Last,
+                (true, _) => LeaseState::Revoked(EndCause::MaxHold),
+                // A policy may allow a longer hold by now.
+                (false, LeaseState::Last) => LeaseState::Renewable,
+                (false, state) => state,
             },
             ..lease
         };
@@ -205,7 +211,12 @@ impl Table {
                 LeaseState::Renewable if lease.number == RenewalNumber(0) => {
                     self.end_silently(context, *claim, EndCause::GrantTooLate);
                 }
-                LeaseState::Renewable => self.end_lease(context, *claim, EndCause::LeaseExpired),
+                LeaseState::Renewable if !self.spans_whole_hold(*claim, lease) => {
+                    self.end_lease(context, *claim, EndCause::LeaseExpired);
+                }
+                LeaseState::Renewable | LeaseState::Last => {
+                    self.end_lease(context, *claim, EndCause::MaxHold);
+                }
                 LeaseState::Revoked(cause) if self.has(Feature::MinHoldRules) => {
                     self.end_lease(context, *claim, cause);
                 }
@@ -214,6 +225,13 @@ impl Table {
                 }
             }
         }
+    }
+
+    /// Such a lease is the last one even if the app has never renewed it.
+    fn spans_whole_hold(&self, claim: ClaimRef, lease: &Lease) -> bool {
+        let locks = &self.claims.get(&claim).expect(CLAIM_IS_LIVE).locks;
+        let hold_max_ms = self.hold_max_of(locks, lease.hold_max_ms);
+        hold_max_ms.is_some_and(|ms| ms <= lease.ttl_ms) && self.has(Feature::LastLeases)
     }
 
     /// Refuses further renewals of a claim that holds. The locks are free when the promised time is over.
@@ -227,7 +245,7 @@ impl Table {
         let Some(lease) = self.leases.get(claim).cloned() else {
             return;
         };
-        if lease.state == LeaseState::Renewable {
+        if matches!(lease.state, LeaseState::Renewable | LeaseState::Last) {
             let lease = Lease {
                 changed_at: revision,
                 state: LeaseState::Revoked(cause),
@@ -398,7 +416,8 @@ fn is_same_request(session: SessionId, (attempt, fingerprint): (u64, u64), take:
 
 /// A revoked claim keeps its promised time, and gets no more.
 fn is_renewable(lease: &Lease) -> bool {
-    lease.state == LeaseState::Renewable || mutants::is_active(Mutant::RevokedLeaseRenewed)
+    matches!(lease.state, LeaseState::Renewable | LeaseState::Last)
+        || mutants::is_active(Mutant::RevokedLeaseRenewed)
 }
 
 /// A renewal never shortens a lease. The leader computes the new length from the last renewal that it knows.

@@ -7,7 +7,7 @@ use super::ended_ids::EndedId;
 use super::lease::LeaseState;
 use super::pending_consent::PendingConsent;
 use super::view::{DurableStage, DurableView};
-use crate::claim::LockRequest;
+use crate::claim::{EndCause, LockRequest};
 use crate::id::{ClaimId, ClaimRef, RenewalNumber};
 use crate::reply::{DurableReply, RenewedLease};
 use crate::state::lock_table::{ClaimStage, Table};
@@ -57,6 +57,7 @@ impl Table {
                 granted_at: *granted_at,
                 ending: match lease.state {
                     LeaseState::Renewable => None,
+                    LeaseState::Last => Some(EndCause::MaxHold),
                     LeaseState::Revoked(cause) | LeaseState::MinHold(cause) => Some(cause),
                 },
                 leave_request,

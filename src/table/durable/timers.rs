@@ -45,10 +45,12 @@ impl Table {
         };
         let (ttl_ms, renewed_at) = match lease.state {
             LeaseState::MinHold(_) => (lease.min_hold_ms, granted_at),
-            LeaseState::Renewable | LeaseState::Revoked(_) if lease.number == RenewalNumber(0) => {
+            _ if lease.number == RenewalNumber(0) => {
                 (lease.ttl_ms.min(CONFIRM_TIMEOUT_MS), lease.renewed_at)
             }
-            LeaseState::Renewable | LeaseState::Revoked(_) => (lease.ttl_ms, lease.renewed_at),
+            LeaseState::Renewable | LeaseState::Last | LeaseState::Revoked(_) => {
+                (lease.ttl_ms, lease.renewed_at)
+            }
         };
         Some(LeaseTimer {
             number: lease.number,

@@ -503,6 +503,7 @@ const CORRUPTIONS: &[Corruption] = &[
         let delay = LockDelay {
             number: DelayNumber(4),
             duration_ms: 100,
+            since: None,
         };
         t.locks.entry(lock_name("a")).or_default().delay = Some(delay);
     }),

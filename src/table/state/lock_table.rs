@@ -297,6 +297,8 @@ pub struct LockDelay {
     pub number: DelayNumber,
     /// The whole delay, in milliseconds.
     pub duration_ms: u32,
+    /// The revision from which it counts. `None` without [`crate::version::Feature::DatedDelays`].
+    pub since: Option<Revision>,
 }
 
 /// A record of one change, for people and auditors.

@@ -396,6 +396,7 @@ fn encode_lock(
     disk::Lock {
         delay_number: delay.map(|delay| delay.number.0),
         delay_ms: delay.map_or(0, |delay| delay.duration_ms),
+        delay_since: delay.and_then(|delay| Some(delay.since?.0)),
         newest_any: newest_tokens.any.map_or(0, Token::get),
         newest_exclusive: newest_tokens.exclusive.map_or(0, Token::get),
         newest_semaphore: newest_tokens.semaphore.map_or(0, Token::get),
@@ -411,6 +412,7 @@ fn decode_lock(lock: &disk::Lock) -> ConvertResult<StoredObject> {
         delay: lock.delay_number.map(|delay| LockDelay {
             number: DelayNumber(delay),
             duration_ms: lock.delay_ms,
+            since: lock.delay_since.map(Revision),
         }),
         newest_tokens: NewestTokens {
             any: zero_if_none::decode("Lock.newest_any", lock.newest_any)?,

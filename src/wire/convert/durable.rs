@@ -182,7 +182,7 @@ impl From<disk::LeaseExpiry> for (ClaimRef, RenewalNumber) {
 }
 
 convert_struct!(Lease <=> disk::Lease {
-    state: revoked + min_hold,
+    state: revoked + min_hold + is_last,
     id,
     attempt,
     fingerprint,
@@ -197,21 +197,26 @@ convert_struct!(Lease <=> disk::Lease {
     changed_at,
 });
 
-impl Field<(i32, i32)> for LeaseState {
-    fn encode(&self) -> (i32, i32) {
+impl Field<(i32, i32, bool)> for LeaseState {
+    fn encode(&self) -> (i32, i32, bool) {
         match self {
-            Self::Renewable => (0, 0),
-            Self::Revoked(cause) => (cause.encode(), 0),
-            Self::MinHold(cause) => (0, cause.encode()),
+            Self::Renewable => (0, 0, false),
+            Self::Last => (0, 0, true),
+            Self::Revoked(cause) => (cause.encode(), 0, false),
+            Self::MinHold(cause) => (0, cause.encode(), false),
         }
     }
 
-    fn decode(field: &'static str, (revoked, min_hold): (i32, i32)) -> ConvertResult<Self> {
+    fn decode(
+        field: &'static str,
+        (revoked, min_hold, is_last): (i32, i32, bool),
+    ) -> ConvertResult<Self> {
         let revoked = zero_if_none::decode(field, revoked)?;
         let min_hold = zero_if_none::decode("Lease.min_hold", min_hold)?;
         Ok(match (min_hold, revoked) {
             (Some(cause), _) => Self::MinHold(cause),
             (None, Some(cause)) => Self::Revoked(cause),
+            (None, None) if is_last => Self::Last,
             (None, None) => Self::Renewable,
         })
     }

@@ -51,7 +51,7 @@ impl Fixture {
         for node in NODES {
             let path = self.data_dir(node).join("applied-times");
             if let Ok(mut times) = std::fs::read(&path) {
-                // The file begins with the boot id.
+                // A node ignores a file with another beginning.
                 times[..8].fill(b'0');
                 std::fs::write(path, times).expect("is written");
             }

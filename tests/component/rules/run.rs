@@ -12,6 +12,7 @@ mod grants_and_queues;
 mod history_times;
 mod hot_locks;
 mod keys;
+mod last_leases;
 use sidelock_testkit::table::large_table;
 use sidelock_testkit::table::largest_commands;
 mod lock_order;

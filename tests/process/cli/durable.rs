@@ -122,6 +122,33 @@ fn acquire_gives_the_lock_back_if_nobody_reads_the_id() {
 }
 
 #[test]
+fn no_renewal_reaches_beyond_max_hold() {
+    let dev = Dev::start(&[]);
+    let id = dev.expect(0, &["acquire", "job", "--ttl", "1h", "--max-hold", "10m"]);
+    let renewed = dev.expect(0, &["renew", &id, "--ttl", "1h", "--json"]);
+    let renewed: Value = serde_json::from_str(&renewed).expect("JSON");
+    let safe_for_ms = renewed["safe_for_ms"].as_u64().expect("a time");
+    assert!((300_000..600_000).contains(&safe_for_ms), "{renewed}");
+    for wrong in ["100ms", "31d", "soon"] {
+        dev.expect(64, &["acquire", "other", "--max-hold", wrong]);
+    }
+}
+
+#[test]
+fn run_stops_a_command_that_outlasts_max_hold() {
+    let dev = Dev::start(&[]);
+    let script = "trap 'echo stopping; exit 0' TERM; sleep 600 & wait";
+    let output = dev.run_command(&["run", "--max-hold", "6s", "job", "sh", "-c", script]);
+    assert_eq!(
+        (output.status.code(), stdout(&output)),
+        (Some(75), "stopping")
+    );
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(message.contains("--max-hold is over"), "{message}");
+    dev.expect(0, &["acquire", "-n", "job"]);
+}
+
+#[test]
 fn a_lost_lock_exits_with_75() {
     let dev = Dev::start(&[]);
     let lost = dev.expect(0, &["acquire", "job", "--ttl", "2s"]);

@@ -79,7 +79,8 @@ fn options_determine_the_claim() {
     assert_eq!(body(&["--ttl", "30"])["ttl_ms"], 30_000);
     assert_eq!(body(&["--min-hold", "1m"])["min_hold_ms"], 60_000);
     assert_eq!(body(&["--value", "10.0.0.7:80"])["value"], "10.0.0.7:80");
-    for absent in ["min_hold_ms", "value"] {
+    assert_eq!(body(&["--max-hold", "2h"])["max_hold_ms"], 7_200_000);
+    for absent in ["min_hold_ms", "max_hold_ms", "value"] {
         assert_eq!(body(&[]).get(absent), None, "{absent}");
     }
     let semaphore = body(&["-p", "2/10"]);

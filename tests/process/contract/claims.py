@@ -21,6 +21,7 @@ from pykit import lock_path
 ARRIVAL_GAP = 0.06  # seconds; the order is promised for claims that arrive more than 50 ms apart
 SHORT_TTL_MS = 1_500
 HOLD_MS = 3_000
+LAST_RENEWALS = 20
 LOCKS_MAX = 64
 RING_OWNERS = 40  # with LOCKS_MAX holds and waits each, more than the 4,096 that a command checks
 
@@ -173,6 +174,32 @@ def longest_hold(cell):
         assert_lost(cell, claim, "revoked", "max-hold", "max-hold")
         assert time.monotonic() - began >= turn * HOLD_MS / 1000 * 0.9, "the hold ended early"
     equal(cell.waiter().request(), "granted")
+
+
+def take_last_lease(cell):
+    """Returns a holder whose lease reaches the end of its maximum hold time, or None if the kind has no such lease."""
+    if cell.differs(NO_OWN_HOLD_LIMIT):
+        return None
+    holder = cell.take(max_hold_ms=TTL_MS)
+    equal(holder.renew(), "granted")
+    return holder
+
+
+@promise("last lease")
+def last_lease(cell):
+    """Until its time is over, the holder is like any other. Renewals do not move that time."""
+    holder = take_last_lease(cell)
+    if holder is None:
+        equal(cell.take().renew(), "granted")
+        return
+    granted_before = time.monotonic()
+    for step in range(LAST_RENEWALS):
+        held_ms = (time.monotonic() - granted_before) * 1000
+        equal(holder.renew(value=f"step {step}"), "granted")
+        assert holder.answer["safe_for_ms"] <= TTL_MS - held_ms, holder.answer
+    [seen] = cell.b.read(f"{lock_path(cell.lock)}?consistency=linearizable")["holders"]
+    equal((seen["value"], holder.state()), (f"step {LAST_RENEWALS - 1}", ("granted", None)))
+    equal(holder.release(), "released")
 
 
 @waiting_promise("abandoned waiters")

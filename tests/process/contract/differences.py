@@ -71,13 +71,13 @@ CLOSED_IS_TAKEN = Difference(
     ["Redis"], ["closure"],
     "A closed lock looks taken to `SET NX`, so that libraries try again.")
 NO_REASONS = Difference(
-    ["Redis"], ["lease timeout", "break", "forced break", "closure notice"],
+    ["Redis"], ["lease timeout", "break", "break in last lease", "forced break", "closure notice"],
     "A client gets no notice to leave, and no reason for a lost lock. The history has the reason.")
 NO_COMMON_OWNER = Difference(
     ["Redis"], ["lock order"],
     "Each key has an owner of its own, because threads can share a connection. So no order is recorded.")
 NO_OWN_HOLD_LIMIT = Difference(
-    ["Redis"], ["longest hold"],
+    ["Redis"], ["longest hold", "last lease", "break in last lease"],
     "Only a policy can set `max_hold_ms`.")
 
 DIFFERENCES = [value for value in list(globals().values()) if isinstance(value, Difference)]

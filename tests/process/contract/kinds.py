@@ -59,8 +59,8 @@ class HttpClaim(Claim):
     def token(self):
         return self.view()["token"]
 
-    def renew(self):
-        _, self.answer = self.sidecar.call("POST", f"{self.path}/renew", {})
+    def renew(self, **fields):
+        _, self.answer = self.sidecar.call("POST", f"{self.path}/renew", fields)
         return self.answer.get("code") or self.answer["state"]
 
     def release(self, headers=()):

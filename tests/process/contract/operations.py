@@ -3,7 +3,7 @@
 import urllib.parse
 
 from cell import becomes, promise
-from claims import assert_lost
+from claims import assert_lost, take_last_lease
 from deployment import eventually
 from differences import (
     CLOSED_IS_TAKEN,
@@ -42,6 +42,13 @@ def gentle_break(cell):
         break_lock(cell, force=True)
     becomes(waiter.state, ("granted", None))
     equal(cell.record(holder, "ended")["cause"], "broken")
+
+
+@promise("break in last lease")
+def break_in_last_lease(cell):
+    holder = take_last_lease(cell) or cell.take()
+    break_lock(cell, force=False)
+    assert_lost(cell, holder, "revoked", "broken", cause=None)
 
 
 @promise("forced break")

@@ -7,7 +7,14 @@ mod delegations;
 mod drain;
 mod durable;
 mod hot_locks;
+mod late_nodes;
 mod members;
 mod net;
 mod overload;
 mod restart;
+
+#[test]
+fn clusters_run_the_program_of_this_build() {
+    let started = sidelock_testkit::cluster::binary::path();
+    assert_eq!(started, env!("CARGO_BIN_EXE_sidelock"));
+}

@@ -31,6 +31,8 @@ pub struct Lease {
     pub number: u64,
     /// Why the claim cannot be renewed any more.
     pub ending: Option<EndCause>,
+    /// Whether the claim only ends because of its maximum hold time, and still takes values and breaks.
+    pub is_last: bool,
     /// Whether the claim has ended for its app, and only the minimum hold keeps its locks closed.
     pub is_min_hold: bool,
     /// Whether a Redis client has made the claim.
@@ -219,6 +221,7 @@ impl ReferenceModel {
             ttl_ms: take.ttl_ms,
             number,
             ending: None,
+            is_last: false,
             is_min_hold: false,
             is_key: false,
             granted_by: command,
@@ -229,10 +232,17 @@ impl ReferenceModel {
     }
 
     pub fn renew_lease(&mut self, renewal: &LeaseRenewal) -> Option<RenewedLease> {
-        let command = self.revisions.len();
+        let (command, has_last_leases) = (self.revisions.len(), self.table_version >= 4);
         let mut claims = self.claims.iter_mut();
         let claim = claims.find(|claim| claim.name == renewal.claim && !claim.waits())?;
-        let lease = claim.lease.as_mut().filter(|it| it.ending.is_none())?;
+        let lease = claim
+            .lease
+            .as_mut()
+            .filter(|it| it.ending.is_none() || it.is_last)?;
+        if lease.is_last && renewal.ttl_ms == 0 {
+            claim.value = renewal.value.clone().or(claim.value.take());
+            return None;
+        }
         // Only a leader that knows the last renewal knows how much time is left.
         let is_informed = renewal.ttl_ms > 0 && renewal.based_on.0 == lease.number;
         lease.ttl_ms = match is_informed {
@@ -241,6 +251,7 @@ impl ReferenceModel {
         };
         lease.number += 1;
         lease.ending = renewal.is_last.then_some(EndCause::MaxHold);
+        lease.is_last = renewal.is_last && has_last_leases;
         (lease.renewed_by, lease.logged_ms) = (command, 0);
         let renewed = RenewedLease {
             number: RenewalNumber(lease.number),
@@ -287,6 +298,12 @@ impl ReferenceModel {
             Some((_, lease)) if lease.number != number.0 => {}
             Some((_, lease)) => match (lease.ending, lease.number) {
                 (None, 0) => self.end_claim(name, EndCause::GrantTooLate),
+                (None, _)
+                    if self.table_version >= 4
+                        && lease.take.hold_max_ms.is_some_and(|it| it <= lease.ttl_ms) =>
+                {
+                    self.end_lease(name, EndCause::MaxHold)
+                }
                 (None, _) => self.end_lease(name, EndCause::LeaseExpired),
                 (Some(cause), _) if lease.is_min_hold => self.end_claim(name, cause),
                 (Some(cause), _) => self.end_lease(name, cause),
@@ -308,6 +325,7 @@ impl ReferenceModel {
         claim.expect("found above").lease = Some(Lease {
             number: lease.number + 1,
             ending: Some(cause),
+            is_last: false,
             is_min_hold: true,
             ..lease
         });

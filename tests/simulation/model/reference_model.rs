@@ -547,6 +547,9 @@ impl ReferenceModel {
         }
         self.history.push(PastEvent::BreakRequested(name));
         match &mut claim.lease {
+            Some(lease) if lease.is_last => {
+                (lease.ending, lease.is_last) = (Some(EndCause::Broken), false)
+            }
             Some(lease) => _ = lease.ending.get_or_insert(EndCause::Broken),
             None => self.effects.push(ComparedEffect::BreakRequested(name)),
         }

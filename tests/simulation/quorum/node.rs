@@ -396,12 +396,14 @@ async fn run(parts: ProcessParts) -> String {
         Ok(built) => built,
         Err(error) => return format!("the Raft group cannot start: {error}"),
     };
+    let applied_times =
+        AppliedTimesLog::open(&parts.storage, group.cluster_id(), parts.clock.now()).await;
     let (table, tasks) = ReplicatedTable::start(
         group.clone(),
         parts.clock,
         false,
         Arc::default(),
-        AppliedTimesLog::open(&parts.storage).await,
+        applied_times,
     );
     let (_, current_group) = watch::channel(Some(group.clone()));
     group.run();

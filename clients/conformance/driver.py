@@ -29,6 +29,16 @@ says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}
     stop       starts a `release` or `resign` (`by`) outside the work; `stopped` waits for that call, and answers for it
     progress   {"told": true, "safe": false, "ended": false}: whether the work has its signal, passes `check`, and has ended
     worked     waits for the form: {"reason": "broken", "code": "claim-lost"}: the signal's reason, and the form's error if any
+
+Steps with a `way` (ways.json) are about giving up. A way is named CALL.MEANS: what the app has called, and how it gives up.
+
+    work       starts the call, which waits without a time limit. With `waits`, the answer comes at once. The work waits for its
+               signal or for `finish`, and then takes `wind_down_ms` to end. In the ways of `inside-block`, the block hands
+               the work to a thread, task or stage, and gives up on that.
+    stop       with `by` "give-up", starts to give up: a timeout begins only now. With `by` "finish", lets the work end, also
+               work that has yet to begin.
+    stopped    waits until the app's code has given up: {"gave_up": true} if it got its timeout or cancellation, and no result
+    progress   as above; `told` is also true if the work itself was cancelled or dropped
 """
 
 import json

@@ -37,6 +37,17 @@ def _call(command, directory):
     return done.stdout
 
 
+def edited(path, edits, prefix):
+    """A variant of a script, beside it. Each text that `edits` replaces must occur once."""
+    with open(path) as file:
+        text = file.read()
+    for old, new in edits.items():
+        if text.count(old) != 1:
+            raise Broken(f"{path} has {old!r} {text.count(old)} times")
+        text = text.replace(old, new)
+    return _write(f"{os.path.dirname(path)}/{prefix}-{os.path.basename(path)}", text)
+
+
 def shell(programs, out):
     commands = {}
     for program in programs:
@@ -113,7 +124,7 @@ def csharp(programs, out):
 
 
 def python_libraries():
-    """Where `scripts/setup guide` puts psycopg."""
+    """Where `scripts/setup guide` puts psycopg and Django."""
     (folder,) = glob.glob(f"{CACHE}/venv-guide/lib/*/site-packages")
     return folder
 

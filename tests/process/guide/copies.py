@@ -20,6 +20,11 @@ class Wrong(Failed):
     """Something was not as the guide says."""
 
 
+def same(what, found, expected):
+    if found != expected:
+        raise Wrong(f"{what}: expected {expected}, found {found}")
+
+
 @contextlib.contextmanager
 def starting(one):
     """The block starts a process, which `kill_all` then cannot miss."""

@@ -9,7 +9,7 @@ GUIDE = f"{ROOT}/docs/guide"
 LANGUAGES = ("curl", "python", "go", "java", "typescript")
 SHELL_RUN = "run"  # `sidelock run`, beside those that every page has
 # The pages that have other languages than LANGUAGES.
-LANGUAGES_OF_PAGE = {"plain-http": ("csharp", "ruby"), "fencing": ("python",)}
+LANGUAGES_OF_PAGE = {"plain-http": ("csharp", "ruby"), "fencing": ("python",), "transactions": ("python",)}
 ALL_LANGUAGES = (*LANGUAGES, "csharp", "ruby", SHELL_RUN)
 FENCES = {"sh": None, "python": "python", "go": "go", "java": "java", "ts": "typescript", "csharp": "csharp", "ruby": "ruby"}
 # A page also has the programs in clients/guide that it links to.

@@ -23,10 +23,11 @@ class Postgres:
 
     def __init__(self, directory: str) -> None:
         self.env = {"PGHOST": directory, "PGPORT": "5432", "PGUSER": "guide", "PGDATABASE": "postgres"}
+        self.psql = [_program("psql"), "--no-psqlrc", "--tuples-only", "--no-align"]
+        self.client_env = clean_environment(**self.env)
 
     def sql(self, text: str) -> str:
-        command = [_program("psql"), "--no-psqlrc", "--tuples-only", "--no-align", "--command", text]
-        done = subprocess.run(command, env=clean_environment(**self.env), capture_output=True, text=True, timeout=60)
+        done = subprocess.run([*self.psql, "--command", text], env=self.client_env, capture_output=True, text=True, timeout=60)
         if done.returncode != 0:
             raise Wrong(f"{text}: {done.stderr}")
         return done.stdout.strip()

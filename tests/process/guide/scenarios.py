@@ -10,17 +10,13 @@ import time
 import build
 import pages
 import postgres
-from copies import Wrong
+from copies import Wrong, same
 from pykit import wait_for
+from transactions import transactions
 
 HAND_OVER_MAX = 5.0  # seconds; a lease would be 10
 CLOCK_ERROR = 0.05  # seconds; the history has wall-clock times, in whole milliseconds
 LEASE = 10.0  # seconds; the default of claims and sessions
-
-
-def same(what, found, expected):
-    if found != expected:
-        raise Wrong(f"{what}: expected {expected}, found {found}")
 
 
 def said(copies):
@@ -260,6 +256,7 @@ def fencing(stage):
 JUDGES = {
     "plain-http": plain_http,
     "fencing": fencing,
+    "transactions": transactions,
     "cron-job-once": cron_job_once,
     "leader-election": leader_election,
     "rate-limit": rate_limit,

@@ -22,6 +22,8 @@ not fail for that.
 **Forks** (`os.fork`, multiprocessing, the workers of gunicorn) do not share the locks of their parent. In the child,
 `release` and the end of the block do nothing, and `check()` raises `LockLost`. The child can take locks of its own.
 
+**Background threads** end 10 seconds after the last claim, or at `Client.close`.
+
 **Units** are seconds or `timedelta`; a name that ends in `_ms` means milliseconds. `deadline` is a time of `time.monotonic()`.
 """
 

@@ -2,9 +2,9 @@
 
 import math
 import secrets
-import time
 
 from ._claim import Claim
+from ._clock import monotonic
 from ._connection import Json
 from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, NoAnswer, is_not_found
@@ -25,7 +25,7 @@ class Acquisition:
         self._link, self._io, self._body, self._headers = link, io, body, headers
         self.claim = Claim(secrets.token_hex(16), bool(body.get("durable")))
         self._wait_ms: float = math.inf if body.get("wait_forever") else body.get("wait_ms", 0)
-        self._wait_until = time.monotonic() + self._wait_ms / 1000
+        self._wait_until = monotonic() + self._wait_ms / 1000
         self._client_id: str | None = None
         self._may_exist = False
         self._sent_at = math.inf
@@ -41,7 +41,7 @@ class Acquisition:
                 self._prepare_repeat(error)
             await self._io.sleep(RETRY)
             if self._wait_ms > 0:
-                self._wait_ms = max((self._wait_until - time.monotonic()) * 1000, 1)
+                self._wait_ms = max((self._wait_until - monotonic()) * 1000, 1)
 
     async def withdraw(self, io: IO, can_wait: bool) -> None:
         """Makes sure that nobody has the lock. A DELETE that overtakes the claim uses its id up."""
@@ -49,30 +49,36 @@ class Acquisition:
             return
         self.claim.released = True
         self._link.keeper.forget(self.claim)
-        if self._may_exist and can_wait:
-            await self._link.cleanup.delete(io, self._unused_path())
-        elif self._may_exist:
-            self._link.cleanup.delete_later(self._unused_path())
+        try:
+            if self._may_exist and can_wait:
+                await self._link.cleanup.delete(io, self._unused_path())
+            elif self._may_exist:
+                self._link.cleanup.delete_later(self._unused_path())
+        finally:
+            self._link.keeper.idle.unpin(self.claim.id)
 
     def _unused_path(self) -> str:
         return f"/v1/claims/{self.claim.id}" + ("?unused=true" if self._client_id else "")
 
     async def _attempt(self) -> None:
         io, claim, pool, keeper = self._io, self.claim, self._link.pool, self._link.keeper
+        keeper.idle.pin(claim.id)
         client_id = self._client_id = await keeper.streams.client_id(io)
         path, query = f"/v1/claims/{claim.id}", f"?client={client_id}" if client_id else ""
         keeper.expect(claim)
         self._may_exist = True
-        asked = self._sent_at = time.monotonic()
+        asked = self._sent_at = monotonic()
         claim.accept(asked, await pool.request(io, "PUT", path + query, self._fields(), self._timeout(), self._headers))
         if not client_id and not claim.durable and not keeper.streams.is_open(claim.id):
             await keeper.streams.open_for_claim(io, claim.id, ANSWER_MAX)
         # The safe time counts from the grant, and after a wait nobody knows when that was.
-        if (now := time.monotonic()) - asked > (claim.deadline - asked) / 3:
+        if (now := monotonic()) - asked > (claim.deadline - asked) / 3:
             claim.accept(now, await pool.request(io, "GET", path))
         if claim.lost:
             raise claim.lost
-        if not claim.durable:
+        if claim.durable:
+            keeper.idle.unpin(claim.id)
+        else:
             keeper.keep(claim)
             if not keeper.streams.is_open(client_id or claim.id):
                 keeper.rebind()
@@ -95,7 +101,7 @@ class Acquisition:
 
     def _prepare_repeat(self, error: LockError) -> None:
         """Raises the error for the caller if a repeat is of no use."""
-        now, is_long = time.monotonic(), self._wait_ms > WAIT_MS_MAX
+        now, is_long = monotonic(), self._wait_ms > WAIT_MS_MAX
         if not self._may_exist or self._link.pool.inherited:
             raise error
         if isinstance(error, NoAnswer) and error.timed_out:
@@ -105,6 +111,7 @@ class Acquisition:
         if hour_is_over or (error.code == "claim-conflict" and self._broke_at) or self._repeats_after_expiry(error, now):
             self._link.keeper.forget(self.claim)
             self._link.cleanup.delete_later(self._unused_path())
+            self._link.keeper.idle.unpin(self.claim.id)
             self.claim = Claim(secrets.token_hex(16), self.claim.durable)
             return
         stream_is_gone = is_not_found(error) and not self.claim.tokens

@@ -1,9 +1,9 @@
 """What the process knows about one claim."""
 
 import math
-import time
 from collections.abc import Callable
 
+from ._clock import monotonic
 from ._connection import Json
 from ._durations import RETRY
 from ._errors import LockError, LockLost, end_reason
@@ -50,6 +50,6 @@ class Claim:
         return max((self.deadline - now) / 3, RETRY)
 
     def schedule(self) -> None:
-        now = time.monotonic()
+        now = monotonic()
         pause = self.pause(now)
         self.ripe, self.due = now + pause / 2, now + pause

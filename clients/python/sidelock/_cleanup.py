@@ -1,8 +1,8 @@
 """Deletes claims for which no caller waits any more."""
 
 import math
-import time
 
+from ._clock import monotonic
 from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError
 from ._io import BLOCKING, IO, run
@@ -31,7 +31,7 @@ class Cleanup:
                 self.delete_later(path)
 
     def delete_later(self, path: str) -> None:
-        self._pending[path] = time.monotonic()
+        self._pending[path] = monotonic()
         self._alarm.set(0)
 
     def flush(self) -> None:
@@ -42,9 +42,9 @@ class Cleanup:
 
     def _retry(self) -> float:
         for path, since in self._pending.copy().items():
-            if time.monotonic() - since > PATIENCE or run(self._try(BLOCKING, path, ANSWER_MAX)):
+            if monotonic() - since > PATIENCE or run(self._try(BLOCKING, path, ANSWER_MAX)):
                 del self._pending[path]
-        now = time.monotonic()
+        now = monotonic()
         return now + min((min(RETRY + now - since, PAUSE_MAX) for since in self._pending.copy().values()), default=math.inf)
 
     async def _try(self, io: IO, path: str, timeout: float) -> bool:

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeVar, Unpack
+from typing import Any, Generic, Self, TypeVar, Unpack
 
 from . import _reads
 from ._durations import FOREVER, Duration, in_milliseconds
@@ -10,6 +10,7 @@ from ._election import AsyncElection, Election
 from ._errors import LockLost
 from ._io import ASYNCIO, BLOCKING, run
 from ._lifecycle import BaseLock, Request
+from ._link import close_unused
 from ._lock import AsyncLock, Lock
 from ._options import ApiFields, LockOptions, LockSpec, Mode, Namer, name_fields
 from ._reads import LockState
@@ -32,7 +33,7 @@ class _Client(Generic[L]):
 
         `holder_info=False`, or `SIDELOCK_HOLDER_INFO=0`, keeps program, process id, thread and call site out of claims.
 
-        Clients are cheap and need no closing: all clients of a process share their connections to a sidecar."""
+        Clients are cheap, and closing them is optional: all clients of a process share their connections to a sidecar."""
         self._sidecar = sidecar(url, token_file)
         self._holder_info = os.environ.get("SIDELOCK_HOLDER_INFO") != "0" if holder_info is None else holder_info
 
@@ -81,7 +82,8 @@ class _Client(Generic[L]):
           In a generator, or after `acquire` outside the main thread, that holds only for code that the taker calls.
         - `async_release`: the release does not wait for the cluster. Another pod may find the lock held just afterwards, and
           the release reports only a loss that the sidecar knows of. The release of a durable lock always waits.
-        - `on_loss`: called once with the LockLost: by a thread of its own, or by the event loop for an AsyncLock.
+        - `on_loss`: called once with the LockLost: by a thread of its own, or by the event loop for an AsyncLock. It sees the
+          context variables of the code that took the lock.
         - `fields`: further fields of the API, by their names there."""
         namer = locks[0] if len(locks) == 1 and callable(locks[0]) else None
         stated: dict[str, Any] = {**fields} if namer else {**fields, **name_fields(locks)}
@@ -135,6 +137,16 @@ class AsyncClient(_Client[AsyncLock]):
         A block of this process that holds the claim is stopped first, as by `AsyncLock.release`."""
         await release_by_id(self._durable(claim_id))
 
+    async def close(self) -> None:
+        """As `Client.close`. The end of `async with` on the client calls it."""
+        close_unused(self._sidecar)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
 
 class Client(_Client[Lock]):
     """Takes locks from one sidecar, for threads."""
@@ -171,3 +183,16 @@ class Client(_Client[Lock]):
 
         A block of this process that holds the claim is stopped first, as by `Lock.release`."""
         run(release_by_id(self._durable(claim_id)))
+
+    def close(self) -> None:
+        """Ends the background threads and connections now, unless a claim of this process needs them. The threads also end
+        by themselves, 10 seconds after the last claim.
+
+        No lock and no wait ends, and the client stays usable. The end of `with` on the client calls this."""
+        close_unused(self._sidecar)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

@@ -7,13 +7,13 @@ from typing import Generic, TypeVar, Unpack
 
 from ._durations import FOREVER
 from ._errors import LockError, LockLost
-from ._io import ASYNCIO, BLOCKING, Interruptible, run
-from ._latch import Latch
+from ._io import ASYNCIO, BLOCKING, run
 from ._lifecycle import BaseLock
 from ._lock import AsyncLock, Lock
 from ._options import CampaignOptions
 from ._reads import Holder, LeaderChanges, read
 from ._sidecar import Sidecar
+from ._wait import Wait
 
 L = TypeVar("L", bound=BaseLock)
 
@@ -22,26 +22,22 @@ class _Candidacy(Generic[L]):
     """One campaign, and the lead that follows it."""
 
     def __init__(self, lock: L) -> None:
-        self.lock = lock
-        self._io, self._thread, self._decided = Interruptible(lock._io), threading.get_ident(), Latch()
+        self.lock, self._wait = lock, Wait(lock._io)
 
     def is_active(self) -> bool:
-        return self.lock._is_in_use() if self._decided.is_set else not self.lock._is_parents()
+        return self.lock._is_in_use() if self._wait.decided.is_set else not self.lock._is_parents()
 
     async def stand(self) -> L:
         try:
-            return await self.lock._acquire_for_block(self._io)
+            return await self.lock._acquire_for_block(self._wait)
         finally:
-            self._decided.set()
+            self._wait.decided.set()  # also if a signal handler raises before the acquisition begins
 
     async def resign(self) -> None:
         lock = self.lock
         if lock._is_parents():
             return
-        if not self._decided.is_set:
-            self._io.interrupt(LockError("campaign-withdrawn", "the candidate has resigned while it waited"))
-            if lock._io is not BLOCKING or self._thread != threading.get_ident():  # else a signal handler has interrupted `stand`
-                await lock._io.wait(self._decided)
+        await self._wait.withdraw(LockError("campaign-withdrawn", "the candidate has resigned while it waited"))
         with contextlib.suppress(LockLost):
             await lock._give_up("resigned")
 

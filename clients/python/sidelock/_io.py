@@ -106,8 +106,8 @@ class Interruptible:
         self._reading: socket.socket | None = None
 
     def interrupt(self, error: Exception) -> None:
-        """Makes the current request, and all later ones, raise `error`."""
-        self._error = error
+        """Makes the current request, and all later ones, raise `error`, or that of an earlier call."""
+        self._error = self._error or error
         if reading := self._reading:
             with contextlib.suppress(OSError):
                 reading.shutdown(socket.SHUT_RDWR)

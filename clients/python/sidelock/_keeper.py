@@ -6,10 +6,12 @@ import threading
 import time
 
 from ._claim import Claim
+from ._clock import monotonic
 from ._connection import Json
 from ._durations import RETRY
 from ._errors import LockError, LockLost, end_reason
 from ._gevent import NativeAlarm
+from ._idle import IdleWatch
 from ._io import BLOCKING, run
 from ._pool import Pool
 from ._streams import Streams
@@ -21,7 +23,8 @@ BATCH_MAX = 1000  # claim ids in one request
 class Keeper:
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
-        self.streams = Streams(pool, self._ended, self.rebind)
+        self.idle = IdleWatch(self._close)
+        self.streams = Streams(pool, self.idle, self._ended, self.rebind)
         self._mutex = threading.RLock()  # reentrant, because a signal handler may release a lock
         self._bound: dict[str, Claim] = {}
         self._timed: set[Claim] = set()
@@ -57,6 +60,8 @@ class Keeper:
             if not claim.durable:
                 self._bound.pop(claim.id, None)
             self._timed.discard(claim)
+        if claim.durable and not self._timed:
+            self._deadlines.hurry()  # else its thread would sleep for up to a month
 
     def abandon(self, claim: Claim) -> None:
         """Lets a claim end with its lease. Until then, its work has time to stop."""
@@ -65,9 +70,12 @@ class Keeper:
             time.sleep(claim.lease)
             self.streams.close(claim.id)
 
+        if claim.durable:
+            return
+        self.idle.keep_for(claim.lease)
         if self.streams.is_open(claim.id):
             spawn("abandon", close_later)
-        elif not claim.durable:
+        else:
             self._abandoned.append(claim.id)
             self._renewals.set(0)
 
@@ -81,11 +89,12 @@ class Keeper:
             listener(lost)
         if reason == "deadline-passed":
             self.abandon(claim)
+        self.idle.unpin(claim.id)
 
     def check(self, claim: Claim) -> None:
         """Notices a passed deadline without waiting for the threads."""
         self._renewals.catch_up()
-        if claim.tokens and time.monotonic() >= claim.deadline:
+        if claim.tokens and monotonic() >= claim.deadline:
             self.lose(claim, "deadline-passed")
 
     def rebind(self) -> None:
@@ -95,19 +104,25 @@ class Keeper:
                 claim.ripe = claim.due = 0.0
         self._renewals.set(0)
 
+    def _close(self) -> None:
+        self.streams.close_all()
+        self._pool.close_idle()
+        self._renewals.hurry()
+        self._deadlines.hurry()
+
     def _ended(self, claim_id: str, reason: str) -> None:
         if claim := self._bound.get(claim_id):
             self.lose(claim, reason)
 
     def _expire_due(self) -> float:
-        now = time.monotonic()
+        now = monotonic()
         for claim in self._timed.copy():
             if claim.deadline <= now:
                 self.lose(claim, "deadline-passed")
         return min((claim.deadline for claim in self._timed.copy()), default=math.inf)
 
     def _renew_due(self) -> float:
-        now = time.monotonic()
+        now = monotonic()
         ripe = [claim for claim in self._bound.copy().values() if claim.ripe <= now]
         for claim in ripe:
             claim.schedule()  # before the request, so that a `rebind` during it is not overwritten
@@ -116,19 +131,21 @@ class Keeper:
         except LockError:  # the deadlines stand
             for claim in ripe:
                 claim.ripe = 0.0
-            return time.monotonic() + RETRY
+            return monotonic() + RETRY
         return min((claim.due for claim in self._bound.copy().values()), default=math.inf)
 
     def _renew_late(self) -> float:
         """Extends the claims for which `_renew_due` is late, and leaves losses and broken streams to it."""
-        now = time.monotonic()
+        now = monotonic()
         late = [claim.id for claim in self._bound.copy().values() if claim.due + RETRY <= now < claim.deadline]
         if client_id := self.streams.open_client_id():
             with contextlib.suppress(LockError):  # the deadlines stand
                 for start in range(0, len(late), BATCH_MAX):
                     self._extend(self._late_pool, client_id, {"claims": late[start : start + BATCH_MAX]})
-        now = time.monotonic()
+        now = monotonic()
         held = [claim for claim in self._bound.copy().values() if now < claim.deadline]
+        if not held:
+            self._late_pool.close_idle()
         return min((now + claim.pause(now) for claim in held), default=math.inf)
 
     def _renew(self, claims: list[Claim]) -> None:
@@ -157,7 +174,7 @@ class Keeper:
             self._ended(claim_id, reason)
 
     def _extend(self, pool: Pool, client_id: str, body: Json) -> Json:
-        asked = time.monotonic()
+        asked = monotonic()
         answer = run(pool.request(BLOCKING, "POST", f"/v1/clients/{client_id}/renew", body))
         for claim_id, safe_for_ms in answer.get("safe_for_ms", {}).items():
             if claim := self._bound.get(claim_id):
@@ -172,7 +189,7 @@ class Keeper:
                 run(self.streams.open_for_claim(BLOCKING, claim.id, None))
                 if claim.id not in self._bound:
                     self.abandon(claim)
-            asked = time.monotonic()
+            asked = monotonic()
             answer = run(self._pool.request(BLOCKING, "GET", f"/v1/claims/{claim.id}"))
             if reason := end_reason(answer):
                 raise LockLost(reason)

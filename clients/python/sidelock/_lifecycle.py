@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-import time
+import contextvars
 from collections.abc import Callable, Mapping
 from types import FrameType
 from typing import Literal, NamedTuple, Self
@@ -10,17 +10,19 @@ from typing import Literal, NamedTuple, Self
 from ._acquisition import Acquisition
 from ._caller import Actor, app_frame, current_actor, holder_info, in_signal_handler, trace_headers
 from ._claim import Claim
+from ._clock import monotonic
 from ._connection import Json
 from ._durations import Duration, in_milliseconds
 from ._errors import LockError, LockLost
-from ._io import BLOCKING, IO, Interruptible
+from ._io import BLOCKING, IO
 from ._latch import Latch
 from ._link import Link, link_to
 from ._options import Namer, name_fields
 from ._owners import Block, with_statement
 from ._reentry import Entry
 from ._sidecar import Sidecar, claim_path
-from ._work import Work
+from ._wait import Wait
+from ._work import Work, gave_up_waiting
 
 TAKEN = ("lock-held", "lock-delay", "wait-timeout")
 CALLBACK_MAX = 5.0  # seconds that a release waits for `on_loss`, which may need a mutex of the caller
@@ -51,12 +53,14 @@ class BaseLock:
 
     _io: IO
     _link: Link  # from the acquisition on, which may happen in a fork
+    _context: contextvars.Context  # of the code that has taken the lock
 
     def __init__(self, request: Request) -> None:
         self._request, self._on_loss = request, request.on_loss
         self._claim = Claim("", False)
         self._state: Literal["new", "waiting", "held", "releasing", "over"] = "new"
         self._acquisition: Acquisition | None = None
+        self._wait: Wait | None = None
         self._block: Block | None = None
         self._entry: Entry | None = None
         self._awaits_block = False  # acquired by the client, so one `with` may take it over
@@ -92,7 +96,7 @@ class BaseLock:
 
     @property
     def deadline(self) -> float:
-        """The lock is certain until then, in time of `time.monotonic()`."""
+        """The lock is certain until then, in time of `time.monotonic()`, also while a test replaces that clock."""
         return self._claim.deadline if self._state == "held" else 0.0
 
     @property
@@ -132,7 +136,7 @@ class BaseLock:
         try:
             self._deliverer = current_actor()
             if self._on_loss:
-                self._on_loss(lost)
+                self._context.run(self._on_loss, lost)
         finally:
             self._deliverer = None
             self._delivered.set()
@@ -142,7 +146,7 @@ class BaseLock:
             raise TypeError("a lock whose name comes from a function can only decorate a function")
         if self._state != "new":
             raise RuntimeError("a lock object can be acquired once: call client.lock(...) again")
-        self._acquirer = current_actor()
+        self._acquirer, self._context = current_actor(), contextvars.copy_context()
         self._link, self._state = link_to(self._request.sidecar), "waiting"
 
     def _hold(self, claim: Claim) -> None:
@@ -163,13 +167,13 @@ class BaseLock:
         if not self._claim.durable or self._wants_report():
             self._link.keeper.keep(self._claim)
 
-    async def _acquire(self, block_caller: FrameType | None = None, io: Interruptible | None = None) -> Self:
+    async def _acquire(self, block_caller: FrameType | None = None, wait: Wait | None = None) -> Self:
         """`block_caller` has called `__enter__`."""
         self._begin()
+        wait = self._wait = wait or Wait(self._io)
         try:
-            self._hold(self._reenter(block_caller) or await self._obtain(block_caller, io or self._io))
-            if io:
-                io.check()
+            self._hold(self._reenter(block_caller) or await self._obtain(block_caller, wait.io))
+            wait.io.check()
             if self._claim.lost or self._claim.released:
                 raise self._claim.lost or LockLost("released")
             if self._entry:
@@ -180,6 +184,8 @@ class BaseLock:
         except BaseException as error:
             await self._undo(error)
             raise
+        finally:
+            wait.decided.set()
 
     def _reenter(self, block_caller: FrameType | None) -> Claim | None:
         if not self._request.reentrant:
@@ -212,9 +218,9 @@ class BaseLock:
         if self._acquisition:
             await self._acquisition.withdraw(self._io, can_wait=not isinstance(error, GeneratorExit))
 
-    async def _acquire_for_block(self, io: Interruptible | None = None) -> Self:
+    async def _acquire_for_block(self, wait: Wait | None = None) -> Self:
         self._awaits_block = True
-        return await self._acquire(io=io)
+        return await self._acquire(wait=wait)
 
     async def _try_acquire(self) -> Self | None:
         try:
@@ -242,7 +248,7 @@ class BaseLock:
 
     async def _renew(self, ttl: Duration | None) -> Self:
         self.check()
-        claim, asked = self._claim, time.monotonic()
+        claim, asked = self._claim, monotonic()
         try:
             path, body = f"{claim_path(claim.id)}/renew", in_milliseconds(ttl=ttl)
             claim.accept(asked, await self._link.pool.request(self._io, "POST", path, body))
@@ -257,6 +263,8 @@ class BaseLock:
 
     async def _give_up(self, reason: Literal["released", "resigned"]) -> None:
         """A release that the app asks for. Unless it comes from the holder, the work is stopped first."""
+        if self._state == "waiting" and self._wait and not self._is_parents():
+            await self._wait.withdraw(LockError("claim-withdrawn", "the lock was released while it waited"))
         if self._state == "held" and not self._is_parents() and not self._is_ordinary(reason):
             was_reported = self.lost is not None  # then the caller may be `on_loss` itself
             self._request_stop(reason)
@@ -300,6 +308,12 @@ class BaseLock:
             # Reentrant blocks inside this one are a part of its work.
             for notify in listeners[listeners.index(self._notify) :] if self._work else [self._notify]:
                 notify(stop)
+
+    def _must_report_end(self, error: BaseException | None) -> bool:
+        """Whether the block ends with `error`, while a thread or task that it has waited for may go on."""
+        if not (error and self._on_loss and gave_up_waiting(error)):
+            return False
+        return self._is_held() and not self._claim.durable and not self.lost
 
     def _is_own_stop(self, error: BaseException | None) -> bool:
         """Whether the error is only the request to stop this block, which is no failure."""
@@ -351,6 +365,7 @@ class BaseLock:
             elif not claim.durable:  # the caller can repeat the release, but the end of a block does not
                 link.cleanup.delete_later(path)
                 link.keeper.abandon(claim)
+            link.keeper.idle.unpin(claim.id)
 
     def _end_block(self, released: bool) -> None:
         block, self._block = self._block, None

@@ -27,6 +27,11 @@ def link_to(sidecar: Sidecar) -> Link:
     return link or _links.setdefault(sidecar, Link(sidecar))
 
 
+def close_unused(sidecar: Sidecar) -> None:
+    if (link := _links.get(sidecar)) and not link.pool.inherited:
+        link.keeper.idle.close_if_unused()
+
+
 @atexit.register
 def _at_exit() -> None:
     """Leaves the streams open: later exit handlers may still work under a lock."""

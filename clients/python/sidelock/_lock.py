@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import contextvars
 import functools
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
@@ -14,7 +13,7 @@ from ._decorators import locked_coroutine_function, locked_function
 from ._durations import Duration
 from ._errors import LockLost
 from ._io import ASYNCIO, BLOCKING, run
-from ._lifecycle import WORK_WAIT_MAX, BaseLock
+from ._lifecycle import CALLBACK_MAX, WORK_WAIT_MAX, BaseLock
 from ._threads import spawn
 from ._work import Work
 
@@ -41,7 +40,9 @@ class Lock(BaseLock):
         """Gives the lock back. Raises LockLost if you had lost it before. Repeat it if it fails; else a repeat does nothing.
 
         From another thread or a signal handler, it first reports a loss with the reason `released`. A running block then keeps
-        the lock until it ends, but for at most 5 seconds. Another thread waits for that."""
+        the lock until it ends, but for at most 5 seconds. Another thread waits for that.
+
+        A call that still waits for this lock fails with the code `claim-withdrawn`."""
         run(self._give_up("released"))
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
@@ -55,7 +56,12 @@ class Lock(BaseLock):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool | None:
         stopped = self._is_own_stop(error)
-        run(self._exit(error is not None and not stopped))
+        try:
+            if self._must_report_end(error):
+                self._notify(LockLost("released"))
+                run(self._io.wait(self._delivered, CALLBACK_MAX))
+        finally:
+            run(self._exit(error is not None and not stopped))
         return stopped
 
     def _take(self, acquisition: Coroutine[Any, Any, T]) -> T:
@@ -71,7 +77,7 @@ class Lock(BaseLock):
     def _report(self, lost: LockLost) -> None:
         if self._on_loss and not spawn("loss", functools.partial(self._deliver, lost)):
             with contextlib.suppress(Exception):  # must not keep other losses from being reported
-                contextvars.copy_context().run(self._deliver, lost)
+                self._deliver(lost)
 
     def _release_later(self, work: Work) -> None:
         async def release() -> None:
@@ -106,7 +112,9 @@ class AsyncLock(BaseLock):
         """Gives the lock back. Raises LockLost if you had lost it before. Repeat it if it fails; else a repeat does nothing.
 
         From another task, it first reports a loss with the reason `released`. A running block is cancelled and keeps the lock
-        until it ends, but for at most 5 seconds. The call waits for that."""
+        until it ends, but for at most 5 seconds. The call waits for that.
+
+        A call that still waits for this lock fails with the code `claim-withdrawn`."""
         await self._give_up("released")
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
@@ -135,7 +143,12 @@ class AsyncLock(BaseLock):
         ours = scope is not None and self._cancelled_scope and scope.uncancel() <= self._cancelling
         cause = self._reported if ours and kind is asyncio.CancelledError else error
         stopped = self._is_own_stop(cause)
-        await self._exit(error is not None and not stopped)
+        try:
+            if self._must_report_end(error):
+                self._notify(LockLost("released"))
+                await self._io.wait(self._delivered, CALLBACK_MAX)
+        finally:
+            await self._exit(error is not None and not stopped)
         if not stopped and (error is None or cause is not error) and (lost := self._claim.lost or cause):
             raise lost from error
         return stopped

@@ -2,10 +2,10 @@
 
 import json
 import os
-import time
 import urllib.parse
 from pathlib import Path
 
+from ._clock import monotonic
 from ._connection import Connection, Json, connect
 from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, error_of, is_from_app, no_answer, no_stream
@@ -51,12 +51,12 @@ class Pool:
 
     async def insist(self, io: IO, method: str, path: str, headers: str = "") -> Json:
         """Repeats a request for some seconds: the sidecar may be restarting."""
-        until = time.monotonic() + ANSWER_MAX
+        until = monotonic() + ANSWER_MAX
         while True:
             try:
                 return await self.request(io, method, path, headers=headers)
             except LockError as error:
-                if not error.retryable or time.monotonic() >= until:
+                if not error.retryable or monotonic() >= until:
                     raise
             await io.sleep(RETRY)
 

@@ -1,9 +1,9 @@
 """A release by claim id. If this process holds the claim, that is a release from elsewhere."""
 
 import asyncio
-import time
 
 from ._caller import current_actor, in_signal_handler
+from ._clock import monotonic
 from ._errors import LockLost
 from ._io import BLOCKING, IO, run
 from ._lifecycle import WORK_WAIT_MAX, BaseLock, in_block
@@ -46,9 +46,9 @@ def _stop(lock: BaseLock, is_own: bool) -> None:
 
 
 async def _wait_for(io: IO, works: list[Work]) -> None:
-    until = time.monotonic() + WORK_WAIT_MAX
+    until = monotonic() + WORK_WAIT_MAX
     for work in works:
-        await io.wait(work.ended, max(until - time.monotonic(), 0))
+        await io.wait(work.ended, max(until - monotonic(), 0))
 
 
 def _release_later(adopted: BaseLock, works: list[Work]) -> None:

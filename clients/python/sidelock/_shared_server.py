@@ -2,10 +2,10 @@
 
 import contextlib
 import threading
-import time
 from collections.abc import Iterator
 
 from ._client import Client
+from ._clock import monotonic
 from ._errors import LockError, LockLost
 from ._io import BLOCKING, run
 from ._link import link_to
@@ -46,10 +46,10 @@ def turn_at(url: str) -> Iterator[None]:
 
 def _break_other_locks(url: str) -> None:
     pool = link_to(sidecar(url, None)).pool
-    until = time.monotonic() + _CLEAR_MAX
+    until = monotonic() + _CLEAR_MAX
     # In rounds, because a break grants the lock to the next waiter, and the list has only one page.
     while names := [it["name"] for it in run(pool.request(BLOCKING, "GET", "/v1/locks"))["items"] if it["name"] != TURN]:
-        if time.monotonic() > until:
+        if monotonic() > until:
             raise _failure(url, f"cannot free the lock {names[0]!r}; stop the program that keeps taking it")
         for name in names:
             run(pool.request(BLOCKING, "POST", f"{lock_path(name)}/break", {"reason": "a new test begins", "force": True}))

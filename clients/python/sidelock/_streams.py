@@ -3,12 +3,13 @@
 import contextlib
 import secrets
 import threading
-import time
 from collections.abc import Callable
 
+from ._clock import monotonic
 from ._connection import Connection
 from ._durations import ANSWER_MAX
 from ._errors import LockLost, end_reason
+from ._idle import IdleWatch
 from ._io import BLOCKING, IO, run
 from ._pool import Pool
 from ._threads import spawn
@@ -20,9 +21,9 @@ REQUIRE_RENEWALS = "Prefer: require-renewals\r\n"  # else a frozen process would
 class Streams:
     """One stream for the whole process; or, at a sidecar of an earlier release, one for each claim."""
 
-    def __init__(self, pool: Pool, on_end: Callable[[str, str], None], on_break: Callable[[], None]) -> None:
+    def __init__(self, pool: Pool, idle: IdleWatch, on_end: Callable[[str, str], None], on_break: Callable[[], None]) -> None:
         """`on_end` gets the id of a claim that has ended, and the reason."""
-        self._pool, self._on_end, self._on_break = pool, on_end, on_break
+        self._pool, self._idle, self._on_end, self._on_break = pool, idle, on_end, on_break
         self._opening = threading.RLock()
         self._open: dict[str, Connection] = {}  # by the id of the client or the claim
         self._client_id = ""
@@ -32,7 +33,7 @@ class Streams:
         """The id of the process's stream, which is opened if necessary. None if the sidecar has no such streams."""
         if current := self.open_client_id():
             return current
-        return None if time.monotonic() < self._unsupported_until else await io.call(self._open_for_client)
+        return None if monotonic() < self._unsupported_until else await io.call(self._open_for_client)
 
     def open_client_id(self) -> str | None:
         """The id of the process's stream, if that is open."""
@@ -52,6 +53,10 @@ class Streams:
         if connection := self._open.pop(stream_id, None):
             connection.shutdown()
 
+    def close_all(self) -> None:
+        for stream_id in self._open.copy():
+            self.close(stream_id)
+
     def broke(self, stream_id: str) -> None:
         if self.is_open(stream_id) and not self._pool.inherited:
             self.close(stream_id)
@@ -60,20 +65,21 @@ class Streams:
             self._on_break()
 
     def _open_for_client(self) -> str | None:
-        until = time.monotonic() + ANSWER_MAX  # at a sidecar that hangs, the callers' waits must not add up
+        until = monotonic() + ANSWER_MAX  # at a sidecar that hangs, the callers' waits must not add up
         with self._opening:
             if self._client_id not in self._open:
                 self._client_id = secrets.token_hex(16)
-                path, timeout = f"/v1/clients/{self._client_id}/events", max(until - time.monotonic(), 0.01)
+                path, timeout = f"/v1/clients/{self._client_id}/events", max(until - monotonic(), 0.01)
                 try:
                     self._follow(self._client_id, run(self._pool.open_stream(BLOCKING, path, timeout, REQUIRE_RENEWALS)))
                 except LockLost:  # 404
-                    self._unsupported_until = time.monotonic() + ASK_AGAIN
+                    self._unsupported_until = monotonic() + ASK_AGAIN
                     return None
             return self._client_id
 
     def _follow(self, stream_id: str, connection: Connection) -> None:
         self._open[stream_id] = connection
+        self._idle.start()
         spawn("events", lambda: self._read(stream_id, connection))
 
     def _read(self, stream_id: str, connection: Connection) -> None:

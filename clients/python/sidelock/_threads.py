@@ -1,30 +1,35 @@
 """Background threads. Under gevent they are greenlets."""
 
 import _thread
+import contextvars
 import math
 import os
 import sys
 import threading
-import time
 from collections.abc import Callable
+
+from ._clock import monotonic
 
 
 def spawn(name: str, work: Callable[[], object]) -> bool:
-    """Starts a daemon thread. Returns False if none can start, as during interpreter shutdown."""
+    """Starts a daemon thread. Returns False if none can start, as during interpreter shutdown.
+
+    The thread outlives its caller, and so gets none of its context, which Python 3.14 and newer may pass on."""
     if sys.is_finalizing():
         return False
     try:
         if "gevent.monkey" in sys.modules:
-            _thread.start_new_thread(work, ())  # a greenlet lives on in a fork, where a Thread would end with a KeyError
+            # A greenlet lives on in a fork, where a Thread would end with a KeyError.
+            _thread.start_new_thread(contextvars.Context().run, (work,))
         else:
-            threading.Thread(target=work, name=f"sidelock-{name}", daemon=True).start()
+            threading.Thread(target=contextvars.Context().run, args=[work], name=f"sidelock-{name}", daemon=True).start()
     except RuntimeError:
         return False
     return True
 
 
 class Alarm:
-    """Calls `work` at a time of `time.monotonic()`. `work` returns its next time, or infinity, which ends the thread."""
+    """Calls `work` at a time of `monotonic()`. `work` returns its next time, or infinity, which ends the thread."""
 
     def __init__(self, name: str, work: Callable[[], float]) -> None:
         self._name, self._work, self._process = name, work, os.getpid()
@@ -45,9 +50,20 @@ class Alarm:
             if spawn(self._name, lambda: self._run(ticket)):
                 self._thread = ticket
 
+    def cancel(self) -> None:
+        """Drops the planned call, which ends the thread. A call that runs can still plan another one."""
+        with self._changed:
+            self._due = math.inf
+            self._changed.notify()
+
+    def hurry(self) -> None:
+        """Makes a planned call happen now."""
+        if self._thread:
+            self.set(0)
+
     def catch_up(self) -> None:
         """Does overdue work in the caller if no thread could start."""
-        if (not self._thread or sys.is_finalizing()) and self._due <= time.monotonic():
+        if (not self._thread or sys.is_finalizing()) and self._due <= monotonic():
             self._due = self._work()
 
     def _run(self, ticket: object) -> None:
@@ -60,10 +76,10 @@ class Alarm:
             if self._thread is not ticket:
                 return False
             self._due = min(self._due, due)
+            while 0 < (left := self._due - monotonic()) < math.inf:
+                self._changed.wait(left)
             if self._due == math.inf:
                 self._thread = None
                 return False
-            while (left := self._due - time.monotonic()) > 0:
-                self._changed.wait(left)
             self._due = math.inf
             return self._process == os.getpid()  # greenlets live on in a fork

@@ -1,7 +1,9 @@
 """The work under a lock: who does it, and when it ends."""
 
+import asyncio
 import contextvars
 import threading
+import traceback
 from types import FrameType
 
 from ._caller import current_actor
@@ -25,3 +27,11 @@ class Work:
     def is_held_up_by_caller(self, caller_blocks: bool) -> bool:
         """Whether the work cannot go on while the caller waits."""
         return self.is_done_by_caller() or (caller_blocks and self._thread is threading.current_thread())
+
+
+def gave_up_waiting(error: BaseException) -> bool:
+    """Whether a cancellation or timeout has ended the wait for a future. The timeout of a socket leaves no work behind."""
+    if not isinstance(error, TimeoutError) or not error.__traceback__:
+        return isinstance(error, asyncio.CancelledError)
+    *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+    return str(frame.f_globals.get("__name__")).startswith(("asyncio.", "concurrent.futures."))

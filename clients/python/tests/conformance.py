@@ -19,6 +19,7 @@ ASYNC = sys.argv[1:] == ["async"]
 Client = sidelock.AsyncClient if ASYNC else sidelock.Client
 locks, begun, losses, gates, elections, observers, many = {}, {}, {}, {}, {}, {}, []
 works = {}
+TIMEOUT = 0.05  # seconds until the app gives up
 
 
 class MainThread:
@@ -171,7 +172,7 @@ class Work:
     def __init__(self, step):
         self.form, self.wind_down = step["form"], step["wind_down_ms"] / 1000
         self.election = client(step).election(step["lock"])
-        self.options = {"on_loss": self.on_loss, **options_of(step)}
+        self.options = {"on_loss": self.on_loss, **options_of(step)} | ({"wait": sidelock.FOREVER} if "way" in step else {})
         self.request = client(step).lock(step["lock"], **self.options)
         self.running, self.signal, self.has_ended = concurrent.futures.Future(), concurrent.futures.Future(), False
         self.task = asyncio.create_task(self.in_task()) if ASYNC else in_own_thread(self.in_thread)
@@ -225,6 +226,10 @@ class Work:
         call = self.election.resign if by == "resign" else self.running.result().release
         self.stopping = asyncio.create_task(call()) if ASYNC else in_own_thread(call)
 
+    async def stopped(self):
+        await self.stopping
+        return {"ok": True}
+
     def progress(self):
         answer = {"told": self.signal.done(), "safe": False, "ended": self.has_ended}
         with contextlib.suppress(sidelock.LockError):
@@ -241,9 +246,93 @@ class Work:
         return {"reason": await asyncio.wrap_future(self.signal), "code": code}
 
 
-def in_own_thread(function):
+class GivenUpWork(Work):
+    """A call on which the app gives up, in one of the ways of ways.json."""
+
+    def __init__(self, step):
+        self.call, self.means = step["way"].split(".")
+        self.may_end = threading.Event()
+        self.gives_up = concurrent.futures.Future()
+        super().__init__(step | {"form": None})
+
+    def on_loss(self, lost):
+        super().on_loss(lost)
+        self.may_end.set()
+
+    def body(self, held):
+        self.running.set_result(held)
+        self.may_end.wait()
+        time.sleep(self.wind_down)
+        self.has_ended = True
+
+    def in_thread(self):
+        def call():
+            if self.call == "acquire":
+                return self.request.acquire()
+            with self.request as held:
+                self.body(held)
+
+        def give_up_on(future):
+            self.gives_up.result()
+            future.result(TIMEOUT)
+
+        if self.call == "thread":
+            with self.request as held:
+                return give_up_on(submit(lambda: self.body(held)))
+        try:
+            give_up_on(submit(call))
+        finally:
+            if self.means == "result-then-release":
+                self.request.release()
+
+    async def in_task(self):
+        async def call():
+            if self.call == "acquire":
+                return await self.request.acquire()
+            async with self.request as held:
+                if self.call == "thread":
+                    return await self.give_up_on(asyncio.to_thread(self.body, held))
+                self.running.set_result(held)
+                try:
+                    while not self.may_end.is_set():
+                        await asyncio.sleep(0.01)
+                finally:
+                    await asyncio.sleep(self.wind_down)
+                    self.has_ended = True
+
+        await (call() if self.call == "thread" else self.give_up_on(call()))
+
+    async def give_up_on(self, coroutine):
+        gives_up = asyncio.wrap_future(self.gives_up)
+        if self.means == "cancel":
+            gives_up.add_done_callback(lambda _: self.task.cancel())
+            return await coroutine
+        if self.means == "timeout":
+            async with asyncio.timeout(None) as scope:
+                gives_up.add_done_callback(lambda _: scope.reschedule(asyncio.get_running_loop().time() + TIMEOUT))
+                return await coroutine
+        self.child = asyncio.create_task(coroutine)
+        await gives_up
+        if self.means != "wait":
+            await asyncio.wait_for(asyncio.shield(self.child) if self.means == "shield" else self.child, TIMEOUT)
+        elif (await asyncio.wait([self.child], timeout=TIMEOUT))[1]:
+            raise TimeoutError
+
+    def stop(self, by):
+        self.may_end.set() if by == "finish" else self.gives_up.set_result(None)
+
+    async def stopped(self):
+        await asyncio.wait([self.task])
+        return {"gave_up": self.task.cancelled() or isinstance(self.task.exception(), TimeoutError)}
+
+
+def submit(function):
     """The pool of `to_thread` is too small for all work, and could give a release to the holder's thread."""
-    return asyncio.wrap_future(concurrent.futures.ThreadPoolExecutor(1).submit(function))
+    return concurrent.futures.ThreadPoolExecutor(1).submit(function)
+
+
+def in_own_thread(function):
+    return asyncio.wrap_future(submit(function))
 
 
 def shown(holder):
@@ -266,13 +355,15 @@ async def play(step):
         case "go-on":
             gates[name].release()
         case "work":
-            work = works[name] = Work(step)
+            work = works[name] = GivenUpWork(step) if "way" in step else Work(step)
+            if step.get("waits"):
+                return {"ok": True}
             first, _ = await asyncio.wait([work.task, asyncio.wrap_future(work.running)], return_when=asyncio.FIRST_COMPLETED)
             first.pop().result()
         case "stop":
             works[name].stop(step["by"])
         case "stopped":
-            await works[name].stopping
+            return await works[name].stopped()
         case "progress":
             return works[name].progress()
         case "worked":

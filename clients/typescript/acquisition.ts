@@ -1,8 +1,8 @@
 /** The requests from a claim to its grant. */
-import { setTimeout as sleep } from "node:timers/promises";
 import { traceHeaders } from "./caller.js";
 import { Claim, newId } from "./claim.js";
 import { cleanUp } from "./cleanup.js";
+import { monotonic, sleep } from "./clock.js";
 import { LockError, LockLost, NoAnswer } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import type { LockOptions } from "./options.js";
@@ -36,11 +36,23 @@ export class Acquisition {
     this.#asyncRelease = Boolean(options.asyncRelease);
     this.#claim = new Claim(newId(), Boolean(fields.durable));
     this.#waitMs = Number(fields.wait_ms ?? 0);
-    this.#waitUntil = performance.now() + this.#waitMs;
+    this.#waitUntil = monotonic() + this.#waitMs;
   }
 
   /** If this rejects, nobody has the lock. */
   async run(): Promise<Claim> {
+    const { idle } = this.#keeper.renewer;
+    idle.pin(this);
+    try {
+      const claim = await this.#repeatAttempts();
+      if (!claim.durable && !claim.lost) idle.pin(claim);
+      return claim;
+    } finally {
+      idle.unpin(this);
+    }
+  }
+
+  async #repeatAttempts(): Promise<Claim> {
     for (;;) {
       try {
         return await this.#attempt();
@@ -52,7 +64,7 @@ export class Acquisition {
         }
       }
       await sleep(RETRY_MS);
-      if (this.#waitMs > 0) this.#waitMs = Math.max(Math.round(this.#waitUntil - performance.now()), 1);
+      if (this.#waitMs > 0) this.#waitMs = Math.max(Math.round(this.#waitUntil - monotonic()), 1);
     }
   }
 
@@ -64,13 +76,13 @@ export class Acquisition {
     const clientId = (this.#clientId = renewer.clientId ?? (await unlessAborted(renewer.openForClient(), signal)));
     this.#keeper.expect(claim, Number(this.#fields.ttl_ms));
     this.#mayExist = true;
-    const asked = (this.#sentAt = performance.now());
+    const asked = (this.#sentAt = monotonic());
     const timeoutMs = this.#isLong ? this.#waitMs : Math.max(this.#waitMs, 0) + SLACK_MS;
     const call = { body: this.#body(), headers: this.#headers, timeoutMs, signal };
     claim.accept(asked, await sidecar.request("PUT", clientId ? `${path}?client=${clientId}` : path, call));
     if (!clientId && !claim.durable) await renewer.openForClaim(claim.id);
     // The safe time counts from the grant, and after a wait nobody knows when that was.
-    const now = performance.now();
+    const now = monotonic();
     if (now - asked > (claim.deadline - asked) / 3) claim.accept(now, await sidecar.request("GET", path, { signal }));
     signal?.throwIfAborted();
     claim.asyncRelease = this.#asyncRelease;
@@ -101,7 +113,7 @@ export class Acquisition {
       this.#claim = new Claim(newId(), this.#claim.durable);
       return true;
     }
-    const [now, wasGranted] = [performance.now(), this.#claim.tokens.size > 0];
+    const [now, wasGranted] = [monotonic(), this.#claim.tokens.size > 0];
     const status = error instanceof LockLost ? 500 : Number(error.problem.status ?? 500);
     const streamIsGone = error instanceof LockLost && error.reason === "not-found" && !wasGranted;
     if (streamIsGone && this.#clientId) this.#keeper.renewer.broke(this.#clientId);
@@ -122,7 +134,7 @@ export class Acquisition {
   }
 
   #forCaller(error: unknown): unknown {
-    if (error instanceof NoAnswer && this.#isLong && performance.now() + RETRY_MS >= this.#waitUntil) {
+    if (error instanceof NoAnswer && this.#isLong && monotonic() + RETRY_MS >= this.#waitUntil) {
       return new LockError("wait-timeout", "the wait ended", true);
     }
     if (!(error instanceof LockLost)) return error;

@@ -8,6 +8,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { WatchedPromise } from "./awaited.js";
 import { isInCallback } from "./caller.js";
 import { type Claim, newId } from "./claim.js";
+import { clearTimeout, monotonic, setTimeout } from "./clock.js";
 import { LockError } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import type { LockOptions } from "./options.js";
@@ -74,7 +75,7 @@ export class Block {
 
   /** The claim of a reentrant block around this one. Parallel inner blocks take turns, as they would without re-entry. */
   async reenter(keeper: Keeper, lockSet: string, options: LockOptions): Promise<Claim | undefined> {
-    const until = performance.now() + (options.waitMs ?? 0);
+    const until = monotonic() + (options.waitMs ?? 0);
     for (let host; (host = this.#findHost(keeper, lockSet)); ) {
       options.signal?.throwIfAborted();
       if (!host.#guest) {
@@ -82,7 +83,7 @@ export class Block {
         this.#host = host;
         return host.#held?.claim;
       }
-      if (performance.now() >= until) {
+      if (monotonic() >= until) {
         throw new LockError(options.waitMs ? "wait-timeout" : "lock-held", "a parallel call in the same block has the lock", true);
       }
       await host.#guestLeft(until, options.signal);
@@ -145,7 +146,7 @@ export class Block {
         this.#waiting?.delete(wake);
         resolve();
       };
-      const timer = setTimeout(wake, Math.min(until - performance.now(), TIMER_MAX_MS));
+      const timer = setTimeout(wake, Math.min(until - monotonic(), TIMER_MAX_MS));
       signal?.addEventListener("abort", wake);
       (this.#waiting ??= new Set()).add(wake);
     });

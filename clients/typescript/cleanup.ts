@@ -1,5 +1,5 @@
 /** Deletes claims for which no caller waits any more. */
-import { setTimeout as sleep } from "node:timers/promises";
+import { monotonic, sleep } from "./clock.js";
 import { isRetryable } from "./errors.js";
 import { ANSWER_MAX_MS, RETRY_MS, type Sidecar } from "./sidecar.js";
 
@@ -13,10 +13,10 @@ export async function cleanUp(sidecar: Sidecar, path: string): Promise<void> {
 }
 
 async function retry(sidecar: Sidecar, path: string): Promise<void> {
-  const until = performance.now() + PATIENCE_MS;
-  for (let pause = RETRY_MS; performance.now() < until; pause = Math.min(2 * pause, PAUSE_MAX_MS)) {
+  const until = monotonic() + PATIENCE_MS;
+  for (let pause = RETRY_MS; monotonic() < until; pause = Math.min(2 * pause, PAUSE_MAX_MS)) {
     if (await tryDelete(sidecar, path, ANSWER_MAX_MS)) return;
-    await sleep(pause, undefined, { ref: false });
+    await sleep(pause, { keepsAlive: false });
   }
 }
 

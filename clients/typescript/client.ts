@@ -24,7 +24,7 @@ export interface ClientOptions {
   holderInfo?: boolean;
 }
 
-/** Takes locks from one sidecar. Clients are cheap and need no closing: they share their connections. */
+/** Takes locks from one sidecar. Clients are cheap, and closing them is optional: they share their connections. */
 export class Client {
   readonly #keeper: Keeper;
   readonly #holderInfo: boolean;
@@ -57,6 +57,8 @@ export class Client {
    * Holds the lock while `work` runs, and resolves with its result. Rejects with the error of `work`, or else with LockLost
    * if the lock was lost, also in place of the AbortError that the loss has caused. If a release from elsewhere ends `work`
    * in that way, the result is undefined. A durable lock stays. Generators are refused.
+   *
+   * If `work` fails, the lock's `signal` is aborted before the release, for whatever `work` has left running.
    *
    * A nested block has the same owner, so deadlocks are found. A call is nested if it is made and awaited in the async
    * context of `work`, but not directly in a timer or event handler.
@@ -101,6 +103,19 @@ export class Client {
       lock: (options, callee) => this.#lock(name, options, callee),
       withLock: (options, callee, work) => this.#withLock(name, options, callee, false, work),
     });
+  }
+
+  /**
+   * Ends the worker thread and the connections now, unless a claim needs them. They also end by themselves when they are idle.
+   * No lock and no wait ends, and the client stays usable.
+   */
+  close(): Promise<void> {
+    return this.#keeper.renewer.idle.closeIfUnused();
+  }
+
+  /** As `close`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   async #lock(locks: Locks, options: LockOptions, callee: Callee): Promise<Lock> {

@@ -22,8 +22,17 @@ export interface ClaimSummary {
   callSite?: string;
 }
 
+/** Minifiers rename classes. */
+function keepName(errorClass: object, name: string): void {
+  Object.defineProperty(errorClass, "name", { value: name });
+}
+
 /** The sidecar refused a request, or did not answer. */
 export class LockError extends Error {
+  static {
+    keepName(this, "LockError");
+  }
+
   /** What to decide by: `lock-held`, `wait-timeout`, ..., and `sidecar-unreachable` if nobody answers. */
   readonly code: string;
   /** For people. */
@@ -73,6 +82,10 @@ function summaryOf(holder: Record<string, unknown>): ClaimSummary {
 
 /** You do not hold the lock any more, or cannot be certain of it: stop the work. Its code is `claim-lost`. */
 export class LockLost extends LockError {
+  static {
+    keepName(this, "LockLost");
+  }
+
   /** A reason of the sidecar, `deadline-passed`, `resigned`, or `not-found`: the sidecar restarted and does not know the claim. */
   readonly reason: string;
 
@@ -87,7 +100,10 @@ export class LockLost extends LockError {
  * @internal
  */
 export class NoAnswer extends LockError {
-  override name = "LockError";
+  static {
+    keepName(this, "LockError");
+  }
+
   readonly timedOut: boolean;
   readonly #arguments: ConstructorParameters<typeof NoAnswer>;
 

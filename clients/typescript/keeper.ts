@@ -1,5 +1,6 @@
 /** Keeps the claims of a process: has them renewed, watches their deadlines, and reports losses. */
 import type { Claim } from "./claim.js";
+import { clearTimeout, monotonic, setImmediate, setTimeout } from "./clock.js";
 import { LockLost } from "./errors.js";
 import { RenewerLink } from "./renewer-link.js";
 import { delayUntil, Sidecar } from "./sidecar.js";
@@ -41,7 +42,7 @@ export class Keeper {
   keep(claim: Claim): void {
     this.#watch(claim);
     if (!this.#bound.has(claim.id)) return;
-    const safeForMs = Math.max(claim.deadline - performance.now(), 1);
+    const safeForMs = Math.max(claim.deadline - monotonic(), 1);
     this.renewer.table.set({ id: claim.id, leaseMs: claim.leaseMs || ASSUMED_LEASE_MS, safeForMs });
   }
 
@@ -54,7 +55,9 @@ export class Keeper {
 
   /** Lets a claim end with its lease. Until then, its work has time to stop. */
   abandon(claim: Claim): void {
-    if (!claim.durable) this.renewer.send({ kind: "abandon", claimId: claim.id, leaseMs: claim.leaseMs });
+    if (claim.durable) return;
+    this.renewer.idle.keepFor(claim.leaseMs);
+    this.renewer.send({ kind: "abandon", claimId: claim.id, leaseMs: claim.leaseMs });
   }
 
   lose(claim: Claim, lost: LockLost): void {
@@ -62,13 +65,14 @@ export class Keeper {
     this.forget(claim);
     claim.report(lost);
     if (lost.reason === "deadline-passed") this.abandon(claim);
+    this.renewer.idle.unpin(claim);
   }
 
   /** Notices a loss without waiting for the event loop. */
   check(claim: Claim): void {
     this.renewer.catchUp();
     if (claim.ended) this.lose(claim, claim.ended);
-    else if (performance.now() >= claim.deadline) this.lose(claim, new LockLost("deadline-passed"));
+    else if (monotonic() >= claim.deadline) this.lose(claim, new LockLost("deadline-passed"));
   }
 
   #ended(claimId: string, lost: LockLost): void {

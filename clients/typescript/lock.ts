@@ -1,8 +1,10 @@
 /** A granted claim as the app sees it. */
+import { AsyncResource } from "node:async_hooks";
 import type { Block } from "./blocks.js";
 import { isInCallback } from "./caller.js";
 import type { Claim } from "./claim.js";
 import { cleanUp } from "./cleanup.js";
+import { clearTimeout, monotonic, setTimeout } from "./clock.js";
 import { LockLost } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import { milliseconds } from "./options.js";
@@ -23,6 +25,8 @@ export class Lock {
   readonly tokens: ReadonlyMap<string, number>;
   readonly #keeper: Keeper;
   readonly #claim: Claim;
+  /** The async context of the code that has taken the lock, for the listeners of `signal`. */
+  readonly #context = new AsyncResource("SidelockLock");
   #released: Promise<void> | undefined;
   #isHeld = true;
   #isFree = false;
@@ -58,7 +62,10 @@ export class Lock {
     return undefined;
   }
 
-  /** Aborted when the lock is lost, or given up from elsewhere, with the LockLost as its reason. Your own `release` does not abort it. */
+  /**
+   * Aborted when the lock is lost or given up from elsewhere, and when the work of `withLock` fails, with a LockLost as its
+   * reason. Your own `release` does not abort it. Listeners run in the async context of the code that has taken the lock.
+   */
   get signal(): AbortSignal {
     this.#loss ??= new AbortController(); // on demand, because signals are slow to make
     if (this.#reported) this.#loss.abort(this.#reported);
@@ -72,7 +79,7 @@ export class Lock {
     return token;
   }
 
-  /** The lock is certain until then, in time of `performance.now()`. */
+  /** The lock is certain until then, in time of the real `performance.now()`, also under fake timers. */
   get deadline(): number {
     this.#keeper.renewer.catchUp();
     return this.#claim.deadline;
@@ -104,7 +111,7 @@ export class Lock {
   async renew(ttlMs?: number): Promise<void> {
     const claim = this.#claim;
     if (claim.lost) throw claim.lost;
-    const [asked, body] = [performance.now(), { ttl_ms: milliseconds("ttlMs", ttlMs) }];
+    const [asked, body] = [monotonic(), { ttl_ms: milliseconds("ttlMs", ttlMs) }];
     try {
       claim.accept(asked, await this.#keeper.sidecar.request("POST", `${claimPath(claim.id)}/renew`, { body }));
     } catch (error) {
@@ -181,6 +188,8 @@ export class Lock {
       const reported = this.#reported;
       const cause = reported && isAbortBy(reported, error) ? reported : error;
       if (!this.#stop || cause !== this.#stop || this.#claim.lost) {
+        // A `Promise.race` with a timeout, or a `Promise.all`, leaves work behind when it rejects.
+        if (!this.#claim.durable && this.isHeld) this.#report(new LockLost("released"));
         await this.#endBlock().catch(() => {}); // the error of the block says more
         throw cause === reported ? (this.#claim.lost ?? cause) : cause;
       }
@@ -201,9 +210,9 @@ export class Lock {
     if (this.#reported) return;
     this.#reported = lost;
     this.#isAborting = true;
+    const abort = () => this.#loss?.abort(lost);
     // In the block's context, so that a listener that releases does not wait for the work, which may wait for it.
-    if (this.#block) this.#block.inContext(() => this.#loss?.abort(lost));
-    else this.#loss?.abort(lost);
+    this.#context.runInAsyncScope(() => (this.#block ? this.#block.inContext(abort) : abort()));
     this.#isAborting = false;
   };
 
@@ -241,6 +250,8 @@ export class Lock {
         this.#keeper.abandon(claim);
       }
       throw error;
+    } finally {
+      renewer.idle.unpin(claim);
     }
   }
 }

@@ -23,7 +23,7 @@ export interface LockOptions extends Omit<LockSpec, "name"> {
    * its last renewal. The default is that of the lock's policy, or else 10000.
    */
   ttlMs?: number;
-  /** Ends the wait. */
+  /** Ends the wait. After the grant it has no effect. */
   signal?: AbortSignal;
   /** The sequential party that this claim belongs to. Deadlocks are found between owners. `withLock` has a default. */
   owner?: string;

@@ -1,9 +1,12 @@
 /** Kept connections for requests. They are bare sockets, because `node:http` would double the processor time of a lock. */
 import { connect, type NetConnectOpts, type Socket } from "node:net";
 import { type Answer, AnswerReader } from "./answer.js";
+import { clearTimeout, setTimeout } from "./clock.js";
 
 /** Busy connections have no limit, because each waiting claim occupies one. */
 const IDLE_MAX = 64;
+/** A pool closes its connections if nobody has used it for so long, or at most twice that. */
+const UNUSED_MS = 10_000;
 
 /** The connection has failed before the end of the answer. */
 export class Broken extends Error {
@@ -88,6 +91,8 @@ export class Pool {
   /** Of new connections. */
   address: NetConnectOpts;
   readonly #idle: Connection[] = [];
+  #wasUsed = false;
+  #timer: NodeJS.Timeout | undefined;
 
   constructor(address: NetConnectOpts) {
     this.address = address;
@@ -102,5 +107,19 @@ export class Pool {
   giveBack(connection: Connection): void {
     if (connection.isOpen && this.#idle.length < IDLE_MAX) this.#idle.push(connection);
     else connection.close();
+    this.#wasUsed = true;
+    this.#timer ??= setTimeout(() => this.#closeIfUnused(), UNUSED_MS).unref();
+  }
+
+  closeIdle(): void {
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    for (const connection of this.#idle.splice(0)) connection.close();
+  }
+
+  #closeIfUnused(): void {
+    if (!this.#wasUsed) return this.closeIdle();
+    this.#wasUsed = false;
+    this.#timer?.refresh();
   }
 }

@@ -1,5 +1,5 @@
 /** Reads and follows locks without claiming them. */
-import { setTimeout as sleep } from "node:timers/promises";
+import { sleep } from "./clock.js";
 import { isRetryable } from "./errors.js";
 import { eventsOf, type Sidecar } from "./sidecar.js";
 

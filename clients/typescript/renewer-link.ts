@@ -1,11 +1,12 @@
 /** The app's side of a renewer, which runs in the worker thread, or else in the app's event loop. */
-import { performance } from "node:perf_hooks"; // fake timers replace the global one
 import { MessageChannel, type MessagePort, receiveMessageOnPort, type Worker } from "node:worker_threads";
 import { TableWriter } from "./claim-table.js";
+import { monotonic } from "./clock.js";
 import { fromPlain, LockLost } from "./errors.js";
+import { IdleWatch } from "./idle.js";
 import { type Command, Renewer, type Report } from "./renewer.js";
 import { Sidecar } from "./sidecar.js";
-import { renewalThread } from "./thread.js";
+import { RenewalThread, type ThreadUser } from "./thread.js";
 import type { Attachment, Envelope } from "./worker.js";
 
 interface Listener {
@@ -19,14 +20,17 @@ interface Opening {
   reject(error: Error): void;
 }
 
-export class RenewerLink {
+/** The renewer starts with the first stream, and ends when `idle` says so. */
+export class RenewerLink implements ThreadUser {
+  readonly idle = new IdleWatch(() => this.#stop());
   /** The claims that the renewer keeps. */
-  readonly table = new TableWriter((words) => this.send({ kind: "scan", words }));
+  table = this.#newTable();
   readonly #sidecar: Sidecar;
   readonly #listener: Listener;
   readonly #openings = new Map<number, Opening>();
   #calls = 0;
   #clientId: string | undefined;
+  #thread: RenewalThread | undefined;
   /** One of these two, after the start. */
   #port: MessagePort | undefined;
   #inLoop: Renewer | undefined;
@@ -61,7 +65,7 @@ export class RenewerLink {
 
   send(command: Command): void {
     this.#inLoop?.handle(command);
-    this.#port?.postMessage({ command, sentAt: performance.now() } satisfies Envelope);
+    this.#port?.postMessage({ command, sentAt: monotonic() } satisfies Envelope);
   }
 
   /** Takes the reports that have arrived, without a turn of the event loop. */
@@ -69,8 +73,33 @@ export class RenewerLink {
     for (let next; this.#port && (next = receiveMessageOnPort(this.#port)); ) this.#receive(next.message);
   }
 
+  renewIn(worker: Worker | undefined): void {
+    if (worker) this.#renewInThread(worker);
+    else if (!this.#inLoop) this.#renewInLoop();
+  }
+
+  onNewCopy(): void {
+    void this.idle.closeIfUnused();
+  }
+
+  #newTable(): TableWriter {
+    return new TableWriter((words) => this.send({ kind: "scan", words }));
+  }
+
+  /** No claim is left. A stream that is still opening has no caller any more. */
+  async #stop(): Promise<void> {
+    const thread = this.#thread;
+    this.#port?.removeAllListeners("message").close();
+    this.#inLoop?.stop();
+    this.#thread = this.#port = this.#inLoop = this.#clientId = undefined;
+    this.#openings.clear();
+    this.table = this.#newTable();
+    this.#sidecar.closeIdle();
+    await thread?.leave(this);
+  }
+
   #open(claimId: string | undefined): Promise<string | undefined> {
-    if (!this.#calls) void renewalThread().then((worker) => (worker ? this.#renewIn(worker) : this.#renewInLoop()));
+    this.#thread ??= RenewalThread.join(this);
     return new Promise((resolve, reject) => {
       const command: Command = { kind: "open", call: (this.#calls += 1), claimId };
       this.#openings.set(command.call, { command, resolve, reject });
@@ -79,11 +108,10 @@ export class RenewerLink {
     });
   }
 
-  #renewIn(worker: Worker): void {
+  #renewInThread(worker: Worker): void {
     const { port1, port2 } = new MessageChannel();
     const { url, tokenFile } = this.#sidecar;
     worker.postMessage({ url, tokenFile, port: port2 } satisfies Attachment, [port2]);
-    worker.setMaxListeners(0).once("exit", () => this.#renewInLoop());
     this.#port = port1.on("message", (report) => this.#receive(report));
     for (const { command } of this.#openings.values()) this.send(command);
   }
@@ -94,7 +122,8 @@ export class RenewerLink {
     this.#port?.close();
     this.#port = this.#clientId = undefined;
     const ownSidecar = new Sidecar(this.#sidecar.url, this.#sidecar.tokenFile); // `stayWith` must not affect the app's requests
-    this.#inLoop = new Renewer(ownSidecar, false, (report) => this.#receive(report));
+    const renewer: Renewer = new Renewer(ownSidecar, false, (report) => this.#inLoop === renewer && this.#receive(report));
+    this.#inLoop = renewer;
     this.send({ kind: "scan", words: this.table.words });
     this.send({ kind: "rebind" });
     for (const { command } of this.#openings.values()) this.send(command);

@@ -4,6 +4,7 @@
  */
 import { type ClaimAnswer, endReason } from "./claim.js";
 import { type Row, TableReader } from "./claim-table.js";
+import { clearTimeout, monotonic, setTimeout } from "./clock.js";
 import { LockLost, type PlainError, toPlain } from "./errors.js";
 import { claimPath, delayUntil, RETRY_MS, type Sidecar } from "./sidecar.js";
 import { Streams } from "./streams.js";
@@ -55,7 +56,7 @@ class Schedule {
   update({ leaseMs, safeForMs }: Row): void {
     const { due, ripe } = this;
     this.leaseMs = leaseMs;
-    this.extend(performance.now(), safeForMs);
+    this.extend(monotonic(), safeForMs);
     this.plan();
     this.due = Math.min(this.due, due);
     this.ripe = Math.min(this.ripe, ripe);
@@ -66,7 +67,7 @@ class Schedule {
   }
 
   plan(): void {
-    const now = performance.now();
+    const now = monotonic();
     const pause = Math.max((this.isGranted ? this.#deadline - now : this.leaseMs) / 3, RETRY_MS);
     this.ripe = now + pause / 2;
     this.due = now + pause;
@@ -84,6 +85,7 @@ export class Renewer {
   #timer: NodeJS.Timeout | undefined;
   #due = Infinity;
   #isRenewing = false;
+  #isStopped = false;
 
   /** With `requireRenewals`, the sidecar ends a claim that is not renewed within its lease. */
   constructor(sidecar: Sidecar, requireRenewals: boolean, report: (report: Report) => void) {
@@ -111,6 +113,14 @@ export class Renewer {
       case "abandon":
         return this.#abandon(command.claimId, command.leaseMs);
     }
+  }
+
+  /** Final. The sidecar ends all claims of this renewer. */
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+    this.#streams.stop();
+    this.#sidecar.closeIdle();
   }
 
   async #open(call: number, claimId: string | undefined): Promise<void> {
@@ -166,7 +176,7 @@ export class Renewer {
   }
 
   #renewBy(due: number): void {
-    if (this.#isRenewing || due >= this.#due) return;
+    if (this.#isStopped || this.#isRenewing || due >= this.#due) return;
     clearTimeout(this.#timer);
     this.#due = due;
     this.#timer = setTimeout(() => void this.#renewDue(), delayUntil(due)).unref();
@@ -177,7 +187,7 @@ export class Renewer {
     this.#isRenewing = true;
     this.#scan();
     if (!this.#streams.clientId) this.#abandoned = []; // nothing keeps them alive
-    const now = performance.now();
+    const now = monotonic();
     const ripe = this.#live().filter((claim) => claim.ripe <= now);
     for (const claim of ripe) claim.plan(); // before the request, so that a `rebind` during it is not overwritten
     let due: number;
@@ -187,7 +197,7 @@ export class Renewer {
       for (const claim of this.#live()) due = Math.min(due, claim.due);
     } catch {
       for (const claim of ripe) claim.ripe = 0; // the deadlines stand
-      due = performance.now() + RETRY_MS;
+      due = monotonic() + RETRY_MS;
     }
     this.#isRenewing = false;
     this.#renewBy(due);
@@ -212,7 +222,7 @@ export class Renewer {
     for (let start = 0; start < claims.length; start += BATCH_MAX) {
       this.#scan(); // a renewal would bind a claim again that the app has given up meanwhile
       const batch = claims.slice(start, start + BATCH_MAX).filter((claim) => !claim.hasEnded);
-      const asked = performance.now();
+      const asked = monotonic();
       const { safe_for_ms: safeForMs = {}, ended = {} } = await this.#send(clientId, { claims: batch.map((claim) => claim.id) });
       if (Object.values(safeForMs).some(Boolean)) this.#report({ kind: "extended", asked, safeForMs });
       for (const claim of batch) {
@@ -241,7 +251,7 @@ export class Renewer {
         this.#scan();
         if (claim.hasEnded) return this.#abandon(claim.id, claim.leaseMs);
       }
-      const asked = performance.now();
+      const asked = monotonic();
       const answer = await this.#sidecar.request<ClaimAnswer>("GET", claimPath(claim.id));
       const reason = endReason(answer);
       if (reason) return this.#lose(claim, reason);

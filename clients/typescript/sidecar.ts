@@ -1,8 +1,8 @@
 /** HTTP to the sidecar, without dependencies. */
 import { readFileSync } from "node:fs";
 import * as http from "node:http";
-import { setTimeout as sleep } from "node:timers/promises";
 import type { Answer } from "./answer.js";
+import { clearImmediate, clearTimeout, monotonic, setImmediate, setTimeout, sleep } from "./clock.js";
 import { errorOf, isRetryable, LockError, NoAnswer } from "./errors.js";
 import { Broken, Pool } from "./pool.js";
 
@@ -17,7 +17,7 @@ const NO_STREAM = "it accepts connections, but its event stream does not begin";
 const NO_PROXY = "the sidecar hangs, or a proxy buffers the stream. Connect to the sidecar without a proxy";
 
 /** For a timer that fires at `time` of `performance.now()`. */
-export const delayUntil = (time: number): number => Math.min(Math.max(Math.ceil(time - performance.now()), 1), TIMER_MAX_MS);
+export const delayUntil = (time: number): number => Math.min(Math.max(Math.ceil(time - monotonic()), 1), TIMER_MAX_MS);
 
 export const claimPath = (id: string) => `/v1/claims/${encodeURIComponent(id)}`;
 
@@ -69,11 +69,11 @@ export class Sidecar {
 
   /** Repeats a request for some seconds: the sidecar may be restarting. */
   async insist(method: string, path: string, call: Call = {}): Promise<void> {
-    for (const until = performance.now() + ANSWER_MAX_MS; ; await sleep(RETRY_MS)) {
+    for (const until = monotonic() + ANSWER_MAX_MS; ; await sleep(RETRY_MS)) {
       try {
         return void (await this.request(method, path, call));
       } catch (error) {
-        if (!isRetryable(error) || performance.now() >= until) throw error;
+        if (!isRetryable(error) || monotonic() >= until) throw error;
       }
     }
   }
@@ -113,6 +113,10 @@ export class Sidecar {
   stayWith(stream: http.IncomingMessage): void {
     const host = stream.socket?.remoteAddress;
     if (host && "port" in this.#place) this.#pool.address = { ...this.#place, host };
+  }
+
+  closeIdle(): void {
+    this.#pool.closeIdle();
   }
 
   async #exchange(request: string, call: Call): Promise<Answer> {

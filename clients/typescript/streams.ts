@@ -1,6 +1,7 @@
 /** The event streams to which claims are bound. When a stream closes, the sidecar ends its claims. */
 import type { IncomingMessage } from "node:http";
 import { type ClaimAnswer, endReason, newId } from "./claim.js";
+import { monotonic } from "./clock.js";
 import { LockLost } from "./errors.js";
 import { claimPath, eventsOf, type Sidecar } from "./sidecar.js";
 
@@ -23,6 +24,7 @@ export class Streams {
   #clientId = "";
   #opening: Promise<string | undefined> | undefined;
   #unsupportedUntil = 0;
+  #isStopped = false;
 
   constructor(sidecar: Sidecar, requireRenewals: boolean, listener: Listener) {
     this.#sidecar = sidecar;
@@ -37,7 +39,7 @@ export class Streams {
 
   /** Resolves with `clientId`, which stays undefined if the sidecar has no such streams. */
   async openForClient(): Promise<string | undefined> {
-    if (this.clientId || performance.now() < this.#unsupportedUntil) return this.clientId;
+    if (this.clientId || monotonic() < this.#unsupportedUntil) return this.clientId;
     return (this.#opening ??= this.#openAs(newId()).finally(() => (this.#opening = undefined)));
   }
 
@@ -55,6 +57,12 @@ export class Streams {
     this.#open.delete(id);
   }
 
+  /** Closes all streams, also those that begin later. */
+  stop(): void {
+    this.#isStopped = true;
+    for (const id of this.#open.keys()) this.close(id);
+  }
+
   broke(id: string): void {
     if (!this.isOpen(id)) return;
     this.close(id);
@@ -70,12 +78,13 @@ export class Streams {
       return id;
     } catch (error) {
       if (!(error instanceof LockLost)) throw error;
-      this.#unsupportedUntil = performance.now() + ASK_AGAIN_MS; // 404
+      this.#unsupportedUntil = monotonic() + ASK_AGAIN_MS; // 404
       return undefined;
     }
   }
 
   async #follow(id: string, stream: IncomingMessage): Promise<void> {
+    if (this.#isStopped) return void stream.destroy();
     this.#open.set(id, stream);
     this.#sidecar.stayWith(stream);
     stream.socket?.unref(); // the timers of held locks keep the process alive

@@ -1,9 +1,18 @@
 /** The program of the worker thread, with a renewer for each sidecar. `npm run build` packs it into worker-code.ts. */
-import { type MessagePort, parentPort } from "node:worker_threads";
+import { BroadcastChannel, type MessagePort, parentPort, workerData } from "node:worker_threads";
+import { monotonic } from "./clock.js";
 import { type Command, Renewer } from "./renewer.js";
 import { Sidecar } from "./sidecar.js";
 
-/** Asks for a renewer that talks through `port`. */
+export interface Start {
+  /** Whether this copy of the package has had no thread before. */
+  isFirst: boolean;
+}
+
+/** A message to the app's thread. */
+export type Notice = { kind: "started" } | { kind: "new copy" } | { kind: "failure"; text: string };
+
+/** Asks for a renewer that talks through `port`, and ends when that closes. */
 export interface Attachment {
   url: string;
   tokenFile: string | undefined;
@@ -23,11 +32,21 @@ function attach({ url, tokenFile, port }: Attachment): void {
     port.postMessage(report.kind === "extended" ? { ...report, asked: report.asked + appClockAhead } : report);
   });
   port.on("message", ({ command, sentAt }: Envelope) => {
-    appClockAhead = Math.max(appClockAhead, sentAt - performance.now());
+    appClockAhead = Math.max(appClockAhead, sentAt - monotonic());
     renewer.handle(command);
   });
+  port.on("close", () => renewer.stop());
 }
 
+const notify = (notice: Notice): void => parentPort?.postMessage(notice);
+
+// Jest loads the package anew for each test file. Without this, each file would leave its thread for the whole idle time.
+// Only a first thread announces itself, so that two copies that are both in use do not end each other's threads for ever.
+const copies = new BroadcastChannel("sidelock.copies");
+copies.onmessage = () => notify({ kind: "new copy" });
+if ((workerData as Start).isFirst) copies.postMessage(null);
+
 // The end of this thread would close the streams, and so free locks under work that still trusts its deadline.
-process.on("uncaughtException", (error) => parentPort?.postMessage(error.stack));
-parentPort?.on("message", attach).postMessage(undefined);
+process.on("uncaughtException", (error) => notify({ kind: "failure", text: String(error?.stack ?? error) }));
+parentPort?.on("message", attach);
+notify({ kind: "started" });

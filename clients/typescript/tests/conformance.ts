@@ -31,7 +31,9 @@ interface Step {
   value: string;
   form: "block" | "lead" | "lock" | "campaign";
   wind_down_ms: number;
-  by: "release" | "resign";
+  by: "release" | "resign" | "give-up" | "finish";
+  way?: string;
+  waits?: boolean;
 }
 
 const locks = new Map<string, Lock>();
@@ -41,7 +43,9 @@ const cancels = new Map<string, AbortController>();
 const elections = new Map<string, Election>();
 const observers = new Map<string, AsyncGenerator<Holder | null, void>>();
 const endedWork = new Set<string>();
-const stops = new Map<string, Promise<void>>();
+const stops = new Map<string, Promise<unknown>>();
+const givenUp = new Map<string, Record<"give-up" | "finish", AbortController>>();
+const TIMEOUT_MS = 50;
 const many: Lock[] = [];
 const goOn = new EventEmitter();
 
@@ -105,6 +109,36 @@ async function work(step: Step, running: (answer: unknown) => void): Promise<voi
   await lock.release();
 }
 
+/** A call on which the app gives up, in one of the ways of ways.json. Rejects with what the app gets then. */
+async function giveUp(step: Step, running: (answer: unknown) => void): Promise<unknown> {
+  const [call, means] = step.way!.split(".");
+  const [begin, finish, end] = [new AbortController(), new AbortController(), new AbortController()];
+  givenUp.set(step.as, { "give-up": begin, finish });
+  const timeout = once(begin.signal, "abort").then(async () => {
+    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    await once(signal, "abort");
+    if (means === "timeout") end.abort(signal.reason);
+    if (means === "abort") end.abort();
+    throw signal.reason;
+  });
+  const body = async (lock: Lock) => {
+    running(hold(step, lock));
+    if (!finish.signal.aborted) await Promise.race([once(lock.signal, "abort"), once(finish.signal, "abort")]);
+    await sleep(step.wind_down_ms);
+    endedWork.add(step.as);
+  };
+  const options = { waitMs: Infinity, signal: end.signal };
+  if (call === "promise") return client(step).withLock(step.lock, options, (lock) => Promise.race([body(lock), timeout]));
+  const result = call === "lock" ? client(step).lock(step.lock, options) : client(step).withLock(step.lock, options, body);
+  if (step.waits && !means.startsWith("race")) return Promise.all([result, timeout.catch(() => {})]);
+  try {
+    return await Promise.race([result, timeout]);
+  } finally {
+    if (means === "race-then-abort") end.abort();
+    if (means === "race-then-release") await locks.get(step.as)!.release();
+  }
+}
+
 /** Calls from a timer, because any async function counts as the holder of a plain lock. */
 function stop(step: Step): Promise<void> {
   const call = () => (step.by === "resign" ? elections.get(step.as)!.resign() : locks.get(step.as)!.release());
@@ -154,17 +188,27 @@ async function play(step: Step): Promise<unknown> {
       goOn.emit(step.as);
       break;
     case "work":
+      if (step.way) {
+        return new Promise((running) => {
+          const gaveUp = (error: Error) => ({ gave_up: ["TimeoutError", "AbortError"].includes(error.name) });
+          stops.set(step.as, giveUp(step, running).then(() => ({ gave_up: false }), gaveUp));
+          if (step.waits) running({ ok: true });
+        });
+      }
       return new Promise((running, failed) => {
         begin(step, work(step, running));
         begun.get(step.as)!.catch(failed);
       });
     case "stop":
+      if (step.by === "give-up" || step.by === "finish") {
+        givenUp.get(step.as)![step.by].abort();
+        break;
+      }
       stops.set(step.as, stop(step));
       stops.get(step.as)!.catch(() => {}); // `stopped` reports it
       break;
     case "stopped":
-      await stops.get(step.as);
-      break;
+      return (await stops.get(step.as)) ?? { ok: true };
     case "progress":
       return { told: locks.get(step.as)!.signal.aborted, safe: isSafe(locks.get(step.as)!), ended: endedWork.has(step.as) };
     case "worked": {

@@ -1,6 +1,5 @@
 // A busy event loop keeps its locks, however the app is built. Asks the sidecar in SIDELOCK_URL.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
@@ -9,27 +8,14 @@ import { tmpdir } from "node:os";
 import { after, describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { buildSync } from "esbuild";
 import { Client } from "sidelock";
+import { node, script, WITHOUT_THREADS } from "./processes.js";
 
 const APP = fileURLToPath(new URL("busy-app.js", import.meta.url));
-const ENVIRONMENT = fileURLToPath(new URL("..", import.meta.url));
-const PERMISSION = process.allowedNodeEnvironmentFlags.has("--permission") ? "--permission" : "--experimental-permission";
 
 const folder = mkdtempSync(`${tmpdir()}/sidelock-bundles-`);
 after(() => rmSync(folder, { recursive: true }));
-
-/** Resolves with the output when the process has ended by itself, so no thread of the package may keep it alive. */
-async function node(...options: string[]): Promise<string> {
-  return (await promisify(execFile)(process.execPath, options, { cwd: ENVIRONMENT, timeout: 90_000 })).stdout.trim();
-}
-
-/** Runs the body of a module that has `Client` and `block(ms)`. */
-function script(body: string, ...options: string[]): Promise<string> {
-  const block = "const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);";
-  return node(...options, "--input-type=module", "--eval", `import { Client } from "sidelock"; ${block} ${body}`);
-}
 
 function bundle(format: "esm" | "cjs"): string {
   const outfile = `${folder}/app.${format === "esm" ? "mjs" : "cjs"}`;
@@ -109,7 +95,7 @@ void describe("renewals", { concurrency: 4 }, () => {
   void it("only a thread promises renewals to the sidecar, and without one the event loop renews", async () => {
     const { url, preferences } = await fakeSidecar(Infinity);
     await script(renewOnce(url));
-    await script(renewOnce(url), PERMISSION, "--allow-fs-read=*", ...(process.allowedNodeEnvironmentFlags.has("--allow-net") ? ["--allow-net"] : []));
+    await script(renewOnce(url), ...WITHOUT_THREADS);
     assert.deepEqual(preferences, ["require-renewals", undefined]);
   });
 

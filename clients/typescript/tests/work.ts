@@ -1,5 +1,6 @@
 // However a lock ends, its work is told or awaited, and only nested calls re-enter. Asks the sidecar in SIDELOCK_URL.
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { test } from "node:test";
@@ -157,6 +158,31 @@ check("a release in a signal handler stops the work", async (name) => {
   const plain = await client.lock(name);
   await inTimer(() => plain.release());
   assert.equal(plain.signal.reason.reason, "released");
+});
+
+check("work that fails is signalled before the release, and work that succeeds is not", async (name) => {
+  const signals: AbortSignal[] = [];
+  const work = (held: Lock, part: Promise<unknown>) => Promise.all([signals.push(held.signal), part]);
+  await client.withLock(name, {}, (held) => work(held, Promise.resolve()));
+  await assert.rejects(client.withLock(name, {}, (held) => work(held, Promise.reject(new RangeError()))), RangeError);
+  assert.deepEqual(signals.map((signal) => signal.reason?.reason), [undefined, "released"]);
+});
+
+check("work and listeners run in the async context of their own caller", async (name) => {
+  const tenant = new AsyncLocalStorage<string>();
+  const ends = { loss: (held: Lock) => stranger.release(held.claimId), release: (held: Lock) => inTimer(() => held.release()) };
+  for (const [caller, end] of Object.entries(ends)) {
+    const [begun, seen] = [gate<Lock>(), [] as unknown[]];
+    const work = (held: Lock) => {
+      seen.push(tenant.getStore());
+      held.signal.addEventListener("abort", () => seen.push(tenant.getStore()));
+      begun.open(held);
+      return aborted(held);
+    };
+    const block = tenant.run(caller, () => client.withLock(name, { waitMs: Infinity }, work));
+    await Promise.allSettled([block, tenant.run("somebody else", async () => end(await begun.opened))]);
+    assert.deepEqual(seen, [caller, caller]);
+  }
 });
 
 check("the holder's own release aborts nothing", async (name) => {

@@ -134,6 +134,13 @@ func (c *claim) lose(loss error) {
 	if c.closeOwnStream != nil {
 		time.AfterFunc(c.lease, c.closeOwnStream)
 	}
+	if c.needsStream && c.isGranted() { // the app may never release it
+		time.AfterFunc(c.lease, func() {
+			c.keeper.mutex.Lock()
+			defer c.keeper.mutex.Unlock()
+			c.leaveStream()
+		})
+	}
 }
 
 func (c *claim) stopKeeping() {
@@ -151,6 +158,7 @@ func (c *claim) leaveStream() {
 	if c.needsStream {
 		c.needsStream = false
 		c.keeper.unreleased--
+		c.keeper.usedAt = time.Now()
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 )
 
 // Client takes locks from one sidecar. Many goroutines can use it at once; set its fields before that. Clients with the same
-// address and token file share their connections, so a client is cheap and needs no closing.
+// address and token file share their connections, so a client is cheap, and closing it is optional.
 type Client struct {
 	// TokenFile has the token, if the sidecar requires one. New takes it from SIDELOCK_API_TOKEN_FILE. The file is read for
 	// each request, so you can replace the token at any time.
@@ -127,8 +127,15 @@ func (c *Client) Get(ctx context.Context, path string, into any) error {
 	return c.keeper().sidecar.ask(ctx, "GET", path, nil, into)
 }
 
-// CloseIdleConnections closes the connections that no lock needs, for example before a test looks for leaked goroutines.
-// The client stays usable.
+// Close ends the connections and goroutines that no claim needs, for example before a test looks for leaked goroutines. They
+// also end by themselves, 10 seconds after their last use. No lock and no wait ends, and the client stays usable. The
+// result is always nil.
+func (c *Client) Close() error {
+	c.CloseIdleConnections()
+	return nil
+}
+
+// CloseIdleConnections is Close without a result.
 func (c *Client) CloseIdleConnections() {
 	keeper := c.keeper()
 	keeper.closeUnusedStream()

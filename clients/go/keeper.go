@@ -22,8 +22,9 @@ type keeper struct {
 	claims     map[string]*claim   // requested or held, and not durable
 	durable    map[string][]*claim // held; each Client.Renew of an id adds one
 	reentrant  map[reentryKey]*claim
-	abandoned  []string // ids that the sidecar has yet to unbind
-	unreleased int      // claims that need the stream, including lost ones: their work may still be winding down
+	abandoned  []string  // ids that the sidecar has yet to unbind
+	unreleased int       // claims that need the stream, including lost ones for a lease: their work may still be winding down
+	usedAt     time.Time // when a claim last stopped needing the stream
 	timer      *time.Timer
 	wakeAt     time.Time // of the next round; zero if none is planned
 	inRound    bool

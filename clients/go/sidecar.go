@@ -21,7 +21,6 @@ import (
 const (
 	answerMax          = 5 * time.Second       // for a request that waits for no lock; the sidecar holds none back for longer than 3 s
 	retryEvery         = 50 * time.Millisecond // between two requests about one claim, at least
-	idleMax            = 150 * time.Second     // the sidecar closes a connection that is idle for 180 s
 	idleConnectionsMax = 64                    // those in use have no limit, because each waiting claim needs one
 	lineBytesMax       = 16 << 20              // an event of a lock with many holders and a full queue is far below
 )

@@ -20,6 +20,7 @@ const streamBeginMax = 2 * time.Second
 type stream struct {
 	clientID string
 	hangUp   func()
+	idle     *time.Timer   // guarded by the keeper's mutex
 	opened   chan struct{} // closed once the fields below are set
 	err      error
 	isOld    bool // the sidecar has no such streams, so each claim needs its own
@@ -40,6 +41,7 @@ func (k *keeper) connect(ctx context.Context) (*stream, error) {
 	if k.stream == nil {
 		connection, hangUp := context.WithCancel(context.Background())
 		k.stream = &stream{clientID: newID(), hangUp: hangUp, opened: make(chan struct{})}
+		k.watchIdle(k.stream, idleMax)
 		go k.follow(connection, k.stream)
 	}
 	s := k.stream
@@ -93,17 +95,8 @@ func (k *keeper) disconnect(s *stream) {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	if k.stream == s {
-		k.stream, k.abandoned = nil, nil
+		k.closeStream()
 		k.wakeBy(time.Now().Add(retryEvery / 10)) // soon: a sidecar that still runs has ended the claims
-	}
-}
-
-func (k *keeper) closeUnusedStream() {
-	k.mutex.Lock()
-	defer k.mutex.Unlock()
-	if k.stream != nil && k.unreleased == 0 {
-		k.stream.hangUp()
-		k.stream, k.abandoned = nil, nil
 	}
 }
 

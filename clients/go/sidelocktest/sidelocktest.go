@@ -92,7 +92,7 @@ func startPrivate(t testing.TB) *Server {
 
 	server := serverAt(url)
 	t.Cleanup(func() {
-		server.Client.CloseIdleConnections()
+		server.Client.Close()
 		stop()
 		command.Wait()
 	})

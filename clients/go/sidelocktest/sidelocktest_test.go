@@ -36,6 +36,7 @@ func TestTheServerGrantsLocksUntilItsTestEnds(t *testing.T) {
 			"a holder shows its call site":   holderShowsItsCallSite,
 			"cancelled calls leave no claim": cancelledCallsLeaveNoClaim,
 			"only idle connections close":    onlyIdleConnectionsClose,
+			"work has its caller's context":  workHasItsCallersContext,
 		} {
 			t.Run(name, func(t *testing.T) {
 				test(t, client, sidelock.Request{Lock: name, TTL: time.Hour})
@@ -81,6 +82,21 @@ func onlyOneGoroutineReenters(t *testing.T, client *sidelock.Client, request sid
 	go func() { elsewhere <- must(client.TryLock(outer.Context(), request)) }()
 	if other := <-elsewhere; other != nil || inner.Token != outer.Token {
 		t.Fatal(outer, inner, other)
+	}
+}
+
+func workHasItsCallersContext(t *testing.T, client *sidelock.Client, request sidelock.Request) {
+	type tenant struct{}
+	request.Reentrant = true
+	outer := must(client.Lock(context.WithValue(background, tenant{}, "first"), request))
+	defer outer.Release()
+	for _, value := range []any{"second", nil} {
+		must(0, client.WithLock(context.WithValue(background, tenant{}, value), request, func(ctx context.Context, _ *sidelock.Lock) error {
+			if found := ctx.Value(tenant{}); found != value {
+				t.Errorf("the work of %v has the context of %v", value, found)
+			}
+			return nil
+		}))
 	}
 }
 

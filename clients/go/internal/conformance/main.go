@@ -35,8 +35,9 @@ type step struct {
 	Ms                           int64
 	FencingToken                 int64 `json:"fencing_token"`
 
-	Form, By   string
-	WindDownMs int64 `json:"wind_down_ms"`
+	Form, Way, By string
+	Waits         bool
+	WindDownMs    int64 `json:"wind_down_ms"`
 }
 
 type answer = map[string]any

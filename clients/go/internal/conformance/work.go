@@ -17,22 +17,37 @@ type work struct {
 	lock            *sidelock.Lock
 	hasEnded        atomic.Bool
 	result, stopped chan error
+
+	givesUp, finishes context.Context // ended by signals, at the step `stop`
+	signals           map[string]func()
 }
 
 // startWork answers when the work runs.
 func startWork(s step) (answer, error) {
 	w := &work{election: s.client().Election(s.Lock), result: make(chan error, 1), stopped: make(chan error, 1)}
 	works[s.As] = w
-	running := make(chan *sidelock.Lock)
+	running, run := make(chan *sidelock.Lock, 1), w.runInForm
+	if s.Way != "" {
+		run = w.giveUp
+	}
+	w.signals = map[string]func(){}
+	w.givesUp, w.signals["give-up"] = context.WithCancel(context.Background())
+	w.finishes, w.signals["finish"] = context.WithCancel(context.Background())
 	go func() {
-		w.result <- w.runInForm(s, func(ctx context.Context, lock *sidelock.Lock) error {
+		w.result <- run(s, func(ctx context.Context, lock *sidelock.Lock) error {
 			running <- lock
-			<-ctx.Done()
+			select {
+			case <-ctx.Done():
+			case <-w.finishes.Done():
+			}
 			time.Sleep(time.Duration(s.WindDownMs) * time.Millisecond)
 			w.hasEnded.Store(true)
 			return ctx.Err()
 		})
 	}()
+	if s.Waits {
+		return answer{"ok": true}, nil
+	}
 	select {
 	case w.lock = <-running:
 		return answer{"ok": true}, nil
@@ -61,6 +76,10 @@ func (w *work) runInForm(s step, body func(context.Context, *sidelock.Lock) erro
 func (w *work) play(s step) (answer, error) {
 	switch s.Do {
 	case "stop":
+		if signal := w.signals[s.By]; signal != nil {
+			signal()
+			return answer{"ok": true}, nil
+		}
 		stop := w.lock.Release
 		if s.By == "resign" {
 			stop = w.election.Resign
@@ -68,6 +87,9 @@ func (w *work) play(s step) (answer, error) {
 		go func() { w.stopped <- stop() }()
 		return answer{"ok": true}, nil
 	case "stopped":
+		if s.Way != "" {
+			return answer{"gave_up": hasGivenUp(<-w.result)}, nil
+		}
 		return answer{"ok": true}, <-w.stopped
 	case "progress":
 		return answer{"told": w.lock.Context().Err() != nil, "safe": w.lock.Check() == nil, "ended": w.hasEnded.Load()}, nil

@@ -1,8 +1,10 @@
 //! Drives the client by steps: a line of JSON in, a line out.
 
 use std::collections::HashMap;
+use std::future::Future;
+use std::pin::{pin, Pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{mpsc, Arc, Barrier};
+use std::sync::{mpsc, Arc, Barrier, Weak};
 use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
@@ -10,6 +12,9 @@ use sidelock_client::{Client, Election, Holder, Lock, LockError, Observer, Reque
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::{oneshot, Semaphore};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+const TIMEOUT: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct Driver {
@@ -22,6 +27,7 @@ struct Driver {
     elections: HashMap<String, Arc<Election>>,
     observers: HashMap<String, Observer>,
     works: HashMap<String, Work>,
+    given_up: HashMap<String, GivenUp>,
 }
 
 struct Nest {
@@ -114,7 +120,7 @@ impl Work {
             Some("progress") => {
                 let ended = self.has_ended.load(Ordering::SeqCst);
                 let safe = lock.check().is_ok();
-                let told = tokio::time::timeout(Duration::ZERO, lock.lost()).await.is_ok();
+                let told = timeout(Duration::ZERO, lock.lost()).await.is_ok();
                 return Ok(json!({"told": told, "safe": safe, "ended": ended}));
             }
             _ => {
@@ -123,6 +129,86 @@ impl Work {
             }
         }
         Ok(json!({"ok": true}))
+    }
+}
+
+type Signal = Pin<Box<dyn Future<Output = LockError> + Send>>;
+
+/// A call on which the app gives up, in one of the ways of ways.json.
+struct GivenUp {
+    gives_up: Arc<Semaphore>,
+    finishes: Arc<Semaphore>,
+    has_ended: Arc<AtomicBool>,
+    /// Weak, because a clone would keep the lock of a block that is dropped.
+    running: Option<(Weak<Lock>, Signal)>,
+    has_given_up: JoinHandle<bool>,
+}
+
+impl GivenUp {
+    async fn start(client: Client, step: Value) -> Self {
+        let (gives_up, finishes) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+        let (has_ended, (begin, running)) = (Arc::new(AtomicBool::new(false)), oneshot::channel());
+        let (end, finish, waits) = (EndOnDrop(has_ended.clone()), finishes.clone(), step["waits"] == true);
+        let wind_down = Duration::from_millis(step["wind_down_ms"].as_u64().unwrap_or_default());
+        let body = move |lock: Arc<Lock>| async move {
+            let _end = end;
+            begin.send((Arc::downgrade(&lock), Box::pin(lock.lost()) as Signal)).ok();
+            tokio::select! {
+                _ = lock.lost() => {}
+                _ = finish.acquire() => {}
+            }
+            tokio::time::sleep(wind_down).await;
+        };
+        let trigger = gives_up.clone();
+        let has_given_up = tokio::spawn(async move {
+            let (call, means) = step["way"].as_str().and_then(|way| way.split_once('.')).expect("a way");
+            let request = request(&step).wait(FOREVER);
+            match call {
+                "lock" => give_up_on(async move { client.lock(request).await }, means, &trigger).await,
+                "with_lock" => give_up_on(client.with_lock(request, body), means, &trigger).await,
+                "with_lock-spawn" => {
+                    give_up_on(client.with_lock(request, |lock| tokio::spawn(body(lock))), means, &trigger).await
+                }
+                _ => {
+                    let block = client.with_lock(request, |lock| give_up_on(tokio::spawn(body(lock)), means, &trigger));
+                    block.await == Ok(true)
+                }
+            }
+        });
+        Self { gives_up, finishes, has_ended, running: if waits { None } else { running.await.ok() }, has_given_up }
+    }
+
+    async fn play(&mut self, step: &Value) -> Value {
+        match step["do"].as_str() {
+            Some("stop") if step["by"] == "finish" => self.finishes.add_permits(1),
+            Some("stop") => self.gives_up.add_permits(1),
+            Some("stopped") => return json!({"gave_up": (&mut self.has_given_up).await.expect("no panic")}),
+            _ => {
+                let (lock, signal) = self.running.as_mut().expect("the work has begun");
+                let ended = self.has_ended.load(Ordering::SeqCst);
+                let safe = lock.upgrade().is_some_and(|lock| lock.check().is_ok());
+                return json!({"told": timeout(Duration::ZERO, signal).await.is_ok(), "safe": safe, "ended": ended});
+            }
+        }
+        json!({"ok": true})
+    }
+}
+
+/// False if the call has ended first.
+async fn give_up_on(call: impl Future<Output: Send> + Send + 'static, means: &str, trigger: &Semaphore) -> bool {
+    if matches!(means, "abort" | "join-timeout") {
+        let task = tokio::spawn(call);
+        trigger.acquire().await.expect("open").forget();
+        if means == "join-timeout" {
+            return timeout(TIMEOUT, task).await.is_err();
+        }
+        task.abort();
+        return task.await.is_err_and(|error| error.is_cancelled());
+    }
+    let mut call = pin!(call);
+    tokio::select! {
+        _ = &mut call => false,
+        _ = trigger.acquire() => means == "select" || timeout(TIMEOUT, call).await.is_err(),
     }
 }
 
@@ -240,6 +326,12 @@ impl Driver {
                 return Ok(json!({"ok": true, "token": token}));
             }
             Some("go-on") => self.nests[name].go_on.add_permits(1),
+            Some("work") if step["way"].is_string() => {
+                self.given_up.insert(name.to_owned(), GivenUp::start(client, step.clone()).await);
+            }
+            Some("stop" | "stopped" | "progress") if step["way"].is_string() => {
+                return Ok(self.given_up.get_mut(name).expect("begun before").play(step).await);
+            }
             Some("work") => drop(self.works.insert(name.to_owned(), Work::start(client, step.clone()).await?)),
             Some("stop" | "stopped" | "progress" | "worked") => {
                 return self.works.get_mut(name).expect("working").play(step).await;

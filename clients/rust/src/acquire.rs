@@ -1,12 +1,12 @@
 //! Takes a lock. However the call ends, the caller has the lock or nobody has.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
-use tokio::time::{sleep, timeout};
 
 use crate::hold::{duration, Hold};
+use crate::real_time::{sleep, timeout};
 use crate::request::millis;
 use crate::session::{random_id, Session};
 use crate::sidecar::RETRY;
@@ -76,8 +76,8 @@ impl Acquisition {
         }
     }
 
-    pub(crate) fn claim(&self) -> (Arc<Session>, Arc<Hold>) {
-        (self.session.clone(), self.hold.clone())
+    pub(crate) fn claim(&self) -> (Weak<Session>, Arc<Hold>) {
+        (Arc::downgrade(&self.session), self.hold.clone())
     }
 
     pub(crate) async fn run(mut self) -> Result<Lock, LockError> {

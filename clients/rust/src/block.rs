@@ -53,6 +53,15 @@ impl Block {
     }
 }
 
+/// Signals the tasks and threads of a block that is dropped, as by a timeout. They go on, unlike its future.
+struct StopOnDrop<'a>(Option<&'a Hold>);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.inspect(|hold| hold.stop("released"));
+    }
+}
+
 /// Whether the caller is the work of a block with this claim.
 pub(crate) fn is_inside(hold: &Hold) -> bool {
     Block::current().is_some_and(|block| block.holds(hold))
@@ -92,11 +101,17 @@ pub(crate) async fn run<F: Future>(
         stated_owner,
         owner: Arc::new(Mutex::new(owner.clone())),
     });
+    let mut unfinished = StopOnDrop((!is_durable).then_some(&lock.hold));
     let output = BLOCK.scope(block.clone(), while_held(&lock, work)).await;
+    unfinished.0 = None;
     // The future of a re-entrant block has begun in this one, and was moved out of it.
     if lock.hold.has_blocks() && !lock.hold.stop_blocks("released").await {
         // Nobody has asked for a release, so the inner block keeps the lock until it drops it.
         return lock.hold.loss().map_or(output, Err);
+    }
+    // Besides this function and `block`, a task or thread that the work has left behind has the lock.
+    if !is_durable && Arc::strong_count(&lock) > 2 {
+        lock.hold.stop("released");
     }
     match is_durable && !lock.hold.is_stopped() {
         true => lock.hold.loss().map_or(Ok(()), Err)?,

@@ -99,6 +99,9 @@ impl Client {
     /// If another task releases the lock, the future is polled once more, so that work which awaits [`Lock::lost`] can return.
     /// Otherwise it is dropped, and the result is `claim-lost` with the reason `released`. The lock is freed then,
     /// or after 5 seconds if the block is not polled or blocks its thread.
+    ///
+    /// If you drop this future, or `work` leaves a clone of its lock behind, [`Lock::lost`] completes with the reason
+    /// `released`. After a drop, the lock stays until its last clone is dropped.
     #[track_caller]
     pub fn with_lock<F: Future>(
         &self,
@@ -166,6 +169,12 @@ impl Client {
     /// The election whose leader is the holder of this lock.
     pub fn election(&self, lock: impl Into<String>) -> Election {
         Election::new(self.clone(), lock.into())
+    }
+
+    /// Ends the thread and the connections to this sidecar in the background, as soon as no call and no [`Lock`] needs them.
+    /// They also end by themselves, 10 seconds after the last call. No lock and no wait ends, and the client stays usable.
+    pub fn close(&self) {
+        Session::close_unused(&self.sidecar);
     }
 
     fn session(&self) -> Result<Arc<Session>, LockError> {

@@ -2,13 +2,12 @@
 
 use std::future::Future;
 use std::panic::Location;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-
-use tokio::time::sleep;
 
 use crate::events::Events;
 use crate::hold::{race, Hold};
+use crate::real_time::sleep;
 use crate::session::Session;
 use crate::sidecar::{in_time, locked, segment, Sidecar};
 use crate::{Client, Holder, Lock, LockError, Request, FOREVER};
@@ -26,7 +25,8 @@ pub struct Election {
 /// One campaign, and the lead that it wins.
 #[derive(Debug, Clone)]
 struct Term {
-    session: Arc<Session>,
+    /// Weak, so that an election that has ended keeps no thread. Without a session, the claim has ended.
+    session: Weak<Session>,
     hold: Arc<Hold>,
     is_async_release: bool,
 }
@@ -34,11 +34,12 @@ struct Term {
 impl Term {
     /// Does not rely on the campaign's future, which the caller may not be polling meanwhile.
     async fn end(&self) -> Result<(), LockError> {
+        let Some(session) = self.session.upgrade() else { return Ok(()) };
         if !self.hold.is_granted() {
-            self.session.withdraw(&self.hold.claim_id()).await;
+            session.withdraw(&self.hold.claim_id()).await;
             return Ok(());
         }
-        match self.session.release(&self.hold, self.is_async_release).await {
+        match session.release(&self.hold, self.is_async_release).await {
             Err(error) if error.reason.is_none() => Err(error),
             _ => Ok(()),
         }

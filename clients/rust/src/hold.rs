@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
+use crate::real_time::timeout;
 use crate::sidecar::locked;
 use crate::LockError;
 
@@ -185,7 +185,6 @@ impl Hold {
     async fn until(&self, condition: fn(&Self) -> bool) {
         let mut changes = self.state.subscribe();
         while !condition(self) {
-            // Not `timeout_at`: a paused tokio clock can be far ahead of the deadline, and the loop would spin.
             timeout(self.deadline().saturating_duration_since(Instant::now()), changes.changed()).await.ok();
         }
     }

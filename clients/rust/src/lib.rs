@@ -11,6 +11,7 @@ mod hold;
 mod keeper_thread;
 mod lock;
 mod lock_state;
+mod real_time;
 mod request;
 mod session;
 mod sidecar;

@@ -93,7 +93,8 @@ impl Lock {
     }
 
     /// Completes when the lock is lost, within 50 ms of the deadline. Also completes before another task releases the
-    /// lock, with the reason `released`, and before a resignation, with `resigned`.
+    /// lock, with the reason `released`, and before a resignation, with `resigned`. The reason is also `released` if a block is
+    /// dropped, or ends while you have a clone of its lock.
     /// Never completes after your own release.
     pub fn lost(&self) -> impl Future<Output = LockError> + Send + 'static {
         let (hold, runtime) = (self.hold.clone(), self.session.runtime.clone());

@@ -11,20 +11,21 @@ use std::time::{Duration, Instant};
 use serde_json::{json, Value};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::timeout_at;
 
 use crate::error::end_reason;
 use crate::events::Events;
 use crate::hold::{race, Hold};
 use crate::keeper_thread::KeeperThread;
+use crate::real_time::{sleep, timeout};
 use crate::sidecar::{locked, segment, Pool, Sidecar, ANSWER_MAX, RETRY};
 use crate::LockError;
 
 /// Apps make a `Client` for each lock, so sessions are shared.
 static SESSIONS: Mutex<Vec<Weak<Session>>> = Mutex::new(Vec::new());
 
-/// A session that nobody has used for so long closes its connections.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+/// A session that nobody has used for so long closes its connections, and ends its thread.
+const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The keeper wakes at least this often, so a lock with a common lease need not wake it.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// When to look again whether a sidecar without client streams was upgraded.
@@ -60,7 +61,8 @@ struct State {
     /// Claims that the stream must stop keeping alive.
     abandoned: Vec<String>,
     wakes_at: Instant,
-    used_at: Instant,
+    /// From then on, the session ends as soon as only the keeper has it.
+    idle_at: Instant,
 }
 
 #[derive(Debug)]
@@ -96,7 +98,7 @@ impl Session {
         let (mut sessions, now) = (locked(&SESSIONS), Instant::now());
         let mut live = sessions.iter().filter_map(Weak::upgrade);
         if let Some(session) = live.find(|it| it.pool.sidecar == *sidecar && it.pool.is_of_this_runtime()) {
-            locked(&session.state).used_at = now;
+            locked(&session.state).idle_at = now + IDLE_MAX;
             return Ok(session);
         }
         let state = Arc::new(Mutex::new(State {
@@ -105,7 +107,7 @@ impl Session {
             durable: HashMap::new(),
             abandoned: Vec::new(),
             wakes_at: now,
-            used_at: now,
+            idle_at: now + IDLE_MAX,
         }));
         let (runtime, kept) = (Handle::current(), state.clone());
         // A lock can outlive its runtime, but the closed stream frees it.
@@ -125,6 +127,16 @@ impl Session {
         sessions.push(Arc::downgrade(&session));
         session.keeper_thread.runtime.spawn(session.clone().run_keeper());
         Ok(session)
+    }
+
+    /// Ends the sessions of all runtimes at this sidecar, as soon as nothing has them.
+    pub(crate) fn close_unused(sidecar: &Sidecar) {
+        // While this is locked, no keeper takes the reference of this loop for a user.
+        let sessions = locked(&SESSIONS);
+        for session in sessions.iter().filter_map(Weak::upgrade).filter(|it| it.pool.sidecar == *sidecar) {
+            locked(&session.state).idle_at = Instant::now();
+            session.wake.notify_one();
+        }
     }
 
     /// The id of the stream, which is opened if needed. `None` if the sidecar has no client streams.
@@ -314,7 +326,7 @@ impl Session {
 
     fn close_if_idle(self: &Arc<Self>) -> bool {
         let mut sessions = locked(&SESSIONS);
-        let is_idle = Arc::strong_count(self) == 1 && locked(&self.state).used_at.elapsed() > IDLE_MAX;
+        let is_idle = Arc::strong_count(self) == 1 && locked(&self.state).idle_at <= Instant::now();
         sessions.retain(|it| !is_idle || it.as_ptr() != Arc::as_ptr(self));
         is_idle
     }

@@ -14,9 +14,9 @@ use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
 use tokio::runtime::{self, Handle};
-use tokio::time::timeout;
 
 use crate::events::Events;
+use crate::real_time::timeout;
 use crate::LockError;
 
 /// Until an answer begins; the sidecar holds none back for longer than 3 s.

@@ -1,6 +1,7 @@
 //! What is special in Rust, against a real sidecar. clients/conformance has what all languages share.
 //! The server is `SIDELOCK_BIN`, or else `sidelock` in `PATH`.
 
+mod closing;
 mod election;
 mod errors;
 mod proxy;

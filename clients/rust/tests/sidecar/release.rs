@@ -118,6 +118,14 @@ async fn work_can_release_its_own_lock() {
 }
 
 #[tokio::test]
+async fn a_block_that_leaves_no_clone_of_its_lock_behind_signals_nothing() {
+    let server = Server::start();
+    #[expect(clippy::async_yields_async, reason = "the future must outlive the block")]
+    let lost = server.client().with_lock("a", |lock| async move { lock.lost() }).await.unwrap();
+    assert!(!is_ready(lost).await);
+}
+
+#[tokio::test]
 async fn only_a_release_by_another_task_is_signalled() {
     let server = Server::start();
     let client = server.client();

@@ -107,6 +107,24 @@ async fn a_paused_clock_neither_ends_a_lock_nor_stops_its_renewals() {
     block.await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn locks_are_taken_awaited_and_released_under_a_paused_clock() {
+    let server = Server::start();
+    let (client, began) = (&server.client(), tokio::time::Instant::now());
+    let block = client.with_lock(Request::new("a").ttl(LEASE), |lock| async move {
+        sleep(HOUR).await;
+        let refusal = client.lock(Request::new("a").wait(LEASE * 3 / 2)).await.unwrap_err();
+        assert_eq!(refusal.code, "wait-timeout");
+        lock.check()
+    });
+    block.await.unwrap().unwrap();
+    assert_eq!(client.read("a").await.unwrap().state, "free");
+    // Only the crate's timer can report the loss of a durable lock.
+    let durable = client.lock(Request::new("a").durable().ttl(Duration::from_secs(1))).await.unwrap();
+    assert_eq!(durable.lost().await.reason.as_deref(), Some("deadline-passed"));
+    assert!(began.elapsed() < HOUR + Duration::from_secs(1), "the crate's timers have moved the app's clock");
+}
+
 #[tokio::test]
 async fn the_longest_hold_ends_a_block_that_hangs() {
     let server = Server::start();

@@ -1,0 +1,53 @@
+//! Timers that count real time, as the sidecar does, also while an app's test has paused tokio's clock.
+//!
+//! A paused clock skips to the next timer whenever its runtime waits for a socket, so every request would time out.
+
+use std::future::Future;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use crate::hold::race;
+
+/// The time of a [`timeout`] is over.
+pub(crate) struct Elapsed;
+
+pub(crate) async fn timeout<T>(time: Duration, future: impl Future<Output = T>) -> Result<T, Elapsed> {
+    race(async { Ok(future.await) }, async {
+        sleep(time).await;
+        Err(Elapsed)
+    })
+    .await
+}
+
+pub(crate) async fn sleep(time: Duration) {
+    let began = Instant::now();
+    if !is_paused() {
+        tokio::time::sleep(time).await; // ends early if the clock is paused meanwhile
+    }
+    let left = time.saturating_sub(began.elapsed());
+    if !left.is_zero() {
+        sleep_in_thread(left).await;
+    }
+}
+
+/// Whether real time passes while tokio's does not. A coarse clock can hide that.
+fn is_paused() -> bool {
+    let before = tokio::time::Instant::now();
+    Instant::now() < Instant::now() && tokio::time::Instant::now() == before
+}
+
+/// Only tests get here, so a thread for each timer is cheap enough. It ends with the future.
+async fn sleep_in_thread(time: Duration) {
+    let ((_alive, dropped), (ring, rung)) = (mpsc::channel::<()>(), oneshot::channel());
+    let timer = thread::Builder::new().name("sidelock-timer".into()).spawn(move || {
+        dropped.recv_timeout(time).ok();
+        ring.send(()).ok();
+    });
+    match timer {
+        Ok(_) => drop(rung.await),
+        Err(_) => tokio::time::sleep(time).await,
+    }
+}

@@ -14,12 +14,13 @@ use crate::hold::race;
 /// The time of a [`timeout`] is over.
 pub(crate) struct Elapsed;
 
-pub(crate) async fn timeout<T>(time: Duration, future: impl Future<Output = T>) -> Result<T, Elapsed> {
-    race(async { Ok(future.await) }, async {
+pub(crate) fn timeout<T>(time: Duration, future: impl Future<Output = T>) -> impl Future<Output = Result<T, Elapsed>> {
+    // Boxed, because each level of async code around it doubles its size, until nested blocks overflow the stack.
+    let future = Box::pin(future);
+    race(async { Ok(future.await) }, async move {
         sleep(time).await;
         Err(Elapsed)
     })
-    .await
 }
 
 pub(crate) async fn sleep(time: Duration) {

@@ -89,7 +89,7 @@ final class Acquisition {
         stream = null;
         broke = null;
         mayExist = false;
-        if (!claim.isDurable) keeper.add(claim);
+        keeper.add(claim);
     }
 
     void send() throws InterruptedException {
@@ -198,14 +198,20 @@ final class Acquisition {
         var unused = claim;
         claim = null;
         if (exchange != null) exchange.abort();
-        if (unused != null) keeper.remove(unused);
-        if (unused == null || !mayExist) return CompletableFuture.completedFuture(null);
+        if (unused == null) return CompletableFuture.completedFuture(null);
+        keeper.remove(unused);
+        if (!mayExist) {
+            keeper.retire(unused);
+            return CompletableFuture.completedFuture(null);
+        }
         var path = Sidecar.claimPath(unused.id) + (stream.isOld() ? "" : "?unused=true");
         return CompletableFuture.runAsync(() -> {
             try {
                 keeper.sidecar.release(path, false, GIVE_BACK_MAX);
             } catch (LockException error) {
                 if (!error.isLoss()) keeper.abandon(unused);
+            } finally {
+                keeper.retire(unused);
             }
         }, keeper.cleaners);
     }

@@ -11,9 +11,11 @@ final class AsyncBlock<T> {
 
     static <T> CompletableFuture<T> run(CompletableFuture<Lock> granted, Client.Work<? extends CompletionStage<T>, ?> work) {
         var block = new AsyncBlock<T>();
+        var loader = Thread.currentThread().getContextClassLoader();
         block.result.whenComplete((value, error) -> granted.cancel(false));
         // Asynchronously, so that the work never runs on the caller's thread, however soon the lock is granted.
         granted.whenCompleteAsync((lock, error) -> {
+            Thread.currentThread().setContextClassLoader(loader); // until the end of this task
             if (error != null) block.result.completeExceptionally(error);
             else if (block.result.isDone()) lock.releaseAsync();
             else block.begin(lock, work);

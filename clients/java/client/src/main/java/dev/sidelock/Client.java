@@ -13,9 +13,9 @@ import java.util.function.Consumer;
 
 /**
  * Takes locks from one sidecar. Many threads can use it at once. Clients with the same address and token file share their
- * connections, so a client is cheap and needs no closing.
+ * connections, so a client is cheap. Connections and threads end when they are idle, or with {@link #close}.
  */
-public final class Client {
+public final class Client implements AutoCloseable {
     /** Codes that mean that others have the lock, or have died with it a moment ago. */
     private static final Set<String> TAKEN = Set.of("lock-held", "lock-delay", "wait-timeout");
 
@@ -217,6 +217,15 @@ public final class Client {
 
     /** {@return a new participant in the election on the lock with this name} */
     public Election election(String name) { return new Election(this, keeper.sidecar.transport, name); }
+
+    /**
+     * Closes the connections to the sidecar and ends the package's idle threads now, unless a claim of any client still needs them.
+     * Otherwise that happens about 15 seconds after their last use.
+     * <p>
+     * This ends no lock and no wait, so release your locks first. A later call connects again. Spring closes a bean by itself, while
+     * other beans may still work under their locks.
+     */
+    @Override public void close() { keeper.closeIfIdle(); }
 
     static Optional<String> variable(String name) {
         return Optional.ofNullable(System.getenv(name)).filter(value -> !value.isEmpty());

@@ -23,6 +23,7 @@ final class ClientStream {
     private final Connection connection;
     /** Has null, or why the stream did not open. */
     private final CompletableFuture<LockException> opened = new CompletableFuture<>();
+    private final CompletableFuture<Void> ended = new CompletableFuture<>();
     private volatile boolean isOld;
 
     ClientStream(Keeper keeper) {
@@ -51,6 +52,7 @@ final class ClientStream {
             if (isOld) Threads.TIMER.schedule(() -> keeper.disconnect(this), PROBE_EVERY.toNanos(), TimeUnit.NANOSECONDS);
             else keeper.disconnect(this);
             opened.complete(failure);
+            ended.complete(null);
         }
     }
 
@@ -80,4 +82,7 @@ final class ClientStream {
     }
 
     void close() { connection.close(); }
+
+    /** Completes when {@link #follow} needs its thread no more. */
+    CompletableFuture<Void> whenEnded() { return ended; }
 }

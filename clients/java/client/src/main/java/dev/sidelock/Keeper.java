@@ -1,6 +1,7 @@
 package dev.sidelock;
 
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -8,7 +9,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 
@@ -21,6 +21,7 @@ final class Keeper {
     private static final int BATCH_MAX = 1000;
     /** So many releases of asynchronous calls can wait for the cluster at once. */
     private static final int WORKERS_MAX = 16;
+    private static final Duration CLOSE_WAIT_MAX = Duration.ofSeconds(1);
     /** Many programs make a client for each lock. */
     private static final Map<Endpoint, Keeper> SHARED = new ConcurrentHashMap<>();
 
@@ -28,13 +29,18 @@ final class Keeper {
 
     final Sidecar sidecar;
     /** For the short requests of asynchronous calls. Never runs code of the app. */
-    final Executor workers = Threads.bounded(WORKERS_MAX);
+    final Pool workers = Pool.bounded(WORKERS_MAX);
     /** For undoing claims. Not the workers, because that goes on for a minute if the sidecar is away. */
-    final Executor cleaners = Threads.bounded(WORKERS_MAX);
+    final Pool cleaners = Pool.bounded(WORKERS_MAX);
     /** Requested or held, and not durable. */
     private final Map<String, KeptClaim> claims = new HashMap<>();
     /** Ids that the sidecar has yet to unbind. */
     private final Set<String> abandoned = new HashSet<>();
+    /** The claims that need the stream: also a durable one that waits, and one whose release is on its way. */
+    private final Set<KeptClaim> users = new HashSet<>();
+    private long usedAt;
+    /** Null if none is planned. */
+    private Future<?> idleCheck;
     private ClientStream stream;
     /** The next round; null if none is planned. */
     private Future<?> wake;
@@ -76,9 +82,54 @@ final class Keeper {
     synchronized boolean isCurrent(ClientStream other) { return stream == other; }
 
     /** Call it before the claim is sent, because the event of its loss can overtake its grant. */
-    synchronized void add(KeptClaim claim) { claims.put(claim.id, claim); }
+    synchronized void add(KeptClaim claim) {
+        users.add(claim);
+        if (!claim.isDurable) claims.put(claim.id, claim);
+    }
 
+    /** Ends the renewals of a claim. */
     synchronized void remove(KeptClaim claim) { claims.remove(claim.id, claim); }
+
+    /** The claim needs the stream no more. Until then, the sidecar would take a close for the death of its holder. */
+    synchronized void retire(KeptClaim claim) {
+        if (!users.remove(claim) || !users.isEmpty()) return;
+        usedAt = System.nanoTime();
+        if (idleCheck == null) planIdleCheck(Threads.IDLE_MAX.toNanos());
+    }
+
+    private void planIdleCheck(long nanos) { idleCheck = Threads.TIMER.schedule(this::checkIdle, nanos, TimeUnit.NANOSECONDS); }
+
+    private synchronized void checkIdle() {
+        idleCheck = null;
+        if (!users.isEmpty()) return;
+        long left = isIdle() ? Threads.IDLE_MAX.toNanos() - (System.nanoTime() - usedAt) : Threads.IDLE_MAX.toNanos();
+        if (left > 0) planIdleCheck(left);
+        else closeStream();
+    }
+
+    private boolean isIdle() { return users.isEmpty() && abandoned.isEmpty() && !inRound; }
+
+    private void closeStream() {
+        if (stream != null) stream.close();
+        if (wake != null) wake.cancel(false);
+        if (idleCheck != null) idleCheck.cancel(false);
+        stream = null;
+        wake = idleCheck = null;
+    }
+
+    /** Does now what would follow after {@link Threads#IDLE_MAX}. Does nothing while a claim needs the stream. */
+    void closeIfIdle() {
+        ClientStream closed;
+        synchronized (this) {
+            if (!isIdle()) return;
+            closed = stream;
+            closeStream();
+        }
+        sidecar.transport.closeIdle();
+        if (closed != null) Threads.await(closed.whenEnded(), CLOSE_WAIT_MAX);
+        Threads.await(Poller.endIfIdle(), CLOSE_WAIT_MAX);
+        Pool.endIdleThreads(List.of(workers, cleaners, Threads.POOL, Threads.TIMER));
+    }
 
     synchronized boolean keeps(String id) { return claims.containsKey(id); }
 

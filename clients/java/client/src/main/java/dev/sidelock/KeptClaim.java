@@ -4,6 +4,7 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -57,7 +58,10 @@ final class KeptClaim {
             granted = answer;
             stream = boundTo;
             setDeadline(answer.deadline());
-            if (isDurable) return lock;
+            if (isDurable) {
+                keeper.retire(this);
+                return lock;
+            }
             if (reentry != null) REENTRANT.put(reentry, this);
             if (boundTo.isOld()) openOwnStream();
             else if (!keeper.isCurrent(boundTo)) keeper.wakeBy(System.nanoTime());
@@ -91,8 +95,9 @@ final class KeptClaim {
     /** Completes the future if the claim is lost before the release of this lock. */
     void reportLossTo(Lock lock, CompletableFuture<LockException> future) {
         synchronized (keeper) {
-            if (loss != null) future.complete(loss.copy());
+            if (isLost()) future.complete(loss.copy());
             else locks.replace(lock, future);
+            if (isDurable && loss == null) setAlarm();
         }
     }
 
@@ -124,6 +129,7 @@ final class KeptClaim {
             if (loss != null || granted != null && locks.isEmpty()) return;
             loss = error.copy();
             stopKeeping();
+            keeper.retire(this);
             // The app's callbacks may block.
             for (var future : locks.values())
                 if (future != null) Threads.POOL.execute(() -> future.complete(error.copy()));
@@ -164,6 +170,7 @@ final class KeptClaim {
         } finally {
             if (ownStream != null) ownStream.close(); // only now: the sidecar takes a closed connection for the holder's death
             else if (!hasEnded) keeper.abandon(this);
+            keeper.retire(this);
         }
     }
 
@@ -200,9 +207,15 @@ final class KeptClaim {
 
     private void setDeadline(long next) {
         deadline = next;
-        if (alarm != null) alarm.cancel(false);
-        alarm = Threads.TIMER.schedule(this::isLost, next - System.nanoTime(), TimeUnit.NANOSECONDS);
+        setAlarm();
         if (!isDurable) planExtension();
+    }
+
+    /** A durable lock needs an alarm only if the app awaits its loss. It would keep the timer's thread for up to a month. */
+    private void setAlarm() {
+        if (alarm != null) alarm.cancel(false);
+        if (isDurable && locks.values().stream().allMatch(Objects::isNull)) return;
+        alarm = Threads.TIMER.schedule(this::isLost, deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
     }
 
     private void planExtension() {

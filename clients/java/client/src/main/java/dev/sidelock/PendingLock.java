@@ -5,7 +5,6 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
-import java.util.concurrent.TimeUnit;
 
 /** Runs an {@link Acquisition} on a few workers. While the claim waits, it occupies none of them. */
 final class PendingLock {
@@ -33,7 +32,7 @@ final class PendingLock {
     private void connect() {
         var opened = acquisition.connect();
         long patience = acquisition.nanosLeft();
-        next(opened, this::send).completeOnTimeout(null, patience, TimeUnit.NANOSECONDS);
+        Threads.completeAfter(next(opened, this::send), patience);
     }
 
     private void send() throws InterruptedException {
@@ -44,7 +43,7 @@ final class PendingLock {
     private void receive() throws InterruptedException {
         var lock = acquisition.receive();
         if (lock == null) {
-            next(new CompletableFuture<>(), this::connect).completeOnTimeout(null, Sidecar.RETRY.toNanos(), TimeUnit.NANOSECONDS);
+            Threads.completeAfter(next(new CompletableFuture<>(), this::connect), Sidecar.RETRY.toNanos());
             return;
         }
         Threads.POOL.execute(() -> {
@@ -67,7 +66,7 @@ final class PendingLock {
             if (result.isDone()) giveBack();
             else step.run();
         } catch (InterruptedException | RuntimeException | Error error) {
-            giveBack().completeOnTimeout(null, acquisition.giveBackWait().toNanos(), TimeUnit.NANOSECONDS)
+            Threads.completeAfter(giveBack(), acquisition.giveBackWait().toNanos())
                 .thenRunAsync(() -> result.completeExceptionally(error), Threads.POOL);
         }
     }

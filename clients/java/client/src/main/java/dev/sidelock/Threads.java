@@ -3,33 +3,30 @@ package dev.sidelock;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.Executor;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
-import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 
 /** The threads behind all locks. They keep no process alive. */
 final class Threads {
+    /** So long after their last use, connections are closed. Threads follow, and then nothing refers to the package's classes. */
+    static final Duration IDLE_MAX = Duration.ofSeconds(10);
     /** For each sidecar, one reads the stream and one extends deadlines. Others run the app's callbacks, which may block. */
-    static final ExecutorService POOL = Executors.newCachedThreadPool(Threads::daemon);
+    static final Pool POOL = Pool.unbounded();
     /** Never waits for anything, so that each deadline is noticed in time. */
-    static final ScheduledThreadPoolExecutor TIMER = new ScheduledThreadPoolExecutor(1, Threads::daemon);
-
-    static {
-        TIMER.setRemoveOnCancelPolicy(true); // else a released lock stays in memory until its deadline
-    }
+    static final ScheduledThreadPoolExecutor TIMER = Pool.timer();
 
     private Threads() {}
 
-    /** A pool for short requests, of which very many can be due at once. It has no threads while it is idle. */
-    static Executor bounded(int threads) {
-        var pool = new ThreadPoolExecutor(threads, threads, 1, TimeUnit.MINUTES, new LinkedBlockingQueue<>(), Threads::daemon);
-        pool.allowCoreThreadTimeOut(true);
-        return pool;
+    /**
+     * Completes the event with null, unless that happens sooner. Its callbacks must not block. Not {@code completeOnTimeout}: the
+     * JDK's timer thread never ends, and keeps the class loader of the code that started it.
+     */
+    static <T> CompletableFuture<T> completeAfter(CompletableFuture<T> event, long nanos) {
+        if (event.isDone()) return event;
+        var alarm = TIMER.schedule(() -> event.complete(null), nanos, TimeUnit.NANOSECONDS);
+        event.whenComplete((value, error) -> alarm.cancel(false));
+        return event;
     }
 
     /** Runs work later, which may block. */
@@ -68,11 +65,5 @@ final class Threads {
 
     static void throwIfInterrupted() throws InterruptedException {
         if (Thread.interrupted()) throw new InterruptedException();
-    }
-
-    private static Thread daemon(Runnable work) {
-        var thread = new Thread(work, "sidelock");
-        thread.setDaemon(true);
-        return thread;
     }
 }

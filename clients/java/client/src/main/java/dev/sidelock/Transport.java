@@ -6,11 +6,9 @@ import java.net.SocketAddress;
 import java.net.UnixDomainSocketAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
-import java.util.concurrent.LinkedBlockingDeque;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
@@ -20,16 +18,12 @@ final class Transport {
     /** What an {@link Answer} has in place of an HTTP status. */
     static final int NOT_SENT = -1, NO_ANSWER = 0;
 
-    /** The sidecar closes a connection that is idle for 180 s. */
-    private static final Duration IDLE_MAX = Duration.ofSeconds(150);
-    /** Those in use have no limit, because each waiting claim needs one. */
-    private static final int IDLE_CONNECTIONS_MAX = 64;
     private static final String UNIX = "unix:";
     private static final Pattern HTTP = Pattern.compile("http://([^/:]+|\\[[^]/]+])(?::(\\d{1,5}))?/?");
 
     private final String url, host;
     private final Path tokenFile;
-    private final LinkedBlockingDeque<Connection> idle = new LinkedBlockingDeque<>(IDLE_CONNECTIONS_MAX);
+    private final IdleConnections idle = new IdleConnections();
 
     /** Has either a body or an error. */
     record Answer(int status, Map<String, Object> body, LockException error) {
@@ -65,15 +59,12 @@ final class Transport {
     }
 
     private Connection take() {
-        for (Connection connection; (connection = idle.pollFirst()) != null; connection.close())
-            if (connection.idleNanos() < IDLE_MAX.toNanos()) return connection;
-        return open();
+        var connection = idle.take();
+        return connection == null ? open() : connection;
     }
 
     /** If one connection has broken, the sidecar has probably closed all. */
-    void closeIdle() {
-        for (Connection connection; (connection = idle.pollFirst()) != null;) connection.close();
-    }
+    void closeIdle() { idle.closeAll(); }
 
     /** Sends a request once. Each of the headers ends with CRLF. */
     Answer exchange(String method, String path, String headers, String body, long patienceNanos) throws InterruptedException {
@@ -114,7 +105,7 @@ final class Transport {
             } catch (IOException | RuntimeException error) { // bad JSON is a RuntimeException
                 return failed(error);
             } finally {
-                boolean isKept = hangUp.cancel(false) && answer != null && connection.isReusable() && idle.offerFirst(connection);
+                boolean isKept = hangUp.cancel(false) && answer != null && connection.isReusable() && idle.offer(connection);
                 if (!isKept) connection.close();
             }
         }

@@ -28,7 +28,9 @@ final class Relay implements AutoCloseable {
         });
     }
 
-    Client client() { return new Client("http://127.0.0.1:" + listener.getLocalPort()); }
+    String url() { return "http://127.0.0.1:" + listener.getLocalPort(); }
+
+    Client client() { return new Client(url()); }
 
     /** If the change returns null, nothing more passes. */
     private static Void copy(Socket from, Socket to, UnaryOperator<String> change) throws IOException {

@@ -29,7 +29,8 @@ final class Acquisition {
     private final KeptClaim.ReentryKey reentry;
     /** The thread that gets the lock; null if a future gets it. */
     private final Thread owner;
-    private final long began = System.nanoTime(), waitMs;
+    private final long waitMs;
+    private long began = System.nanoTime();
     /** Null until the first attempt, and after the claim was given back. */
     private KeptClaim claim;
     /** When the sidecar first failed to answer this claim; null if it never did. */
@@ -215,6 +216,11 @@ final class Acquisition {
             }
         }, keeper.cleaners);
     }
+
+    /** The lock of the last claim was released, so a further attempt needs a new claim. */
+    void forgetClaim() { claim = null; }
+
+    void restartWait() { began = System.nanoTime(); }
 
     /** How long a failed call waits for {@link #giveBack}. */
     Duration giveBackWait() { return request.isDurable() ? DURABLE_GIVE_BACK_WAIT : GIVE_BACK_WAIT; }

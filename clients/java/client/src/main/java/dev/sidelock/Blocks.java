@@ -1,7 +1,7 @@
 package dev.sidelock;
 
-import java.util.ArrayDeque;
 import java.util.Deque;
+import java.util.concurrent.ConcurrentLinkedDeque;
 
 /**
  * The nested blocks of one thread. None of their locks is released while the innermost block waits, so they can share an owner
@@ -15,21 +15,42 @@ final class Blocks {
         @Override protected Blocks childValue(Blocks parent) { return new Blocks(parent.locks.peek()); }
     };
 
-    private final Deque<Lock> locks = new ArrayDeque<>();
+    private final Deque<Lock> locks = new ConcurrentLinkedDeque<>();
     /** The lock of the block that made this thread, or null. Only for {@link BlockWait}: it entitles to nothing. */
     private final Lock parent;
     /** Null if the next block needs a new one. */
-    private String owner;
+    private volatile String owner;
+    /** Null until its first block. */
+    private volatile Thread thread;
 
     private Blocks(Lock parent) { this.parent = parent; }
 
     static <T, E extends Exception> T run(Client client, Request request, Client.Work<T, E> work) throws E, InterruptedException {
+        try (var block = begin(client, request)) {
+            var result = runUntilSignal(block.lock(), work);
+            block.lock().throwIfDurableAndLost(); // the release reports the loss of all other locks
+            return block.cover(result);
+        }
+    }
+
+    static Block begin(Client client, Request request) throws InterruptedException {
         var blocks = CURRENT.get();
+        blocks.thread = Thread.currentThread();
         try {
-            return blocks.runAndRelease(blocks.take(client, request), work);
+            var lock = blocks.take(client, request);
+            blocks.locks.push(lock);
+            lock.beginBlock();
+            return new Block(blocks, lock);
         } finally {
             if (blocks.locks.isEmpty()) CURRENT.remove();
         }
+    }
+
+    /** May run on another thread: a transaction manager ends a transaction there after its timeout. */
+    void remove(Lock lock) {
+        locks.remove(lock);
+        if (lock.endsByItself() || locks.isEmpty()) owner = null;
+        if (locks.isEmpty() && Thread.currentThread() == thread) CURRENT.remove();
     }
 
     /** A claim that ends by itself, such as a lost or an interrupted one, must not look as if it depended on a later wait. */
@@ -44,23 +65,6 @@ final class Blocks {
         } finally {
             if (wait != null) wait.end();
         }
-    }
-
-    @SuppressWarnings("try") // the resource is only there to be closed
-    private <T, E extends Exception> T runAndRelease(Lock lock, Client.Work<T, E> work) throws E, InterruptedException {
-        locks.push(lock);
-        lock.beginBlock();
-        try (End end = () -> { if (!lock.isDetached()) lock.endBlock(); }) {
-            var result = runUntilSignal(lock, work);
-            lock.throwIfDurableAndLost(); // the release reports the loss of all other locks
-            return lock.isDurable() ? result : LazyResults.cover(lock, result);
-        } finally {
-            if (locks.pop().endsByItself()) owner = null;
-        }
-    }
-
-    private interface End extends AutoCloseable {
-        @Override void close();
     }
 
     private static <T, E extends Exception> T runUntilSignal(Lock lock, Client.Work<T, E> work) throws E, InterruptedException {

@@ -10,10 +10,11 @@ import java.util.regex.Pattern;
 final class Caller {
     /** The sidecar cuts longer texts anyway. */
     private static final int CHARS_MAX = 128;
-    private static final Set<Class<?>> OWN_FRAMES = Set.of(Caller.class, Client.class, Blocks.class, Election.class, Lease.class);
+    private static final Set<Class<?>> OWN_FRAMES = Set.of(Caller.class, Client.class, Block.class, Blocks.class, Election.class,
+        Lease.class);
     /** The integrations, and what lies between them and the app. */
     private static final Pattern LIBRARY_FRAMES = Pattern.compile("(java|jdk|org\\.springframework|net\\.javacrumbs\\.shedlock)\\..*"
-        + "|dev\\.sidelock\\..*\\.(SidelockLockProvider|SidelockLockRegistry|LockInterceptor)(\\$.*)?");
+        + "|dev\\.sidelock\\..*\\.(SidelockLockProvider|SidelockLockRegistry|LockInterceptor|LockedCall)(\\$.*)?");
     /** Matches each class once, not for each claim. */
     private static final ClassValue<Boolean> IS_APP = new ClassValue<>() {
         @Override protected Boolean computeValue(Class<?> type) {

@@ -10,6 +10,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.Consumer;
+import java.util.function.Function;
 
 /**
  * Takes locks from one sidecar. Many threads can use it at once. Clients with the same address and token file share their
@@ -135,41 +136,44 @@ public final class Client implements AutoCloseable {
 
     /**
      * Like {@link #lock}, but no thread waits. To end the wait, cancel this future itself, or give it a timeout: the claim is then
-     * deleted. Callbacks run on daemon threads of this package, and may block.
+     * deleted. Callbacks run on daemon threads of this package, without the caller's thread-locals, and may block.
+     * <p>
+     * If you give up on the dependent stages instead, or on {@code get}, a grant that nobody waits for is given back. The future
+     * stays incomplete. If you use it again within a minute, it claims again; after that, it fails with {@code wait-timeout}. Once
+     * your code has got the lock, only your code releases it. A timeout can skip the stage that does, so prefer {@link #withLockAsync}.
      * <p>
      * No thread owns the lock, so the request cannot be re-entrant. Release it with {@link Lock#releaseAsync} or
      * {@link Lock#close}; {@link Lock#release} counts as a release from elsewhere.
      */
-    public CompletableFuture<Lock> lockAsync(Request request) {
-        if (request.isReentrant())
-            return CompletableFuture.failedFuture(LockException.invalid("only a thread can re-enter a lock: pass the Lock on instead"));
-        var pending = pendingLock(request, null);
-        pending.start();
-        return pending.result;
-    }
+    public CompletableFuture<Lock> lockAsync(Request request) { return startAsync(request, Delivery::of); }
 
     /** Like {@link #tryLock}, in the way of {@link #lockAsync}. */
     public CompletableFuture<Optional<Lock>> tryLockAsync(Request request) {
-        var granted = lockAsync(request);
-        var result = new CompletableFuture<Optional<Lock>>();
-        result.whenComplete((lock, error) -> granted.cancel(false));
-        granted.whenComplete((lock, error) -> {
-            if (error instanceof LockException refusal && TAKEN.contains(refusal.code)) result.complete(Optional.empty());
-            else if (error != null) result.completeExceptionally(error);
-            else if (!result.complete(Optional.of(lock))) lock.releaseAsync();
-        });
-        return result;
+        return startAsync(request, pending -> Delivery.of(pending, Optional::of,
+            error -> error instanceof LockException refusal && TAKEN.contains(refusal.code) ? Optional.<Lock>empty() : null));
     }
 
     /**
      * Like {@link #withLock}, in the way of {@link #lockAsync}. Holds the lock until the stage that the work returns is complete.
-     * The result completes after the release.
+     * The result completes after the release. The work starts with the caller's context class loader, but without its thread-locals.
      * <p>
-     * If you cancel the result while the work runs, {@link Lock#lost} completes, and the lock stays until the stage is complete.
+     * If you cancel the result or give it a timeout, {@link Lock#lost} completes, and the lock stays until the stage is complete.
+     * The same on the stage itself hides the end of the work. Then {@link Lock#lost} and the result complete at once, and the lock
+     * stays for 5 seconds.
+     * <p>
      * The call shares no owner with other blocks, so deadlocks are found only if you state one.
      */
     public <T> CompletableFuture<T> withLockAsync(Request request, Work<? extends CompletionStage<T>, ?> work) {
-        return AsyncBlock.run(lockAsync(request), work);
+        return startAsync(request, pending -> AsyncBlock.run(pending.result, work));
+    }
+
+    private <T> CompletableFuture<T> startAsync(Request request, Function<PendingLock, CompletableFuture<T>> resultOf) {
+        if (request.isReentrant())
+            return CompletableFuture.failedFuture(LockException.invalid("only a thread can re-enter a lock: pass the Lock on instead"));
+        var pending = pendingLock(request, null);
+        var result = resultOf.apply(pending);
+        pending.start();
+        return result;
     }
 
     PendingLock pendingLock(Request request, Thread owner) {

@@ -40,7 +40,9 @@ public final class Election {
      */
     public Lock campaign(String value, UnaryOperator<Request> options) throws InterruptedException {
         Threads.throwIfInterrupted();
-        return begin(value, options, Thread.currentThread()).await();
+        var next = prepare(value, options, Thread.currentThread());
+        begin(next);
+        return next.await();
     }
 
     /** Like {@link #campaign(String)}, in the way of {@link Client#lockAsync}. */
@@ -49,20 +51,25 @@ public final class Election {
     /** Like {@link #campaign(String, UnaryOperator)}, in the way of {@link Client#lockAsync}. */
     public CompletableFuture<Lock> campaignAsync(String value, UnaryOperator<Request> options) {
         try {
-            return begin(value, options, null).result;
+            var next = prepare(value, options, null);
+            var result = Delivery.of(next);
+            begin(next);
+            return result;
         } catch (LockException invalid) {
             return CompletableFuture.failedFuture(invalid);
         }
     }
 
-    private PendingLock begin(String value, UnaryOperator<Request> options, Thread owner) {
+    private PendingLock prepare(String value, UnaryOperator<Request> options, Thread owner) {
         var request = options.apply(Request.of(name).value(value).waitForever());
         if (!request.isExclusiveOn(name) || request.isDurable() || request.isReentrant())
             throw LockException.invalid("a campaign claims the lock of its election exclusively, and is neither durable nor re-entrant");
-        var next = client.pendingLock(request, owner);
+        return client.pendingLock(request, owner);
+    }
+
+    private void begin(PendingLock next) {
         // If the resignation fails, the former claim ends with its lease.
         endAsync(campaign.getAndSet(next)).whenComplete((done, error) -> next.start());
-        return next;
     }
 
     /**

@@ -37,6 +37,8 @@ final class KeptClaim {
     private LockException loss;
     /** A loss for the work, but the renewals go on while the work winds down. */
     private volatile boolean isReleasedById;
+    /** Whether the app never got the lock, so that no minimum hold applies. */
+    private volatile boolean isUnused;
     private Future<?> alarm;
     private ClientStream stream;
     /** Only at an old sidecar. */
@@ -118,6 +120,8 @@ final class KeptClaim {
 
     void markReleasedById() { isReleasedById = true; }
 
+    void markUnused() { isUnused = true; }
+
     void throwIfLostForWork() {
         throwIfLost();
         if (isReleasedById) throw LockException.lost("released");
@@ -162,7 +166,8 @@ final class KeptClaim {
             if (!locks.isEmpty()) return;
             stopKeeping();
             if (reentry != null) REENTRANT.remove(reentry, this);
-            if (!isDurable && !stream.isOld()) path += "?client=" + stream.clientId; // saves the event of this release
+            if (isUnused && !stream.isOld()) path += "?unused=true";
+            else if (!isDurable && !stream.isOld()) path += "?client=" + stream.clientId; // saves the event of this release
         }
         try {
             keeper.sidecar.release(path, isAsyncRelease, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);

@@ -20,9 +20,10 @@ final class LazyResults {
 
     private LazyResults() {}
 
-    /** Returns what the caller gets. For an incomplete future, detaches the block, which then ends with that future. */
+    /** Returns what the caller gets. An incomplete future keeps the block open. */
     @SuppressWarnings("unchecked")
-    static <T> T cover(Lock lock, T result) {
+    static <T> T cover(Block block, T result) {
+        var lock = block.lock();
         if (result != null && IS_PUBLISHER.get(result.getClass()))
             throw LockException.invalid("a publisher would do its work after the release: subscribe under the lock, and return a future");
         if (!isPending(result)) return result;
@@ -33,8 +34,9 @@ final class LazyResults {
             return result;
         }
         var stage = result instanceof CompletionStage<?> own ? own : whenDone((Future<?>) result);
-        var released = AsyncBlock.follow(lock, stage);
-        return result.getClass() == CompletableFuture.class ? (T) released : result; // the caller may need the exact type
+        var released = AsyncBlock.follow(block, stage);
+        boolean isPlain = result.getClass() == CompletableFuture.class || result instanceof WatchedFuture;
+        return isPlain ? (T) released : result; // the caller may need the exact type
     }
 
     private static boolean isPending(Object result) {

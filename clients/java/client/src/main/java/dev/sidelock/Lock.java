@@ -82,6 +82,15 @@ public final class Lock implements AutoCloseable {
     }
 
     /**
+     * Throws a {@link LockException} if the lock may be lost, or was freed from elsewhere. Unlike {@link #check}, this passes while
+     * work that was asked to stop still has the lock, and after the owner's own release. Call it before you commit finished work.
+     */
+    public void checkNotLost() {
+        claim.throwIfLostForWork();
+        if (isGivenUp && signal != null) throw LockException.lost(signal);
+    }
+
+    /**
      * Renews a durable lock for a time from now; null means for as long as before. All other locks need no renewal. Throws a
      * {@link LockException} if you had lost the lock before. After the cluster was restored from a backup, the lock has a new
      * {@link #token} afterwards.
@@ -113,6 +122,12 @@ public final class Lock implements AutoCloseable {
         if (block == null) return inBackground(this::free);
         boolean canWait = !holdsUpWork();
         return CompletableFuture.runAsync(() -> stopAndFree("released", BLOCK_WAIT_MAX, canWait), Threads.POOL);
+    }
+
+    /** Frees a lock that the app never got. */
+    CompletableFuture<Void> releaseUnused() {
+        claim.markUnused();
+        return inBackground(this::free);
     }
 
     /** Asks the work of a block to stop, and leaves the lock to it for however long that takes. */

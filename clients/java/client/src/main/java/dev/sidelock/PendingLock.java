@@ -5,6 +5,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
+import java.util.function.Supplier;
 
 /** Runs an {@link Acquisition} on a few workers. While the claim waits, it occupies none of them. */
 final class PendingLock {
@@ -16,6 +17,7 @@ final class PendingLock {
     private final Executor workers;
     /** Completes to run the next step. */
     private volatile CompletableFuture<Void> resume = new CompletableFuture<>();
+    private volatile Supplier<CompletableFuture<Void>> onGrant = () -> null;
 
     private interface Step {
         void run() throws InterruptedException;
@@ -26,6 +28,9 @@ final class PendingLock {
         this.workers = workers;
         result.whenComplete((lock, error) -> resume.complete(null));
     }
+
+    /** Unless the hook returns null, the grant is given back. A new claim begins when the hook's future completes. */
+    void askBeforeGrant(Supplier<CompletableFuture<Void>> hook) { onGrant = hook; }
 
     void start() { workers.execute(() -> run(this::connect)); }
 
@@ -46,9 +51,20 @@ final class PendingLock {
             Threads.completeAfter(next(new CompletableFuture<>(), this::connect), Sidecar.RETRY.toNanos());
             return;
         }
+        var pause = onGrant.get();
+        if (pause != null) {
+            acquisition.forgetClaim();
+            next(CompletableFuture.allOf(lock.releaseUnused(), pause), this::restart);
+            return;
+        }
         Threads.POOL.execute(() -> {
-            if (!result.complete(lock)) lock.releaseAsync().whenComplete((done, error) -> undone.complete(null));
+            if (!result.complete(lock)) lock.releaseUnused().whenComplete((done, error) -> undone.complete(null));
         });
+    }
+
+    private void restart() {
+        acquisition.restartWait();
+        connect();
     }
 
     /** Plans a step for after the event or a withdrawal. Returns a future that runs the step sooner. */

@@ -13,10 +13,14 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /** Drives the client by steps: a line of JSON in, a line out (clients/conformance). */
 final class Conformance {
@@ -28,6 +32,7 @@ final class Conformance {
     private static final Map<String, BlockingQueue<Optional<Holder>>> OBSERVED = new HashMap<>();
     private static final Map<String, CompletableFuture<Map<String, Object>>> LOSSES = new HashMap<>();
     private static final Map<String, Work> WORKS = new HashMap<>();
+    private static final Map<String, Way> WAYS = new HashMap<>();
 
     /** A call on a thread of its own. */
     private record Task(Thread thread, CompletableFuture<Lock> result) {
@@ -92,18 +97,7 @@ final class Conformance {
             });
         }
 
-        Map<String, Object> progress() {
-            return Map.of("told", running.join().lost().isDone(), "safe", isSafe(), "ended", hasEnded);
-        }
-
-        private boolean isSafe() {
-            try {
-                running.join().check();
-                return true;
-            } catch (LockException lost) {
-                return false;
-            }
-        }
+        Map<String, Object> progress() { return progressOf(running.join(), hasEnded); }
 
         Map<String, Object> outcome() {
             var answer = new HashMap<String, Object>(Map.of("reason", running.join().lost().join().reason));
@@ -114,6 +108,116 @@ final class Conformance {
             }
             return answer;
         }
+    }
+
+    /** A call on which the app gives up. The step's way is CALL.MEANS. */
+    private static final class Way {
+        private static final long TIMEOUT_MS = 50;
+
+        private final Map<String, Object> step;
+        private final String call, means;
+        private final CompletableFuture<Lock> running = new CompletableFuture<>();
+        private final CompletableFuture<Void> finish = new CompletableFuture<>();
+        private volatile boolean hasEnded;
+        private volatile Thread caller;
+        /** Of the call, and of its work. */
+        private volatile CompletableFuture<Lock> result, stage;
+        private Task givingUp;
+
+        Way(Map<String, Object> step) {
+            this.step = step;
+            var way = ((String) step.get("way")).split("\\.");
+            call = way[0];
+            means = way[1];
+        }
+
+        void start() throws Exception {
+            var request = request(step).waitForever();
+            result = switch (call) {
+                case "lock" -> onThread(() -> client(step).lock(request));
+                case "withLock" -> onThread(() -> client(step).withLock(request, this::body));
+                case "lockAsync" -> client(step).lockAsync(request);
+                case "campaignAsync" -> client(step).election((String) step.get("lock")).campaignAsync("value");
+                case "withLockAsync", "stage" -> client(step).withLockAsync(request, this::startStage);
+                default -> throw new IllegalArgumentException("unknown call " + call);
+            };
+            if (step.get("waits") != Boolean.TRUE) running.applyToEither(result, lock -> lock).get();
+        }
+
+        private CompletableFuture<Lock> onThread(Callable<Lock> blocking) {
+            var task = Task.start(blocking);
+            caller = task.thread();
+            return task.result();
+        }
+
+        private CompletableFuture<Lock> startStage(Lock lock) {
+            stage = new CompletableFuture<>();
+            Task.start(() -> body(lock)).result().thenAccept(stage::complete);
+            return stage;
+        }
+
+        private Lock body(Lock lock) throws InterruptedException {
+            var signal = lock.lost();
+            running.complete(lock);
+            CompletableFuture.anyOf(signal, finish).join();
+            Thread.sleep((Long) step.get("wind_down_ms"));
+            hasEnded = true;
+            return lock;
+        }
+
+        void stop(Object by) {
+            if (by.equals("finish")) finish.complete(null);
+            else givingUp = Task.start(this::giveUp);
+        }
+
+        /** Returns null if the app gets its timeout, cancellation or fallback. */
+        private Lock giveUp() throws InterruptedException, ExecutionException {
+            var awaited = means.startsWith("dependent-") ? result.thenApply(this::use) : result;
+            var target = call.equals("stage") ? stage : awaited;
+            try {
+                switch (means.replace("dependent-", "")) {
+                    case "interrupt" -> caller.interrupt();
+                    case "cancel" -> target.cancel(true);
+                    case "orTimeout" -> target.orTimeout(TIMEOUT_MS, TimeUnit.MILLISECONDS);
+                    case "completeOnTimeout" -> target.completeOnTimeout(null, TIMEOUT_MS, TimeUnit.MILLISECONDS);
+                    case "get" -> { return target.get(TIMEOUT_MS, TimeUnit.MILLISECONDS); }
+                    default -> throw new IllegalArgumentException("unknown means " + means);
+                }
+                return awaited.get();
+            } catch (TimeoutException | CancellationException gaveUp) {
+                return null;
+            } catch (ExecutionException failed) {
+                if (failed.getCause() instanceof TimeoutException || failed.getCause() instanceof InterruptedException) return null;
+                throw failed;
+            }
+        }
+
+        private Lock use(Lock lock) {
+            lock.close();
+            return lock;
+        }
+    }
+
+    private static Map<String, Object> progressOf(Lock lock, boolean hasEnded) {
+        boolean isSafe = true;
+        try {
+            lock.check();
+        } catch (LockException lost) {
+            isSafe = false;
+        }
+        return Map.of("told", lock.lost().isDone(), "safe", isSafe, "ended", hasEnded);
+    }
+
+    private static Map<String, Object> playWay(String name, Map<String, Object> step) throws Exception {
+        var way = WAYS.computeIfAbsent(name, it -> new Way(step));
+        switch ((String) step.get("do")) {
+            case "work" -> way.start();
+            case "stop" -> way.stop(step.get("by"));
+            case "stopped" -> { return Map.of("gave_up", way.givingUp.result().get() == null); }
+            case "progress" -> { return progressOf(way.running.get(), way.hasEnded); }
+            default -> { return playLeaders(name, step); }
+        }
+        return Map.of("ok", true);
     }
 
     private static Client client(Map<String, Object> step) {
@@ -219,6 +323,7 @@ final class Conformance {
 
     private static Map<String, Object> play(Map<String, Object> step) throws Exception {
         var name = (String) step.get("as");
+        if (step.containsKey("way")) return playWay(name, step);
         switch ((String) step.get("do")) {
             case "lock" -> { return hold(name, client(step).lock(request(step))); }
             case "try" -> {

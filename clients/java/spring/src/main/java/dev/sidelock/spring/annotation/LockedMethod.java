@@ -4,6 +4,7 @@ import dev.sidelock.Request;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.time.Duration;
+import java.time.temporal.ChronoUnit;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
@@ -14,11 +15,14 @@ import org.springframework.context.expression.MethodBasedEvaluationContext;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.KotlinDetector;
 import org.springframework.core.ParameterNameDiscoverer;
+import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.expression.Expression;
 import org.springframework.expression.ParserContext;
 import org.springframework.expression.common.CompositeStringExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.format.datetime.standard.DurationFormatterUtils;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.util.StringValueResolver;
 
 /** The parsed {@link WithLock} of one method. */
 final class LockedMethod {
@@ -41,29 +45,40 @@ final class LockedMethod {
     };
 
     private final Method method;
+    private final WithLock annotation;
+    private final StringValueResolver properties;
     private final List<Expression> nameParts;
+    /** Null if the annotation states none. */
+    private final Duration wait;
     private final UnaryOperator<Request> options;
 
     /** Throws if the lock could not cover the method's whole run. */
-    LockedMethod(Method method, WithLock annotation) {
+    LockedMethod(Method method, WithLock annotation, StringValueResolver properties) {
         this.method = method;
+        this.annotation = annotation;
+        this.properties = properties;
         if ((method.getModifiers() & (Modifier.PRIVATE | Modifier.STATIC | Modifier.FINAL)) != 0)
             throw refusal("Spring cannot intercept a private, static or final method");
         if (KotlinDetector.isSuspendingFunction(method)) throw refusal("a suspending function would run on after the release");
-        if (!isAsync()) refuseLazy(method.getReturnType());
-        if (isAsync() && annotation.reentrant()) throw refusal("only a thread can re-enter a lock, not a future");
+        if (!returnsFuture()) refuseLazy(method.getReturnType());
+        if (returnsFuture() && annotation.reentrant()) throw refusal("only a thread can re-enter a lock, not a future");
         if (annotation.shared() && annotation.limit() != 0) throw refusal("a lock is either shared or has a limit");
-        var name = new SpelExpressionParser().parseExpression(annotation.value(), ParserContext.TEMPLATE_EXPRESSION);
+        var name = new SpelExpressionParser().parseExpression(resolve(annotation.value()), ParserContext.TEMPLATE_EXPRESSION);
         nameParts = name instanceof CompositeStringExpression parts ? List.of(parts.getExpressions()) : List.of(name);
-        options = options(annotation);
+        wait = resolve(annotation.waitFor()).equals("forever") ? ChronoUnit.FOREVER.getDuration() : duration(annotation.waitFor());
+        options = options();
     }
 
-    private static UnaryOperator<Request> options(WithLock annotation) {
-        boolean isForever = annotation.waitFor().equals("forever");
-        Duration wait = isForever ? null : duration(annotation.waitFor());
+    /** Without Spring Boot, a context leaves an unknown property as text, which would name another lock than intended. */
+    private String resolve(String text) {
+        var resolved = properties.resolveStringValue(text);
+        if (resolved == null || resolved.contains("${") && !text.contains("\\${")) throw refusal("a property in " + text + " has no value");
+        return resolved;
+    }
+
+    private UnaryOperator<Request> options() {
         Duration ttl = duration(annotation.ttl()), minHold = duration(annotation.minHold()), maxHold = duration(annotation.maxHold());
         return request -> {
-            if (isForever) request = request.waitForever();
             if (wait != null) request = request.waitFor(wait);
             if (ttl != null) request = request.ttl(ttl);
             if (minHold != null) request = request.minHold(minHold);
@@ -75,12 +90,23 @@ final class LockedMethod {
         };
     }
 
-    private static Duration duration(String text) { return text.isEmpty() ? null : DurationFormatterUtils.detectAndParse(text); }
+    private Duration duration(String attribute) {
+        var text = resolve(attribute);
+        return text.isEmpty() ? null : DurationFormatterUtils.detectAndParse(text);
+    }
 
-    boolean isAsync() { return method.getReturnType() == CompletableFuture.class || method.getReturnType() == CompletionStage.class; }
+    /** How long a call waits for its lock. */
+    Duration patience() { return wait == null ? Duration.ZERO : wait; }
+
+    boolean returnsFuture() { return method.getReturnType() == CompletableFuture.class || method.getReturnType() == CompletionStage.class; }
+
+    /** Whether {@code @Async} applies to the method in a bean of this type. */
+    boolean hasExecutor(Class<?> type) {
+        return AnnotatedElementUtils.hasAnnotation(method, Async.class) || AnnotatedElementUtils.hasAnnotation(type, Async.class);
+    }
 
     /** Evaluates the parts one by one: a template leaves out a null, such as a mistyped argument, and so names another lock. */
-    Request request(Object[] arguments) {
+    LockKey key(Object[] arguments) {
         var context = new MethodBasedEvaluationContext(null, method, arguments, PARAMETER_NAMES);
         var name = new StringBuilder();
         for (var part : nameParts) {
@@ -89,8 +115,10 @@ final class LockedMethod {
                 throw refusal(part.getExpressionString() + " is null; arguments have names only with javac -parameters, or else use #p0");
             name.append(text);
         }
-        return options.apply(Request.of(name.toString()));
+        return new LockKey(name.toString(), annotation.shared(), annotation.limit(), annotation.reentrant());
     }
+
+    Request request(LockKey key) { return options.apply(Request.of(key.name())); }
 
     void refuseLazy(Class<?> result) {
         if (IS_LAZY.get(result))
@@ -98,7 +126,7 @@ final class LockedMethod {
                 + "return a value, or declare a CompletableFuture");
     }
 
-    private IllegalStateException refusal(String why) {
+    IllegalStateException refusal(String why) {
         return new IllegalStateException("@WithLock on " + method.getDeclaringClass().getName() + "." + method.getName() + ": " + why);
     }
 }

@@ -13,12 +13,18 @@ import java.lang.annotation.Target;
  * public void ship(Order order) { save(order, CurrentLock.get().token()); }
  * </pre>
  * The call throws a {@link dev.sidelock.LockException} if it does not get the lock, or has lost it. The method learns of a loss
- * from {@link CurrentLock}. The lock encloses a transaction of the method, and lies inside {@code @Async}. As with those
- * annotations, a call on {@code this} bypasses it.
+ * from {@link CurrentLock}. The lock lies inside {@code @Async} and Spring Security, and encloses retries, caching and a
+ * transaction of the method. As with those annotations, a call on {@code this} bypasses it.
+ * <p>
+ * A call inside a transaction keeps the lock until the commit or rollback, and later calls in that transaction share it. A lost lock
+ * rolls back that transaction, and each one that has begun inside the method.
  * <p>
  * A method that returns a {@code CompletableFuture} or {@code CompletionStage} holds the lock until that is complete. The caller
- * does not wait for the lock, so the method runs on another thread, without the caller's thread-locals. Other results whose work
- * comes later, such as {@code Future}, {@code Stream} or {@code Mono}, are refused, and so are private, static and final methods.
+ * does not wait for the lock, so the method runs on another thread, without the caller's thread-locals. With {@code @Async}, and
+ * inside a transaction, it stays on its thread instead. Other results whose work comes later, such as {@code Future},
+ * {@code Stream} or {@code Mono}, are refused, and so are private, static and final methods.
+ * <p>
+ * Each {@code ${...}} in the name or in a duration is a property of the app. One without a value fails the start.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)

@@ -17,6 +17,8 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  * ShedLock cannot tell a task that its lock is lost. So, as with its other providers, the lock stays until the task ends or
  * {@code lockAtMostFor} is over, even if the sidecar, the cluster or this process fails. {@link Lease} has the exceptions.
  * {@code lockAtLeastFor} can be up to 31 days.
+ * <p>
+ * For tasks with {@code @Transactional}, state {@code @EnableSchedulerLock(order = 0)}. Otherwise ShedLock may unlock before the commit.
  */
 public final class SidelockLockProvider implements ExtensibleLockProvider {
     private final Client client;

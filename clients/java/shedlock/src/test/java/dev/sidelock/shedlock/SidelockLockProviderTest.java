@@ -8,9 +8,12 @@ import dev.sidelock.Client;
 import dev.sidelock.Request;
 import dev.sidelock.testing.Cluster;
 import java.nio.file.Path;
+import java.time.Clock;
 import java.time.Duration;
+import java.time.ZoneOffset;
 import java.util.List;
 import java.util.UUID;
+import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
@@ -51,6 +54,20 @@ class SidelockLockProviderTest extends AbstractExtensibleLockProviderIntegration
         var configuration = lockConfig("monthly/" + UUID.randomUUID(), month, month);
         getLockProvider().lock(configuration).orElseThrow().unlock();
         assertLocked(configuration.getName());
+    }
+
+    @Test void a_fake_clock_of_the_app_costs_no_lock() {
+        var name = "fake-clock/" + UUID.randomUUID();
+        var lock = getLockProvider().lock(lockConfig(name, Duration.ofHours(1), Duration.ZERO)).orElseThrow();
+        ClockProvider.setClock(Clock.fixed(ClockProvider.now().plus(Duration.ofDays(1)), ZoneOffset.UTC));
+        try {
+            var extended = lock.extend(Duration.ofHours(1), Duration.ZERO).orElseThrow();
+            assertLocked(name);
+            extended.unlock();
+            assertUnlocked(name);
+        } finally {
+            ClockProvider.setClock(Clock.systemUTC());
+        }
     }
 
     @Test @Timeout(120) void a_task_does_not_run_twice_when_its_sidecar_is_gone(@TempDir Path folder) throws Exception {

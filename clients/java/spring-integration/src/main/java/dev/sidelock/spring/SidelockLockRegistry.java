@@ -23,6 +23,8 @@ import org.springframework.integration.support.locks.LockRegistry;
  * <p>
  * If a lock is lost all the same, {@code unlock} and a further {@code lock} of the same thread throw a {@link LockException} with
  * the code {@code claim-lost}. {@link #token} returns the fencing token. There are no conditions.
+ * <p>
+ * {@code unlock} frees the lock at once, also inside a transaction. So lock before the transaction begins, and unlock after its end.
  */
 @SuppressWarnings("rawtypes") // LockRegistry has a type parameter since version 7 only
 public final class SidelockLockRegistry implements LockRegistry {

@@ -29,19 +29,27 @@ final class Delivery<T> {
 
     private final LockFuture<T> future = new LockFuture<>(this);
     private final PendingLock pending;
+    private final Duration pauseMax;
     /** Guarded by this. */
     private State state = State.WAITING;
     /** Completes at the end of a pause. Guarded by this. */
     private CompletableFuture<Void> resumed;
 
-    private Delivery(PendingLock pending) { this.pending = pending; }
+    private Delivery(PendingLock pending, Duration pauseMax) {
+        this.pending = pending;
+        this.pauseMax = pauseMax;
+    }
 
     /** Returns the app's future. Call it before the start of the pending lock. */
     static CompletableFuture<Lock> of(PendingLock pending) { return of(pending, lock -> lock, error -> null); }
 
     /** {@code fallback} returns the value that stands for an error, or null if the future is to fail. */
     static <T> CompletableFuture<T> of(PendingLock pending, Function<Lock, T> wrap, Function<Throwable, T> fallback) {
-        var delivery = new Delivery<T>(pending);
+        return of(pending, wrap, fallback, PAUSE_MAX);
+    }
+
+    static <T> CompletableFuture<T> of(PendingLock pending, Function<Lock, T> wrap, Function<Throwable, T> fallback, Duration pauseMax) {
+        var delivery = new Delivery<T>(pending, pauseMax);
         var future = delivery.future;
         pending.askBeforeGrant(delivery::onGrant);
         future.onEnd(() -> pending.result.cancel(false));
@@ -57,7 +65,7 @@ final class Delivery<T> {
         if (!future.isAwaited()) {
             state = State.PAUSED;
             resumed = new CompletableFuture<>();
-            planCheck(resumed, System.nanoTime() + PAUSE_MAX.toNanos());
+            planCheck(resumed, System.nanoTime() + pauseMax.toNanos());
             return resumed;
         }
         boolean isGuarded = future.dependents.stream().allMatch(stage -> stage.isGuarded || stage.isComplete());

@@ -63,7 +63,8 @@ final class LockFuture<T> extends WatchedFuture<T> {
         return thenComposeAsync(function, defaultExecutor());
     }
 
-    @Override public <U> CompletableFuture<U> thenComposeAsync(Function<? super T, ? extends CompletionStage<U>> function, Executor executor) {
+    @Override
+    public <U> CompletableFuture<U> thenComposeAsync(Function<? super T, ? extends CompletionStage<U>> function, Executor executor) {
         return guarded(function, () -> super.thenComposeAsync(value -> function.apply(take(value)), executor));
     }
 

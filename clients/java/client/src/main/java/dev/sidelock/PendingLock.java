@@ -17,6 +17,8 @@ final class PendingLock {
     private final Executor workers;
     /** Completes to run the next step. */
     private volatile CompletableFuture<Void> resume = new CompletableFuture<>();
+    /** The release of the last grant that nobody wanted. */
+    private volatile CompletableFuture<Void> declined = CompletableFuture.completedFuture(null);
     private volatile Supplier<CompletableFuture<Void>> onGrant = () -> null;
 
     private interface Step {
@@ -54,7 +56,8 @@ final class PendingLock {
         var pause = onGrant.get();
         if (pause != null) {
             acquisition.forgetClaim();
-            next(CompletableFuture.allOf(lock.releaseUnused(), pause), this::restart);
+            declined = lock.releaseUnused();
+            next(CompletableFuture.allOf(declined, pause), this::restart);
             return;
         }
         Threads.POOL.execute(() -> {
@@ -87,7 +90,9 @@ final class PendingLock {
         }
     }
 
-    private CompletableFuture<Boolean> giveBack() { return acquisition.giveBack().handle((done, error) -> undone.complete(null)); }
+    private CompletableFuture<Boolean> giveBack() {
+        return CompletableFuture.allOf(acquisition.giveBack(), declined).handle((done, error) -> undone.complete(null));
+    }
 
     /** Ends the wait with this error, and waits for the claim to be deleted. Returns the lock if the caller has got it before. */
     Optional<Lock> withdraw(Exception error, Duration patience) {

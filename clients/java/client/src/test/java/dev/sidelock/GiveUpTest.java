@@ -52,7 +52,7 @@ class GiveUpTest {
         return future;
     }
 
-    private static <T> Client.Work<CompletableFuture<T>, RuntimeException> enter(CompletableFuture<Lock> entered, CompletableFuture<T> stage) {
+    private static <T> Client.Work<CompletableFuture<T>, Exception> enter(CompletableFuture<Lock> entered, CompletableFuture<T> stage) {
         return lock -> {
             entered.complete(lock);
             return stage;
@@ -122,6 +122,16 @@ class GiveUpTest {
         var polled = paused();
         while (!polled.isDone()) Thread.sleep(20);
         assertHolds(polled.get());
+    }
+
+    @Test void a_future_to_which_nobody_returns_fails() throws Exception {
+        var pending = client.pendingLock(request, null);
+        var future = Delivery.of(pending, lock -> lock, error -> null, Duration.ZERO);
+        leave(future);
+        pending.start();
+        assertThrows(ExecutionException.class, pending.result::get);
+        assertEquals("wait-timeout", ((LockException) assertThrows(ExecutionException.class, future::get).getCause()).code);
+        awaitFree();
     }
 
     @Test void a_paused_campaign_can_be_withdrawn() throws Exception {
@@ -232,7 +242,8 @@ class GiveUpTest {
 
     @Test void an_ordinary_failure_and_the_timeout_of_a_durable_block_signal_nothing() throws Exception {
         CompletableFuture<Lock> failed = new CompletableFuture<>(), durable = new CompletableFuture<>();
-        assertThrows(ExecutionException.class, client.withLockAsync(request, enter(failed, CompletableFuture.failedFuture(new IOException())))::get);
+        assertThrows(ExecutionException.class,
+            client.withLockAsync(request, enter(failed, CompletableFuture.failedFuture(new IOException())))::get);
         assertThrows(ExecutionException.class,
             client.withLockAsync(request.durable(), enter(durable, new CompletableFuture<>().orTimeout(1, MILLISECONDS)))::get);
         assertFalse(failed.get().lost().isDone() || durable.get().lost().isDone());

@@ -67,7 +67,9 @@ class AdvisorOrderTest {
         }
 
         @Transactional(propagation = Propagation.REQUIRES_NEW) @WithLock("#{#p0}")
-        public CompletableFuture<Boolean> save(String name) { return completedFuture(TransactionSynchronizationManager.isActualTransactionActive()); }
+        public CompletableFuture<Boolean> save(String name) {
+            return completedFuture(TransactionSynchronizationManager.isActualTransactionActive());
+        }
     }
 
     @Async("reports") static class AllAsync {
@@ -151,7 +153,8 @@ class AdvisorOrderTest {
     @Test void the_lock_encloses_caching_and_retries() throws Exception {
         var jobs = start(Defaults.class);
         assertEquals(jobs.cached(name), jobs.cached(name));
-        client.runWithLock(Request.of(name), lock -> assertEquals("lock-held", assertThrows(LockException.class, () -> jobs.cached(name)).code));
+        client.runWithLock(Request.of(name),
+            lock -> assertEquals("lock-held", assertThrows(LockException.class, () -> jobs.cached(name)).code));
         var claims = new ArrayList<String>();
         jobs.flaky(name, claims);
         assertEquals(List.of(3L, 1L), List.of(claims.stream().count(), claims.stream().distinct().count()));

@@ -51,7 +51,9 @@ class TransactionTest {
     private final Client client = new Client();
     private final String name = "stock/" + UUID.randomUUID();
 
-    enum Nesting { ONE_METHOD, TRANSACTION_OUTSIDE, BOTH_AND_OUTSIDE, TRANSACTION_INSIDE, REQUIRES_NEW, ASYNC, FUTURE, FUTURE_IN_TRANSACTION }
+    enum Nesting {
+        ONE_METHOD, TRANSACTION_OUTSIDE, BOTH_AND_OUTSIDE, TRANSACTION_INSIDE, REQUIRES_NEW, ASYNC, FUTURE, FUTURE_IN_TRANSACTION
+    }
 
     @BeforeAll static void createTable() { DATABASE.execute("create table stock (name text primary key, count int)"); }
 

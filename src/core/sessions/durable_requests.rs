@@ -327,7 +327,7 @@ impl CallHandler {
             ..it
         });
         let mut reply = self.reader.renewal_reply(id, renewed);
-        // To a sidecar, a claim that is ending and was not renewed has not published its value.
+        // A sidecar reports `claim-lost` for a renewal with a value if the reply shows an ending.
         let is_published = keeps_end && has_value && hide_last_lease(&mut reply);
         if let Some(refusal) = refusal.filter(|_| renewed.is_some() || is_published) {
             return Ok(DurableReply::Refused(refusal));

@@ -218,7 +218,7 @@ impl EffectDispatcher {
         timers.merged_until.take_if(|it| *it <= applied).is_some()
     }
 
-    /// Computes again when the times end that count from a revision. Call it under the table's lock.
+    /// Recomputes the deadlines that count from a revision. The time that has passed still counts. Call it under the table's lock.
     pub fn restart_timers(&self, table: &Table) {
         let now = self.clock.now();
         self.timers().restart_timers(now, table);

@@ -19,7 +19,7 @@ const LENGTH_MIN: u32 = 64;
 const QUEUES_MAX: usize = 64;
 /// The sidecar begins to defer when so many waiters a second, of all sidecars, pass through the queue.
 const ATTEMPTS_PER_S_MAX: f32 = 1_000.0;
-/// Then so many join each second. Each sidecar has its share of the queue, but at least the minimum.
+/// The rate of joins while waiters are deferred, for all sidecars. Each gets its share of the queue, but at least the minimum.
 const JOINS_PER_S: f32 = 400.0;
 const JOINS_PER_S_MIN: f32 = 8.0;
 /// Each grant lets so many more join, so that a fast lock stays overloaded too.
@@ -234,7 +234,7 @@ impl LongQueue {
         Admission::Join(earlier)
     }
 
-    /// How long waiters stay in the queue before they give up in this way. `None` unless far more do so than get the lock.
+    /// How long waiters stay in the queue before they give up in this way. `None` if fewer do so than get the lock.
     fn usual_wait(&self, way: impl Fn(&Outcomes) -> GiveUps) -> Option<Duration> {
         let (current, last) = (way(&self.current), way(&self.last));
         let grants = self.current.grants + self.last.grants;

@@ -45,7 +45,7 @@ pub struct Lease {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseState {
     Renewable,
-    /// The lease reaches the end of the maximum hold time. The leader does not extend it any more, but the claim is not revoked.
+    /// The lease reaches the end of the maximum hold time. The claim is not revoked: it can be renewed up to that time.
     Last,
     /// The claim holds until its lease is over, and renewals are refused.
     Revoked(EndCause),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use sidelock::sidecar::service::{ClaimAnswer, Sidecar, TraceContext};
 use sidelock::table::id::ClaimId;
 use sidelock_testkit::cluster::child::TimedCommand;
-use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::ports::{free_port, until_free};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,6 +26,7 @@ const MANY: usize = 300;
 
 /// Accepts connections but never answers. Keeps them open or closes them at once. Returns after the first call.
 async fn play_a_peer(at: &str, keeps: bool) -> tokio::task::JoinHandle<()> {
+    until_free(at.parse().expect("IP:PORT")).await;
     let listener = TcpListener::bind(at).await.expect("nobody listens there");
     let (calls, mut was_called) = tokio::sync::watch::channel(());
     let peer = tokio::spawn(async move {

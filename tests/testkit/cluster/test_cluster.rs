@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 
 use super::certificates::Certificates;
 use super::http;
-use super::ports::free_port;
+use super::ports::{free_port, until_free};
 use super::process::{self, Process, owned};
 use super::wait::in_call_time;
 
@@ -174,6 +174,8 @@ impl TestCluster {
         Box::pin(async move {
             let node_id = config.node_id;
             assert!(!self.is_started(node_id), "node {node_id} runs already");
+            until_free(config.grpc_listen).await;
+            until_free(config.http_listen).await;
             let own_clock = self.options.clocks.get(usize::from(node_id) - 1).cloned();
             let edge = self.options.edge.clone().unwrap_or_else(Handle::current);
             let started = edge.spawn(CoreNode::start(config, own_clock.unwrap_or_else(clock)));

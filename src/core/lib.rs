@@ -3,7 +3,7 @@
 pub mod admin;
 pub mod auth;
 pub mod backup;
-pub mod health;
+pub mod leadership;
 mod lifecycle;
 mod listeners;
 pub mod membership;
@@ -11,13 +11,13 @@ pub mod node;
 mod node_config;
 pub mod raft;
 pub mod raft_codec;
-pub mod raft_runtime;
 pub mod raft_types;
 pub mod replay_server;
 mod runtimes;
 pub mod sessions;
 pub mod settings;
 pub mod storage;
+pub mod timings;
 pub mod tunnels;
 
 pub use admin::openapi::openapi_text;

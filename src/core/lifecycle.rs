@@ -8,20 +8,19 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::health::monitor::{self, LatestHealth};
+use super::leadership::failover;
+use super::leadership::runner::PolicyRunner;
 use super::membership::bootstrap;
 use super::membership::finalize;
 use super::membership::local_node::LocalNode;
-use super::membership::preferred_leader;
+use super::membership::peer_poll::PeerPoll;
 use super::membership::self_check;
-use super::membership::settings_check;
 use super::node_config::Config;
-use super::raft::candidacy::{ElectionHold, ServingPermit};
-use super::raft::failover;
 use super::raft::group::{GroupError, RaftGroup};
 use super::raft::log_trimmer;
-use super::raft::network::{Network, PeerChannels, ReplicaId};
+use super::raft::network::{Network, ReplicaId};
 use super::raft::peer_addresses::PeerAddresses;
+use super::raft::peer_channels::PeerChannels;
 use super::runtimes::Runtimes;
 use super::sessions::age_exchange;
 use super::sessions::applied_times::AppliedTimesLog;
@@ -145,15 +144,16 @@ impl NodeLifecycle {
             raft_id = group.raft_id(),
             "joined cluster"
         );
+        let runner = PolicyRunner::new(
+            group.clone(),
+            self.storage.clone(),
+            self.local_node.settings().clone(),
+            self.config.prefers_leading,
+        );
+        let membership = runner.membership().clone();
+        self.local_node.set_membership(Some(membership));
         self.table.send_replace(Some(table.clone()));
         self.group.send_replace(Some(group.clone()));
-        // `self_check` permits elections when no other process runs from a copy of this disk.
-        group.hold_elections(ElectionHold::CopyCheck, true);
-        if self.local_node.settings().controls_access() {
-            // `settings_check` gives the permit for each term.
-            group.set_serving_permit(ServingPermit::Never);
-        }
-        let health = LatestHealth::default();
         // Dropping the set aborts the tasks.
         let mut tasks: JoinSet<()> = tasks.into_iter().collect();
         {
@@ -161,13 +161,7 @@ impl NodeLifecycle {
             group.run();
             tasks.spawn(leadership);
             let node = self.local_node.clone();
-            tasks.spawn(support_raft(
-                node,
-                group.clone(),
-                network.clone(),
-                self.storage.clone(),
-                health.clone(),
-            ));
+            tasks.spawn(support_raft(node, runner, network.clone()));
         }
         tokio::select! {
             reason = group.stopped() => {
@@ -179,27 +173,20 @@ impl NodeLifecycle {
             departure = self_check::monitor(&self.local_node, &group) => {
                 Ok(GroupEnd::Departed(departure))
             }
-            () = self.support_group(&table, &network, &health) => {
+            () = self.support_group(&table, &network) => {
                 Ok(GroupEnd::Stopped("the Raft group ended".into()))
             }
             _ = tasks.join_next() => Ok(GroupEnd::Stopped("the Raft group ended".into())),
         }
     }
 
-    /// Gives a new group its members and its table version, and lets preferred nodes lead. Keeps the settings of the members
-    /// and the age of the table up to date, and the log short. Runs on the edge, and never ends.
-    async fn support_group(
-        &self,
-        table: &ReplicatedTable,
-        network: &Network,
-        health: &LatestHealth,
-    ) {
+    /// Gives a new group its members and its table version. Keeps the age of the table up to date, and the log short. Runs on
+    /// the edge, and never ends.
+    async fn support_group(&self, table: &ReplicatedTable, network: &Network) {
         let group = table.group();
         tokio::join!(
             bootstrap::initialize_group(&self.local_node, group),
             finalize::finalize_new_cluster(&self.local_node, group),
-            settings_check::monitor(&self.local_node, group),
-            preferred_leader::give_way(&self.local_node, group, health),
             table_age::track(group, table.reader(), network, &self.clock),
             age_exchange::learn_ages(table, network, &self.clock),
             log_trimmer::trim_by_size(group, self.config.log_retention),
@@ -210,6 +197,7 @@ impl NodeLifecycle {
     /// operators can see why it is not ready.
     async fn leave_cluster(&self, departure: Departure) -> Arc<str> {
         self.table.send_replace(None);
+        self.local_node.set_membership(None);
         if let Some(group) = self.group.send_replace(None) {
             group.stop().await;
         }
@@ -232,19 +220,14 @@ impl NodeLifecycle {
     }
 }
 
-/// Replaces dead leaders, and keeps the addresses of the members up to date. Runs on Raft's thread, so nothing here may block
-/// or read the table. Never ends.
-async fn support_raft(
-    node: LocalNode,
-    group: RaftGroup,
-    network: Network,
-    storage: Storage,
-    health: LatestHealth,
-) {
+/// Runs the leadership policy, replaces dead leaders, and keeps the addresses of the members up to date. Runs on Raft's thread,
+/// so nothing here may block or read the table. Never ends.
+async fn support_raft(node: LocalNode, runner: PolicyRunner, network: Network) {
+    let (manager, poll) = (runner.membership().clone(), PeerPoll { node, network });
     tokio::join!(
-        failover::replace_dead_leaders(&group, &network),
-        monitor::watch_voters(&group, &storage, &network, &health),
-        update_peer_addresses(&group, node.peer_addresses()),
+        failover::replace_dead_leaders(manager.group(), manager.policy(), &poll.network),
+        runner.run(&poll),
+        update_peer_addresses(manager.group(), poll.node.peer_addresses()),
     );
 }
 

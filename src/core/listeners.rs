@@ -273,6 +273,7 @@ fn all_routes(
         registry: services.local_node.tunnels().clone(),
         session_permits: Arc::clone(&session_permits),
         shutdown,
+        timings: services.local_node.config().timings,
     });
     let sessions = session_server(
         services.table,

@@ -20,18 +20,18 @@ use super::backup::first_state::FirstState;
 use super::backup::restore::RestoreSource;
 use super::lifecycle::{self, NodeLifecycle};
 use super::listeners::{self, GrpcServices, ListenerLimits, NodeListeners};
-use super::membership::change::{MembershipError, MembershipManager};
+use super::membership::change::MembershipError;
 use super::membership::key_exchange;
 use super::membership::local_node::LocalNode;
 use super::membership::peer_client::PeerClient;
 pub use super::node_config::{Config, StartError};
 use super::node_config::{check_peers, check_plaintext, local_node_config};
-use super::raft::network::PeerChannels;
+use super::raft::peer_channels::PeerChannels;
 use super::runtimes::{self, NodeThreads};
 use super::settings::known::KnownSettings;
 use super::settings::setting::OwnSettings;
 use super::storage::data_dir::Storage;
-use super::storage::disk_delay::HUNG_AFTER;
+use super::timings::STORE_TIMEOUT;
 use sidelock_config::limits;
 use sidelock_platform::clock::SharedClock;
 use sidelock_platform::delay_gauge::DelayGauge;
@@ -93,8 +93,10 @@ impl CoreNode {
         if let Some(keys) = access_control.issuer_keys() {
             stored_keys::restore(keys, storage.dir()).await;
         }
-        let connector = Connector::new(access_control.credentials.clone());
-        let peer_channels = PeerChannels::new(connector.clone(), runtimes.raft.clone());
+        let connector = Connector::new(access_control.credentials.clone())
+            .with_connect_timeout(config.timings.call_timeout());
+        let peer_channels =
+            PeerChannels::new(connector.clone(), runtimes.raft.clone(), config.timings);
         let (group_sender, group) = watch::channel(None);
         let (table_sender, table) = watch::channel(None);
         let (reason_sender, stop_reason) = watch::channel(None);
@@ -197,7 +199,7 @@ impl CoreNode {
 
     /// Hands over the leadership if this node leads, finishes its calls, and stops. Takes a few seconds at most.
     pub async fn shutdown(mut self) {
-        if let Some(membership) = MembershipManager::new(&self.local_node) {
+        if let Some(membership) = self.local_node.membership() {
             match timeout(TRANSFER_TIMEOUT, membership.transfer_leadership(None)).await {
                 Err(_elapsed) => tracing::info!("stopping before another node leads"),
                 Ok(Ok(())) => tracing::info!("leadership transferred"),
@@ -208,7 +210,7 @@ impl CoreNode {
         self.shutdown_token.cancel();
         // Raft may be waiting for a hung disk.
         if let Some(group) = self.local_node.group()
-            && timeout(HUNG_AFTER, group.stop()).await.is_err()
+            && timeout(STORE_TIMEOUT, group.stop()).await.is_err()
         {
             tracing::warn!("Raft group did not stop in time");
         }

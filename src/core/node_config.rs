@@ -9,10 +9,11 @@ use super::backup::first_state::FirstState;
 use super::backup::restore::RestoreOptions;
 use super::membership::bootstrap_plan::ConfiguredPeer;
 use super::membership::local_node::LocalNodeConfig;
-use super::raft::group::{LogRetention, RaftTimings};
+use super::raft::group::LogRetention;
 use super::sessions::history_retention::HistoryRetention;
 use super::storage::data_dir::Storage;
 use super::storage::error::StorageError;
+use super::timings::RaftTimings;
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -211,6 +212,7 @@ pub(super) fn local_node_config(
         http_address,
         region: config.region.clone(),
         prefers_leading: config.prefers_leading,
+        timings: config.timings,
         updates_address,
         first_state,
     })

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use openraft::alias;
 use prost::Message;
 
-use crate::raft_runtime::RaftRuntime;
 use sidelock_table::{Command, Reply};
 use sidelock_telemetry::traces::SpanHandle;
 use sidelock_wire::convert::disk::{self as stored, StoredDataError};
@@ -23,7 +22,6 @@ openraft::declare_raft_types!(
         Node = Member,
         Term = u64,
         LeaderId = openraft::vote::leader_id_std::LeaderId<u64, u64>,
-        AsyncRuntime = RaftRuntime,
 );
 
 /// Term and index of an entry. A term has one leader, so the leader's id is not part of it.
@@ -200,4 +198,9 @@ pub fn split_raft_id(id: u64) -> Option<(u16, u16)> {
     let node_id = u16::try_from(id >> 16).ok()?;
     let incarnation = (id & 0xffff) as u16;
     Some((node_id, incarnation))
+}
+
+/// The node id in a Raft id, for operators; 0 if no node can have this Raft id.
+pub fn node_id_of(id: u64) -> u16 {
+    split_raft_id(id).map_or(0, |(node_id, _)| node_id)
 }

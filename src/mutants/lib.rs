@@ -259,14 +259,24 @@ mutants! {
     /// A node does not ask other nodes for the issuer's keys.
     PeerKeysIgnored by "tls a_node_with_an_empty_disk_gets_the_keys_from_its_peers",
     // Slow disks and networks.
-    /// A follower answers a heartbeat only when its entries are durable.
-    HeartbeatWaitsForDisk by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// Nodes start the next election while the votes of the last one wait for an fsync.
     SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// A candidate wins before its own vote is durable.
     OwnVoteUnsynced by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// A leader detaches all sessions as soon as its lease has expired.
     DoubtDetaches by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    /// A leader goes on pausing before each entry although the disks have recovered.
+    RecoveredDisksThrottled by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    /// A joint membership or a replacement stays unfinished when its caller or its leader has gone.
+    ChangeNotFinished by "quorum a_connected_majority_grants_whatever_the_others_do",
+    /// Each node counts a voter that is down with the last settings that it has seen itself.
+    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do",
+    /// A leader without a quorum goes on sending heartbeats, which keep their receivers from voting.
+    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do",
+    /// Nodes and leaders ignore commits that contradict their own log.
+    RollbackIgnored by "cluster a_cluster_that_has_gone_back_grants_no_held_lock_again",
+    /// A node that catches up gets its entries on the connection of the heartbeats.
+    BulkSharesConnection by "cluster a_node_catches_up_over_a_thin_link",
     /// A leader stays although its disk or its network is clearly worse than that of a follower.
     LimpingLeaderStays by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// Sidecars do not learn that the cluster is slow, and take it for one without a quorum.

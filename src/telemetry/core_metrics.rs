@@ -178,6 +178,7 @@ impl Default for CoreMetrics {
                 "sidelock_log_syncs",
                 "sidelock_stalls",
                 "sidelock_leader_handovers",
+                "sidelock_raft_lost_logs",
             ])
             .map(|name| (name, registry.register(name, Counter::default())))
             .collect();
@@ -218,6 +219,11 @@ impl CoreMetrics {
     /// Sets how often this node has handed the leadership to a healthier one.
     pub fn set_handovers(&self, count: u64) {
         self.set_total("sidelock_leader_handovers", count);
+    }
+
+    /// Sets how often a follower has lacked entries that it had confirmed.
+    pub fn set_lost_logs(&self, count: u64) {
+        self.set_total("sidelock_raft_lost_logs", count);
     }
 
     fn set_total(&self, name: &str, total: u64) {

@@ -101,6 +101,7 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_tunnels_carried", Gauge, &[], "Connections of sidecars that this node carries to another node"),
     metric(Core, "sidelock_elections", Counter, &[], "Times that this node followed a new leader"),
     metric(Core, "sidelock_leader_handovers", Counter, &[], "Times that this node gave up the leadership because its disk or network was clearly slower than another node's"),
+    metric(Core, "sidelock_raft_lost_logs", Counter, &[], "Times that a follower of this node lacked entries that it had confirmed, as after a start from an older disk image"),
     metric(Core, "sidelock_log_syncs", Counter, &[], "Syncs of the log to disk"),
     metric(Core, "sidelock_log_sync_seconds", Histogram, &[], "Duration of a sync of the log to disk"),
     metric(Core, "sidelock_entry_commands", Histogram, &[], "Commands in one log entry"),

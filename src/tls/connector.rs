@@ -53,6 +53,10 @@ pub struct Connector {
     credentials: Option<Credentials>,
     resolver: Arc<Resolver>,
     is_node: bool,
+    /// Replaces [`CONNECT_TIMEOUT`].
+    connect_timeout: Option<Duration>,
+    /// The kernel closes a connection if sent bytes stay unacknowledged for this time.
+    ack_timeout: Option<Duration>,
     address_book: Arc<AddressBook>,
 }
 
@@ -63,6 +67,8 @@ impl Connector {
             credentials,
             resolver: Arc::default(),
             is_node: false,
+            connect_timeout: None,
+            ack_timeout: None,
             address_book: Arc::default(),
         }
     }
@@ -73,6 +79,24 @@ impl Connector {
     pub fn with_node_mark(mut self) -> Self {
         self.is_node = true;
         self
+    }
+
+    /// For nodes that are far apart.
+    #[must_use]
+    pub fn with_connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_timeout = Some(timeout);
+        self
+    }
+
+    /// Connections end if the other machine acknowledges nothing for this time.
+    #[must_use]
+    pub fn with_ack_timeout(mut self, timeout: Duration) -> Self {
+        self.ack_timeout = Some(timeout);
+        self
+    }
+
+    pub fn connect_timeout(&self) -> Duration {
+        self.connect_timeout.unwrap_or(CONNECT_TIMEOUT)
     }
 
     pub fn credentials(&self) -> Option<&Credentials> {
@@ -105,7 +129,7 @@ impl Connector {
     pub async fn open_socket(&self, address: &str) -> io::Result<TcpStream> {
         let uri = Uri::try_from(format!("http://{address}")).map_err(io::Error::other)?;
         let candidates = self.candidates(&uri).await?;
-        timeout(CONNECT_TIMEOUT, connect_to_any(candidates)).await?
+        timeout(self.connect_timeout(), connect_to_any(candidates)).await?
     }
 
     /// A channel on a connection that exists already. The channel does not connect again when it breaks.
@@ -153,15 +177,15 @@ impl Connector {
         let mut used = None;
         let connect = async {
             let socket = connect_to_any(candidates).await?;
-            if !self.is_node {
-                set_ack_timeout(&socket, ACK_TIMEOUT)?;
+            if let Some(limit) = self.ack_timeout.or((!self.is_node).then_some(ACK_TIMEOUT)) {
+                set_ack_timeout(&socket, limit)?;
             }
             let address = socket.peer_addr()?;
             used = Some(address);
             self.address_book.record_use(name, address);
             self.secure(host, socket).await
         };
-        let connected = timeout(CONNECT_TIMEOUT, connect).await;
+        let connected = timeout(self.connect_timeout(), connect).await;
         let connected = connected.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
         match (used, &connected) {
             (Some(address), Ok(_)) => self.address_book.publish(name, address),

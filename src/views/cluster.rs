@@ -60,6 +60,10 @@ pub struct ClusterStatusBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub finalize_due: Option<bool>,
+    /// A change of the nodes that has begun, in words. The leader finishes it by itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub unfinished_change: Option<String>,
     /// The keys of `settings` in which the members that answer differ. Absent if they agree.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

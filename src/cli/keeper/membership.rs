@@ -68,6 +68,9 @@ fn removal(status: &ClusterStatusBody, replicas: u16) -> Option<Change> {
 
 /// Fails with what is missing unless each node up to `replicas` votes with its present disk.
 pub fn check_complete(status: &ClusterStatusBody, replicas: u16) -> Result<(), Failure> {
+    if let Some(change) = &status.unfinished_change {
+        return Err(Failure::unavailable(change));
+    }
     for node in 1..=replicas {
         if !has_role(status, node, "voter") {
             return Err(Failure::unavailable(format!(

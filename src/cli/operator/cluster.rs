@@ -71,7 +71,7 @@ enum Command {
     },
     /// Transfer the leadership to another node
     Transfer {
-        /// Node id of the new leader. Default: the node that is most up to date
+        /// Node id of the new leader. Default: the healthiest voter that is up to date
         #[arg(value_parser = clap::value_parser!(u16).range(1..))]
         node: Option<u16>,
     },
@@ -198,7 +198,9 @@ fn print_table(status: &ClusterStatusBody) -> CommandResult {
         Some(format!("node {} cannot lead: {reason}", member.node))
     });
     let tunnels = members.iter().flat_map(describe_tunnels);
-    for line in differences.chain(obstacles).chain(tunnels) {
+    let change = status.unfinished_change.iter();
+    let change = change.map(|it| format!("unfinished change: {it}"));
+    for line in change.chain(differences).chain(obstacles).chain(tunnels) {
         print::line(&print::sanitize(&line))?;
     }
     Ok(exit::OK)

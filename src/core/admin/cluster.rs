@@ -12,7 +12,9 @@ use super::authorization::authorize_change;
 use super::cluster_status::cluster_status;
 use super::context::{AdminContext, AdminState, not_in_cluster};
 use crate::auth::rules::Right;
-use crate::membership::change::MembershipManager;
+use crate::membership::change::MembershipError;
+use crate::membership::local_node::LocalNode;
+use crate::membership::{admission, finalize};
 use sidelock_http::json::{OK, json_response};
 use sidelock_http::json_object;
 use sidelock_http::json_object::parse_object;
@@ -88,19 +90,27 @@ async fn change_membership(
         check_content_type(&headers)?;
         parse_object(&body)?
     };
-    let membership = MembershipManager::new(&admin.local_node).ok_or_else(not_in_cluster)?;
     let node_id = body.node.flatten().filter(|node_id| *node_id != 0);
+    // The change goes on if the caller leaves.
+    let change = tokio::spawn(change(admin.local_node.clone(), verb, node_id));
+    let stopped = |_| MembershipError::UnknownOutcome("the node stopped".into());
+    change.await.map_err(stopped)??;
+    Ok(json_response(OK, &cluster_status(&admin.local_node).await))
+}
+
+async fn change(node: LocalNode, verb: String, node_id: Option<u16>) -> Result<(), Problem> {
+    let manager = node.membership().ok_or_else(not_in_cluster)?;
     let required = || {
         let text = "`node` must be a node id from 1 to 65535";
         node_id.ok_or_else(|| Problem::invalid(text))
     };
     match verb.as_str() {
-        "add" => membership.add(required()?).await?,
-        "promote" => membership.promote(required()?).await?,
-        "remove" => membership.remove(required()?).await?,
-        "replace" => membership.replace(required()?).await?,
-        "transfer" => membership.transfer_leadership(node_id).await?,
-        "finalize" => membership.finalize().await?,
+        "add" => admission::add(&node, &manager, required()?).await?,
+        "promote" => manager.promote(required()?).await?,
+        "remove" => manager.remove(required()?).await?,
+        "replace" => admission::replace(&node, &manager, required()?).await?,
+        "transfer" => manager.transfer_leadership(node_id).await?,
+        "finalize" => finalize::finalize(&node, &manager).await?,
         other => {
             let text = format!(
                 "`{other}` does not exist: use add, promote, remove, replace, transfer or finalize"
@@ -108,5 +118,5 @@ async fn change_membership(
             return Err(Problem::new(ProblemCode::NotFound, text));
         }
     }
-    Ok(json_response(OK, &cluster_status(&admin.local_node).await))
+    Ok(())
 }

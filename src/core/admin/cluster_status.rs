@@ -1,8 +1,10 @@
 //! The state of the cluster for `GET /v1/cluster`: its members, the leader, and the progress of each node.
 
 use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver as _;
 
 use crate::membership::local_node::LocalNode;
+use crate::membership::steps::UnfinishedChange;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::raft_types::split_raft_id;
@@ -84,8 +86,20 @@ async fn add_group(body: &mut ClusterStatusBody, local_node: &LocalNode, group: 
     body.applied = Some(own.applied);
     body.table_version = Some(table_version);
     body.table_usage = Some(usage_body(usage));
+    body.unfinished_change = unfinished_change(group);
     body.finalize_due = Some(finalize_due);
     body.different_settings = Some(different_settings(&reports)).filter(|it| !it.is_empty());
+}
+
+/// A change also counts as unfinished while its last entry is not committed.
+fn unfinished_change(group: &RaftGroup) -> Option<String> {
+    let metrics = group.raft().server_metrics().borrow_watched().clone();
+    let (latest, committed) = (
+        metrics.membership_config,
+        metrics.committed_membership_config,
+    );
+    let mut changes = [latest, committed].into_iter();
+    changes.find_map(|it| Some(UnfinishedChange::of(it.membership())?.to_string()))
 }
 
 fn usage_body(usage: UsageView) -> TableUsageBody {

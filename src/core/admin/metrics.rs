@@ -94,6 +94,8 @@ impl MetricsCollector {
             collect_replica_lag(table.group(), progress.last_index, &mut stats);
             self.metrics.set_stalls(table.stall_count());
             self.metrics.set_handovers(table.group().handover_count());
+            self.metrics
+                .set_lost_logs(table.group().traffic().lost_log_count());
         } else {
             // A removed node must not keep its last values.
             let names = [

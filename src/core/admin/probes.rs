@@ -9,6 +9,7 @@ use utoipa::OpenApi;
 use super::cluster_status::READY_LAG_MAX;
 use super::context::{AdminContext, AdminState};
 use super::problem::unavailable;
+use crate::raft::history::ROLLBACK_ADVICE;
 use crate::raft::status::LogProgress;
 use sidelock_http::json::{HealthBody, OK, json_response};
 use sidelock_http::route::{ResponseFormat, Route};
@@ -74,6 +75,9 @@ fn find_obstacle(admin: &AdminContext) -> Option<&'static str> {
     let Some(group) = admin.local_node.group() else {
         return Some("this node belongs to no cluster yet");
     };
+    if group.has_diverged() {
+        return Some(ROLLBACK_ADVICE);
+    }
     if group.leadership().borrow().leader.is_none() {
         return Some("no leader is known");
     }

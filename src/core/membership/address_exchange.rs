@@ -53,6 +53,8 @@ impl AddressExchange {
                 && !mutants::is_active(Mutant::ReportedAddressIgnored)
             {
                 client.try_also(address, socket_address);
+                // Another attempt before the next failure would disturb this one.
+                calls.remove(address);
             }
         }
     }

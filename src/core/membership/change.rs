@@ -1,39 +1,26 @@
-//! Changes the membership for operators: adds, promotes, removes and replaces nodes, and transfers the leadership. Only the
-//! leader does this, one change at a time.
+//! Changes the membership for operators, and transfers the leadership. Only the leader does this, one change at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver as _;
-use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, Instant as _, RaftMetrics, ServerState};
-use tokio::time::{sleep, timeout};
+use openraft::ChangeMembers;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::timeout;
 
-use super::incarnation::{next_incarnation, with_retired};
-use super::local_node::LocalNode;
-use super::peer_client::PeerCallError;
+use super::steps::{Step, UnfinishedChange};
+use crate::leadership::handle::PolicyHandle;
+use crate::leadership::policy::LeadershipPolicy;
 use crate::raft::group::RaftGroup;
-use crate::raft::status::MemberStatus;
-use crate::raft_types::{Member, TypeConfig};
-use crate::settings::eligibility::Obstacle;
-use crate::settings::setting::Setting;
-use sidelock_wire::v1::NodeSettings;
+use crate::raft_types::{Member, Membership, is_quorum, node_id_of};
+use crate::timings::STORE_TIMEOUT;
+use sidelock_mutants::{self as mutants, Mutant};
 
-/// Time to commit one change of the membership.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time to commit one change of the membership, which has up to two entries.
+const CHANGE_TIMEOUT: Duration = STORE_TIMEOUT.saturating_mul(2);
 /// Time for a new node to catch up before it votes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
-/// A node with fewer missing entries counts as caught up. It receives them while the change commits.
-pub(super) const CATCH_UP_LAG_MAX: u64 = 1_000;
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A node is alive if it has answered a heartbeat or an append within this time.
-const ALIVE_WINDOW: Duration = Duration::from_secs(3);
-/// How long a new leader waits for first answers of the nodes that a change needs.
-const ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a change waits for the end of an election.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// With the slowest disks, an election takes two fsyncs, and one before them.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Why the membership did not change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,448 +36,312 @@ pub enum MembershipError {
     Rejected(String),
     /// A node that has to take part did not answer.
     #[error("{0}")]
-    PeerCall(#[from] PeerCallError),
+    PeerCall(String),
     /// The change may have been made. It is safe to repeat it.
     #[error("the outcome is unknown: {0}")]
     UnknownOutcome(String),
 }
 
+type ChangeResult<T = ()> = Result<T, MembershipError>;
+
+/// Clones share the order of the changes.
 #[derive(Clone)]
 pub struct MembershipManager {
-    pub(super) group: RaftGroup,
-    pub(super) local_node: LocalNode,
+    group: RaftGroup,
+    policy: PolicyHandle,
+    turn: Arc<Mutex<()>>,
+}
+
+/// The right to make the next change, with the membership that it starts from.
+pub(super) struct Turn<'a> {
+    pub membership: Membership,
+    _guard: MutexGuard<'a, ()>,
+}
+
+impl Turn<'_> {
+    /// The members with this node id, oldest first. There are several while the node is being replaced.
+    pub fn disks_of(&self, node_id: u16) -> impl Iterator<Item = &Member> {
+        let members = self.membership.nodes().map(|(_, member)| member);
+        members.filter(move |member| member.node_id == node_id)
+    }
+
+    /// The Raft id of a node's newest disk.
+    fn find(&self, node_id: u16) -> ChangeResult<u64> {
+        let newest = self.disks_of(node_id).last().map(Member::raft_id);
+        let missing = || MembershipError::NotFound(format!("node {node_id} is not in the cluster"));
+        newest.ok_or_else(missing)
+    }
+
+    fn is_voter(&self, id: u64) -> bool {
+        self.membership.voter_ids().any(|voter| voter == id)
+    }
 }
 
 impl MembershipManager {
-    /// `None` if the node belongs to no cluster.
-    pub fn new(local_node: &LocalNode) -> Option<Self> {
-        Some(Self {
-            group: local_node.group()?,
-            local_node: local_node.clone(),
-        })
+    pub(crate) fn new(group: RaftGroup, policy: PolicyHandle) -> Self {
+        let turn = Arc::default();
+        Self {
+            group,
+            policy,
+            turn,
+        }
     }
 
-    /// Adds a new node that has asked to join. It becomes a learner.
-    pub async fn add(&self, node_id: u16) -> Result<(), MembershipError> {
-        let _guard = self.local_node.membership_lock().lock().await;
-        self.require_leadership().await?;
-        let existing = self.incarnations(node_id);
-        let request = self.take_join_request(node_id);
-        match (existing.last(), request) {
-            (Some(existing), Some(new)) if new.disk_id != existing.member.disk_id => {
-                Err(MembershipError::Rejected(format!(
-                    "node {node_id} is in the cluster with another disk: use `cluster replace {node_id}`"
-                )))
-            }
-            (Some(_), _) => Ok(()),
-            (None, None) => Err(no_join_request(node_id, "start it with --join")),
-            (None, Some(new)) => self.add_learner(new).await.map(|_id| ()),
-        }
+    pub fn group(&self) -> &RaftGroup {
+        &self.group
+    }
+
+    pub fn policy(&self) -> &PolicyHandle {
+        &self.policy
+    }
+
+    /// Makes a disk a learner. It must belong to this cluster already. If its node has an earlier disk, the leader replaces
+    /// that one by itself.
+    pub async fn add_learner(&self, member: Member) -> ChangeResult {
+        self.commit_learner(&self.take_turn().await?, member).await
+    }
+
+    pub(super) async fn commit_learner(&self, _turn: &Turn<'_>, member: Member) -> ChangeResult {
+        let add = BTreeMap::from([(member.raft_id(), member)]);
+        self.commit(ChangeMembers::AddNodes(add)).await
     }
 
     /// Makes a learner a voter when it has caught up.
-    pub async fn promote(&self, node_id: u16) -> Result<(), MembershipError> {
-        let _guard = self.local_node.membership_lock().lock().await;
-        self.require_leadership().await?;
-        let status = self.find_member(node_id)?;
-        if status.is_voter {
+    pub async fn promote(&self, node_id: u16) -> ChangeResult {
+        let mut turn = self.take_turn().await?;
+        if turn.disks_of(node_id).count() > 1 {
+            drop(turn);
+            self.finish_replacement(node_id).await?;
+            turn = self.take_turn().await?;
+        }
+        let id = turn.find(node_id)?;
+        if turn.is_voter(id) {
             return Ok(());
         }
-        self.wait_until_caught_up(status.raft_id).await?;
-        let mut voters = self.voters();
-        voters.insert(status.raft_id);
-        self.check_quorum(&voters).await?;
-        self.commit_change(
-            ChangeMembers::AddVoterIds(BTreeSet::from([status.raft_id])),
-            true,
-        )
-        .await
+        if !self.wait_until_caught_up(id).await? {
+            return Err(rejected("the new node has not caught up yet: try again"));
+        }
+        let step = Step::promotion(&turn.membership, id);
+        self.take_step(&turn.membership, &step).await
     }
 
-    /// Removes a node from the cluster. A leader that is to be removed first transfers its leadership. Then the caller gets
+    /// Removes a node with all its disks. A leader that is to be removed first transfers its leadership. Then the caller gets
     /// `NotLeader`, and the new leader has to remove it.
-    pub async fn remove(&self, node_id: u16) -> Result<(), MembershipError> {
-        let _guard = self.local_node.membership_lock().lock().await;
-        self.require_leadership().await?;
-        let status = self.find_member(node_id)?;
-        if !status.is_voter {
-            return self.commit_removal(&status, None).await;
-        }
-        let mut rest = self.voters();
-        rest.remove(&status.raft_id);
-        if rest.is_empty() {
-            return Err(MembershipError::Rejected(
-                "the last voter of a cluster cannot be removed".into(),
-            ));
-        }
-        self.check_quorum(&rest).await?;
-        if status.raft_id == self.group.raft_id() {
+    pub async fn remove(&self, node_id: u16) -> ChangeResult {
+        let turn = self.take_turn().await?;
+        turn.find(node_id)?;
+        let disks = turn.disks_of(node_id).map(Member::raft_id).collect();
+        let step = Step::removal(&turn.membership, disks);
+        if step.removed.contains(&self.group.raft_id()) && !step.voters.is_empty() {
+            self.check_quorum(&turn.membership, &step).await?;
             self.transfer_to(None).await?;
-            self.require_leadership().await?;
             return Err(self.not_leader());
         }
-        self.commit_removal(&status, Some(rest)).await
+        self.take_step(&turn.membership, &step).await
     }
 
-    /// Replaces the disk of a node by a new one that has asked to join.
-    pub async fn replace(&self, node_id: u16) -> Result<(), MembershipError> {
-        let _guard = self.local_node.membership_lock().lock().await;
-        self.require_leadership().await?;
-        let mut incarnations = self.incarnations(node_id);
-        let Some(newest) = incarnations.pop() else {
-            return Err(MembershipError::NotFound(format!(
-                "node {node_id} is not in the cluster: use `cluster add {node_id}`"
-            )));
-        };
-        let request = self.take_join_request(node_id);
-        let (old, new) = match (incarnations.pop(), request) {
-            // An earlier replacement was interrupted. The new disk is already a learner.
-            (Some(old), _) => (old, newest.raft_id),
-            (None, Some(new)) if new.disk_id != newest.member.disk_id => {
-                let id = self.add_learner(new).await?;
-                (newest, id)
-            }
-            (None, Some(_) | None) => {
-                return Err(no_join_request(
-                    node_id,
-                    "start it with an empty data directory",
-                ));
-            }
-        };
-        if !old.is_voter {
-            return self.commit_removal(&old, None).await;
+    /// Waits until the newest disk of a node has caught up, and has taken the place of the earlier ones.
+    pub async fn finish_replacement(&self, node_id: u16) -> ChangeResult {
+        let id = self.take_turn().await?.find(node_id)?;
+        if !self.wait_until_caught_up(id).await? {
+            return Err(MembershipError::UnknownOutcome(
+                "the new disk has not caught up yet; it replaces the old one when it has".into(),
+            ));
         }
-        self.wait_until_caught_up(new).await?;
-        let mut voters = self.voters();
-        voters.remove(&old.raft_id);
-        voters.insert(new);
-        self.check_quorum(&voters).await?;
-        self.commit_removal(&old, Some(voters)).await
+        let turn = self.take_turn().await?;
+        let old = turn.disks_of(node_id).map(Member::raft_id);
+        let old: BTreeSet<u64> = old.filter(|it| *it < id).collect();
+        if old.is_empty() {
+            return Ok(());
+        }
+        let step = UnfinishedChange::Replacement { old, new: id }.last_step(&turn.membership);
+        self.take_step(&turn.membership, &step).await
+    }
+
+    /// Finishes the change that has begun, unless an operator's request is at work.
+    pub(crate) async fn finish_in_background(&self) {
+        let finish = async {
+            let _guard = self.turn.try_lock().ok()?;
+            let membership = self.membership().await.ok()?;
+            let change = UnfinishedChange::of(&membership)?;
+            let step = change.last_step(&membership);
+            Some(self.take_step(&membership, &step).await)
+        };
+        if let Some(Err(error)) = finish.await {
+            tracing::debug!(%error, "membership change not finished yet");
+        }
     }
 
     /// Changes the addresses of a member. The caller has checked that the member answers there.
-    pub async fn relocate(&self, id: u64, grpc: &str, http: &str) -> Result<(), MembershipError> {
-        let _guard = self.local_node.membership_lock().lock().await;
-        self.require_leadership().await?;
-        let mut members = MemberStatus::list(&self.group).into_iter();
-        let known = members.find(|node| node.raft_id == id);
-        let known = known
-            .ok_or_else(|| MembershipError::NotFound(format!("no member has the Raft id {id}")))?;
+    pub async fn relocate(&self, id: u64, grpc: &str, http: &str) -> ChangeResult {
+        let turn = self.take_turn().await?;
+        let missing = || MembershipError::NotFound(format!("no member has the Raft id {id}"));
+        let known = turn.membership.get_node(&id).ok_or_else(missing)?;
         let moved = Member {
             grpc_address: grpc.to_owned(),
             http_address: http.to_owned(),
-            ..known.member.clone()
+            ..known.clone()
         };
-        if moved == known.member {
+        if moved == *known {
             return Ok(());
         }
         tracing::info!(
             node = moved.node_id,
-            from = known.member.grpc_address,
+            from = known.grpc_address,
             to = grpc,
             "member address changed"
         );
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, moved)]));
-        self.commit_change(change, true).await
+        self.commit(change).await
     }
 
-    /// Transfers the leadership to a node, or to the voter with the most entries if `node_id` is `None`.
-    pub async fn transfer_leadership(&self, node_id: Option<u16>) -> Result<(), MembershipError> {
-        let _guard = self.local_node.membership_lock().lock().await;
+    /// Transfers the leadership to a node, or to the best successor. Does not wait for other changes: the next leader finishes
+    /// those that have begun.
+    pub async fn transfer_leadership(&self, node_id: Option<u16>) -> ChangeResult {
         self.require_leadership().await?;
-        self.transfer_to(node_id).await
+        let Some(node_id) = node_id else {
+            return self.transfer_to(None).await;
+        };
+        let membership = self.membership().await?;
+        let is_wanted = |id: &u64| node_id_of(*id) == node_id;
+        match membership.voter_ids().filter(is_wanted).last() {
+            Some(id) if id == self.group.raft_id() => Ok(()),
+            Some(id) => self.transfer_to(Some(id)).await,
+            None if membership.non_write_voter_ids().any(|id| is_wanted(&id)) => Err(rejected(
+                format!("node {node_id} is no voter: promote it first"),
+            )),
+            None => Err(MembershipError::NotFound(format!(
+                "node {node_id} is not in the cluster"
+            ))),
+        }
     }
 
-    async fn transfer_to(&self, node_id: Option<u16>) -> Result<(), MembershipError> {
-        let target = match node_id {
-            Some(node_id) => self.find_member(node_id)?,
-            None => self.best_successor().await?,
-        };
-        if !target.is_voter {
-            return Err(MembershipError::Rejected(format!(
-                "node {} is no voter: promote it first",
-                target.member.node_id
-            )));
+    async fn transfer_to(&self, wanted: Option<u64>) -> ChangeResult {
+        let (own_id, target) = (self.group.raft_id(), self.find_successor(wanted).await?);
+        let node_id = node_id_of(target);
+        if let Some(obstacle) = self.policy.read(|it| it.obstacle_of(target).cloned()) {
+            return Err(rejected(format!("node {node_id} cannot lead: {obstacle}")));
         }
-        if target.raft_id == self.group.raft_id() {
-            return Ok(());
-        }
-        let is_alive = self
-            .wait_for_alive(|alive| alive.contains(&target.raft_id))
-            .await;
-        if !is_alive {
-            let node_id = target.member.node_id;
-            return Err(MembershipError::Rejected(format!(
-                "node {node_id} does not answer"
-            )));
-        }
-        self.check_may_lead(&target).await?;
         let mut leadership = self.group.leadership();
-        let started = self
-            .group
-            .raft()
-            .trigger()
-            .transfer_leader(target.raft_id)
-            .await;
-        started.map_err(|fatal| MembershipError::UnknownOutcome(fatal.to_string()))?;
-        let transferred = leadership.wait_for(|now| {
-            let leader = now.leader.as_ref().map(|(id, _)| *id);
-            leader.is_some_and(|leader| leader != self.group.raft_id())
-        });
-        match timeout(TRANSFER_TIMEOUT, transferred).await {
-            Ok(Ok(now)) => match &now.leader {
-                Some((id, _)) if node_id.is_some() && *id != target.raft_id => {
-                    Err(MembershipError::Rejected(format!(
-                        "another node than {} has become the leader",
-                        target.member.node_id
-                    )))
-                }
-                _ => Ok(()),
-            },
-            Ok(Err(_closed)) => Err(MembershipError::UnknownOutcome(
-                "the Raft group stopped".into(),
-            )),
-            Err(_elapsed) => Err(MembershipError::UnknownOutcome(
-                "no other node leads yet".into(),
-            )),
-        }
-    }
-
-    /// The running voter with the most entries, of those whose settings let them lead.
-    async fn best_successor(&self) -> Result<MemberStatus, MembershipError> {
-        let mut voters = MemberStatus::list(&self.group);
-        voters.retain(|node| node.is_voter && node.raft_id != self.group.raft_id());
-        let settings = self.local_node.settings();
-        let may_lead = |node: &MemberStatus| settings.obstacle_of_voter(node.raft_id).is_none();
-        let best = |alive: &BTreeSet<u64>| {
-            let running = voters.iter().filter(|node| alive.contains(&node.raft_id));
-            running.max_by_key(|node| (may_lead(node), node.match_index))
-        };
-        self.wait_for_alive(|alive| best(alive).is_some_and(may_lead))
-            .await;
-        let best = best(&self.alive_nodes()).cloned();
-        best.ok_or_else(|| MembershipError::Rejected("no other voter is running".into()))
-    }
-
-    /// Asks the node anew, because it may have restarted with other settings since its last report.
-    async fn check_may_lead(&self, node: &MemberStatus) -> Result<(), MembershipError> {
-        let settings = self.local_node.settings();
-        if settings.controls_access()
-            && let Some(reply) = self.local_node.identify_member(node).await
-        {
-            settings.record_answer(node.raft_id, reply.settings);
-        }
-        match settings.obstacle_of_voter(node.raft_id) {
-            Some(obstacle) => Err(MembershipError::Rejected(format!(
-                "node {} cannot lead: {obstacle}",
-                node.member.node_id
+        let started = self.group.raft().trigger().transfer_leader(target).await;
+        started.map_err(unknown_outcome)?;
+        let transferred =
+            leadership.wait_for(|now| now.leader.as_ref().is_some_and(|(id, _)| *id != own_id));
+        let now = timeout(self.group.timings().transfer_timeout(), transferred).await;
+        let now = now.map_err(|_elapsed| unknown_outcome("no other node leads yet"))?;
+        let now = now.map_err(|_closed| unknown_outcome("the Raft group stopped"))?;
+        match now.leader.as_ref().zip(wanted) {
+            Some(((id, _), wanted)) if *id != wanted => Err(rejected(format!(
+                "another node than {node_id} has become the leader"
             ))),
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
-    /// A member gets the whole table, and serves cached reads by its own rules. Other settings may differ: they change
-    /// only with a restart, for which a rollout first needs the new node.
-    fn check_applicant(
-        &self,
-        node_id: u16,
-        settings: &NodeSettings,
-    ) -> Result<(), MembershipError> {
-        match self.local_node.settings().obstacle_for(settings) {
-            Some(Obstacle::Differs(settings)) if !settings.contains(&Setting::Rules) => Ok(()),
-            Some(obstacle) => Err(MembershipError::Rejected(format!(
-                "node {node_id} cannot join: {obstacle}"
-            ))),
-            None => Ok(()),
-        }
-    }
-
-    fn take_join_request(&self, node_id: u16) -> Option<Member> {
-        self.local_node.recent_join_requests().remove(&node_id)
-    }
-
-    /// Makes the disk part of this cluster with a new Raft id, and then a learner. Returns the Raft id.
-    async fn add_learner(&self, new: Member) -> Result<u64, MembershipError> {
-        let node_id = new.node_id;
-        let members = MemberStatus::list(&self.group).into_iter();
-        let members: Vec<Member> = members.map(|node| node.member).collect();
-        let next = next_incarnation(&members, node_id).ok_or_else(|| {
-            MembershipError::Rejected(format!(
-                "node {node_id} has had 65535 disks: use another node id"
-            ))
-        })?;
-        // A disk that got an incarnation earlier, but never became a member, keeps it if possible.
-        let incarnation = match new.incarnation {
-            0 => next,
-            given if given >= next => given,
-            _ => {
-                return Err(MembershipError::Rejected(format!(
-                    "node {node_id} has got a newer disk than this one: empty its data directory"
-                )));
-            }
+    /// Asks the members anew, because they may have stopped, or restarted with other settings.
+    async fn find_successor(&self, wanted: Option<u64>) -> ChangeResult<u64> {
+        let (limit, asked_at) = (self.call_timeout(), self.policy.ask_members());
+        let find = |policy: &LeadershipPolicy| match wanted {
+            Some(id) => policy.has_answered(id, asked_at).then_some((id, true)),
+            None => policy.best_successor(asked_at),
         };
-        let member = Member {
-            incarnation,
-            retired: BTreeMap::new(),
-            ..new
-        };
-        let raft_id = member.raft_id();
-        let client = self.local_node.peer_client();
-        let report = client.identify(&member.grpc_address).await?;
-        if let Some(settings) = &report.settings {
-            self.check_applicant(node_id, settings)?;
+        let is_alone = |it: &LeadershipPolicy| it.observation().lags.len() == 1;
+        let is_final = |it: &_| find(it).is_some_and(|(_, is_final)| is_final) || is_alone(it);
+        self.policy.wait(limit, is_final).await;
+        let found = self.policy.read(find).map(|(id, _)| id);
+        found.ok_or_else(|| match wanted {
+            Some(id) => rejected(format!("node {} does not answer", node_id_of(id))),
+            None => rejected("no other voter is running"),
+        })
+    }
+
+    /// Returns whether a node has got nearly the whole log in time.
+    async fn wait_until_caught_up(&self, id: u64) -> ChangeResult<bool> {
+        let is_over = |it: &LeadershipPolicy| it.is_caught_up(id) || !it.observation().is_elected;
+        self.policy.ask_members();
+        let is_over = self.policy.wait(CATCH_UP_TIMEOUT, is_over).await;
+        self.require_leadership().await?;
+        Ok(is_over)
+    }
+
+    async fn take_step(&self, membership: &Membership, step: &Step) -> ChangeResult {
+        let change = step.to_change(membership);
+        let change =
+            change.ok_or_else(|| rejected("the last voter of a cluster cannot be removed"))?;
+        self.check_quorum(membership, step).await?;
+        self.commit(change).await
+    }
+
+    /// Refuses a change if no majority of the future voters answers, because it could not be undone. Only answers to new calls
+    /// count: an operator may have stopped a node a moment ago.
+    async fn check_quorum(&self, membership: &Membership, step: &Step) -> ChangeResult {
+        if membership.get_joint_config().contains(&step.voters) {
+            return Ok(()); // each commit needs this majority already
         }
-        let table = self.group.applied_table();
-        let needed = table.read(|table, _| table.counters().table_version);
-        if report.table_version < needed {
-            return Err(MembershipError::Rejected(format!(
-                "node {node_id} cannot apply table version {needed}, which this cluster has: start it with the version of Sidelock that the others have"
-            )));
-        }
-        client
-            .admit(&member.grpc_address, self.group.cluster_id(), &member)
-            .await?;
-        tracing::info!(node_id, raft_id, disk = %member.disk_id, "node admitted");
-        let add = ChangeMembers::AddNodes(BTreeMap::from([(raft_id, member)]));
-        self.commit_change(add, true).await?;
-        Ok(raft_id)
-    }
-
-    /// Removes a node. If it votes, `voters` are the remaining voters. One of the remaining members remembers the removed
-    /// node, so that its Raft id is never used again.
-    async fn commit_removal(
-        &self,
-        removed: &MemberStatus,
-        voters: Option<BTreeSet<u64>>,
-    ) -> Result<(), MembershipError> {
-        let mut members = MemberStatus::list(&self.group).into_iter();
-        let remaining = members
-            .find(|node| node.is_voter && node.raft_id != removed.raft_id)
-            .ok_or_else(|| MembershipError::Rejected("no voter would remain".into()))?;
-        let member = with_retired(&remaining.member, &removed.member);
-        let remember = ChangeMembers::SetNodes(BTreeMap::from([(remaining.raft_id, member)]));
-        let remove = match voters {
-            Some(voters) => ChangeMembers::ReplaceAllVoters(voters),
-            None => ChangeMembers::RemoveNodes(BTreeSet::from([removed.raft_id])),
-        };
-        let change = ChangeMembers::Batch(vec![remember, remove]);
-        self.commit_change(change, false).await
-    }
-
-    /// Waits until a node has nearly the whole log.
-    async fn wait_until_caught_up(&self, id: u64) -> Result<(), MembershipError> {
-        let wait = async {
-            loop {
-                let metrics = self.metrics();
-                let last = metrics.last_log_index.unwrap_or(0);
-                let replication = metrics.replication.as_ref();
-                let Some(replication) = replication else {
-                    return Err(self.not_leader());
-                };
-                let match_index = replication.get(&id).and_then(|log| log.as_ref());
-                if match_index.is_some_and(|log| log.index + CATCH_UP_LAG_MAX >= last) {
-                    return Ok(());
-                }
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        timeout(CATCH_UP_TIMEOUT, wait)
-            .await
-            .unwrap_or_else(|_elapsed| {
-                Err(MembershipError::Rejected(
-                    "the new node has not caught up yet: try again".into(),
-                ))
-            })
-    }
-
-    /// Commits a change. The same call continues a change that was interrupted.
-    async fn commit_change(
-        &self,
-        change: ChangeMembers<u64, Member>,
-        retain: bool,
-    ) -> Result<(), MembershipError> {
-        let write = self.group.raft().change_membership(change, retain);
-        match timeout(CHANGE_TIMEOUT, write).await {
-            Ok(Ok(response)) => {
-                tracing::info!(membership = ?response.membership, "membership changed");
-                Ok(())
-            }
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
-                Err(self.not_leader())
-            }
-            Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {
-                Err(MembershipError::UnknownOutcome("the leader changed".into()))
-            }
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-                Err(MembershipError::Rejected(error.to_string()))
-            }
-            Ok(Err(RaftError::APIError(ClientWriteError::PreconditionFailed(error)))) => {
-                Err(MembershipError::Rejected(error.to_string()))
-            }
-            Ok(Err(RaftError::Fatal(fatal))) => {
-                Err(MembershipError::UnknownOutcome(fatal.to_string()))
-            }
-            Err(_elapsed) => Err(MembershipError::UnknownOutcome(
-                "no quorum has confirmed it yet".into(),
-            )),
-        }
-    }
-
-    /// Refuses a change if no majority of the future voters is alive, because it could not be undone.
-    async fn check_quorum(&self, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
-        let alive_voters = |alive: &BTreeSet<u64>| voters.intersection(alive).count();
-        if self
-            .wait_for_alive(|alive| alive_voters(alive) * 2 > voters.len())
-            .await
-        {
+        let (asked_at, voters) = (self.policy.ask_members(), &step.voters);
+        let answers = |it: &LeadershipPolicy, id: &u64| it.has_answered(*id, asked_at);
+        let is_enough = |it: &_| is_quorum(std::slice::from_ref(voters), |id| answers(it, id));
+        if self.policy.wait(self.call_timeout(), is_enough).await {
             return Ok(());
         }
-        Err(MembershipError::Rejected(format!(
+        let count = |it: &_| voters.iter().filter(|id| answers(it, id)).count();
+        Err(rejected(format!(
             "the cluster would lose its quorum: of the {} voters after the change, only {} answer",
             voters.len(),
-            alive_voters(&self.alive_nodes())
+            self.policy.read(count)
         )))
     }
 
-    /// Returns whether enough nodes are alive. It waits for some heartbeats, because a new leader has no answers yet.
-    async fn wait_for_alive(&self, enough: impl Fn(&BTreeSet<u64>) -> bool) -> bool {
-        let wait = async {
-            while !enough(&self.alive_nodes()) {
-                sleep(POLL_INTERVAL).await;
-            }
+    async fn commit(&self, change: ChangeMembers<u64, Member>) -> ChangeResult {
+        let write = self.group.raft().change_membership(change, false);
+        let Ok(written) = timeout(CHANGE_TIMEOUT, write).await else {
+            return Err(unknown_outcome(
+                "no quorum has confirmed it yet; the cluster finishes it if one does",
+            ));
         };
-        timeout(ALIVE_TIMEOUT, wait).await.is_ok()
+        let response = written.map_err(|error| match error {
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => self.not_leader(),
+            RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
+                unknown_outcome("the leader changed")
+            }
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::InProgress(_),
+            )) => rejected(
+                "an earlier change still waits for a quorum: start the nodes that are down",
+            ),
+            RaftError::APIError(error) => rejected(error),
+            RaftError::Fatal(fatal) => unknown_outcome(fatal),
+        })?;
+        tracing::info!(membership = ?response.membership, "membership changed");
+        Ok(())
     }
 
-    /// This node, and all nodes that have answered it recently.
-    fn alive_nodes(&self) -> BTreeSet<u64> {
-        let metrics = self.metrics();
-        let answers = metrics.heartbeat.iter().flatten();
-        let recent =
-            answers.filter(|(_, at)| at.as_ref().is_some_and(|at| at.elapsed() < ALIVE_WINDOW));
-        recent
-            .map(|(id, _)| *id)
-            .chain([self.group.raft_id()])
-            .collect()
+    /// Waits for earlier changes, and ends a joint membership that one of them has left.
+    pub(super) async fn take_turn(&self) -> ChangeResult<Turn<'_>> {
+        let _guard = self.turn.lock().await;
+        self.require_leadership().await?;
+        // openraft changes the membership only after an entry of this term is committed.
+        let mut leadership = self.group.leadership();
+        let is_settled = leadership.wait_for(|now| now.serving || !now.is_elected);
+        drop(timeout(STORE_TIMEOUT, is_settled).await);
+        let mut membership = self.membership().await?;
+        if let Some(joint @ UnfinishedChange::Joint { .. }) = UnfinishedChange::of(&membership)
+            && !mutants::is_active(Mutant::ChangeNotFinished)
+        {
+            self.take_step(&membership, &joint.last_step(&membership))
+                .await?;
+            membership = self.membership().await?;
+        }
+        Ok(Turn { membership, _guard })
     }
 
     /// Fails unless this node leads. If no leader is known, it first waits for the end of the election.
-    pub(super) async fn require_leadership(&self) -> Result<(), MembershipError> {
+    async fn require_leadership(&self) -> ChangeResult {
         let mut leadership = self.group.leadership();
-        let known = leadership.wait_for(|now| {
-            now.leader
-                .as_ref()
-                .is_some_and(|(id, _)| *id != self.group.raft_id())
-                || self.metrics().state == ServerState::Leader
-        });
-        if timeout(ELECTION_TIMEOUT, known).await.is_err() {
-            tracing::debug!("no leader is known");
-        }
-        if self.metrics().state == ServerState::Leader {
-            Ok(())
-        } else {
-            Err(self.not_leader())
-        }
+        let known = leadership.wait_for(|now| now.leader.is_some() || now.is_elected);
+        drop(timeout(self.group.timings().read_timeout(), known).await);
+        let is_elected = leadership.borrow().is_elected;
+        is_elected.then_some(()).ok_or_else(|| self.not_leader())
     }
 
     pub(super) fn not_leader(&self) -> MembershipError {
@@ -499,29 +350,20 @@ impl MembershipManager {
         MembershipError::NotLeader(other.map(|(_, member)| Box::new(member)))
     }
 
-    /// The members with this node id, oldest first. There are two while the node is being replaced.
-    fn incarnations(&self, node_id: u16) -> Vec<MemberStatus> {
-        let mut members = MemberStatus::list(&self.group);
-        members.retain(|node| node.member.node_id == node_id);
-        members
+    async fn membership(&self) -> ChangeResult<Membership> {
+        let state = self.group.vote_and_membership().await;
+        Ok(state.map_err(|_stopped| self.not_leader())?.1)
     }
 
-    fn find_member(&self, node_id: u16) -> Result<MemberStatus, MembershipError> {
-        let newest = self.incarnations(node_id).pop();
-        newest.ok_or_else(|| {
-            MembershipError::NotFound(format!("node {node_id} is not in the cluster"))
-        })
-    }
-
-    fn voters(&self) -> BTreeSet<u64> {
-        self.group.raft().voter_ids().collect()
-    }
-
-    fn metrics(&self) -> RaftMetrics<TypeConfig> {
-        self.group.raft().metrics().borrow_watched().clone()
+    fn call_timeout(&self) -> Duration {
+        self.group.timings().call_timeout()
     }
 }
 
-fn no_join_request(node_id: u16, advice: &str) -> MembershipError {
-    MembershipError::NotFound(format!("no new node {node_id} has asked to join: {advice}"))
+pub(super) fn rejected(reason: impl ToString) -> MembershipError {
+    MembershipError::Rejected(reason.to_string())
+}
+
+pub(super) fn unknown_outcome(reason: impl ToString) -> MembershipError {
+    MembershipError::UnknownOutcome(reason.to_string())
 }

@@ -15,52 +15,52 @@ use sidelock_table::version;
 /// How often the leader of a new cluster repeats a failed attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-impl MembershipManager {
-    /// Switches on the newest table version, if all members can apply it. Repeating it has no effect.
-    ///
-    /// # Errors
-    /// If a member does not answer, or if members run different versions.
-    pub async fn finalize(&self) -> Result<(), MembershipError> {
-        // A node that is admitted meanwhile might be too old.
-        let _guard = self.local_node.membership_lock().lock().await;
-        self.require_leadership().await?;
-        let members = MemberStatus::list(&self.group);
-        let reports = members.iter().map(|it| self.local_node.identify_member(it));
-        let reports = join_all(reports).await;
-        let versions = reports
-            .into_iter()
-            .map(|report| report.map(|it| it.table_version));
-        let versions: Vec<Option<u32>> = versions.collect();
-        let newest = versions.iter().flatten().copied().max();
-        let newest = newest.unwrap_or(version::NEWEST);
-        let obstacles = members.iter().zip(versions).filter_map(|(member, known)| {
-            let node_id = member.member.node_id;
-            match known {
-                None => Some(format!("node {node_id} does not answer")),
-                Some(known) if known < newest => {
-                    Some(format!("node {node_id} runs an older version of Sidelock"))
-                }
-                Some(_) => None,
+/// Switches on the newest table version, if all members can apply it. Repeating it has no effect.
+///
+/// # Errors
+/// If a member does not answer, or if members run different versions.
+pub async fn finalize(
+    node: &LocalNode,
+    manager: &MembershipManager,
+) -> Result<(), MembershipError> {
+    // A node that is admitted meanwhile might be too old.
+    let _turn = manager.take_turn().await?;
+    let members = MemberStatus::list(manager.group());
+    let reports = members.iter().map(|it| node.identify_member(it));
+    let reports = join_all(reports).await;
+    let versions = reports
+        .into_iter()
+        .map(|report| report.map(|it| it.table_version));
+    let versions: Vec<Option<u32>> = versions.collect();
+    let newest = versions.iter().flatten().copied().max();
+    let newest = newest.unwrap_or(version::NEWEST);
+    let obstacles = members.iter().zip(versions).filter_map(|(member, known)| {
+        let node_id = member.member.node_id;
+        match known {
+            None => Some(format!("node {node_id} does not answer")),
+            Some(known) if known < newest => {
+                Some(format!("node {node_id} runs an older version of Sidelock"))
             }
-        });
-        let obstacles: Vec<String> = obstacles.collect();
-        if !obstacles.is_empty() {
-            return Err(MembershipError::Rejected(format!(
-                "{}: start all nodes with the new version, then repeat this command",
-                obstacles.join(", ")
-            )));
+            Some(_) => None,
         }
-        let command = Command::SetTableVersion(newest);
-        let proposed = self.group.propose(vec![command]).await;
-        proposed.map_err(|error| match error {
-            ProposeError::NotLeader => self.not_leader(),
-            ProposeError::UnknownOutcome | ProposeError::Stopped(_) => {
-                MembershipError::UnknownOutcome(error.to_string())
-            }
-        })?;
-        tracing::info!(table_version = newest, "table version finalized");
-        Ok(())
+    });
+    let obstacles: Vec<String> = obstacles.collect();
+    if !obstacles.is_empty() {
+        return Err(MembershipError::Rejected(format!(
+            "{}: start all nodes with the new version, then repeat this command",
+            obstacles.join(", ")
+        )));
     }
+    let command = Command::SetTableVersion(newest);
+    let proposed = manager.group().propose(vec![command]).await;
+    proposed.map_err(|error| match error {
+        ProposeError::NotLeader => manager.not_leader(),
+        ProposeError::UnknownOutcome | ProposeError::Stopped(_) => {
+            MembershipError::UnknownOutcome(error.to_string())
+        }
+    })?;
+    tracing::info!(table_version = newest, "table version finalized");
+    Ok(())
 }
 
 /// Gives a new cluster the newest table version, so that only clusters of an older release need an operator for it. Ends
@@ -78,10 +78,10 @@ pub async fn finalize_new_cluster(node: &LocalNode, group: &RaftGroup) {
             if may_be_old || counters.table_version >= version::NEWEST {
                 return;
             }
-            let Some(membership) = MembershipManager::new(node) else {
+            let Some(membership) = node.membership() else {
                 return;
             };
-            match membership.finalize().await {
+            match finalize(node, &membership).await {
                 Ok(()) => return,
                 Err(error) => tracing::debug!(%error, "new cluster not finalized yet"),
             }

@@ -7,10 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::address_exchange::AddressExchange;
 use super::bootstrap_plan::{ConfiguredPeer, NodeInfo};
+use super::change::MembershipManager;
 use super::join_requests::JoinRequests;
 use super::peer_client::PeerClient;
 use crate::backup::first_state::FirstState;
 use crate::raft::group::{CurrentGroup, RaftGroup};
+use crate::raft::history::ROLLBACK_ADVICE;
 use crate::raft::peer_addresses::PeerAddresses;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::raft_types::{Member, Membership, split_raft_id};
@@ -18,6 +20,7 @@ use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
 use crate::storage::disk_identity::{ClusterBinding, Departure, DiskIdentity};
 use crate::storage::state_machine::InitialState;
+use crate::timings::RaftTimings;
 use crate::tunnels::registry::TunnelRegistry;
 use sidelock_platform::clock::SharedClock;
 use sidelock_table::version;
@@ -35,6 +38,7 @@ pub struct LocalNodeConfig {
     pub http_address: String,
     pub region: String,
     pub prefers_leading: bool,
+    pub timings: RaftTimings,
     /// Whether the membership has to take over these addresses if it has others.
     pub updates_address: bool,
     /// The state with which `peers` form their cluster.
@@ -61,7 +65,7 @@ struct LocalNodeInner {
     inactive_reason: Mutex<Option<String>>,
     /// Held while the disk is bound to a cluster.
     binding_lock: tokio::sync::Mutex<()>,
-    membership_lock: tokio::sync::Mutex<()>,
+    membership: Mutex<Option<MembershipManager>>,
     is_founder: AtomicBool,
 }
 
@@ -89,7 +93,7 @@ impl LocalNode {
             inactive_reason: Mutex::default(),
             binding_lock: tokio::sync::Mutex::default(),
             is_founder: AtomicBool::new(false),
-            membership_lock: tokio::sync::Mutex::default(),
+            membership: Mutex::default(),
         }))
     }
 
@@ -141,9 +145,19 @@ impl LocalNode {
         self.0.join_requests.recent(self.0.clock.now())
     }
 
-    /// Hold it during a change of the membership.
-    pub(super) fn membership_lock(&self) -> &tokio::sync::Mutex<()> {
-        &self.0.membership_lock
+    /// `None` unless this node takes part in a cluster.
+    pub fn membership(&self) -> Option<MembershipManager> {
+        let manager = self.0.membership.lock();
+        manager.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn set_membership(&self, manager: Option<MembershipManager>) {
+        let known = self.0.membership.lock();
+        *known.unwrap_or_else(PoisonError::into_inner) = manager;
+    }
+
+    pub(super) fn address_exchange(&self) -> &AddressExchange {
+        &self.0.address_exchange
     }
 
     /// The data that this node reports to other nodes.
@@ -171,7 +185,8 @@ impl LocalNode {
             .peers
             .iter()
             .map(|peer| format!("{}={}", peer.node_id, peer.address));
-        let obstacle = self.0.settings.obstacle();
+        let obstacle = self.0.settings.obstacle().map(|it| it.to_string());
+        let obstacle = self.rollback_notice().or(obstacle);
         v1::IdentifyReply {
             node_id: u32::from(info.node_id),
             disk_id: info.disk_id.0.to_be_bytes().to_vec(),
@@ -192,7 +207,7 @@ impl LocalNode {
             tunnel_count: self.0.tunnels.open_count(),
             tunnels: self.0.tunnels.list(),
             settings: Some(self.0.settings.own()),
-            cannot_lead: obstacle.map(|it| it.to_string()).unwrap_or_default(),
+            cannot_lead: obstacle.unwrap_or_default(),
             socket_addresses: self.0.address_exchange.report(),
         }
     }
@@ -203,25 +218,10 @@ impl LocalNode {
         if own.raft_id == member.raft_id {
             return Some(own);
         }
-        self.identify_peer(member.raft_id, &member.member).await
-    }
-
-    /// What another member reports about itself. `None` if the member does not answer.
-    pub(super) async fn identify_peer(
-        &self,
-        raft_id: u64,
-        member: &Member,
-    ) -> Option<v1::IdentifyReply> {
-        let moved = self.0.peer_addresses.get(raft_id);
-        let address = moved.as_deref().unwrap_or(&member.grpc_address);
-        let (client, exchange) = (&self.0.peer_client, &self.0.address_exchange);
-        let reply = client.identify(address).await.ok();
-        let reply = reply.filter(|reply| reply.raft_id == raft_id);
-        match &reply {
-            Some(reply) => exchange.record_answer(client, address, &reply.socket_addresses),
-            None => exchange.record_failure(address),
-        }
-        reply
+        let moved = self.0.peer_addresses.get(member.raft_id);
+        let address = moved.as_deref().unwrap_or(&member.member.grpc_address);
+        let reply = self.0.peer_client.identify(address).await.ok();
+        reply.filter(|reply| reply.raft_id == member.raft_id)
     }
 
     /// This node as a member of its cluster. The incarnation is 0 before the node belongs to one.
@@ -296,7 +296,13 @@ impl LocalNode {
     /// The reason why this node takes no part in a cluster, for operators; `None` if it does, or if no reason is known.
     pub fn inactive_reason(&self) -> Option<String> {
         let reason = self.0.inactive_reason.lock();
-        reason.unwrap_or_else(PoisonError::into_inner).clone()
+        let reason = reason.unwrap_or_else(PoisonError::into_inner).clone();
+        self.rollback_notice().or(reason)
+    }
+
+    fn rollback_notice(&self) -> Option<String> {
+        let has_diverged = self.group().is_some_and(|group| group.has_diverged());
+        has_diverged.then(|| ROLLBACK_ADVICE.to_owned())
     }
 
     pub(super) fn clear_inactive_reason(&self) {

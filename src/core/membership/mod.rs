@@ -1,6 +1,7 @@
 //! How a node joins or forms a cluster, and how the members of a cluster change.
 
 mod address_exchange;
+pub mod admission;
 pub mod bootstrap;
 pub mod bootstrap_plan;
 pub mod change;
@@ -10,7 +11,7 @@ mod join_requests;
 pub mod key_exchange;
 pub mod local_node;
 pub mod peer_client;
-pub mod preferred_leader;
+pub mod peer_poll;
 pub mod self_check;
 pub mod service;
-pub mod settings_check;
+pub mod steps;

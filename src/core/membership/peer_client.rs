@@ -9,16 +9,15 @@ use tonic::{Response, Status};
 
 use super::bootstrap_plan::{ConfiguredPeer, NodeInfo};
 use crate::raft::messages::{parse_disk_id, parse_node_id};
-use crate::raft::network::PeerChannels;
+use crate::raft::peer_channels::PeerChannels;
 use crate::raft_codec::member_to_proto;
 use crate::raft_types::Member;
 use sidelock_config::address;
 use sidelock_wire::v1;
 use sidelock_wire::v1::membership_client::MembershipClient;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longer, because this call may change the membership.
-const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A check-in may make further calls, and change the membership.
+const CALLS_PER_CHECK_IN: u32 = 5;
 
 /// Why a call to another node failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +56,7 @@ impl PeerClient {
     pub async fn identify(&self, address: &str) -> Result<v1::IdentifyReply, PeerCallError> {
         let mut client = self.client(address)?;
         let call = client.identify(v1::IdentifyRequest {});
-        into_reply(address, timeout(CALL_TIMEOUT, call).await)
+        into_reply(address, timeout(self.call_timeout(), call).await)
     }
 
     /// Asks the node at an address for keys of the token issuer. `None` if it has no newer ones.
@@ -68,7 +67,7 @@ impl PeerClient {
     ) -> Result<Option<v1::IssuerKeySet>, PeerCallError> {
         let mut client = self.client(address)?;
         let call = client.get_issuer_keys(request);
-        into_reply(address, timeout(CALL_TIMEOUT, call).await).map(|reply| reply.keys)
+        into_reply(address, timeout(self.call_timeout(), call).await).map(|reply| reply.keys)
     }
 
     /// Makes the node at an address part of a new cluster; durable there on return.
@@ -83,7 +82,7 @@ impl PeerClient {
             cluster_id: cluster_id.to_owned(),
             members: members.iter().map(member_to_proto).collect(),
         });
-        into_reply(address, timeout(CALL_TIMEOUT, call).await).map(|_reply| ())
+        into_reply(address, timeout(self.call_timeout(), call).await).map(|_reply| ())
     }
 
     /// Admits the node at an address to an existing cluster; durable there on return.
@@ -98,7 +97,7 @@ impl PeerClient {
             cluster_id: cluster_id.to_owned(),
             member: Some(member_to_proto(member)),
         });
-        into_reply(address, timeout(CALL_TIMEOUT, call).await).map(|_reply| ())
+        into_reply(address, timeout(self.call_timeout(), call).await).map(|_reply| ())
     }
 
     /// Asks the node at an address to let this one join its cluster.
@@ -111,7 +110,7 @@ impl PeerClient {
         let call = client.announce(v1::AnnounceRequest {
             member: Some(member_to_proto(own)),
         });
-        into_reply(address, timeout(CALL_TIMEOUT, call).await)
+        into_reply(address, timeout(self.call_timeout(), call).await)
     }
 
     /// Reports this node's address to the member at another address.
@@ -122,7 +121,10 @@ impl PeerClient {
     ) -> Result<v1::CheckInReply, PeerCallError> {
         let mut client = self.client(address)?;
         let call = client.check_in(request);
-        into_reply(address, timeout(CHECK_IN_TIMEOUT, call).await)
+        into_reply(
+            address,
+            timeout(CALLS_PER_CHECK_IN * self.call_timeout(), call).await,
+        )
     }
 
     /// Where the host name in `address` has last led.
@@ -148,6 +150,10 @@ impl PeerClient {
         }
         tracing::info!(address, %socket_address, "a member does not answer; also trying the address at which another reaches it");
         self.redirect(address, socket_address);
+    }
+
+    fn call_timeout(&self) -> Duration {
+        self.0.timings().call_timeout()
     }
 
     fn client(&self, address: &str) -> Result<MembershipClient<Channel>, PeerCallError> {

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::bootstrap_plan::address_conflict;
 use super::local_node::LocalNode;
-use crate::raft::candidacy::ElectionHold;
+use crate::leadership::policy::LeadershipPolicy;
 use crate::raft::group::RaftGroup;
 use crate::raft::leadership::Leadership;
 use crate::raft_codec::member_to_proto;
@@ -82,7 +82,9 @@ async fn check(node: &LocalNode, group: &RaftGroup, is_first: bool) -> Option<De
     if join_all(copies).await.contains(&true) {
         return Some(Departure::Copied);
     }
-    group.hold_elections(ElectionHold::CopyCheck, false);
+    if let Some(manager) = node.membership() {
+        manager.policy().update(LeadershipPolicy::record_copy_check);
+    }
     // Also without members: a node that has moved before it got its first entry knows the others only from its command line.
     let replies = check_in_with_members(node, group.cluster_id(), &members).await;
     if replies.own_cluster.iter().any(|reply| reply.removed) {

@@ -6,7 +6,6 @@ use futures::future::join;
 use tonic::{Request, Response, Status};
 
 use super::bootstrap_plan::{ConfiguredPeer, compute_cluster_id};
-use super::change::MembershipManager;
 use super::incarnation::has_left;
 use super::local_node::LocalNode;
 use super::peer_client::process_nonce_from_bytes;
@@ -227,7 +226,7 @@ impl MembershipService {
         if !group.raft().is_leader() {
             return Ok(());
         }
-        let Some(membership) = MembershipManager::new(&self.node) else {
+        let Some(membership) = self.node.membership() else {
             return Ok(()); // this node has just left the cluster
         };
         let changed = membership

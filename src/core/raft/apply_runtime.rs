@@ -11,6 +11,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
+use super::traffic::RaftTraffic;
 use crate::raft_types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::storage::snapshot::SnapshotBuilder;
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
@@ -24,12 +25,21 @@ pub struct OffloadedStateMachine {
     machine: Arc<Mutex<StateMachine>>,
     /// `None` in simulations, which have one thread.
     runtime: Option<Handle>,
+    traffic: Arc<RaftTraffic>,
 }
 
 impl OffloadedStateMachine {
-    pub(super) fn new(machine: StateMachine, runtime: Option<Handle>) -> Self {
+    pub(super) fn new(
+        machine: StateMachine,
+        runtime: Option<Handle>,
+        traffic: Arc<RaftTraffic>,
+    ) -> Self {
         let machine = Arc::new(Mutex::new(machine));
-        Self { machine, runtime }
+        Self {
+            machine,
+            runtime,
+            traffic,
+        }
     }
 
     /// A panic continues in the caller, where openraft notices it.
@@ -71,6 +81,9 @@ impl RaftStateMachine<TypeConfig> for OffloadedStateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        if !force && self.traffic.defers_snapshots() {
+            return None;
+        }
         self.call(|mut machine| async move { machine.try_create_snapshot_builder(force).await })
             .await
     }

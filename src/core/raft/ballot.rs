@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-use crate::raft_runtime::{STORE_TIMEOUT, timer_now};
 use crate::raft_types::Vote;
 use crate::storage::vote_sync::VoteSync;
+use crate::timings::{STORE_TIMEOUT, timer_now};
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// The election in which this node takes part. Clones share it.

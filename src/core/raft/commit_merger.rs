@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_follower_learns_of_commits_in_batches_and_of_the_last_one_at_once() {
-        let (mut pacer, start) = (CommitPacer::default(), crate::raft_runtime::timer_now());
+        let (mut pacer, start) = (CommitPacer::default(), crate::timings::timer_now());
         for (ms, commit, last, passed) in [(0, 1, 2, 1), (4, 2, 3, 1), (5, 3, 4, 3), (6, 4, 4, 4)] {
             let mut append = append(commit, last, commit);
             pacer.pace(start + Duration::from_millis(ms), &mut append);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::raft_runtime::timer_now;
+use crate::timings::timer_now;
 
 #[derive(Debug, Default)]
 pub(super) struct CommitTimes(Mutex<Proposals>);

@@ -1,4 +1,4 @@
-//! The calls to other nodes with which voters check each other. Simulations replace them.
+//! The calls to other nodes with which followers check their leader. Simulations replace them.
 
 use crate::raft_types::Member;
 use sidelock_wire::v1;
@@ -23,11 +23,4 @@ pub trait FailoverNetwork {
         member: &Member,
         leader: v1::Vote,
     ) -> impl Future<Output = Option<v1::LeaderDownReply>> + Send;
-
-    /// Returns `None` if the call fails. For a node of an earlier release, the reply is empty.
-    fn health(
-        &self,
-        id: u64,
-        member: &Member,
-    ) -> impl Future<Output = Option<v1::HealthReply>> + Send;
 }

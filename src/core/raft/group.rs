@@ -1,39 +1,40 @@
 //! The Raft group of this node: proposes log entries, confirms that this node leads, and stops.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, LinearizableReadError, RaftError};
 use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::ClientWriteResponse;
-use openraft::{LinearizerOption, ReadPolicy, SnapshotPolicy};
+use openraft::raft::{AppendEntriesRequest, ClientWriteResponse};
+use openraft::{LinearizerOption, RaftMetrics, ReadPolicy, SnapshotPolicy};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 use super::apply_runtime::OffloadedStateMachine;
 use super::ballot::Ballot;
-use super::broken_calls::BrokenCalls;
-use super::candidacy::{ElectionHold, ElectionHolds, ServingPermit};
 use super::commit_times::CommitTimes;
+use super::history::{self, ROLLBACK_ADVICE};
 use super::leader_evidence::LeaderEvidence;
-use super::leadership::{Leadership, ServingState, Slowness, publish_leadership};
+use super::leadership::{Leadership, ServingState, publish_leadership};
 use super::network::ReplicaId;
 use super::read_confirmation::{Deposed, HeartbeatNetwork, ReadConfirmer};
 use super::timed_network::TimedNetwork;
-use crate::raft_runtime::STORE_TIMEOUT;
+use super::traffic::RaftTraffic;
 use crate::raft_types::{
-    CommandBatch, LogId, Member, Membership, StoredMembership, TypeConfig, Vote,
+    CommandBatch, LogId, Member, Membership, StoredMembership, TypeConfig, Vote, node_id_of,
 };
 use crate::storage::data_dir::Storage;
 use crate::storage::error::StorageError;
 use crate::storage::log_sizes::LogSizes;
 use crate::storage::snapshot_file::SnapshotFile;
 use crate::storage::state_machine::AppliedTable;
+use crate::timings::{RaftTimings, STORE_TIMEOUT};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::command::Command;
 use sidelock_table::duration::millis;
@@ -45,52 +46,12 @@ use sidelock_wire::v1;
 pub const PROPOSE_TIMEOUT: Duration = STORE_TIMEOUT;
 /// How often a leader whose lease has expired tries a proposal again.
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Time for a quorum to confirm that this node still leads.
-pub const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Entries in one append. The log reader limits their bytes, too.
 const APPEND_ENTRIES_MAX: u64 = 512;
 /// Large steps keep the number of RocksDB's range tombstones small.
 const PURGE_ENTRIES_MAX: u64 = 10_000;
-/// Time to send and install a snapshot; after it, Raft starts again.
+/// Time to install a snapshot, besides the time to send it. After it, Raft starts again.
 const SNAPSHOT_TIMEOUT_MS: u64 = 120_000;
-
-/// How quickly the group notices that its leader is silent. It notices sooner that the process has ended: see
-/// [`super::failover`].
-///
-/// A follower starts an election when it has received no heartbeat for `election_timeout_max` (the leader's lease) and
-/// then for a random time between the two election timeouts. Lower values replace a dead leader sooner, but mistake a busy
-/// machine for a dead one more often.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RaftTimings {
-    pub heartbeat_interval: Duration,
-    /// Must be more than twice the heartbeat interval.
-    pub election_timeout_min: Duration,
-    pub election_timeout_max: Duration,
-}
-
-impl RaftTimings {
-    pub const HEARTBEAT_INTERVAL_DEFAULT: Duration = Duration::from_millis(100);
-    pub const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(400);
-
-    /// An election starts 2.75 to 3.5 times `election_timeout` after the last heartbeat.
-    pub fn new(heartbeat_interval: Duration, election_timeout: Duration) -> Self {
-        Self {
-            heartbeat_interval,
-            election_timeout_min: election_timeout,
-            election_timeout_max: election_timeout * 7 / 4,
-        }
-    }
-}
-
-impl Default for RaftTimings {
-    /// The lease is 0.7 s, and the random time 0.4 to 0.7 s. An election starts some 1.2 s after the last heartbeat.
-    fn default() -> Self {
-        Self::new(
-            Self::HEARTBEAT_INTERVAL_DEFAULT,
-            Self::ELECTION_TIMEOUT_DEFAULT,
-        )
-    }
-}
 
 /// How much of the log is kept, in entries and in bytes; the limit that is reached first counts. Each entry is a whole batch of
 /// commands.
@@ -144,7 +105,7 @@ pub enum ProposeError {
 pub enum ReadError {
     #[error("this node is not the leader")]
     NotLeader,
-    /// There was no confirmation within [`READ_TIMEOUT`].
+    /// There was no confirmation within [`RaftTimings::read_timeout`].
     #[error("no quorum has confirmed that this node is the leader")]
     NoQuorum,
     #[error("the Raft group has stopped: {0}")]
@@ -159,7 +120,7 @@ pub enum GroupError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error("Raft cannot start: {0}")]
-    Raft(Box<Fatal<TypeConfig>>),
+    Raft(Box<RaftError<TypeConfig, openraft::ConfigError>>),
 }
 
 /// The Raft group of this node; `None` while the node belongs to no cluster. Then it neither votes nor stores entries.
@@ -179,10 +140,12 @@ struct RaftGroupInner {
     leadership: watch::Receiver<Leadership>,
     leader_evidence: LeaderEvidence,
     read_confirmer: Mutex<ReadConfirmer>,
-    election_holds: std::sync::Mutex<ElectionHolds>,
     serving_state: watch::Sender<ServingState>,
     ballot: Ballot,
-    broken_calls: BrokenCalls,
+    traffic: Arc<RaftTraffic>,
+    timings: RaftTimings,
+    metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
+    has_diverged: AtomicBool,
     log_sizes: LogSizes,
     commit_times: CommitTimes,
     health_reply: std::sync::Mutex<v1::HealthReply>,
@@ -210,38 +173,39 @@ impl RaftGroup {
         let (log_store, (state_machine, applied_table)) = storage.load().await?;
         let config = Arc::new(raft_config(timings, retention).validate()?);
         let ballot = Ballot::new(log_store.vote_sync(replica_id.raft_id));
-        let (broken_calls, log_sizes) = (BrokenCalls::default(), log_store.sizes());
+        let (traffic, log_sizes) = (Arc::<RaftTraffic>::default(), log_store.sizes());
         let timed_network = TimedNetwork {
-            broken_calls: broken_calls.clone(),
+            traffic: Arc::clone(&traffic),
             inner: network.clone(),
             ballot: ballot.clone(),
-            call_timeout: timings.election_timeout_min,
+            call_timeout: timings.heartbeat_timeout(),
         };
         let raft = openraft::Raft::build(
             replica_id.raft_id,
             config,
             timed_network,
             log_store,
-            OffloadedStateMachine::new(state_machine, apply_runtime),
+            OffloadedStateMachine::new(state_machine, apply_runtime, Arc::clone(&traffic)),
         )
         .await
-        .map_err(|fatal| GroupError::Raft(Box::new(fatal)))?;
+        .map_err(|error| GroupError::Raft(Box::new(error)))?;
         let (sender, leadership) = watch::channel(Leadership::default());
         let (serving_state, state) = watch::channel(ServingState::default());
-        let lease = timings.election_timeout_max;
-        let publisher = publish_leadership(raft.clone(), sender, state, lease);
+        let publisher = publish_leadership(raft.clone(), sender, state, timings);
         let group = Self(Arc::new(RaftGroupInner {
             replica_id,
+            metrics: raft.metrics(),
             raft,
             applied_table,
             is_migrated: storage.is_migrated(),
             leadership,
             leader_evidence: LeaderEvidence::default(),
             read_confirmer: Mutex::new(ReadConfirmer::new(network)),
-            election_holds: std::sync::Mutex::default(),
             serving_state,
             ballot,
-            broken_calls,
+            traffic,
+            timings,
+            has_diverged: AtomicBool::new(false),
             log_sizes,
             commit_times: CommitTimes::default(),
             health_reply: std::sync::Mutex::default(),
@@ -255,38 +219,21 @@ impl RaftGroup {
         self.0.raft.run();
     }
 
-    /// The node starts elections only while no hold is set.
-    pub fn hold_elections(&self, hold: ElectionHold, is_held: bool) {
-        let holds = self.0.election_holds.lock();
-        let mut holds = holds.unwrap_or_else(PoisonError::into_inner);
-        match is_held {
-            true => holds.insert(hold),
-            false => holds.remove(&hold),
-        };
-        self.0.raft.runtime_config().elect(holds.is_empty());
-    }
-
-    pub fn stands_for_election(&self) -> bool {
-        let holds = self.0.election_holds.lock();
-        holds.unwrap_or_else(PoisonError::into_inner).is_empty()
-    }
-
-    pub fn set_serving_permit(&self, permit: ServingPermit) {
+    pub fn set_serving_state(&self, new: ServingState) {
         let state = &self.0.serving_state;
-        state.send_if_modified(|it| std::mem::replace(&mut it.permit, permit) != permit);
+        state.send_if_modified(|it| std::mem::replace(it, new) != new);
     }
 
-    pub fn set_slowness(&self, slowness: Option<Slowness>) {
-        let state = &self.0.serving_state;
-        state.send_if_modified(|it| std::mem::replace(&mut it.slowness, slowness) != slowness);
+    pub fn timings(&self) -> RaftTimings {
+        self.0.timings
     }
 
     pub fn ballot(&self) -> &Ballot {
         &self.0.ballot
     }
 
-    pub fn broken_calls(&self) -> &BrokenCalls {
-        &self.0.broken_calls
+    pub fn traffic(&self) -> &RaftTraffic {
+        &self.0.traffic
     }
 
     pub fn log_sizes(&self) -> &LogSizes {
@@ -298,7 +245,7 @@ impl RaftGroup {
         self.0.commit_times.longest_wait()
     }
 
-    /// What this node reports to the other voters about its disk and its links.
+    /// What this node reports to the members that poll it.
     pub fn health_reply(&self) -> v1::HealthReply {
         let reply = self.0.health_reply.lock();
         reply.unwrap_or_else(PoisonError::into_inner).clone()
@@ -309,13 +256,55 @@ impl RaftGroup {
         *known.unwrap_or_else(PoisonError::into_inner) = reply;
     }
 
-    /// Starts to transfer the leadership to a healthier voter. If that voter does not take it, a usual election follows.
-    pub async fn hand_over(&self, successor: u64) {
-        self.0.handovers.fetch_add(1, Ordering::Relaxed);
-        // An error means that the group has stopped.
-        self.0.raft.trigger().transfer_leader(successor).await.ok();
+    /// The last entry of this node's log that it knows to be committed.
+    pub fn last_commit(&self) -> Option<LogId> {
+        self.0.metrics.borrow_watched().local_committed
     }
 
+    /// Whether this node has committed an entry.
+    pub fn has_committed(&self, entry: LogId) -> bool {
+        history::committed_log(&self.0.metrics.borrow_watched()).includes(entry)
+    }
+
+    /// Compares an entry that another member has committed with this node's log.
+    pub fn compare_commit(&self, member: u64, entry: LogId) {
+        let metrics = self.0.metrics.borrow_watched();
+        if history::contradicts_commit(&metrics, entry) {
+            self.record_divergence(member, entry, metrics.local_committed);
+        }
+    }
+
+    /// Compares the entries that a leader names with this node's log.
+    pub(super) fn compare_append(&self, append: &AppendEntriesRequest<TypeConfig>) {
+        let metrics = self.0.metrics.borrow_watched();
+        if let Some(entry) = history::find_contradiction(&metrics, append) {
+            let leader = append.vote.leader_id.voted_for;
+            self.record_divergence(leader, entry, metrics.local_committed);
+        }
+    }
+
+    fn record_divergence(&self, member: u64, theirs: LogId, own: Option<LogId>) {
+        if !self.0.has_diverged.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                node = node_id_of(member),
+                its_entry = %theirs,
+                own_entry = own.map(tracing::field::display),
+                reason = ROLLBACK_ADVICE,
+                "node neither leads nor serves"
+            );
+        }
+    }
+
+    /// Whether this node and another one have committed different entries. It then takes no part until it restarts.
+    pub fn has_diverged(&self) -> bool {
+        self.0.has_diverged.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_handover(&self) {
+        self.0.handovers.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// How often this node has given the leadership away because it was slow.
     pub fn handover_count(&self) -> u64 {
         self.0.handovers.load(Ordering::Relaxed)
     }
@@ -399,12 +388,16 @@ impl RaftGroup {
     }
 
     /// After `Ok`, [`RaftGroup::applied_table`] contains everything that any node acknowledged before this call. Returns the
-    /// index of the last log entry that this needs. Takes at most [`READ_TIMEOUT`].
+    /// index of the last log entry that this needs. Takes at most [`RaftTimings::read_timeout`].
     ///
     /// # Errors
     /// See [`ReadError`].
     pub async fn read_index(&self) -> Result<u64, ReadError> {
-        let read = timeout(READ_TIMEOUT, self.confirmed_read_position()).await;
+        let read = timeout(
+            self.0.timings.read_timeout(),
+            self.confirmed_read_position(),
+        )
+        .await;
         read.unwrap_or(Err(ReadError::NoQuorum)).map(|id| id.index)
     }
 
@@ -427,7 +420,7 @@ impl RaftGroup {
 
     /// Returns the last committed entry of this leader, or else the first of its term, once the entry is applied.
     async fn read_position(&self, option: LinearizerOption) -> Result<LogId, ReadError> {
-        let option = option.with_wait_timeout(READ_TIMEOUT);
+        let option = option.with_wait_timeout(self.0.timings.read_timeout());
         let linearizer = self.0.raft.get_read_linearizer(option).await;
         let ready = linearizer
             .map_err(read_error)?
@@ -551,15 +544,16 @@ fn raft_config(timings: RaftTimings, retention: LogRetention) -> openraft::Confi
         enable_pre_vote: Some(true),
         // A restarted leader must win an election: its table may lack entries that it once committed.
         enable_leader_restore: Some(false),
-        // A log that is empty again means a lost disk. That needs `cluster replace`, not a silent copy of the log.
-        allow_log_reversion: Some(false),
+        // A follower that runs from an older image of its disk gets the missing entries again. Until then, it could help
+        // to elect a leader that lacks them. An empty disk has another Raft id.
+        allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(retention.entries_per_snapshot),
         replication_lag_threshold: 2 * retention.entries_per_snapshot,
         max_in_snapshot_log_to_keep: retention.entries_retained,
         purge_batch_size: retention.entries_retained.clamp(1, PURGE_ENTRIES_MAX),
         max_payload_entries: APPEND_ENTRIES_MAX,
         install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
-        backoff: "50ms 100ms 200ms ...1s".into(),
+        backoff: Some("50ms 100ms 200ms ...1s".into()),
         ..openraft::Config::default()
     }
 }

@@ -6,9 +6,10 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
 use crate::raft_types::{LogId, Vote};
+use sidelock_wire::v1;
 
 /// Open streams of appends, by the Raft id of their sender. Only senders with a stream have an entry.
-pub(super) type StreamCounts = BTreeMap<u64, usize>;
+pub(crate) type StreamCounts = BTreeMap<u64, usize>;
 
 #[derive(Debug, Default)]
 pub struct LeaderEvidence {
@@ -23,8 +24,10 @@ pub struct Suspicion {
     pub leader: Vote,
     /// The last entry of this node.
     pub last_log: Option<LogId>,
-    /// Whether this node stands for election.
+    /// Whether this node would serve as the leader.
     pub can_lead: bool,
+    /// `None` for a node of a release before 0.4.0.
+    pub fitness: Option<v1::Fitness>,
 }
 
 /// Counts as an open stream of appends until it is dropped.
@@ -49,16 +52,16 @@ impl LeaderEvidence {
         suspicion.filter(|it| it.leader == *leader && !self.has_stream(leader.leader_id.voted_for))
     }
 
-    pub(super) fn set_suspicion(&self, suspicion: Option<Suspicion>) {
+    pub(crate) fn set_suspicion(&self, suspicion: Option<Suspicion>) {
         let known = self.suspicion.lock();
         *known.unwrap_or_else(PoisonError::into_inner) = suspicion;
     }
 
-    pub(super) fn has_stream(&self, sender: u64) -> bool {
+    pub(crate) fn has_stream(&self, sender: u64) -> bool {
         self.streams.borrow().contains_key(&sender)
     }
 
-    pub(super) fn watch_streams(&self) -> watch::Receiver<StreamCounts> {
+    pub(crate) fn watch_streams(&self) -> watch::Receiver<StreamCounts> {
         self.streams.subscribe()
     }
 }

@@ -8,13 +8,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use super::apply_runtime::OffloadedStateMachine;
-use super::candidacy::ServingPermit;
 use crate::raft_types::{Member, TypeConfig};
+use crate::timings::RaftTimings;
 use sidelock_mutants::{self as mutants, Mutant};
-
-/// A leader serves for this many leases after the last reply of a quorum. Ending sooner would detach all sessions whenever
-/// a few heartbeats are late. Safety does not depend on it: without a quorum, nothing commits and no read is confirmed.
-const SERVING_LEASES: u32 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leadership {
@@ -22,6 +18,8 @@ pub struct Leadership {
     pub leader: Option<(u64, Member)>,
     /// The current term.
     pub term: u64,
+    /// This node has won the election of this term. It may have lost its quorum since.
+    pub is_elected: bool,
     /// This node leads with a permit, has applied an entry of its term, and a quorum has answered it lately.
     pub serving: bool,
     /// Only set while this node serves.
@@ -49,9 +47,24 @@ impl Slowness {
     }
 }
 
+/// When a leader may serve. Without the permit it only replicates its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ServingPermit {
+    #[default]
+    Always,
+    InTerm(u64),
+    Never,
+}
+
+impl ServingPermit {
+    pub fn covers(self, term: u64) -> bool {
+        self == Self::Always || self == Self::InTerm(term)
+    }
+}
+
 /// What other parts of the node contribute to [`Leadership`].
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ServingState {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ServingState {
     pub permit: ServingPermit,
     pub slowness: Option<Slowness>,
 }
@@ -83,8 +96,9 @@ pub(super) async fn publish_leadership(
     raft: openraft::Raft<TypeConfig, OffloadedStateMachine>,
     sender: watch::Sender<Leadership>,
     mut state: watch::Receiver<ServingState>,
-    lease: Duration,
+    timings: RaftTimings,
 ) {
+    let lease = timings.lease();
     let _reset = ResetOnDrop(&sender);
     let mut metrics = raft.metrics();
     let mut server = raft.server_metrics();
@@ -102,7 +116,7 @@ pub(super) async fn publish_leadership(
             .map(|at| at.elapsed());
         let server_now = server.borrow_watched().clone();
         let mut now =
-            leadership_from_metrics(&server_now, &metrics.borrow_watched(), lease, contact_age);
+            leadership_from_metrics(&server_now, &metrics.borrow_watched(), timings, contact_age);
         let ServingState { permit, slowness } = *state.borrow_and_update();
         now.serving &= permit.covers(now.term);
         now.slowness = slowness.filter(|_| now.serving);
@@ -132,7 +146,7 @@ pub(super) async fn publish_leadership(
 }
 
 /// Like openraft's `with_raft_state`, which logs an error if its caller stops waiting. `None` if the group has stopped.
-pub(super) async fn read_state<T: Send + 'static>(
+async fn read_state<T: Send + 'static>(
     raft: &openraft::Raft<TypeConfig, OffloadedStateMachine>,
     read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
 ) -> Option<T> {
@@ -164,7 +178,7 @@ fn publish_change(sender: &watch::Sender<Leadership>, now: Leadership) {
 fn leadership_from_metrics(
     server: &openraft::metrics::RaftServerMetrics<TypeConfig>,
     metrics: &openraft::RaftMetrics<TypeConfig>,
-    lease: Duration,
+    timings: RaftTimings,
     contact_age: Option<Duration>,
 ) -> Leadership {
     let term = server.vote.leader_id.term;
@@ -179,7 +193,7 @@ fn leadership_from_metrics(
     } else {
         metrics.last_quorum_acked.as_ref().map(|at| at.elapsed())
     };
-    let doubt_max = doubt_max(lease);
+    let (lease, doubt_max) = (timings.lease(), doubt_max(timings));
     let is_recent = |age: Duration| age < doubt_max;
     let has_leader = match quorum_age {
         Some(age) if leads => is_recent(age),
@@ -196,10 +210,11 @@ fn leadership_from_metrics(
     Leadership {
         leader,
         term,
+        is_elected: leads,
         members: MemberList {
             log_index: log_id.map(|id| id.index),
             nodes: nodes.collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
         },
         serving: leads && has_applied_own_term && quorum_age.is_some_and(is_recent),
         slowness: None,
@@ -211,9 +226,9 @@ fn leadership_from_metrics(
     }
 }
 
-fn doubt_max(lease: Duration) -> Duration {
+fn doubt_max(timings: RaftTimings) -> Duration {
     if mutants::is_active(Mutant::DoubtDetaches) {
-        return lease;
+        return timings.lease();
     }
-    lease * SERVING_LEASES
+    timings.quorum_timeout()
 }

@@ -14,11 +14,13 @@ pub async fn trim_by_size(group: &RaftGroup, retention: LogRetention) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let progress = LogProgress::of(group);
         let unsaved = sizes.bytes_after(progress.snapshot);
-        // Errors mean that the group has stopped.
-        if unsaved >= retention.bytes_per_snapshot
+        let is_due = unsaved >= retention.bytes_per_snapshot
             && progress.applied > progress.snapshot
-            && unsaved >= snapshot_bytes(group).await
-        {
+            && unsaved >= snapshot_bytes(group).await;
+        // If the log outgrows a snapshot that is being sent, the link is too slow anyway.
+        group.traffic().allow_deferred_snapshots(!is_due);
+        // Errors mean that the group has stopped.
+        if is_due {
             trigger.snapshot().await.ok();
         }
         let surplus = sizes.index_before(progress.snapshot, retention.bytes_retained);

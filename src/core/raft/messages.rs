@@ -1,8 +1,8 @@
 //! Converts openraft's requests and replies to protobuf and back.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
 
@@ -11,7 +11,8 @@ use crate::raft_codec::{
     entry_from_bytes, entry_to_bytes, log_id_from_proto, log_id_to_proto, snapshot_meta_from_proto,
     snapshot_meta_to_proto, vote_from_proto, vote_to_proto,
 };
-use crate::raft_types::{DiskId, SnapshotMeta, TypeConfig, Vote};
+use crate::raft_types::{DiskId, LogId, SnapshotMeta, TypeConfig, Vote};
+use sidelock_wire::v1::append_reply::Outcome;
 use sidelock_wire::{disk, v1};
 
 /// A message lacks a field, or has an impossible value.
@@ -86,13 +87,12 @@ pub fn snapshot_meta_from_bytes(bytes: &[u8]) -> Result<SnapshotMeta, MalformedM
 }
 
 /// Converts the reply to one append of a stream.
-pub fn stream_reply_to_proto(result: &StreamAppendResult<TypeConfig>) -> v1::AppendReply {
-    use v1::append_reply::Outcome;
+pub fn stream_reply_to_proto(result: &AppendResult<TypeConfig>) -> v1::AppendReply {
     let outcome = match result {
         Ok(Some(id)) => Outcome::Partial(log_id_to_proto(id)),
         Ok(None) => Outcome::PartialNone(true),
-        Err(StreamAppendError::Conflict(id)) => Outcome::ConflictAt(log_id_to_proto(id)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_proto(vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Outcome::ConflictAt(log_id_to_proto(log_id)),
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_proto(vote)),
     };
     v1::AppendReply {
         outcome: Some(outcome),
@@ -101,55 +101,44 @@ pub fn stream_reply_to_proto(result: &StreamAppendResult<TypeConfig>) -> v1::App
 
 pub fn stream_reply_from_proto(
     reply: &v1::AppendReply,
-) -> Result<StreamAppendResult<TypeConfig>, MalformedMessage> {
-    use v1::append_reply::Outcome;
+) -> Result<AppendResult<TypeConfig>, MalformedMessage> {
     match reply.outcome.as_ref() {
         Some(Outcome::Partial(id)) => Ok(Ok(Some(log_id_from_proto(id)))),
         Some(Outcome::PartialNone(_)) => Ok(Ok(None)),
-        Some(Outcome::ConflictAt(id)) => {
-            Ok(Err(StreamAppendError::Conflict(log_id_from_proto(id))))
+        Some(Outcome::ConflictAt(id)) => Ok(Err(conflict(log_id_from_proto(id)))),
+        Some(Outcome::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_from_proto(vote)))),
+        Some(Outcome::Success(_) | Outcome::Conflict(_)) => {
+            Err(MalformedMessage("a stream has the reply to a heartbeat"))
         }
-        Some(Outcome::HigherVote(vote)) => Ok(Err(StreamAppendError::HigherVote(required_vote(
-            Some(vote),
-        )?))),
-        Some(Outcome::Success(_) | Outcome::Conflict(_)) => Err(MalformedMessage(
-            "a stream has the reply to a single append",
-        )),
         None => Err(MalformedMessage("it has no outcome")),
     }
 }
 
-/// Converts the reply to a single append or heartbeat.
-pub fn append_reply_to_proto(response: &AppendEntriesResponse<TypeConfig>) -> v1::AppendReply {
-    use v1::append_reply::Outcome;
-    let outcome = match response {
-        AppendEntriesResponse::Success => Outcome::Success(true),
-        AppendEntriesResponse::PartialSuccess(Some(id)) => Outcome::Partial(log_id_to_proto(id)),
-        AppendEntriesResponse::PartialSuccess(None) => Outcome::PartialNone(true),
-        AppendEntriesResponse::Conflict => Outcome::Conflict(true),
-        AppendEntriesResponse::HigherVote(vote) => Outcome::HigherVote(vote_to_proto(vote)),
+pub fn heartbeat_reply_to_proto(result: &AppendResult<TypeConfig>) -> v1::AppendReply {
+    let outcome = match result {
+        Ok(_) => Outcome::Success(true),
+        Err(AppendError::Conflict { .. }) => Outcome::Conflict(true),
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_proto(vote)),
     };
     v1::AppendReply {
         outcome: Some(outcome),
     }
 }
 
-pub fn append_reply_from_proto(
+/// `previous` is the `prev_log_id` of the heartbeat.
+pub fn heartbeat_reply_from_proto(
     reply: &v1::AppendReply,
-) -> Result<AppendEntriesResponse<TypeConfig>, MalformedMessage> {
-    use v1::append_reply::Outcome;
-    match reply.outcome.as_ref() {
-        Some(Outcome::Success(_)) => Ok(AppendEntriesResponse::Success),
-        Some(Outcome::Partial(id)) => Ok(AppendEntriesResponse::PartialSuccess(Some(
-            log_id_from_proto(id),
-        ))),
-        Some(Outcome::PartialNone(_)) => Ok(AppendEntriesResponse::PartialSuccess(None)),
-        Some(Outcome::Conflict(_) | Outcome::ConflictAt(_)) => Ok(AppendEntriesResponse::Conflict),
-        Some(Outcome::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(required_vote(
-            Some(vote),
-        )?)),
-        None => Err(MalformedMessage("it has no outcome")),
+    previous: Option<LogId>,
+) -> Result<AppendResult<TypeConfig>, MalformedMessage> {
+    match (reply.outcome.as_ref(), previous) {
+        (Some(Outcome::Success(_)), _) => Ok(Ok(previous)),
+        (Some(Outcome::Conflict(_)), Some(previous)) => Ok(Err(conflict(previous))),
+        _ => stream_reply_from_proto(reply),
     }
+}
+
+fn conflict(log_id: LogId) -> AppendError<TypeConfig> {
+    AppendError::Conflict { log_id, hint: None }
 }
 
 /// Converts a request for a vote or a pre-vote.
@@ -161,18 +150,19 @@ pub fn vote_request_to_proto(
         route: Some(route),
         vote: Some(vote_to_proto(&request.vote)),
         last_log: request.last_log_id.as_ref().map(log_id_to_proto),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-/// Converts a request for a vote or a pre-vote. The caller has checked its route.
+/// Converts a request for a vote or a pre-vote. The caller has checked its route. A transfer ends the lease of `own_vote`.
 pub fn vote_request_from_proto(
     request: &v1::VoteRequest,
+    own_vote: Vote,
 ) -> Result<VoteRequest<TypeConfig>, MalformedMessage> {
     Ok(VoteRequest {
         vote: required_vote(request.vote.as_ref())?,
         last_log_id: request.last_log.as_ref().map(log_id_from_proto),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: request.leadership_transfer.then_some(own_vote),
     })
 }
 
@@ -199,6 +189,7 @@ pub fn leader_down_reply(suspicion: Option<Suspicion>) -> v1::LeaderDownReply {
         confirmed: suspicion.is_some(),
         last_log: suspicion.and_then(|it| it.last_log.as_ref().map(log_id_to_proto)),
         cannot_lead: suspicion.is_some_and(|it| !it.can_lead),
+        fitness: suspicion.and_then(|it| it.fitness),
     }
 }
 
@@ -208,6 +199,7 @@ pub fn parse_leader_down_reply(leader: Vote, reply: &v1::LeaderDownReply) -> Opt
         leader,
         last_log: reply.last_log.as_ref().map(log_id_from_proto),
         can_lead: !reply.cannot_lead,
+        fitness: reply.fitness,
     })
 }
 

@@ -2,20 +2,20 @@
 
 pub mod apply_runtime;
 pub mod ballot;
-pub mod broken_calls;
-pub mod candidacy;
 pub mod commit_merger;
 mod commit_times;
-pub mod failover;
 pub mod failover_network;
 pub mod group;
+pub mod history;
 pub mod leader_evidence;
 pub mod leadership;
 pub mod log_trimmer;
 pub mod messages;
 pub mod network;
 pub mod peer_addresses;
+pub mod peer_channels;
 pub mod read_confirmation;
 pub mod service;
 pub mod status;
 mod timed_network;
+pub mod traffic;

@@ -1,10 +1,8 @@
 //! Sends Raft messages: one connection to each node, and one long stream of appends on it.
 
-use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -13,26 +11,27 @@ use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use tokio::runtime::Handle;
+use prost::Message;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
 use super::commit_merger;
 use super::failover_network::{FailoverNetwork, ProbeOutcome};
 use super::messages::{self, MalformedMessage};
 use super::peer_addresses::PeerAddresses;
+use super::peer_channels::PeerChannels;
 use super::read_confirmation::HeartbeatNetwork;
 use crate::raft_codec::vote_to_proto;
-use crate::raft_runtime::STORE_TIMEOUT;
-use crate::raft_types::{Member, TypeConfig, Vote, split_raft_id};
+use crate::raft_types::{Member, TypeConfig, Vote, node_id_of};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
+use crate::timings::{STORE_TIMEOUT, transmission_time_max};
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::id::Revision;
-use sidelock_tls::connector::Connector;
-use sidelock_tls::node_mark::NODE_WINDOW_BYTES;
 use sidelock_wire::v1;
 use sidelock_wire::v1::membership_client::MembershipClient;
 use sidelock_wire::v1::raft_client::RaftClient;
@@ -40,15 +39,11 @@ use sidelock_wire::v1::timers_client::TimersClient;
 
 /// Bytes of a message between nodes. The log reader returns far less.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// A stream on which a reply is due ends after this time without any reply. openraft then opens another one. The heartbeat
-/// for a read has the same time.
-const REPLY_TIMEOUT: Duration = STORE_TIMEOUT;
-/// All attempts to send a leadership transfer fit into the default election timeout, after which openraft gives up the call.
+/// A stream whose first append has this many bytes serves a node that catches up, and gets a connection of its own.
+const BULK_BYTES_MIN: usize = 32 << 10;
+/// All attempts to send a leadership transfer fit into the default election timeout, after which the leader gives it up.
 const TRANSFER_ATTEMPTS_MAX: u32 = 20;
 const TRANSFER_RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// A connection without any incoming data is probed after this time, and closed if the probe gets no answer within the
-/// same time.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Bytes of one chunk of a snapshot.
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -68,57 +63,6 @@ impl ReplicaId {
             from: self.raft_id,
             to,
         }
-    }
-}
-
-/// Connections to other nodes, by address. There are as many as addresses were ever known.
-#[derive(Debug, Clone)]
-pub struct PeerChannels {
-    connector: Connector,
-    runtime: Handle,
-    channels: Arc<Mutex<BTreeMap<String, Channel>>>,
-}
-
-impl PeerChannels {
-    /// The connections run on `runtime`, whoever calls through them.
-    pub fn new(connector: Connector, runtime: Handle) -> Self {
-        Self {
-            connector: connector.with_node_mark(),
-            runtime,
-            channels: Arc::default(),
-        }
-    }
-
-    pub fn connector(&self) -> &Connector {
-        &self.connector
-    }
-
-    /// The next call to `HOST:PORT` uses a new connection.
-    pub fn reconnect(&self, address: &str) {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        channels.remove(address);
-    }
-
-    /// Returns the connection to `HOST:PORT`. It is established on first use, and again after it broke; both times the
-    /// host name is resolved.
-    ///
-    /// # Errors
-    /// If the address is malformed.
-    pub fn channel(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels.get(address) {
-            return Ok(channel.clone());
-        }
-        let _runtime = self.runtime.enter();
-        let channel = Endpoint::from_shared(format!("http://{address}"))?
-            .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-            .keep_alive_timeout(KEEP_ALIVE_INTERVAL)
-            .keep_alive_while_idle(true)
-            .initial_stream_window_size(NODE_WINDOW_BYTES)
-            .initial_connection_window_size(2 * NODE_WINDOW_BYTES)
-            .connect_with_connector_lazy(self.connector.clone());
-        channels.insert(address.to_owned(), channel.clone());
-        Ok(channel)
     }
 }
 
@@ -177,6 +121,17 @@ impl Network {
         Ok(reply.into_inner())
     }
 
+    /// Returns `None` if the call fails. For a node of 0.2.0 or earlier, the reply is empty.
+    pub async fn health(&self, id: u64, member: &Member) -> Option<v1::HealthReply> {
+        let link = self.link(id, member);
+        let mut client = link.client().ok()?;
+        let route = Some(link.route);
+        match client.health(v1::HealthRequest { route }).await {
+            Ok(reply) => Some(reply.into_inner()),
+            Err(status) => (status.code() == Code::Unimplemented).then(v1::HealthReply::default),
+        }
+    }
+
     fn link(&self, to: u64, node: &Member) -> PeerLink {
         self.link_at(to, &node.grpc_address)
     }
@@ -217,16 +172,6 @@ impl FailoverNetwork for Network {
         let reply = client.confirm_leader_down(v1::LeaderDownRequest { route, leader });
         Some(reply.await.ok()?.into_inner())
     }
-
-    async fn health(&self, id: u64, member: &Member) -> Option<v1::HealthReply> {
-        let link = self.link(id, member);
-        let mut client = link.client().ok()?;
-        let route = Some(link.route);
-        match client.health(v1::HealthRequest { route }).await {
-            Ok(reply) => Some(reply.into_inner()),
-            Err(status) => (status.code() == Code::Unimplemented).then(v1::HealthReply::default),
-        }
-    }
 }
 
 impl HeartbeatNetwork for Network {
@@ -235,13 +180,13 @@ impl HeartbeatNetwork for Network {
         id: u64,
         member: &Member,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> BoxFuture<'static, Option<AppendEntriesResponse<TypeConfig>>> {
+    ) -> BoxFuture<'static, Option<AppendResult<TypeConfig>>> {
         let link = self.link(id, member);
         Box::pin(async move {
             let mut client = link.client().ok()?;
             let call = client.heartbeat(messages::append_to_proto(link.route, &request));
-            let reply = timeout(REPLY_TIMEOUT, call).await.ok()?.ok()?;
-            messages::append_reply_from_proto(reply.get_ref()).ok()
+            let reply = timeout(STORE_TIMEOUT, call).await.ok()?.ok()?;
+            messages::heartbeat_reply_from_proto(reply.get_ref(), request.prev_log_id).ok()
         })
     }
 }
@@ -274,22 +219,33 @@ pub struct PeerLink {
 
 impl PeerLink {
     fn channel(&self) -> Result<Channel, Unreachable<TypeConfig>> {
-        let moved = self.peer_addresses.get(self.route.to);
-        let address = moved.as_deref().unwrap_or(&self.initial_address);
-        let channel = self.channels.channel(address);
-        channel
-            .map_err(|error| Unreachable::from_string(format_args!("address {address:?}: {error}")))
+        self.open(PeerChannels::channel)
     }
 
     fn client(&self) -> Result<RaftClient<Channel>, Unreachable<TypeConfig>> {
-        Ok(RaftClient::new(self.channel()?)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX))
+        self.channel().map(raft_client)
+    }
+
+    fn bulk_client(&self) -> Result<RaftClient<Channel>, Unreachable<TypeConfig>> {
+        if mutants::is_active(Mutant::BulkSharesConnection) {
+            return self.client();
+        }
+        self.open(PeerChannels::bulk_channel).map(raft_client)
+    }
+
+    fn open(
+        &self,
+        open: fn(&PeerChannels, &str) -> Result<Channel, tonic::transport::Error>,
+    ) -> Result<Channel, Unreachable<TypeConfig>> {
+        let moved = self.peer_addresses.get(self.route.to);
+        let address = moved.as_deref().unwrap_or(&self.initial_address);
+        open(&self.channels, address)
+            .map_err(|error| Unreachable::from_string(format_args!("address {address:?}: {error}")))
     }
 
     /// Logs only when the node stops answering and when it answers again, because there are ten heartbeats a second.
     fn log_reachability<T>(&mut self, reply: &Result<T, Status>) {
-        let node = split_raft_id(self.route.to).map_or(0, |(node_id, _)| node_id);
+        let node = node_id_of(self.route.to);
         match reply {
             Err(status) if !self.is_unreachable => {
                 tracing::warn!(node, error = status.message(), "node does not answer");
@@ -301,6 +257,12 @@ impl PeerLink {
     }
 }
 
+fn raft_client(channel: Channel) -> RaftClient<Channel> {
+    RaftClient::new(channel)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
 impl RaftNetworkV2<TypeConfig> for PeerLink {
     type SnapshotData = SnapshotFile;
 
@@ -308,12 +270,13 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let request = messages::append_to_proto(self.route.clone(), &rpc);
         let reply = self.client()?.heartbeat(request).await;
         self.log_reachability(&reply);
         let reply = reply.map_err(rpc_error)?;
-        messages::append_reply_from_proto(reply.get_ref()).map_err(malformed_reply)
+        messages::heartbeat_reply_from_proto(reply.get_ref(), rpc.prev_log_id)
+            .map_err(malformed_reply)
     }
 
     fn stream_append<'s, S>(
@@ -354,9 +317,10 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client()?;
+        let mut client = self.bulk_client()?;
+        let limit = option.hard_ttl() + transmission_time_max(snapshot.snapshot.size());
         let chunks = snapshot_chunks(self.route.clone(), &vote, snapshot);
-        let sent = timeout(option.hard_ttl(), client.install_snapshot(chunks));
+        let sent = timeout(limit, client.install_snapshot(chunks));
         let reply = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             sent = sent => match sent {
@@ -390,8 +354,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
 }
 
 /// The replies to a stream of appends.
-pub type AppendReplies<'s> =
-    BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+pub type AppendReplies<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Sends appends without waiting for the reply to each. The replies come in the same order.
 async fn pipeline_appends<'s, S>(
@@ -401,29 +364,32 @@ async fn pipeline_appends<'s, S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    let mut client = link.client()?;
     let route = link.route.clone();
-    let sent = Arc::new(AtomicU64::new(0));
-    let counter = Arc::clone(&sent);
-    let mut requests = commit_merger::merge_commits(input);
+    let requests = commit_merger::merge_commits(input);
+    let mut requests = requests.map(move |it| messages::append_to_proto(route.clone(), &it));
     // openraft waits for its backoff before it creates a request. Without waiting for the first request here, a node that
     // refuses connections would be called again and again without a pause.
     let Some(first) = requests.next().await else {
         return Ok(stream::empty().boxed());
     };
+    let mut client = match first.encoded_len() >= BULK_BYTES_MIN {
+        true => link.bulk_client()?,
+        false => link.client()?,
+    };
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the receiver limits the unanswered requests"
+    )]
+    let (sizes, unanswered) = mpsc::unbounded_channel();
     let requests = stream::once(std::future::ready(first)).chain(requests);
-    let requests = requests.map(move |request| {
-        counter.fetch_add(1, Ordering::Relaxed);
-        messages::append_to_proto(route.clone(), &request)
-    });
-    let replies = match timeout(REPLY_TIMEOUT, client.append(requests)).await {
+    let requests = requests.inspect(move |it| _ = sizes.send(it.encoded_len() as u64));
+    let replies = match timeout(STORE_TIMEOUT, client.append(requests)).await {
         Err(_elapsed) => return Err(timeout_error("the node did not accept the stream").into()),
         Ok(replies) => replies.map_err(rpc_error)?.into_inner(),
     };
     let state = ReplyStream {
         replies,
-        sent,
-        received: 0,
+        unanswered,
     };
     Ok(Box::pin(stream::unfold(Some(state), |state| async {
         let mut state = state?;
@@ -434,35 +400,37 @@ where
     })))
 }
 
-/// The replies on one stream of appends, and the number of those still due.
+/// The replies on one stream of appends.
 struct ReplyStream {
     replies: Streaming<v1::AppendReply>,
-    sent: Arc<AtomicU64>,
-    received: u64,
+    /// The bytes of each request that has no reply yet. Ends with the requests.
+    unanswered: mpsc::UnboundedReceiver<u64>,
 }
 
 impl ReplyStream {
     /// Returns the next reply, or `None` at the end of the stream. Times out only if a reply is due.
     async fn next_reply(
         &mut self,
-    ) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
-        loop {
-            let due = self.sent.load(Ordering::Relaxed) > self.received;
-            match timeout(REPLY_TIMEOUT, self.replies.next()).await {
-                Err(_elapsed) if due => {
-                    return Some(Err(timeout_error("the node did not reply in time").into()));
-                }
-                Err(_elapsed) => {}
-                Ok(None) => return None,
-                Ok(Some(Err(status))) => return Some(Err(rpc_error(status))),
-                Ok(Some(Ok(reply))) => {
-                    self.received += 1;
-                    return Some(
-                        messages::stream_reply_from_proto(&reply).map_err(malformed_reply),
-                    );
+    ) -> Option<Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>> {
+        let reply = tokio::select! {
+            biased;
+            bytes = self.unanswered.recv() => {
+                let limit = STORE_TIMEOUT + transmission_time_max(bytes.unwrap_or(0));
+                match timeout(limit, self.replies.next()).await {
+                    Ok(reply) => reply,
+                    Err(_elapsed) => return Some(Err(timeout_error("the node did not reply in time").into())),
                 }
             }
-        }
+            // The stream breaks while it is idle, or the request has been sent since the line above looked.
+            reply = self.replies.next() => {
+                self.unanswered.try_recv().ok();
+                reply
+            }
+        };
+        Some(match reply? {
+            Ok(reply) => messages::stream_reply_from_proto(&reply).map_err(malformed_reply),
+            Err(status) => Err(rpc_error(status)),
+        })
     }
 }
 

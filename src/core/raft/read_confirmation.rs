@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::sleep;
 
 use crate::raft_types::{Member, Membership, TypeConfig, Vote, is_quorum};
@@ -25,7 +25,7 @@ pub trait HeartbeatNetwork: Send + Sync + 'static {
         id: u64,
         member: &Member,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> BoxFuture<'static, Option<AppendEntriesResponse<TypeConfig>>>;
+    ) -> BoxFuture<'static, Option<AppendResult<TypeConfig>>>;
 }
 
 /// A voter has accepted a later vote.
@@ -46,7 +46,7 @@ pub(super) struct ReadConfirmer {
 struct HeartbeatOutcome {
     voter: u64,
     round: u64,
-    response: Option<AppendEntriesResponse<TypeConfig>>,
+    response: Option<AppendResult<TypeConfig>>,
 }
 
 impl ReadConfirmer {
@@ -76,7 +76,7 @@ impl ReadConfirmer {
             let outcome = self.in_flight.next().await.ok_or(Deposed)?;
             self.busy.remove(&outcome.voter);
             match outcome.response.filter(|_| outcome.round == self.round) {
-                Some(AppendEntriesResponse::HigherVote(_)) => return Err(Deposed),
+                Some(Err(AppendError::HigherVote(_))) => return Err(Deposed),
                 Some(_) => drop(accepted.insert(outcome.voter)),
                 None => {}
             }
@@ -117,12 +117,11 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use futures::{FutureExt, poll};
-    use openraft::raft::AppendEntriesResponse::{HigherVote, Success};
     use tokio::sync::oneshot;
 
     use super::*;
 
-    type Caller = oneshot::Sender<AppendEntriesResponse<TypeConfig>>;
+    type Caller = oneshot::Sender<AppendResult<TypeConfig>>;
 
     /// The heartbeat that waits for its reply, by voter.
     #[derive(Clone, Default)]
@@ -134,7 +133,7 @@ mod tests {
             id: u64,
             _: &Member,
             _: AppendEntriesRequest<TypeConfig>,
-        ) -> BoxFuture<'static, Option<AppendEntriesResponse<TypeConfig>>> {
+        ) -> BoxFuture<'static, Option<AppendResult<TypeConfig>>> {
             let (caller, reply) = oneshot::channel();
             let earlier = self.0.lock().unwrap().insert(id, caller);
             assert!(earlier.is_none(), "two heartbeats in flight to {id}");
@@ -143,7 +142,7 @@ mod tests {
     }
 
     impl Unanswered {
-        fn answer(&self, id: u64, response: AppendEntriesResponse<TypeConfig>) {
+        fn answer(&self, id: u64, response: AppendResult<TypeConfig>) {
             let caller = self.0.lock().unwrap().remove(&id).unwrap();
             caller.send(response).unwrap();
         }
@@ -164,14 +163,14 @@ mod tests {
         {
             let mut first = pin!(confirmer.confirm(vote, &membership));
             assert!(poll!(&mut first).is_pending());
-            network.answer(2, Success);
+            network.answer(2, Ok(None));
             assert_eq!(first.await, Ok(()));
         }
         let mut second = pin!(confirmer.confirm(vote, &membership));
         assert!(poll!(&mut second).is_pending());
-        network.answer(3, Success);
+        network.answer(3, Ok(None));
         assert!(poll!(&mut second).is_pending());
-        network.answer(3, HigherVote(Vote::new_committed(2, 2)));
+        network.answer(3, Err(AppendError::HigherVote(Vote::new_committed(2, 2))));
         assert_eq!(second.await, Err(Deposed));
     }
 
@@ -181,7 +180,7 @@ mod tests {
         let mut read = pin!(confirmer.confirm(vote, &membership));
         for voter in [2, 4, 5] {
             assert!(poll!(&mut read).is_pending());
-            network.answer(voter, Success);
+            network.answer(voter, Ok(None));
         }
         assert_eq!(read.await, Ok(()));
     }

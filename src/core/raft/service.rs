@@ -3,23 +3,22 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult, VoteRequest};
 use tokio::task::unconstrained;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::commit_merger::CommitPacer;
 use super::group::{CurrentGroup, RaftGroup};
-use super::leadership::read_state;
+use super::history::ROLLBACK_ADVICE;
 use super::messages::{self, MalformedMessage};
 use super::network::MESSAGE_BYTES_MAX;
 use crate::raft_codec::vote_to_proto;
-use crate::raft_runtime::STORE_TIMEOUT;
-use crate::raft_runtime::timer_now;
 use crate::raft_types::TypeConfig;
 use crate::storage::data_dir::Storage;
 use crate::storage::snapshot_file::{IncomingSnapshot, Snapshot, SnapshotFile};
-use sidelock_mutants::{self as mutants, Mutant};
+use crate::timings::timer_now;
 use sidelock_wire::v1;
 use sidelock_wire::v1::raft_server::{Raft, RaftServer};
 
@@ -27,7 +26,7 @@ use sidelock_wire::v1::raft_server::{Raft, RaftServer};
 /// store has its entries.
 const UNSYNCED_APPENDS_MAX: usize = 16_384;
 
-type AppendResult = Result<StreamAppendResult<TypeConfig>, Status>;
+type AppendOutcome = Result<AppendResult<TypeConfig>, Status>;
 
 /// Returns the group of this node if the message is meant for it.
 ///
@@ -100,9 +99,11 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let group = check_route(&self.group, request.route.as_ref())?;
         let rpc = messages::append_from_proto(&request).map_err(malformed_status)?;
-        let has_working_disk = self.storage.disk_delay().pending < STORE_TIMEOUT;
-        let response = answer_heartbeat(&group, rpc, has_working_disk).await?;
-        Ok(Response::new(messages::append_reply_to_proto(&response)))
+        // openraft replies without waiting for the entries that are not durable yet.
+        let result = append(&group, rpc).await?;
+        // A leader must not count on this node.
+        self.storage.check_not_hung().map_err(disk_status)?;
+        Ok(Response::new(messages::heartbeat_reply_to_proto(&result)))
     }
 
     async fn vote(
@@ -111,7 +112,7 @@ impl Raft for RaftService {
     ) -> Result<Response<v1::VoteReply>, Status> {
         let request = request.into_inner();
         let group = check_route(&self.group, request.route.as_ref())?;
-        let rpc = messages::vote_request_from_proto(&request).map_err(malformed_status)?;
+        let rpc = vote_request(&group, &request)?;
         let response = group.raft().vote(rpc).await.map_err(raft_status)?;
         Ok(Response::new(messages::vote_reply_to_proto(&response)))
     }
@@ -122,7 +123,7 @@ impl Raft for RaftService {
     ) -> Result<Response<v1::VoteReply>, Status> {
         let request = request.into_inner();
         let group = check_route(&self.group, request.route.as_ref())?;
-        let rpc = messages::vote_request_from_proto(&request).map_err(malformed_status)?;
+        let rpc = vote_request(&group, &request)?;
         let mut response = group.raft().pre_vote(rpc).await.map_err(raft_status)?;
         response.vote_granted &= !group.ballot().is_open();
         Ok(Response::new(messages::vote_reply_to_proto(&response)))
@@ -138,6 +139,10 @@ impl Raft for RaftService {
         let group = check_route(&self.group, head.route.as_ref())?;
         let vote = messages::required_vote(head.vote.as_ref()).map_err(malformed_status)?;
         let meta = messages::snapshot_meta_from_bytes(&head.meta).map_err(malformed_status)?;
+        if let Some(last) = meta.last_log_id {
+            group.compare_commit(vote.leader_id.voted_for, last);
+        }
+        check_not_diverged(&group)?;
         self.storage.check_not_hung().map_err(disk_status)?;
         let storage = self.storage.clone();
         let incoming = run_blocking(move || storage.receive_snapshot()).await?;
@@ -194,31 +199,30 @@ impl Raft for RaftService {
     }
 }
 
-/// openraft accepts a heartbeat only when all earlier entries are durable. That takes longer than the leader's lease on a
-/// slow disk, and is not needed: the leader concludes only that this node has accepted no later vote. So this replies as
-/// soon as openraft has seen the heartbeat. A node whose disk hangs does not count as alive.
-async fn answer_heartbeat(
-    group: &RaftGroup,
-    rpc: AppendEntriesRequest<TypeConfig>,
-    has_working_disk: bool,
-) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
-    let (vote, previous) = (rpc.vote, rpc.prev_log_id);
-    let may_skip_disk = has_working_disk && rpc.entries.is_empty();
-    let is_accepted = async {
-        if mutants::is_active(Mutant::HeartbeatWaitsForDisk) {
-            return false;
-        }
-        let state = read_state(group.raft(), move |state| {
-            *state.vote_ref() == vote && previous.as_ref() <= state.log_ids.last()
-        });
-        state.await.unwrap_or(false)
-    };
-    tokio::select! {
-        // First, so that openraft gets the heartbeat before the question.
-        biased;
-        response = group.raft().append_entries(rpc) => response.map_err(raft_status),
-        true = is_accepted, if may_skip_disk => Ok(AppendEntriesResponse::Success),
+/// Passes entries or a heartbeat to the group. Simulations call this for each message of a stream.
+///
+/// # Errors
+/// If the group has stopped, or has committed other entries than the cluster.
+pub async fn append(group: &RaftGroup, rpc: AppendEntriesRequest<TypeConfig>) -> AppendOutcome {
+    group.compare_append(&rpc);
+    check_not_diverged(group)?;
+    group.raft().append_entries(rpc).await.map_err(raft_status)
+}
+
+/// The table of this node may be the only one with the lost changes, so nothing may overwrite it.
+fn check_not_diverged(group: &RaftGroup) -> Result<(), Status> {
+    match group.has_diverged() {
+        true => Err(Status::unavailable(ROLLBACK_ADVICE)),
+        false => Ok(()),
     }
+}
+
+fn vote_request(
+    group: &RaftGroup,
+    request: &v1::VoteRequest,
+) -> Result<VoteRequest<TypeConfig>, Status> {
+    let own_vote = group.raft().server_metrics().borrow_watched().vote;
+    messages::vote_request_from_proto(request, own_vote).map_err(malformed_status)
 }
 
 /// Passes a stream of appends to the group, and returns the stream of its replies.
@@ -263,29 +267,21 @@ async fn append_replies(
 fn pipeline_appends(
     group: RaftGroup,
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>>,
-) -> impl Stream<Item = AppendResult> {
+) -> impl Stream<Item = AppendOutcome> {
     let mut commits = CommitPacer::default();
     let appends = input.map(move |mut rpc| {
         commits.pace(timer_now(), &mut rpc);
         let group = group.clone();
         // Tokio's budget could make one append yield, and a later one pass it.
-        unconstrained(async move {
-            let (previous, last) = (rpc.prev_log_id, rpc.entries.last().map(|it| it.log_id));
-            let response = group
-                .raft()
-                .append_entries(rpc)
-                .await
-                .map_err(raft_status)?;
-            Ok(response.into_stream_result(previous, last.or(previous)))
-        })
+        unconstrained(async move { append(&group, rpc).await })
     });
     appends.buffered(UNSYNCED_APPENDS_MAX)
 }
 
 /// Ends after the first reply that is no success, also if no further append arrives.
 fn until_refusal(
-    replies: impl Stream<Item = AppendResult> + Send + 'static,
-) -> impl Stream<Item = AppendResult> {
+    replies: impl Stream<Item = AppendOutcome> + Send + 'static,
+) -> impl Stream<Item = AppendOutcome> {
     stream::unfold(Some(replies.boxed()), |replies| async {
         let mut replies = replies?;
         let reply = replies.next().await?;

@@ -1,52 +1,83 @@
-//! Gives openraft's calls their timeouts, see [`crate::raft_runtime`]. Wraps the real network or a simulated one.
+//! Gives openraft's calls their timeouts, and records their outcomes. Wraps the real network or a simulated one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream};
-use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::time::timeout;
 
 use super::ballot::Ballot;
-use super::broken_calls::BrokenCalls;
-use crate::raft_runtime::STORE_TIMEOUT;
-use crate::raft_types::{Member, TypeConfig, Vote};
+use super::traffic::RaftTraffic;
+use crate::raft_types::{LogId, Member, TypeConfig, Vote, node_id_of};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
+use crate::timings::{STORE_TIMEOUT, timer_now};
 use sidelock_mutants::{self as mutants, Mutant};
 
 type CallResult<T> = Result<T, RPCError<TypeConfig>>;
+type AppendOutcome = CallResult<AppendResult<TypeConfig>>;
 
 pub(super) struct TimedNetwork<N> {
     pub inner: N,
     pub ballot: Ballot,
-    pub broken_calls: BrokenCalls,
-    /// Time for a call that needs no fsync. The next heartbeat waits for the last one, so this must be within the lease.
+    pub traffic: Arc<RaftTraffic>,
+    /// Time for a call that needs no fsync.
     pub call_timeout: Duration,
 }
 
 pub(super) struct TimedLink<L> {
     inner: L,
-    target: u64,
+    recorder: AppendRecorder,
     ballot: Ballot,
-    broken_calls: BrokenCalls,
     call_timeout: Duration,
     sends_heartbeats: bool,
+}
+
+/// Follows the replies of one node.
+struct AppendRecorder {
+    target: u64,
+    traffic: Arc<RaftTraffic>,
+    /// The last entry that the node has confirmed as durable.
+    confirmed: Option<LogId>,
+}
+
+impl AppendRecorder {
+    fn record(&mut self, outcome: &AppendOutcome) {
+        match outcome {
+            Ok(Ok(last)) => self.confirmed = *last,
+            Ok(Err(AppendError::Conflict { log_id, .. })) if Some(*log_id) <= self.confirmed => {
+                tracing::warn!(
+                    node = node_id_of(self.target),
+                    index = log_id.index,
+                    "node has lost entries that it had confirmed, and gets them again; never start a node from an older image of its disk, but use `sidelock cluster replace`"
+                );
+                self.confirmed = None;
+                self.traffic.record_lost_log();
+            }
+            Ok(Err(_)) => {}
+            Err(_) => self.traffic.record_broken_call(self.target),
+        }
+    }
 }
 
 impl<N> TimedNetwork<N> {
     fn link<L>(&self, inner: L, target: u64, sends_heartbeats: bool) -> TimedLink<L> {
         TimedLink {
             inner,
-            target,
+            recorder: AppendRecorder {
+                target,
+                traffic: Arc::clone(&self.traffic),
+                confirmed: None,
+            },
             ballot: self.ballot.clone(),
-            broken_calls: self.broken_calls.clone(),
             call_timeout: self.call_timeout,
             sends_heartbeats,
         }
@@ -81,9 +112,11 @@ where
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> CallResult<AppendEntriesResponse<TypeConfig>> {
+    ) -> AppendOutcome {
+        // A heartbeat names the last entry that the node has confirmed.
+        self.recorder.confirmed = rpc.prev_log_id;
         let call = self.inner.append_entries(rpc, store_option());
-        let call = call.inspect_err(|_| self.broken_calls.record(self.target));
+        let call = call.inspect(|outcome| self.recorder.record(outcome));
         within(self.call_timeout, call).await
     }
 
@@ -91,33 +124,36 @@ where
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, CallResult<BoxStream<'s, CallResult<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, CallResult<BoxStream<'s, AppendOutcome>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
+        let (traffic, target) = (Arc::clone(&self.recorder.traffic), self.recorder.target);
+        let input = hold_while_silent(input, Arc::clone(&traffic));
         // Heartbeats are single calls, because a stream for each would cost three times as much.
         if self.sends_heartbeats {
             return openraft::network::stream_append_sequential(self, input, option);
         }
-        let (broken_calls, target) = (&self.broken_calls, self.target);
-        let record = move |_: &RPCError<TypeConfig>| broken_calls.record(target);
-        let opened = self.inner.stream_append(input, option).inspect_err(record);
-        Box::pin(opened.map_ok(move |replies| replies.inspect_err(record).boxed()))
+        let recorder = &mut self.recorder;
+        let opened = self.inner.stream_append(input, option);
+        let opened = opened.inspect_err(move |_| traffic.record_broken_call(target));
+        Box::pin(opened.map_ok(|replies| replies.inspect(|it| recorder.record(it)).boxed()))
     }
 
     /// Repeats the request until the voter answers. Each repetition also restarts the voter's election timer, which has
-    /// expired during a long fsync.
+    /// expired during a long fsync. So a candidate that gets no replies must give up.
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> CallResult<VoteResponse<TypeConfig>> {
         let request = self.ballot.open_request(rpc.vote);
+        let deadline = timer_now() + STORE_TIMEOUT;
         let response = loop {
             let call = self.inner.vote(rpc.clone(), store_option());
             match timeout(self.call_timeout, call).await {
                 Ok(response) => break response?,
-                Err(_elapsed) if self.ballot.is_current(rpc.vote) => {}
+                Err(_elapsed) if self.ballot.is_current(rpc.vote) && timer_now() < deadline => {}
                 Err(_elapsed) => return Err(failure("the election is over")),
             }
         };
@@ -152,6 +188,7 @@ where
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let _under_way = self.recorder.traffic.start_snapshot();
         self.inner
             .full_snapshot(vote, snapshot, cancel, option)
             .await
@@ -164,6 +201,20 @@ where
     ) -> CallResult<TransferLeaderResponse<TypeConfig>> {
         self.inner.transfer_leader(request, store_option()).await
     }
+}
+
+fn hold_while_silent<T: Send + 'static>(
+    requests: impl Stream<Item = T> + Send + 'static,
+    traffic: Arc<RaftTraffic>,
+) -> BoxStream<'static, T> {
+    let held = requests.then(move |request| {
+        let traffic = Arc::clone(&traffic);
+        async move {
+            traffic.until_not_silent().await;
+            request
+        }
+    });
+    held.boxed()
 }
 
 fn store_option() -> RPCOption {

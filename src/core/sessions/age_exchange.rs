@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::replicated_table::{CurrentTable, ReplicatedTable};
 use super::revision_ages::AgeSamples;
-use crate::raft::group::{CurrentGroup, READ_TIMEOUT};
+use crate::raft::group::CurrentGroup;
 use crate::raft::network::Network;
 use crate::raft::service::check_route;
 use sidelock_platform::clock::{Instant, SharedClock};
@@ -69,6 +69,7 @@ struct PeerProgress {
 pub async fn learn_ages(table: &ReplicatedTable, network: &Network, clock: &SharedClock) {
     let mut peers: BTreeMap<u64, PeerProgress> = BTreeMap::new();
     let leadership = table.group().leadership();
+    let limit = table.group().timings().read_timeout();
     loop {
         let mut members = leadership.borrow().members.nodes.clone();
         members.retain(|(id, _)| *id != table.group().raft_id());
@@ -79,7 +80,7 @@ pub async fn learn_ages(table: &ReplicatedTable, network: &Network, clock: &Shar
             let is_due = peer.known_until < Some(last_late) && peer.next_request <= now;
             let after = peer.known_until.unwrap_or_default();
             is_due.then_some(async move {
-                let reply = timeout(READ_TIMEOUT, network.revision_ages(*id, address, after));
+                let reply = timeout(limit, network.revision_ages(*id, address, after));
                 let reply = reply.await.ok().and_then(Result::ok);
                 (
                     *id,

@@ -16,7 +16,8 @@ use super::proposals::proposed_entry::{PendingOperation, ProposedEntry, ReplyTo}
 use super::stream_outbox::StreamOutbox;
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::raft::leadership::{Leadership, Slowness};
-use crate::raft_runtime::timer_now;
+use crate::timings::timer_now;
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock;
 use sidelock_table::command::{Command, LeaseRenewal, Renewal, SequencedOperation};
 use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
@@ -274,13 +275,21 @@ impl Proposer {
     /// nothing gets faster.
     async fn propose_entries(&self, group: &RaftGroup, contents: &mut EntryContents<ReplyTo>) {
         let leadership = group.leadership();
+        // The report of a slow disk lasts for seconds after the disk has recovered. A new leader has nothing else to go by.
+        let mut was_commit_slow = true;
         loop {
-            if has_slow_disk(&leadership.borrow()) {
+            if was_commit_slow && has_slow_disk(&leadership.borrow()) {
                 sleep(SLOW_DISK_PAUSE).await;
             }
             let collect_time = self.collect_commands(group, contents).await;
             match self.seal_entry(group, std::mem::take(contents)) {
-                Some(entry) => self.send_replies(propose_entry(group, entry).await, collect_time),
+                Some(entry) => {
+                    let began = timer_now();
+                    let outcome = propose_entry(group, entry).await;
+                    was_commit_slow = began.elapsed() >= SLOW_DISK_PAUSE
+                        || mutants::is_active(Mutant::RecoveredDisksThrottled);
+                    self.send_replies(outcome, collect_time);
+                }
                 None => self.wait_for_commands().await,
             }
         }

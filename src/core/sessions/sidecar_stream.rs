@@ -20,7 +20,10 @@ use super::stream_outbox::{StreamEnd, StreamOutbox};
 use crate::auth::access::Rights;
 use crate::auth::redact;
 use crate::auth::rules::Right;
+use crate::raft::history::ROLLBACK_ADVICE;
 use crate::raft::leadership::{Leadership, MemberList, Slowness};
+use crate::raft_codec::{log_id_from_proto, log_id_to_proto};
+use crate::raft_types::LogId;
 use sidelock_config::limits::{ATTEMPTS_REPORTED_MAX, SESSION_TTL_MAX, SIDECAR_NAME_BYTES_MAX};
 use sidelock_table::Table;
 use sidelock_table::command::{Command, OpenSession, Operation, Renewal, SequencedOperation};
@@ -70,6 +73,8 @@ pub struct SidecarStream {
     leadership: watch::Receiver<Leadership>,
     /// The leader has changed, and the sidecar does not know it yet.
     leader_due: bool,
+    /// The last term in which this node has led, and has found the sidecar's last commit in its log.
+    checked_term: Option<u64>,
     /// A request for a session had no effect, and the sidecar does not know it yet.
     open_failed: bool,
     /// The sidecar has a name prefix, which the table's version did not keep when the session was opened.
@@ -106,6 +111,7 @@ impl SidecarStream {
             sent_members_index: None,
             sidecar,
             leader_due: true,
+            checked_term: None,
             open_failed: false,
             name_prefix_due: false,
             session_key: None,
@@ -179,6 +185,9 @@ impl SidecarStream {
     /// A frame can have thousands of requests. Other streams get turns in between.
     async fn receive_frame(&mut self, frame: v1::SidecarFrame) -> Result<(), Status> {
         self.check_route(&frame)?;
+        if let Some(seen) = &frame.last_commit {
+            self.check_history(log_id_from_proto(seen)).await?;
+        }
         if self.name_prefix_due && self.keeps_name_prefixes() {
             let text = "the table version was raised: connect again to report the name prefix";
             return Err(Status::unavailable(text));
@@ -293,6 +302,28 @@ impl SidecarStream {
         if frame.to != 0 && frame.to != group.raft_id() {
             return Err(Status::failed_precondition("the frame is for another node"));
         }
+        Ok(())
+    }
+
+    /// Refuses a sidecar that has seen a commit which this leader lacks: rule C18. A sidecar can claim anything, so that stops
+    /// only its own stream.
+    async fn check_history(&mut self, seen: LogId) -> Result<(), Status> {
+        let term = Some(self.leadership.borrow())
+            .filter(|it| it.serving)
+            .map(|it| it.term);
+        if term.is_none() || term == self.checked_term {
+            return Ok(());
+        }
+        let group = self.table.group();
+        if seen.index > 0 && !group.has_committed(seen) {
+            // A deposed leader may lack it.
+            let confirmed = self.table.reader().ensure_linearizable().await;
+            confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
+            if !group.has_committed(seen) {
+                return Err(Status::data_loss(ROLLBACK_ADVICE));
+            }
+        }
+        self.checked_term = term;
         Ok(())
     }
 
@@ -587,7 +618,11 @@ impl SidecarStream {
     }
 
     fn empty_frame(&self) -> v1::CoreFrame {
+        // A commit of an unchecked term would replace the sidecar's evidence.
+        let commit = self.table.group().last_commit();
+        let commit = commit.filter(|it| Some(it.leader_id.term) == self.checked_term);
         v1::CoreFrame {
+            last_commit: commit.as_ref().map(log_id_to_proto),
             cluster_id: self.table.group().cluster_id().to_owned(),
             from: self.table.group().raft_id(),
             ..v1::CoreFrame::default()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::table_reader::TableReader;
-use crate::raft::group::{READ_TIMEOUT, RaftGroup};
+use crate::raft::group::RaftGroup;
 use crate::raft::network::Network;
 use sidelock_platform::clock::SharedClock;
 
@@ -30,7 +30,11 @@ pub async fn track(
         let Some((leader, member)) = group.leadership().borrow().leader.clone() else {
             continue;
         };
-        let index = timeout(READ_TIMEOUT, network.read_index(leader, &member)).await;
+        let index = timeout(
+            group.timings().read_timeout(),
+            network.read_index(leader, &member),
+        )
+        .await;
         let Ok(Ok(index)) = index else {
             continue;
         };

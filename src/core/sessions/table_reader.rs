@@ -11,7 +11,7 @@ use super::scanner::{Scanner, ScannerBusy};
 use crate::auth::access::Rights;
 use crate::raft::group::{RaftGroup, ReadError};
 use crate::raft::leadership::Slowness;
-use crate::raft_runtime::STORE_TIMEOUT;
+use crate::timings::STORE_TIMEOUT;
 use sidelock_config::limits::{NODE_LONG_POLL_MAX, TTL_MS_MAX};
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::Table;

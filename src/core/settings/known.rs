@@ -1,35 +1,35 @@
-//! What this node knows of the settings of the other members. The part about voters is stored, so that a node that restarts
-//! without rules knows at once that it lacks them.
+//! What this node knows of the settings of all members, and who may not lead because of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-use super::eligibility::{Obstacle, Voters};
-use super::setting::{OwnSettings, Setting};
+use super::eligibility::Obstacle;
+use super::reports::VoterReports;
+use super::setting::{Setting, SettingsSource};
 use crate::auth::issuer_keys::IssuerKeys;
+use crate::raft_types::Membership;
 use crate::storage::data_dir::Storage;
 use crate::storage::error::StorageError;
-use sidelock_wire::disk::{VoterReport, VoterSettings};
-use sidelock_wire::v1::NodeSettings;
+use sidelock_wire::v1::{MemberState, NodeSettings};
 
 /// Clones share the knowledge.
 #[derive(Clone)]
 pub struct KnownSettings(Arc<KnownSettingsInner>);
 
 struct KnownSettingsInner {
-    own: OwnSettings,
+    source: Box<dyn SettingsSource>,
+    controls_access: bool,
     storage: Storage,
     state: Mutex<SettingsState>,
     obstacle: watch::Sender<Option<Obstacle>>,
 }
 
 struct SettingsState {
-    voters: VoterSettings,
-    /// `voters` as the disk has it.
-    stored: VoterSettings,
+    reports: VoterReports,
+    /// The reports at the last review, and its result.
+    reviewed: (VoterReports, BTreeMap<u64, Obstacle>),
     /// The members that have answered their last call, by Raft id.
     answers: BTreeMap<u64, NodeSettings>,
 }
@@ -37,34 +37,38 @@ struct SettingsState {
 impl KnownSettings {
     /// # Errors
     /// If the stored settings cannot be read.
-    pub fn load(own: OwnSettings, storage: Storage) -> Result<Self, StorageError> {
-        let stored = storage.voter_settings()?;
+    pub fn load(source: impl SettingsSource, storage: Storage) -> Result<Self, StorageError> {
+        let reports = VoterReports::new(storage.voter_settings()?, source.describe());
         let known = Self(Arc::new(KnownSettingsInner {
-            own,
+            source: Box::new(source),
+            controls_access: Setting::Authorities.is_set_in(reports.own()),
             storage,
             state: Mutex::new(SettingsState {
-                voters: stored.clone(),
-                stored,
+                reports,
+                reviewed: Default::default(),
                 answers: BTreeMap::new(),
             }),
             obstacle: watch::Sender::new(None),
         }));
-        known.publish_obstacle();
+        known.publish_obstacle(known.obstacle_for(&known.own()));
         Ok(known)
     }
 
     /// Whether callers have identities. Only then can settings keep a node from leading.
     pub fn controls_access(&self) -> bool {
-        self.0.own.access_control.credentials.is_some()
+        self.0.controls_access
     }
 
     /// This node's settings, as it reports them to the others.
     pub fn own(&self) -> NodeSettings {
-        let own = self.0.own.describe();
-        NodeSettings {
-            rules_in_force: Setting::Rules.is_set_in(&own) && self.state().voters.require_rules,
-            ..own
-        }
+        self.reload_own();
+        self.state().reports.own().clone()
+    }
+
+    /// Files and certificates change while the node runs.
+    pub fn reload_own(&self) {
+        let own = self.0.source.describe();
+        self.state().reports.set_own(own);
     }
 
     /// Why this node may not become the leader.
@@ -74,12 +78,12 @@ impl KnownSettings {
 
     /// Why this node turns away sidecars that it is set up to admit, even if no majority could replace it.
     pub fn admission_obstacle(&self) -> Option<Obstacle> {
-        Obstacle::to_admission(&self.0.own.describe())
+        Obstacle::to_admission(&self.0.source.describe())
     }
 
     /// The keys for tokens, if this node gets them by OIDC discovery.
     pub fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
-        self.0.own.access_control.issuer_keys()
+        self.0.source.issuer_keys()
     }
 
     /// Resolves when this node must stop serving.
@@ -90,15 +94,9 @@ impl KnownSettings {
         drop(stopped.await);
     }
 
-    /// Why another voter may not become the leader, by its last report.
-    pub fn obstacle_of_voter(&self, raft_id: u64) -> Option<Obstacle> {
-        let report = self.state().voters.others.get(&raft_id).cloned()?;
-        self.obstacle_for(&report.settings?)
-    }
-
     /// Why a node with these settings could not become the leader.
     pub fn obstacle_for(&self, node: &NodeSettings) -> Option<Obstacle> {
-        self.voters().obstacle_for(node)
+        self.state().reports.voters().obstacle_for(node)
     }
 
     /// For each setting, the number of members that have answered with another value than this node's.
@@ -112,66 +110,59 @@ impl KnownSettings {
         Setting::ALL.map(count).into()
     }
 
-    /// Forgets nodes that have left. `others` are all members but this node.
-    pub fn set_members(&self, own_id: u64, others: &BTreeSet<u64>, voters: &BTreeSet<u64>) {
+    /// The settings in this node's answer to a poll.
+    pub fn report(&self) -> MemberState {
+        let reports = &self.state().reports;
+        MemberState {
+            settings: Some(reports.own().clone()),
+            voter_settings: match self.controls_access() {
+                true => reports.numbered(),
+                false => BTreeMap::new(),
+            },
+            ..MemberState::default()
+        }
+    }
+
+    /// A poll has ended. A voter that does not answer still counts with its last report.
+    pub fn record_reply(&self, id: u64, reply: Option<MemberState>) {
         let mut state = self.state();
-        state.answers.retain(|id, _| others.contains(id));
-        state.voters.includes_self = voters.contains(&own_id);
-        let mut reports = std::mem::take(&mut state.voters.others);
-        for id in voters.intersection(others) {
-            let answer = state.answers.get(id).cloned();
-            let report = reports
-                .remove(id)
-                .unwrap_or(VoterReport { settings: answer });
-            state.voters.others.insert(*id, report);
+        state.answers.remove(&id);
+        if let Some(reply) = reply {
+            let (settings, relayed) = (reply.settings, reply.voter_settings);
+            state.reports.record_answer(id, settings.as_ref(), relayed);
+            state.answers.extend(settings.map(|it| (id, it)));
         }
     }
 
-    /// Records the answer of a member. Earlier releases report no settings.
-    pub fn record_answer(&self, raft_id: u64, settings: Option<NodeSettings>) {
-        let mut state = self.state();
-        match settings.clone() {
-            Some(settings) => state.answers.insert(raft_id, settings),
-            None => state.answers.remove(&raft_id),
-        };
-        if let Some(report) = state.voters.others.get_mut(&raft_id) {
-            report.settings = settings;
+    /// Decides anew which voters may not lead, and stores what has changed. The result includes this node, even as a learner.
+    pub fn review(&self, own_id: u64, membership: &Membership) -> BTreeMap<u64, Obstacle> {
+        let state = &mut *self.state();
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        // There are no voters before the cluster has formed, and for a moment after a start.
+        if !voters.is_empty() {
+            let is_member = |id: &u64| membership.get_node(id).is_some();
+            state.answers.retain(|id, _| is_member(id));
+            state.reports.set_voters(own_id, &voters, &state.answers);
         }
-    }
-
-    /// A voter that does not answer still counts with its last report.
-    pub fn record_silence(&self, raft_id: u64) {
-        self.state().answers.remove(&raft_id);
-    }
-
-    /// Decides anew whether this node may lead, and returns the result.
-    pub fn review(&self) -> Option<Obstacle> {
-        let require_rules = self.voters().require_rules();
-        let required_before =
-            std::mem::replace(&mut self.state().voters.require_rules, require_rules);
-        if required_before && !require_rules {
-            tracing::warn!(
-                "no voter has access rules any more; every identity may take every lock"
-            );
+        if state.reports != state.reviewed.0 {
+            if state.reports.review_rules() {
+                tracing::warn!(
+                    "no voter has access rules any more; every identity may take every lock"
+                );
+            }
+            if self.controls_access() {
+                // After a failure, the node stops anyway.
+                let storage = &self.0.storage;
+                storage.set_voter_settings(&state.reports.stored).ok();
+            }
+            let obstacles = find_obstacles(own_id, &state.reports);
+            self.publish_obstacle(obstacles.get(&own_id).cloned());
+            state.reviewed = (state.reports.clone(), obstacles);
         }
-        self.publish_obstacle()
+        state.reviewed.1.clone()
     }
 
-    /// Writes what has changed.
-    ///
-    /// # Errors
-    /// If the write fails.
-    pub fn store(&self) -> io::Result<()> {
-        let mut state = self.state();
-        if self.controls_access() && state.voters != state.stored {
-            self.0.storage.set_voter_settings(&state.voters)?;
-            state.stored = state.voters.clone();
-        }
-        Ok(())
-    }
-
-    fn publish_obstacle(&self) -> Option<Obstacle> {
-        let now = self.obstacle_for(&self.own());
+    fn publish_obstacle(&self, now: Option<Obstacle>) {
         self.0.obstacle.send_if_modified(|known| {
             let has_changed = *known != now;
             match &now {
@@ -182,20 +173,21 @@ impl KnownSettings {
                 Some(reason) => tracing::warn!(%reason, "node may not become the leader"),
                 None => tracing::info!("node may become the leader again"),
             }
-            known.clone_from(&now);
+            *known = now;
             has_changed
         });
-        now
-    }
-
-    fn voters(&self) -> Voters {
-        let (own, state) = (self.own(), self.state());
-        let others = state.voters.others.values().map(|it| it.settings.clone());
-        let own = state.voters.includes_self.then_some(Some(own));
-        Voters(others.chain(own).collect())
     }
 
     fn state(&self) -> MutexGuard<'_, SettingsState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn find_obstacles(own_id: u64, reports: &VoterReports) -> BTreeMap<u64, Obstacle> {
+    let (voters, others) = (reports.voters(), reports.stored.others.iter());
+    let others = others.filter_map(|(id, it)| Some((*id, it.settings.as_ref()?)));
+    let nodes = others.chain([(own_id, reports.own())]);
+    nodes
+        .filter_map(|(id, settings)| Some((id, voters.obstacle_for(settings)?)))
+        .collect()
 }

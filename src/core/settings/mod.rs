@@ -2,4 +2,5 @@
 
 pub mod eligibility;
 pub mod known;
+mod reports;
 pub mod setting;

@@ -1,10 +1,12 @@
 //! Lists the settings that all nodes must agree on, and describes this node's values for the others.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
 use crate::auth::access::{AccessControl, TokenKeys};
+use crate::auth::issuer_keys::IssuerKeys;
 use sidelock_config::duration;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::pem;
@@ -80,7 +82,18 @@ impl Setting {
     }
 }
 
-/// The source of this node's values. Those from files change while the node runs.
+/// The source of this node's values. Simulations replace it.
+pub trait SettingsSource: Send + Sync + 'static {
+    /// The present values, without `rules_in_force`, which depends on the other nodes.
+    fn describe(&self) -> NodeSettings;
+
+    /// The keys for tokens, if this node gets them by OIDC discovery.
+    fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
+        None
+    }
+}
+
+/// The values from flags, and from files, which change while the node runs.
 #[derive(Debug, Clone)]
 pub struct OwnSettings {
     pub access_control: AccessControl,
@@ -90,9 +103,8 @@ pub struct OwnSettings {
     pub fleet_name: Option<String>,
 }
 
-impl OwnSettings {
-    /// The present values, without `rules_in_force`, which depends on the other nodes.
-    pub(super) fn describe(&self) -> NodeSettings {
+impl SettingsSource for OwnSettings {
+    fn describe(&self) -> NodeSettings {
         let values = Setting::ALL.into_iter().map(|setting| {
             let value = self.value(setting).unwrap_or_else(|| NONE.to_owned());
             (setting.name().to_owned(), value)
@@ -109,6 +121,12 @@ impl OwnSettings {
         }
     }
 
+    fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
+        self.access_control.issuer_keys()
+    }
+}
+
+impl OwnSettings {
     fn value(&self, setting: Setting) -> Option<String> {
         let access = &self.access_control;
         let keys = access.jwt_verifier.as_ref();

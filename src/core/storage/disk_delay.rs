@@ -3,12 +3,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::timings::STORE_TIMEOUT;
 use sidelock_platform::clock::Instant;
 
 /// With five samples, two outliers do not move the median.
 const SAMPLES: usize = 5;
-/// A cluster works with syncs of 2 s, so those must not count as hung.
-pub const HUNG_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DiskDelay {
@@ -69,12 +68,12 @@ impl DelayMeter {
         }
     }
 
-    /// How long the present write or sync has taken, if that is more than [`HUNG_AFTER`]. The wait behind others does not
+    /// How long the present write or sync has taken, if that is more than [`STORE_TIMEOUT`]. The wait behind others does not
     /// count: a slow disk that makes progress is not hung.
     pub fn hung_for(&self, now: Instant) -> Option<Duration> {
         let progress = self.last_write_end.max(self.last_sync_end);
         let taken = now.since(self.oldest()?.max(progress));
-        (taken > HUNG_AFTER).then_some(taken)
+        (taken > STORE_TIMEOUT).then_some(taken)
     }
 
     fn oldest(&self) -> Option<Instant> {

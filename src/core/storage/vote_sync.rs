@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::durable_writer::DurableWriter;
-use crate::raft_runtime::timer_now;
 use crate::raft_types::Vote;
+use crate::timings::timer_now;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// Time for a candidate to win and to reach its voters, once their votes are durable.

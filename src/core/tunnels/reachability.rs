@@ -13,10 +13,8 @@ use sidelock_tls::connector::Connector;
 use sidelock_wire::v1;
 use sidelock_wire::v1::tunnel_client::TunnelClient;
 
-use crate::raft_runtime::timer_now;
+use crate::timings::timer_now;
 
-/// Shorter than the time after which a sidecar gives up the direct way, so that a slow leader fails both.
-const PING_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the result of a probe counts.
 const RESULT_TTL: Duration = Duration::from_millis(300);
 
@@ -35,9 +33,11 @@ impl Reachability {
         Self { connector, probes }
     }
 
+    /// `ping_timeout` is shorter than the time after which a sidecar gives up the direct way, so that a slow leader fails both.
+    ///
     /// # Errors
     /// Why the member at this address does not count as reachable.
-    pub async fn check(&self, address: &str) -> Result<(), String> {
+    pub async fn check(&self, address: &str, ping_timeout: Duration) -> Result<(), String> {
         let last = {
             let mut probes = self.probes.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(probes.entry(address.to_owned()).or_default())
@@ -46,20 +46,20 @@ impl Reachability {
         if let Some((_, result)) = last.as_ref().filter(|(at, _)| at.elapsed() < RESULT_TTL) {
             return result.clone();
         }
-        let result = self.probe(address).await;
+        let result = self.probe(address, ping_timeout).await;
         *last = Some((timer_now(), result.clone()));
         result
     }
 
     /// Uses a new connection, as a tunnel does. An old one can outlive a new firewall rule.
-    async fn probe(&self, address: &str) -> Result<(), String> {
+    async fn probe(&self, address: &str, ping_timeout: Duration) -> Result<(), String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint.map_err(|error| error.to_string())?;
         let channel = endpoint.connect_with_connector_lazy(self.connector.clone());
         let mut client = TunnelClient::new(channel);
-        let connect_timeout = sidelock_tls::connector::CONNECT_TIMEOUT + PING_TIMEOUT;
+        let connect_timeout = self.connector.connect_timeout() + ping_timeout;
         // The first ping includes the handshake.
-        for limit in [connect_timeout, PING_TIMEOUT] {
+        for limit in [connect_timeout, ping_timeout] {
             match timeout(limit, client.ping(v1::PingRequest {})).await {
                 // Nodes of earlier releases do not know the method, but have answered.
                 Ok(Err(status)) if status.code() != Code::Unimplemented => {

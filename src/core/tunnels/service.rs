@@ -19,6 +19,7 @@ use super::registry::TunnelRegistry;
 use crate::auth::access::{AccessControl, Rights};
 use crate::raft::group::CurrentGroup;
 use crate::raft::peer_addresses::PeerAddresses;
+use crate::timings::RaftTimings;
 use sidelock_config::limits::{SIDECAR_NAME_BYTES_MAX, TUNNEL_CHUNK_BYTES};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_tls::connection::ConnectionInfo;
@@ -39,6 +40,7 @@ pub struct TunnelContext {
     /// A tunnel needs a file descriptor, as the stream of a sidecar does. So both take these permits.
     pub session_permits: Arc<Semaphore>,
     pub shutdown: CancellationToken,
+    pub timings: RaftTimings,
 }
 
 pub struct TunnelService {
@@ -126,7 +128,7 @@ impl TunnelService {
         let unreachable =
             |why: String| Status::unavailable(format!("this node cannot reach {address}: {why}"));
         self.reachability
-            .check(address)
+            .check(address, self.context.timings.ping_timeout())
             .await
             .map_err(unreachable)?;
         let socket = self.context.connector.open_socket(address).await;

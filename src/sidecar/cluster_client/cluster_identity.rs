@@ -43,6 +43,8 @@ struct IdentityState {
     own: ClusterLineage,
     /// The id of the cluster that has taken the place of this one in the fleet.
     replacement: Option<Arc<str>>,
+    /// The latest log entry that the cluster has reported as committed. A leader that lacks it refuses this sidecar.
+    last_commit: v1::LogId,
 }
 
 /// The relation of a node to the sidecar's cluster.
@@ -62,13 +64,23 @@ impl ClusterIdentity {
     pub fn new(own: ClusterLineage) -> Self {
         Self(Mutex::new(IdentityState {
             own,
-            replacement: None,
+            ..IdentityState::default()
         }))
     }
 
     /// Empty until a node has answered.
     pub fn id(&self) -> Arc<str> {
         self.lock().own.id.clone()
+    }
+
+    /// Names the cluster in a frame, and what this sidecar has seen of its log.
+    pub fn address(&self, frame: v1::SidecarFrame) -> v1::SidecarFrame {
+        let state = self.lock();
+        v1::SidecarFrame {
+            cluster_id: state.own.id.to_string(),
+            last_commit: Some(state.last_commit),
+            ..frame
+        }
     }
 
     /// Counts a cluster as related, even if no node of the present one has ever reported its lineage.
@@ -82,6 +94,13 @@ impl ClusterIdentity {
         let origin = state.origin_of(frame);
         if matches!(origin, NodeOrigin::First | NodeOrigin::Successor) {
             state.own = ClusterLineage::of_frame(frame);
+        }
+        if origin == NodeOrigin::Successor {
+            state.last_commit = v1::LogId::default();
+        }
+        let commit = frame.last_commit.filter(|_| origin != NodeOrigin::Other);
+        if let Some(commit) = commit.filter(|it| it.index > state.last_commit.index) {
+            state.last_commit = commit;
         }
         act(origin);
         origin
@@ -145,6 +164,23 @@ mod tests {
             (frame("c", &["a"], 20), NodeOrigin::Other),
         ] {
             assert_eq!(identity.compare(&frame, |_| {}), expected, "{frame:?}");
+        }
+    }
+
+    #[test]
+    fn a_sidecar_remembers_the_latest_commit_of_its_cluster_until_a_restore() {
+        let identity = ClusterIdentity::default();
+        for (id, predecessors, index, expected) in [
+            ("a", &[][..], 70, 70),
+            ("a", &[], 60, 70),
+            ("x", &[], 90, 70),
+            ("b", &["a"], 5, 5),
+        ] {
+            let mut frame = frame(id, predecessors, 0);
+            frame.last_commit.get_or_insert_default().index = index;
+            identity.compare(&frame, |_| {});
+            let sent = identity.address(v1::SidecarFrame::default());
+            assert_eq!(sent.last_commit.unwrap().index, expected, "{frame:?}");
         }
     }
 

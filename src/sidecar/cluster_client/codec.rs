@@ -46,8 +46,8 @@ impl SessionSnapshotParts {
     }
 }
 
-/// A frame for the node with the Raft id `to`, which is 0 if the id is not known yet.
-pub fn encode(frame: &OutgoingFrame, cluster_id: &str, to: u64) -> v1::SidecarFrame {
+/// A frame for the node with the Raft id `to`, which is 0 if the id is not known yet. It does not name the cluster.
+pub fn encode(frame: &OutgoingFrame, to: u64) -> v1::SidecarFrame {
     let mut operations: Vec<v1::Operation> = frame.operations.iter().map(Into::into).collect();
     for (seq, traceparent) in &frame.traceparents {
         if let Some(operation) = operations.iter_mut().find(|it| it.seq == seq.0) {
@@ -58,7 +58,6 @@ pub fn encode(frame: &OutgoingFrame, cluster_id: &str, to: u64) -> v1::SidecarFr
     let calls = frame.calls.iter().map(encode_call);
     let queries = frame.queries.iter().map(encode_query);
     v1::SidecarFrame {
-        cluster_id: cluster_id.to_owned(),
         to,
         open: frame.open_session.as_ref().map(Into::into),
         renewals: frame.renewals.iter().map(Into::into).collect(),
@@ -66,6 +65,7 @@ pub fn encode(frame: &OutgoingFrame, cluster_id: &str, to: u64) -> v1::SidecarFr
         queries: calls.chain(queries).collect(),
         ready_for_grants: frame.is_ready_for_grants,
         attempts: frame.attempts.iter().map(Into::into).collect(),
+        ..v1::SidecarFrame::default()
     }
 }
 

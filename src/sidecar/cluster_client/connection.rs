@@ -15,8 +15,9 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Streaming};
+use tonic::{Code, Request, Streaming};
 
+use super::cluster_identity::ClusterIdentity;
 use super::codec;
 use super::frame::{ConnectFailure, IncomingFrame, OutgoingFrame, StreamExpectation};
 use super::links::{Link, Links, Traffic};
@@ -67,8 +68,8 @@ pub trait StreamHost: Send + Sync + 'static {
     fn expectation_of(&self, stream: StreamRef) -> StreamExpectation;
     /// Connects to members of the cluster that are not called yet.
     fn connect_to_members(self: &Arc<Self>, members: &v1::Members);
-    /// The cluster's id; empty until a node has sent it.
-    fn cluster_id(&self) -> Arc<str>;
+    /// The cluster that the sidecar uses.
+    fn cluster_identity(&self) -> &ClusterIdentity;
     /// Checks that a node belongs to the sidecar's cluster. If it belongs to a successor of it, the sidecar changes to that
     /// one.
     ///
@@ -111,6 +112,7 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
     let mut backoff = Backoff::new(RECONNECT_PAUSE_MIN, RECONNECT_PAUSE_MAX);
     let mut was_logged = false;
     let mut logged_error = None;
+    let mut was_rollback_logged = false;
     let mut last_raft_id = None;
     while is_still_needed(&*host, node) {
         let mut raft_id = None;
@@ -143,6 +145,10 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
         host.record_connect_failure(node, failure);
         match ended {
             Ok(()) => tracing::debug!(address, "a cluster node has closed its stream"),
+            Err(error) if error.status_code() == Some(Code::DataLoss) && !was_rollback_logged => {
+                was_rollback_logged = true;
+                tracing::error!(address, %error, "cluster refuses this sidecar, which has seen changes that it lacks");
+            }
             // Logged once for each outage and each reason.
             Err(error) if has_worked || !was_logged || credential_error != logged_error => {
                 was_logged = true;
@@ -421,7 +427,7 @@ impl<H: StreamHost> FrameSender<H> {
     /// An endless stream of frames.
     fn into_frames(self) -> impl Stream<Item = v1::SidecarFrame> + Send + 'static {
         let first = self.host.first_frame(self.stream);
-        let first = first.map(|frame| codec::encode(&frame, &self.host.cluster_id(), 0));
+        let first = first.map(|frame| self.encode(&frame));
         let others = stream::unfold(self, |outgoing| async {
             let frame = outgoing.next_frame().await;
             Some((frame, outgoing))
@@ -437,10 +443,14 @@ impl<H: StreamHost> FrameSender<H> {
             tokio::task::yield_now().await;
             if let Some(frame) = self.host.take_frame(self.stream) {
                 self.traffic.check_due.notify_one();
-                let to = self.peer_raft_id.load(Ordering::Relaxed);
-                return codec::encode(&frame, &self.host.cluster_id(), to);
+                return self.encode(&frame);
             }
         }
+    }
+
+    fn encode(&self, frame: &OutgoingFrame) -> v1::SidecarFrame {
+        let frame = codec::encode(frame, self.peer_raft_id.load(Ordering::Relaxed));
+        self.host.cluster_identity().address(frame)
     }
 
     fn poll_has_frame(&self, context: &mut Context<'_>) -> Poll<()> {

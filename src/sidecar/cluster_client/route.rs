@@ -133,7 +133,7 @@ async fn open_tunnel<H: StreamHost>(
 ) -> Result<Channel, StreamError> {
     let options = host.connect_options();
     let first = v1::TunnelRequest {
-        cluster_id: host.cluster_id().to_string(),
+        cluster_id: host.cluster_identity().id().to_string(),
         to: *raft_id,
         sidecar: options.sidecar_name.to_string(),
         ..v1::TunnelRequest::default()
@@ -168,7 +168,7 @@ async fn ask_for_leader<H: StreamHost>(
         .message()
         .await?;
     let frame = frame.ok_or(StreamError::AcceptTimeout)?;
-    if frame.from != *raft_id || *frame.cluster_id != *host.cluster_id() {
+    if frame.from != *raft_id || *frame.cluster_id != *host.cluster_identity().id() {
         return Err(StreamError::OtherNode);
     }
     let leader = frame.leader.filter(|leader| leader.id != 0);

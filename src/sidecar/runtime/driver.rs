@@ -559,8 +559,8 @@ impl StreamHost for Driver {
         self.connect_to_missing_members();
     }
 
-    fn cluster_id(&self) -> Arc<str> {
-        self.cluster_identity.id()
+    fn cluster_identity(&self) -> &ClusterIdentity {
+        &self.cluster_identity
     }
 
     fn check_cluster(&self, frame: &v1::CoreFrame) -> Result<(), StreamError> {
@@ -631,7 +631,7 @@ impl StreamHost for Driver {
 
     /// The frame has the cluster's id, so that no node of another cluster opens a session.
     fn first_frame(&self, stream: StreamRef) -> Option<OutgoingFrame> {
-        if self.cluster_id().is_empty() {
+        if self.cluster_identity.id().is_empty() {
             return None;
         }
         let is_saved = |writer: &StateWriter| writer.has_passed(writer.session_barrier());

@@ -130,8 +130,11 @@ fn read_messages(bytes: &[u8]) {
     drop(messages::append_from_proto(&read(bytes)));
     drop(messages::snapshot_meta_from_bytes(bytes));
     drop(messages::stream_reply_from_proto(&read(bytes)));
-    drop(messages::append_reply_from_proto(&read(bytes)));
-    drop(messages::vote_request_from_proto(&read(bytes)));
+    drop(messages::heartbeat_reply_from_proto(&read(bytes), None));
+    drop(messages::vote_request_from_proto(
+        &read(bytes),
+        sidelock::core::raft_types::Vote::new(1, 1),
+    ));
     drop(messages::vote_reply_from_proto(&read(bytes)));
     drop(messages::transfer_from_proto(&read(bytes)));
     drop(raft_codec::member_from_proto(read(bytes)));

@@ -251,7 +251,7 @@ fn a_delegation_with_many_readers_is_returned_in_several_messages() {
     let mut retained = 0;
     let mut more = Vec::new();
     for frame in &frames {
-        let bytes = codec::encode(frame, "", 0).encoded_len();
+        let bytes = codec::encode(frame, 0).encoded_len();
         assert!(bytes <= FRAME_BYTES_MAX, "{bytes} bytes");
         for operate in &frame.operations {
             if let Operation::ReturnDelegation(returned) = &operate.operation {

@@ -68,7 +68,7 @@ fn readers_and_claims_do_not_crowd_out_renewals_and_releases() {
     transact(&mut bench, vec![Change::Renew { id: held, ttl_ms }]);
 
     let frames = bench.send();
-    let queries = frames.iter().flat_map(|frame| encode(frame, "", 0).queries);
+    let queries = frames.iter().flat_map(|frame| encode(frame, 0).queries);
     let classes = queries.map(|query| QueryClass::of_query(&query));
     let classes: Vec<_> = classes.collect();
     let runs = classes.chunk_by(|a, b| a == b);

@@ -121,7 +121,7 @@ fn a_call_goes_before_an_earlier_read_and_each_gets_its_own_refusal() {
     let (Completion::Pending(read), Completion::Pending(call)) = (read, call) else {
         panic!("both need the cluster");
     };
-    let sent = encode(&bench.send()[0], "", 0).queries;
+    let sent = encode(&bench.send()[0], 0).queries;
     let errors = [v1::QueryError::Forbidden, v1::QueryError::Overloaded];
     let replies = sent.iter().zip(errors).map(|(sent, error)| v1::QueryReply {
         id: sent.id,

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use sidelock::core::raft::group::RaftTimings;
+use sidelock::core::timings::RaftTimings;
 use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_client::ClusterClient;
 use sidelock_testkit::cluster::test_cluster::TestCluster;

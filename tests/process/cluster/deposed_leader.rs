@@ -6,7 +6,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock::core::node::Config;
-use sidelock::core::raft::group::RaftTimings;
+use sidelock::core::timings::RaftTimings;
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;

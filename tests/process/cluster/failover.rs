@@ -23,8 +23,7 @@ async fn replicating_leader(cluster: &TestCluster, nodes: u16) -> u16 {
     };
     let (leader, index) = cluster.until("a commit", commit).await;
     for node in 1..=nodes {
-        let has_entry = async || applied(node).await.filter(|it| *it >= index);
-        cluster.until("the entry on every node", has_entry).await;
+        cluster.until_applied(node, index).await;
     }
     leader
 }

@@ -18,6 +18,8 @@ mod relay;
 mod restores;
 mod sent_backups;
 use sidelock_testkit::cluster::processor;
+mod rollback;
 mod rolling;
 mod routes;
 mod snapshot;
+mod thin_link;

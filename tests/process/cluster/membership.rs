@@ -33,6 +33,7 @@ async fn a_new_node_is_added_promoted_led_by_and_removed() {
             (status["applicants"][0]["node"] == 4).then_some(())
         })
         .await;
+    let first_disk = cluster.status(leader).await.unwrap()["applicants"][0]["disk"].clone();
     cluster.change(leader, "add", 4).await;
     assert!(cluster.members(leader).await.contains(&MemberInfo {
         node: 4,
@@ -80,8 +81,9 @@ async fn a_new_node_is_added_promoted_led_by_and_removed() {
     cluster.start(4, &["--join", &join]);
     cluster
         .until("the new applicant", async || {
-            let status = cluster.status(next).await?;
-            (status["applicants"][0]["node"] == 4).then_some(())
+            // The request of the first disk is remembered for some seconds.
+            let applicant = &cluster.status(next).await?["applicants"][0];
+            (applicant["node"] == 4 && applicant["disk"] != first_disk).then_some(())
         })
         .await;
     cluster.change(next, "add", 4).await;
@@ -187,6 +189,23 @@ async fn a_change_that_would_lose_the_quorum_is_refused() {
     );
     cluster.change(leader, "remove", dead).await;
     assert_eq!(cluster.members(leader).await.len(), 2);
+}
+
+#[tokio::test]
+async fn a_node_that_has_only_just_stopped_does_not_count_for_a_removal() {
+    let mut cluster = TestCluster::of(3).start_ready().await;
+    let leader = cluster.leader().await;
+    let (stopped, healthy) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.kill(stopped);
+    let body = json!({ "node": healthy });
+    let refusal = async || {
+        let (status, problem) = cluster.post(leader, "/v1/cluster/remove", &body).await;
+        assert_ne!(status, 200, "{problem}");
+        (status == 409).then_some(problem)
+    };
+    let problem = cluster.until("the refusal", refusal).await;
+    assert!(problem.to_string().contains("only 1 answer"), "{problem}");
+    assert_eq!(cluster.members(leader).await.len(), 3);
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use sidelock::core::raft::group::LogRetention;
+use sidelock_testkit::cluster::live_copy::copy_live_dir;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait;
 
@@ -75,6 +76,42 @@ async fn a_late_node_is_sent_a_snapshot() {
         async || metric(&cluster, 2, "sidelock_raft_snapshot_index").await > 40,
     )
     .await;
+    cluster.shutdown(2).await;
+    cluster.shutdown(1).await;
+}
+
+/// A crash during an install can leave the new state and log with the old snapshot file.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_ends_before_the_log_begins_is_written_anew() {
+    let mut cluster = start(RETENTION).await;
+    let (snapshots, saved) = (
+        cluster.data_dir(1).join("snapshots"),
+        tempfile::tempdir().unwrap(),
+    );
+    let mut old_end = 0;
+    for _ in 0..2 {
+        until("a purge", async || {
+            post(&cluster, "/v1/locks/a/break", json!({ "reason": "test" })).await
+                && metric(&cluster, 1, "sidelock_raft_purged_index").await > old_end
+        })
+        .await;
+        if old_end == 0 {
+            copy_live_dir(&snapshots, &saved.path().join("old"));
+            old_end = status(&cluster, 1).await["applied"].as_u64().unwrap();
+        }
+    }
+    let purged = metric(&cluster, 1, "sidelock_raft_purged_index").await;
+    cluster.shutdown(1).await;
+    std::fs::remove_dir_all(&snapshots).unwrap();
+    copy_live_dir(&saved.path().join("old"), &snapshots);
+
+    cluster.start_in_process(cluster.config(1)).await;
+    cluster.start_in_process(cluster.config(2)).await;
+    until("the admission", async || {
+        post(&cluster, "/v1/cluster/add", json!({ "node": 2 })).await
+    })
+    .await;
+    cluster.until_applied(2, purged).await;
     cluster.shutdown(2).await;
     cluster.shutdown(1).await;
 }

@@ -219,6 +219,19 @@ class Recovery(FleetTest):
         self.assertEqual((self.prefixes("policies"), self.prefixes("closures")), ([["later/"]] * 2, [["shut/"], ["", "shut/"]]))
 
 
+class Interruptions(FleetTest):
+    def test_a_signal_stops_a_rebalance_only_while_every_slot_is_served(self):
+        command = [BINARY, "fleet", "rebalance", *self.main.arguments()]
+        for _ in range(5):
+            with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=self.fleet.environment, text=True) as moving:
+                self.assertIn("moved from", moving.stdout.readline())
+                moving.send_signal(signal.SIGINT)
+                errors = moving.communicate(timeout=WAIT_SECONDS)[1]
+            self.assertEqual(moving.returncode, 1, errors)
+            self.assertIn("interrupted: repeat the command", errors)
+            self.assertNotIn("finishing moves that were interrupted", errors)
+
+
 class Terminal(FleetTest):
     def test_moves_show_a_bar_and_name_the_busy_slots(self):
         self.main.run("fleet", "move", "{foo}", "--to", "eu", "--max-closed", "1m")

@@ -20,6 +20,8 @@ const FREQUENT: &[&str] = &[
 /// Events that must happen in at least one run.
 const OCCASIONAL: &[&str] = &[
     "disks_failed",
+    "disks_replaced",
+    "nodes_removed",
     "leader_suspicions",
     "replies_held",
     "reads_at_deposed_leaders",

@@ -1,5 +1,4 @@
-//! Injects random faults and remembers when they end. No node loses its disk, because the protocol does not tolerate
-//! that.
+//! Injects random faults and remembers when they end. A node that loses its disk is replaced (`members.rs`).
 
 use std::collections::BTreeSet;
 
@@ -67,7 +66,9 @@ pub const FAULTS: &[(&str, Fault)] = &[
     ("slow_disk", slow_disk),
     ("failing_disk", failing_disk),
     ("leader_transfer", leader_transfer),
-    ("membership_change", membership_change),
+    ("membership_change", World::change_members),
+    ("rules_change", World::change_rules),
+    ("rules_forgotten", World::forget_rules),
     ("snapshot", snapshot),
     ("finalize", finalize),
     ("restore_cluster", World::restore_cluster),
@@ -75,6 +76,29 @@ pub const FAULTS: &[(&str, Fault)] = &[
     ("pause_pod", pause_pod),
     ("restart_pod", restart_pod),
     ("replace_pod", replace_pod),
+];
+
+/// The faults of runs that check only liveness. Some are repeated, so that they come more often.
+const NODE_FAULTS: &[Fault] = &[
+    kill_node,
+    kill_leader,
+    pause_leader,
+    isolate_node,
+    broken_link,
+    broken_link,
+    one_way_partition,
+    slow_disk,
+    leader_transfer,
+    World::change_members,
+    World::change_members,
+    World::change_members,
+    World::change_rules,
+    World::change_rules,
+    World::change_rules,
+    World::change_rules,
+    World::change_rules,
+    World::change_rules,
+    World::forget_rules,
 ];
 
 impl Faults {
@@ -141,6 +165,10 @@ impl Faults {
         (lost, duplicated)
     }
 
+    pub fn block_one_way(&mut self, from: usize, to: usize, until: u64) {
+        self.blocked_until[from][to] = until;
+    }
+
     fn block_link(&mut self, one: usize, other: usize, until: u64) {
         self.blocked_until[one][other] = until;
         self.blocked_until[other][one] = until;
@@ -164,6 +192,10 @@ impl World {
         self.coverage.add("faults", 1);
     }
 
+    pub fn inject_node_fault(&mut self) {
+        NODE_FAULTS[self.rng.random_range(0..NODE_FAULTS.len())](self);
+    }
+
     /// Takes the steps of faults that are due.
     pub fn continue_faults(&mut self) {
         let now = self.now_us;
@@ -173,8 +205,9 @@ impl World {
         }
     }
 
-    /// Starts nodes whose downtime is over, and continues the rolling restart.
+    /// Starts nodes whose downtime is over, and continues the rolling restart and the operator's work.
     pub fn restart_nodes(&mut self) {
+        self.continue_member_changes();
         let now = self.now_us;
         if self.faults.next_restart_at <= now
             && let Some(node) = self.faults.rolling_restart.pop()
@@ -385,32 +418,13 @@ fn failing_disk(world: &mut World) {
     world.nodes[node].next_fsync_fails = world.nodes[node].is_up();
 }
 
+/// To a random node, or to the best successor.
 fn leader_transfer(world: &mut World) {
     let (leader, to) = (world.leader_or_random_node(), world.random_node());
-    let to = world.nodes[to].id();
-    world.nodes[leader].spawn_request(async move |group| {
+    let to = Some(world.nodes[to].member.node_id).filter(|_| to != leader);
+    world.nodes[leader].spawn_change(async move |manager| {
         // The transfer may fail.
-        group.raft().trigger().transfer_leader(to).await.ok();
-    });
-}
-
-/// Makes three, four or five random nodes the voters.
-fn membership_change(world: &mut World) {
-    let leader = world.leader_or_random_node();
-    let mut members: Vec<_> = world.nodes.iter().map(|node| node.member.clone()).collect();
-    members.shuffle(&mut world.rng);
-    let count = world.rng.random_range(3..=members.len());
-    members.truncate(count);
-    world.nodes[leader].spawn_request(async move |group| {
-        for member in &members {
-            let added = group
-                .raft()
-                .add_learner(member.raft_id(), member.clone(), false);
-            // The request may fail.
-            added.await.ok();
-        }
-        let voters: BTreeSet<_> = members.iter().map(|member| member.raft_id()).collect();
-        group.raft().change_membership(voters, true).await.ok();
+        manager.transfer_leadership(to).await.ok();
     });
 }
 

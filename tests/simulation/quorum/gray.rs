@@ -27,6 +27,10 @@ const READ_TIME_MAX: Duration = Duration::from_millis(300);
 /// Average time between two claims or releases of other apps.
 const REQUEST_INTERVAL_US: u64 = 200_000;
 
+/// After slow disks have recovered, so many claims follow each other. On average, each needs less than this time.
+const CLAIMS_IN_A_ROW: u64 = 20;
+const CLAIM_US_MAX: u64 = 120_000;
+
 /// What must become of the first leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Leader {
@@ -200,6 +204,9 @@ pub fn run(seed: u64) -> World {
     let row = &ROWS[(seed % ROW_COUNT) as usize];
     let mut world = World::stopped("simulated", 3, seed, DRIFT_PPM_MAX);
     world.use_default_settings();
+    if seed.is_multiple_of(2) {
+        world.use_tls();
+    }
     world.form_cluster();
     let mut holders: Vec<_> = (0..PODS).map(|pod| world.start_holder(pod)).collect();
     let start = world.now_us + world.rng.random_range(4 * SECOND_US..8 * SECOND_US);
@@ -252,6 +259,9 @@ pub fn run(seed: u64) -> World {
         "{}: new term, handovers of the leader and of all: {outcome:?}",
         row.name
     );
+    if row.leader == Leader::Stays {
+        world.check_full_speed(leader, row);
+    }
     world.check_recovery();
     world.coverage.add(row.name, 1);
     world
@@ -279,6 +289,27 @@ impl World {
 
     fn slow_all_disks(&mut self, sync_ms: u64) {
         (0..3).for_each(|node| self.slow_disk(node, sync_ms));
+    }
+
+    /// The leader reports slow disks for ten more seconds, but must not slow down for that long.
+    fn check_full_speed(&mut self, leader: usize, row: &Row) {
+        self.end_faults();
+        let recovered = self.now_us + 3 * SECOND_US;
+        while self.now_us < recovered {
+            self.step();
+        }
+        for number in 0..CLAIMS_IN_A_ROW {
+            let (pod, id) = self.try_lock(&format!("after-{number}"));
+            while !self.is_granted(pod, &id) {
+                let limit = recovered + CLAIMS_IN_A_ROW * CLAIM_US_MAX;
+                assert!(
+                    self.now_us < limit,
+                    "{}: node {leader} stays slow",
+                    row.name
+                );
+                self.step();
+            }
+        }
     }
 
     fn time_read(&self, leader: usize, is_slow: &Arc<AtomicBool>) {

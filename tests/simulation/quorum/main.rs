@@ -1,5 +1,5 @@
-//! Simulates a whole cluster under faults. Nodes and sidecars run the real code: openraft, log, lock table, timers,
-//! streams and lock manager. Network, disks and clocks are simulated.
+//! Simulates a whole cluster under faults. Nodes and sidecars run the real code: openraft, leadership policy, membership
+//! changes, log, lock table, timers, streams and lock manager. Network, disks and clocks are simulated.
 //!
 //! A run is deterministic: all random numbers come from its seed, and nothing uses real time, sockets or threads. The
 //! only real files are snapshots.
@@ -13,8 +13,11 @@ mod fleet;
 mod gray;
 use sidelock_testkit::sidecar::guarded;
 mod invariants;
+mod liveness;
+mod members;
 mod network;
 mod node;
+mod node_settings;
 mod pod;
 mod raft_network;
 use sidelock_testkit::sidecar::random_claims;
@@ -48,6 +51,10 @@ const READ_INTERVAL_US: u64 = 150_000;
 
 /// Average time between two faults, in microseconds.
 const FAULT_INTERVAL_US: u64 = 1_500_000;
+
+/// The same two times for runs that check only liveness.
+const SHORT_FAULT_PHASE_US: u64 = 6_000_000;
+const DENSE_FAULT_INTERVAL_US: u64 = 150_000;
 
 pub fn fault_names() -> Vec<&'static str> {
     FAULTS.iter().map(|(name, _)| *name).collect()
@@ -93,7 +100,29 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
         world.restart_nodes();
         world.step();
     }
+    world.check_liveness();
     world.check_recovery();
+    world.coverage.add("runs", 1);
+    (world.coverage(), world.trace.sum())
+}
+
+/// As [`run_seed`], but short, without apps, and with dense faults of the nodes.
+pub fn run_liveness_seed(seed: u64) -> (Coverage, (u64, u64)) {
+    randomness::seed(seed);
+    let (nodes, founders) = [(3, 3), (5, 3), (5, 5), (5, 5)][(seed % 4) as usize];
+    let mut world = World::stopped("simulated", nodes, seed, world::DRIFT_PPM_MAX);
+    world.founders = founders;
+    world.use_tls();
+    world.form_cluster();
+    let end = world.now_us + SHORT_FAULT_PHASE_US;
+    while world.now_us < end {
+        if world.rng.random_range(0..DENSE_FAULT_INTERVAL_US / STEP_US) == 0 {
+            world.inject_node_fault();
+        }
+        world.restart_nodes();
+        world.step();
+    }
+    world.check_liveness();
     world.coverage.add("runs", 1);
     (world.coverage(), world.trace.sum())
 }

@@ -2,6 +2,7 @@
 //! appends. Frames of a sidecar's stream arrive once and in order.
 
 use rand::Rng;
+use sidelock::core::raft_types::node_id_of;
 use sidelock::wire::v1;
 use tokio::sync::oneshot;
 
@@ -50,9 +51,9 @@ impl World {
             .random_range(200..if slow { 600_000 } else { 15_000 })
     }
 
+    /// Calls to an earlier disk of a node reach its present one, which refuses them.
     fn node_index(&self, raft_id: u64) -> usize {
-        let index = self.nodes.iter().position(|node| node.id() == raft_id);
-        index.expect("a node of this cluster")
+        usize::from(node_id_of(raft_id)) - 1
     }
 
     /// Whether a pod and a node can reach each other in both directions.

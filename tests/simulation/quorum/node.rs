@@ -9,9 +9,11 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::channel::mpsc;
 use rand::rngs::StdRng;
-use sidelock::core::health::monitor::{self, LatestHealth};
-use sidelock::core::raft::failover;
-use sidelock::core::raft::group::{LogRetention, RaftGroup, RaftTimings};
+use sidelock::core::leadership::failover;
+use sidelock::core::leadership::policy::LeadershipPolicy;
+use sidelock::core::leadership::runner::PolicyRunner;
+use sidelock::core::membership::change::MembershipManager;
+use sidelock::core::raft::group::{LogRetention, RaftGroup};
 use sidelock::core::raft::leader_evidence::AppendStreamGuard;
 use sidelock::core::raft::network::ReplicaId;
 use sidelock::core::raft::service::RaftService;
@@ -19,17 +21,21 @@ use sidelock::core::raft_types::{Member, Membership};
 use sidelock::core::sessions::applied_times::AppliedTimesLog;
 use sidelock::core::sessions::replicated_table::ReplicatedTable;
 use sidelock::core::sessions::sidecar_stream::{ConnectedSidecar, SidecarStream};
+use sidelock::core::settings::known::KnownSettings;
 use sidelock::core::storage::data_dir::Storage;
 use sidelock::core::storage::state_machine::InitialState;
+use sidelock::core::timings::RaftTimings;
 use sidelock::platform::clock::{Clock, Instant};
 use sidelock::table::Table;
 use sidelock::wire::v1;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
+use tokio::task::AbortHandle;
 use tonic::Status;
 
 use crate::disk::Disk;
+use crate::node_settings::SimulatedSettings;
 use crate::raft_network::{Call, Calls, Method, Network, Receiver, Reply};
 
 /// Small numbers, so that nodes often take snapshots and purge their logs.
@@ -39,6 +45,9 @@ const RETENTION: LogRetention = LogRetention {
     bytes_per_snapshot: u64::MAX,
     bytes_retained: u64::MAX,
 };
+
+/// Only clusters of five have a node that prefers to lead.
+const PREFERRED_NODE: u16 = 4;
 
 /// A clock that shows the simulated time.
 #[derive(Debug, Default)]
@@ -106,6 +115,7 @@ pub struct Node {
     pub initial_state: Option<(InitialState, Membership)>,
     pub clock_drift: ClockDrift,
     pub retention: LogRetention,
+    pub settings: SimulatedSettings,
     pub paused_until: u64,
     pub disk_slow_until: u64,
     pub next_fsync_fails: bool,
@@ -132,6 +142,7 @@ struct Process {
 pub struct Running {
     pub group: RaftGroup,
     pub table: ReplicatedTable,
+    pub manager: MembershipManager,
     receiver: Arc<Receiver>,
 }
 
@@ -148,6 +159,7 @@ impl Node {
             initial_state: None,
             clock_drift,
             retention: RETENTION,
+            settings: SimulatedSettings::default(),
             paused_until: 0,
             disk_slow_until: 0,
             next_fsync_fails: false,
@@ -205,6 +217,7 @@ impl Node {
             initial_state: self.initial_state.clone(),
             storage,
             retention: self.retention,
+            settings: self.settings.clone(),
             calls: self.outputs.calls.clone(),
             clock: Arc::clone(&self.clock),
             first_members,
@@ -323,6 +336,23 @@ impl Node {
             process.runtime.spawn(request(running.group));
         }
     }
+
+    /// The same for a change of the members or the leader.
+    pub fn spawn_change<F>(
+        &self,
+        change: impl FnOnce(MembershipManager) -> F,
+    ) -> Option<AbortHandle>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (process, running) = (self.process.as_ref()?, self.running()?);
+        Some(
+            process
+                .runtime
+                .spawn(change(running.manager))
+                .abort_handle(),
+        )
+    }
 }
 
 fn new_dir() -> TempDir {
@@ -340,6 +370,7 @@ struct ProcessParts {
     initial_state: Option<(InitialState, Membership)>,
     storage: Storage,
     retention: LogRetention,
+    settings: SimulatedSettings,
     calls: Calls,
     clock: Arc<SimulatedClock>,
     first_members: Option<Vec<Member>>,
@@ -406,10 +437,21 @@ async fn run(parts: ProcessParts) -> String {
         applied_times,
     );
     let (_, current_group) = watch::channel(Some(group.clone()));
+    let settings = KnownSettings::load(parts.settings, parts.storage.clone());
+    let settings = settings.expect("synced data can be read");
+    let runner = PolicyRunner::new(
+        group.clone(),
+        parts.storage.clone(),
+        settings,
+        parts.member.node_id == PREFERRED_NODE,
+    );
+    let manager = runner.membership().clone();
+    manager.policy().update(LeadershipPolicy::record_copy_check);
     group.run();
     *lock(&parts.running) = Some(Running {
         group: group.clone(),
         table,
+        manager: manager.clone(),
         receiver: Arc::new(Receiver {
             service: RaftService::new(current_group.clone(), parts.storage.clone()),
             group: current_group,
@@ -427,12 +469,11 @@ async fn run(parts: ProcessParts) -> String {
         }
         std::future::pending::<()>().await;
     };
-    let failover = failover::replace_dead_leaders(&group, &network);
-    let latest_health = LatestHealth::default();
-    let health = monitor::watch_voters(&group, &parts.storage, &network, &latest_health);
+    let failover = failover::replace_dead_leaders(&group, manager.policy(), &network);
+    let policy = runner.run(&network);
     tokio::select! {
         biased;
         reason = group.stopped() => reason.to_string(),
-        _ = async { tokio::join!(watcher, futures::future::select_all(tasks), form_cluster, failover, health) } => String::from("a task of the Raft group ended"),
+        _ = async { tokio::join!(watcher, futures::future::select_all(tasks), form_cluster, failover, policy) } => String::from("a task of the Raft group ended"),
     }
 }

@@ -168,11 +168,8 @@ impl Pod {
                 && let Some(frame) = self.next_frame(now, stream)
             {
                 self.save_records();
-                let frame = codec::encode(
-                    &frame,
-                    &self.cluster_identity.id(),
-                    self.links[node].raft_id,
-                );
+                let frame = codec::encode(&frame, self.links[node].raft_id);
+                let frame = self.cluster_identity.address(frame);
                 let id = StreamId {
                     pod: self.number,
                     node,

@@ -1,6 +1,7 @@
 //! Passes Raft messages between nodes as bytes, which the simulation delays, duplicates or loses. They are the same
 //! bytes that gRPC would send.
 
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,21 +12,22 @@ use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
+use sidelock::core::leadership::runner::PollNetwork;
 use sidelock::core::raft::failover_network::{FailoverNetwork, ProbeOutcome};
 use sidelock::core::raft::group::CurrentGroup;
 use sidelock::core::raft::network::{AppendReplies, ReplicaId};
 use sidelock::core::raft::read_confirmation::HeartbeatNetwork;
-use sidelock::core::raft::service::{RaftService, check_route};
+use sidelock::core::raft::service::{self, RaftService, check_route};
 use sidelock::core::raft::{commit_merger, messages};
 use sidelock::core::raft_codec::vote_to_proto;
-use sidelock::core::raft_runtime::STORE_TIMEOUT;
 use sidelock::core::raft_types::{Member, TypeConfig, Vote};
 use sidelock::core::storage::data_dir::Storage;
 use sidelock::core::storage::snapshot_file::{Snapshot, SnapshotFile};
+use sidelock::core::timings::STORE_TIMEOUT;
 use sidelock::wire::v1;
 use sidelock::wire::v1::raft_server::Raft;
 use tokio::sync::oneshot;
@@ -101,7 +103,7 @@ impl HeartbeatNetwork for Network {
         id: u64,
         _member: &Member,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> BoxFuture<'static, Option<AppendEntriesResponse<TypeConfig>>> {
+    ) -> BoxFuture<'static, Option<AppendResult<TypeConfig>>> {
         let (link, option) = (self.link(id), RPCOption::new(REPLY_TIMEOUT));
         Box::pin(async move { link.append(Method::Heartbeat, &request, &option).await.ok() })
     }
@@ -136,8 +138,14 @@ impl FailoverNetwork for Network {
         let reply = link.send(Method::ConfirmLeaderDown, &request);
         Message::decode(&*reply.await.ok()?.ok()?).ok()
     }
+}
 
-    async fn health(&self, id: u64, _member: &Member) -> Option<v1::HealthReply> {
+impl PollNetwork for Network {
+    fn socket_addresses(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+
+    async fn poll(&self, id: u64, _member: &Member) -> Option<v1::HealthReply> {
         let link = self.link(id);
         let route = Some(link.route());
         let reply = link.send(Method::Health, &v1::HealthRequest { route });
@@ -190,10 +198,10 @@ impl Link {
         method: Method,
         rpc: &AppendEntriesRequest<TypeConfig>,
         option: &RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let request = messages::append_to_proto(self.route(), rpc);
         let reply: v1::AppendReply = self.call(method, &request, option).await?;
-        messages::append_reply_from_proto(&reply).map_err(malformed)
+        messages::heartbeat_reply_from_proto(&reply, rpc.prev_log_id).map_err(malformed)
     }
 
     /// The replies come in the order of the requests, and end with the first failure.
@@ -203,9 +211,7 @@ impl Link {
     ) -> AppendReplies<'s> {
         let calls = commit_merger::merge_commits(input).map(move |rpc| async move {
             let option = RPCOption::new(STORE_TIMEOUT);
-            let response = self.append(Method::Append, &rpc, &option).await?;
-            let last = rpc.entries.last().map(|entry| entry.log_id);
-            Ok(response.into_stream_result(rpc.prev_log_id, last.or(rpc.prev_log_id)))
+            self.append(Method::Append, &rpc, &option).await
         });
         let replies = calls.buffered(APPENDS_IN_FLIGHT_MAX);
         let until_failure = replies.scan(true, |goes_on, reply| {
@@ -242,7 +248,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         self.append(Method::Heartbeat, &rpc, &option).await
     }
 
@@ -351,9 +357,8 @@ impl Receiver {
         let group = check_route(&self.group, request.route.as_ref())?;
         let rpc = messages::append_from_proto(&request);
         let rpc = rpc.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let response = group.raft().append_entries(rpc).await;
-        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(messages::append_reply_to_proto(&response).encode_to_vec())
+        let result = service::append(&group, rpc).await?;
+        Ok(messages::stream_reply_to_proto(&result).encode_to_vec())
     }
 
     /// The service expects a stream of chunks. Here the whole snapshot is one chunk.

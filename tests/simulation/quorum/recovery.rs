@@ -69,8 +69,8 @@ impl World {
                 self.pods[pod].check_and_save(now);
             }
             let idle = claims == 0 && self.pods.iter().all(|pod| pod.manager.is_idle());
-            if idle && self.all_sidecars_serve() && self.is_replicated() && self.has_no_leftovers()
-            {
+            let is_whole = self.has_settled_members() && self.is_replicated();
+            if idle && self.all_sidecars_serve() && is_whole && self.has_no_leftovers() {
                 break;
             }
             assert!(

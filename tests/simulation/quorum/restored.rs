@@ -7,6 +7,7 @@ use sidelock::core::storage::state_machine::InitialState;
 use sidelock::table::Table;
 use sidelock::table::apply::restore::RestorePoint;
 
+use crate::liveness::PossibleVoters;
 use crate::node::Node;
 use crate::world::{STEP_US, World};
 
@@ -83,6 +84,8 @@ impl World {
             self.nodes[node].lose_disk(&cluster_id);
             self.faults.down_until[node] = self.now_us + STEP_US;
         }
+        self.operator.forget_replacement();
+        self.possible_voters = PossibleVoters::default();
         let members = self.nodes.iter().take(3).map(|node| node.member.clone());
         let members = members.map(|member| (member.raft_id(), member));
         let members: BTreeMap<u64, Member> = members.collect();

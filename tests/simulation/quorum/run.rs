@@ -8,13 +8,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use sidelock::platform::clock::{BootClock, Clock};
 
 use crate::coverage::Coverage;
-use crate::{fault_names, gray, run_fleet_seed, run_gray_seed, run_seed};
+use crate::{fault_names, gray, run_fleet_seed, run_gray_seed, run_liveness_seed, run_seed};
 
 const SEEDS: u64 = 24;
 /// Several clusters take as much longer.
 const FLEET_SEEDS: u64 = 8;
+const LIVENESS_SEEDS: u64 = 40;
 /// With this many runs, every fault and every expected event must have happened.
 const RUNS_FOR_FULL_COVERAGE: u64 = 200;
+/// A run with fewer messages proves nothing. Those that check only liveness are short, and have no apps.
+const FRAMES_MIN: u64 = 1_000;
 const PROGRESS_EVERY: u64 = 250;
 /// The start of the line with a seed's coverage.
 const COVERAGE_PREFIX: &str = "coverage:";
@@ -26,24 +29,29 @@ fn number_from_env(name: &str, default: u64) -> u64 {
 /// Runs the seed of this process.
 #[test]
 fn one_seed() {
-    run_one(run_seed);
+    run_one(run_seed, FRAMES_MIN);
 }
 
 #[test]
 fn one_fleet_seed() {
-    run_one(run_fleet_seed);
+    run_one(run_fleet_seed, FRAMES_MIN);
 }
 
 #[test]
 fn one_gray_seed() {
-    run_one(run_gray_seed);
+    run_one(run_gray_seed, FRAMES_MIN);
 }
 
-fn run_one(run: fn(u64) -> (Coverage, (u64, u64))) {
+#[test]
+fn one_liveness_seed() {
+    run_one(run_liveness_seed, FRAMES_MIN / 10);
+}
+
+fn run_one(run: fn(u64) -> (Coverage, (u64, u64)), frames_min: u64) {
     let seed = number_from_env("SIDELOCK_SEED", 0);
     let result = std::thread::spawn(move || run(seed)).join();
     let (coverage, (frames, digest)) = result.expect("all invariants hold");
-    assert!(frames > 1_000, "the run had only {frames} frames");
+    assert!(frames > frames_min, "the run had only {frames} frames");
     println!("\n{COVERAGE_PREFIX}{coverage} frames={frames} digest:{digest:x}");
 }
 
@@ -85,6 +93,12 @@ fn a_fleet_under_faults_keeps_every_guarantee() {
         let missing = coverage.missing_in_fleet();
         assert!(missing.is_empty(), "missing events: {missing:?}");
     }
+}
+
+#[test]
+fn a_connected_majority_grants_whatever_the_others_do() {
+    let seeds = number_from_env("SIDELOCK_LIVENESS_SEEDS", LIVENESS_SEEDS);
+    assert_eq!(run_seeds("one_liveness_seed", seeds).count("runs"), seeds);
 }
 
 /// The seed chooses the fault, so each one runs at least twice.

@@ -17,9 +17,12 @@ use crate::apps::Apps;
 use crate::coverage::Coverage;
 use crate::durable_apps::DurableApps;
 use crate::faults::Faults;
-use crate::invariants::{agreement, belief::Beliefs, sessions, votes};
+use crate::invariants::{agreement, belief::Beliefs, leadership, sessions, votes};
+use crate::liveness::PossibleVoters;
+use crate::members::Operator;
 use crate::network::Message;
 use crate::node::{ClockDrift, Node, NodeOutputs, StreamId};
+use crate::node_settings::Rules;
 use crate::pod::Pod;
 use crate::readers::Readers;
 use crate::restored::Restores;
@@ -28,7 +31,7 @@ use crate::trace::Trace;
 pub const STEP_US: u64 = 5_000;
 pub const PODS: usize = 3;
 /// Two clocks drift apart by at most twice this rate, which is less than the sidecars tolerate.
-const DRIFT_PPM_MAX: i64 = 45_000;
+pub const DRIFT_PPM_MAX: i64 = 45_000;
 /// Some runs exceed what the sidecars tolerate.
 const EXCESSIVE_DRIFT_PPM_MAX: i64 = 400_000;
 /// Steps between two comparisons of the nodes' lock tables.
@@ -44,6 +47,10 @@ pub struct World {
     /// Whether the sidecars tolerate the drift of all clocks.
     pub clocks_in_bounds: bool,
     pub nodes: Vec<Node>,
+    /// This many of the first nodes form the cluster.
+    pub founders: usize,
+    pub operator: Operator,
+    pub possible_voters: PossibleVoters,
     pub pods: Vec<Pod>,
     pub outputs: NodeOutputs,
     /// Undelivered messages, by delivery time and number.
@@ -78,6 +85,9 @@ impl World {
             _ => DRIFT_PPM_MAX,
         };
         let mut world = Self::stopped(cluster_id, count, seed, drift_max);
+        if seed.is_multiple_of(2) {
+            world.use_tls();
+        }
         for node in 0..count {
             world.start(node);
         }
@@ -118,6 +128,9 @@ impl World {
             steps: 0,
             clocks_in_bounds,
             nodes,
+            founders: 3,
+            operator: Operator::default(),
+            possible_voters: PossibleVoters::default(),
             pods,
             outputs,
             messages: BTreeMap::new(),
@@ -140,10 +153,18 @@ impl World {
         }
     }
 
-    /// Starts the process of a node. The first node forms the cluster.
+    /// From their next start, the nodes have access rules, and compare their settings.
+    pub fn use_tls(&mut self) {
+        for node in &self.nodes {
+            node.settings.set_rules(Rules::File(false));
+        }
+    }
+
+    /// Starts the process of a node. The first disk of the first node forms the cluster.
     pub fn start(&mut self, node: usize) {
-        let first_members = (node == 0).then(|| {
-            let members = self.nodes.iter().take(3).map(|node| node.member.clone());
+        let first_members = (node == 0 && self.nodes[0].member.incarnation == 1).then(|| {
+            let members = self.nodes.iter().take(self.founders);
+            let members = members.map(|node| node.member.clone());
             members.collect()
         });
         self.nodes[node].start(self.now_us, first_members);
@@ -215,10 +236,11 @@ impl World {
                 self.nodes[node].next_fsync_fails,
                 "at {now}: node {node} stopped by itself: {reason}"
             );
-            self.crash(node);
-            self.faults.down_until[node] = now + 500_000;
+            self.kill(node, 500_000);
         }
-        votes::check(&self.nodes[node]).unwrap_or_else(|broken| panic!("at {now}: {broken}"));
+        let checked = votes::check(&self.nodes[node]).and(leadership::check(&self.nodes[node]));
+        checked.unwrap_or_else(|broken| panic!("at {now}: {broken}"));
+        self.possible_voters.record(&self.nodes[node]);
         let running = self.nodes[node].paused_until <= now;
         if running && self.nodes[node].serves() && self.leader != Some(node) {
             self.leader = Some(node);

@@ -75,7 +75,7 @@ impl LoadedCluster {
         let world = &mut self.world;
         let (now, stream) = (world.clock(pod), world.stream(pod));
         while let Some(frame) = world.pods[pod].manager.take_frame(now, stream) {
-            let mut frame = codec::encode(&frame, "", 0);
+            let mut frame = codec::encode(&frame, 0);
             if frame.ready_for_grants {
                 world.hot_locks.record_ready(
                     at(world.now),

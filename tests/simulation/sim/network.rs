@@ -104,7 +104,7 @@ impl World {
             };
             self.save_records(pod);
             let delay = self.delay(pod);
-            let frame = codec::encode(&frame, "", 0);
+            let frame = codec::encode(&frame, 0);
             self.trace.frame(self.now, pod, &frame);
             let one = &mut self.pods[pod];
             let after = one.to_core.back().map_or(0, |(due, _)| *due);

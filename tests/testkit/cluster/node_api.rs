@@ -192,6 +192,13 @@ impl TestCluster {
         self.until("the newest table version", is_newest).await;
     }
 
+    pub async fn until_applied(&self, node_id: u16, index: u64) {
+        let applied = async || self.status(node_id).await?["applied"].as_u64();
+        let has_entry = async || applied().await.filter(|it| *it >= index);
+        self.until(&format!("entry {index} at node {node_id}"), has_entry)
+            .await;
+    }
+
     pub async fn until_logged(&self, node_id: u16, words: &str) {
         let logged = async || self.read_log(node_id).find(words);
         until(&format!("{words:?} from node {node_id}"), logged).await;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::join_all;
+use futures::future::{FutureExt, join_all};
 
 use super::clusters::Clusters;
 use super::options::MoveOptions;
@@ -12,6 +12,7 @@ use super::rules;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
+use crate::cli::run::{Signals, wait_for_termination};
 use crate::platform::clock::{BootClock, Clock};
 use crate::table::duration::millis_u32;
 use crate::table::version::Feature;
@@ -146,7 +147,10 @@ async fn finish_move(
 ) -> Result<(), Failure> {
     warn_of_forgotten_values(clusters, std::slice::from_ref(planned));
     let mut progress = MoveProgress::new(1);
-    let opened = run_move(clusters, planned, options, Pinning::Unpinned, &mut progress).await?;
+    let mut mover = Mover::new(clusters, options)?;
+    let opened = mover
+        .run_move(planned, Pinning::Unpinned, &mut progress)
+        .await?;
     if let Some(owner) = opened {
         announce(clusters, &BTreeMap::from([(planned.slot, owner)])).await;
     }
@@ -171,8 +175,9 @@ async fn run_moves(
     warn_of_forgotten_values(clusters, planned);
     let mut progress = MoveProgress::new(planned.len());
     let (mut opened, mut failure) = (BTreeMap::new(), None);
+    let mut mover = Mover::new(clusters, options)?;
     for it in planned {
-        match run_move(clusters, it, options, pinning, &mut progress).await {
+        match mover.run_move(it, pinning, &mut progress).await {
             Ok(owner) => opened.extend(owner.map(|owner| (it.slot, owner))),
             Err(error) => {
                 failure = Some(error);
@@ -214,54 +219,85 @@ async fn announce(clusters: &Clusters, opened: &BTreeMap<u16, Owner>) {
     join_all(updates).await;
 }
 
-/// Moves a slot, and reports the outcome. Returns the new owner, unless the slot was busy.
-async fn run_move(
-    clusters: &Clusters,
-    planned: &Move,
-    options: &MoveOptions,
-    pinning: Pinning,
-    progress: &mut MoveProgress,
-) -> Result<Option<Owner>, Failure> {
-    let max_closed_ms = millis_u32(options.max_closed);
-    let state = SlotMove::new(planned.clone(), max_closed_ms, pinning);
-    let started = BootClock.now();
-    let outcome = drive(clusters, state).await?;
-    let closed = BootClock.now().since(started);
-    match outcome {
-        MoveOutcome::Moved {
-            owner,
-            refused_claims,
-        } => {
-            let done = Move {
-                to: owner.cluster.clone(),
-                ..planned.clone()
-            };
-            progress.record_moved(&done, closed, refused_claims)?;
-            Ok(Some(owner))
-        }
-        MoveOutcome::Busy { holders } => {
-            progress.record_busy(planned, closed, &describe_holders(&holders))?;
-            Ok(None)
-        }
-    }
+/// Between the two requests of a move, no cluster serves the slot. So a signal ends the command only before the first one.
+struct Mover<'a> {
+    clusters: &'a Clusters,
+    options: &'a MoveOptions,
+    signals: Signals,
 }
 
-/// Sends the requests of a move until it is done.
-async fn drive(clusters: &Clusters, mut state: SlotMove) -> Result<MoveOutcome, Failure> {
-    loop {
-        state = match state {
-            SlotMove::GiveAway(step) => {
-                let client = &clusters.get(step.cluster())?.client;
-                let response = client.give_away(step.slot(), &step.request()).await?;
-                let next = step.on_response(&clusters.survey(), response);
-                next.map_err(|error| clusters.move_failure(error))?
+impl<'a> Mover<'a> {
+    fn new(clusters: &'a Clusters, options: &'a MoveOptions) -> Result<Self, Failure> {
+        // As on a terminal, so that Ctrl-Z keeps its effect.
+        let signals = Signals::new(true)?;
+        Ok(Self {
+            clusters,
+            options,
+            signals,
+        })
+    }
+
+    /// Moves a slot, and reports the outcome. Returns the new owner, unless the slot was busy.
+    async fn run_move(
+        &mut self,
+        planned: &Move,
+        pinning: Pinning,
+        progress: &mut MoveProgress,
+    ) -> Result<Option<Owner>, Failure> {
+        let max_closed_ms = millis_u32(self.options.max_closed);
+        let state = SlotMove::new(planned.clone(), max_closed_ms, pinning);
+        let started = BootClock.now();
+        let outcome = self.drive(state).await?;
+        let closed = BootClock.now().since(started);
+        match outcome {
+            MoveOutcome::Moved {
+                owner,
+                refused_claims,
+            } => {
+                let done = Move {
+                    to: owner.cluster.clone(),
+                    ..planned.clone()
+                };
+                progress.record_moved(&done, closed, refused_claims)?;
+                Ok(Some(owner))
             }
-            SlotMove::Open(step) => {
-                clusters.send(&[step.request()]).await?;
-                step.on_opened()
+            MoveOutcome::Busy { holders } => {
+                progress.record_busy(planned, closed, &describe_holders(&holders))?;
+                Ok(None)
             }
-            SlotMove::Done(outcome) => return Ok(outcome),
-        };
+        }
+    }
+
+    /// Sends the requests of a move until it is done.
+    async fn drive(&mut self, mut state: SlotMove) -> Result<MoveOutcome, Failure> {
+        let clusters = self.clusters;
+        loop {
+            state = match state {
+                SlotMove::GiveAway(step) => {
+                    self.check_signals()?;
+                    let client = &clusters.get(step.cluster())?.client;
+                    let response = client.give_away(step.slot(), &step.request()).await?;
+                    let next = step.on_response(&clusters.survey(), response);
+                    next.map_err(|error| clusters.move_failure(error))?
+                }
+                SlotMove::Open(step) => {
+                    clusters.send(&[step.request()]).await?;
+                    step.on_opened()
+                }
+                SlotMove::Done(outcome) => return Ok(outcome),
+            };
+        }
+    }
+
+    /// A slot that is closed but not given away opens again by itself.
+    fn check_signals(&mut self) -> Result<(), Failure> {
+        match wait_for_termination(&mut self.signals).now_or_never() {
+            Some(_) => Err(Failure::new(
+                exit::FAILED,
+                "interrupted: repeat the command to move the remaining slots",
+            )),
+            None => Ok(()),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod agreement;
 pub use sidelock_testkit::sidecar::belief;
+pub mod leadership;
 pub mod read_only;
 pub mod sessions;
 pub mod votes;

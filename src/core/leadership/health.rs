@@ -3,33 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::delays::{Delay, FAILED};
+use super::delays::{Delay, FAILED, LIMPING_MIN};
+use super::report::MemberReport;
 use sidelock_mutants::{self as mutants, Mutant};
 
-/// A shorter delay is not worth an election. TCP repeats a lost packet after 200 ms.
-pub const LIMPING_MIN: Duration = Duration::from_millis(150);
 /// A successor must be faster by this factor, so that nodes that are about as slow do not take turns.
 const SUCCESSOR_FACTOR: u32 = 4;
 /// A quorum with this delay is still better than one whose calls fail. The cluster works with fsyncs of up to 2 s.
 const WORKING_MAX: Duration = Duration::from_secs(3);
 
-/// What one voter has measured.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HealthReport {
-    pub disk: Delay,
-    /// The delay of its calls to each other voter, by Raft id.
-    pub links: BTreeMap<u64, Delay>,
-    /// Whether it stands for election.
-    pub can_lead: bool,
-    /// Whether it has handed the leadership over a short while ago.
-    pub has_handed_over: bool,
-}
-
-/// The voters and their recent reports. Voters of earlier releases, and those that do not answer, have none.
+/// The voters, and the recent reports of all members. Those that do not answer have none.
 #[derive(Debug, Clone, Default)]
 pub struct VoterHealth {
-    pub voters: BTreeSet<u64>,
-    pub reports: BTreeMap<u64, HealthReport>,
+    pub voter_sets: Vec<BTreeSet<u64>>,
+    pub reports: BTreeMap<u64, MemberReport>,
 }
 
 /// Chooses one estimate of a delay.
@@ -38,19 +25,19 @@ const LOW: Estimate = |delay| delay.low;
 const HIGH: Estimate = |delay| delay.high;
 
 impl VoterHealth {
-    /// The voter that would be a clearly better leader. One that has just handed over must wait, unless the leader's delay
-    /// is `hopeless`.
-    pub fn successor(&self, leader: u64, hopeless: Duration) -> Option<u64> {
+    /// Whether a voter would be a clearly better leader. One that has just handed over must wait, unless the leader does not
+    /// work at all.
+    pub fn should_replace(&self, leader: u64, voter: u64) -> bool {
         if mutants::is_active(Mutant::LimpingLeaderStays) {
-            return None;
+            return false;
         }
-        let is_hopeless = self.delay_as_leader(leader) >= hopeless;
-        let candidates = self.reports.iter().filter(|(id, report)| {
-            let is_willing = report.can_lead && (is_hopeless || !report.has_handed_over);
-            is_willing && self.voters.contains(id) && self.is_clearly_worse(leader, **id)
-        });
-        let candidates = candidates.map(|(id, _)| *id);
-        candidates.min_by_key(|id| self.delay_as_leader(*id))
+        let is_hopeless = self.delay_as_leader(leader) >= FAILED;
+        let is_willing = |it: &MemberReport| it.is_measured && (is_hopeless || !it.has_handed_over);
+        self.reports.get(&voter).is_some_and(is_willing) && self.is_clearly_worse(leader, voter)
+    }
+
+    pub fn voters(&self) -> impl Iterator<Item = u64> {
+        self.voter_sets.iter().flatten().copied()
     }
 
     /// Whether `one` would hand the leadership to `other`.
@@ -99,20 +86,23 @@ impl VoterHealth {
 
     /// The delay and the Raft id of each voter of the fastest quorum around this leader.
     fn fastest_quorum(&self, leader: u64, estimate: Estimate) -> Vec<(Duration, u64)> {
-        let voters = self.voters.iter().map(|&voter| {
+        let rate = |&voter: &u64| {
             let link = self.link(leader, voter, estimate);
             // The slowest disk is of more use than a node that does not answer.
             (link >= FAILED, link.max(estimate(&self.disk(voter))), voter)
+        };
+        let majorities = self.voter_sets.iter().flat_map(|voters| {
+            let mut rated: Vec<_> = voters.iter().map(rate).collect();
+            rated.sort_unstable();
+            rated.into_iter().take(voters.len() / 2 + 1)
         });
-        let mut voters: Vec<_> = voters.collect();
-        voters.sort_unstable();
-        let quorum = voters.into_iter().take(self.voters.len() / 2 + 1);
-        quorum.map(|(_, delay, voter)| (delay, voter)).collect()
+        majorities.map(|(_, delay, voter)| (delay, voter)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::ranking::{self, Candidate};
     use super::*;
 
     fn steady(ms: u64) -> Delay {
@@ -124,21 +114,34 @@ mod tests {
     fn health(disks: &[u64], links: &[(u64, u64, u64)]) -> VoterHealth {
         let reports = (1..).zip(disks).map(|(id, disk)| {
             let links = links.iter().filter(|(from, ..)| *from == id);
-            let report = HealthReport {
+            let report = MemberReport {
+                is_measured: true,
                 disk: steady(*disk),
                 links: links.map(|(_, to, ms)| (*to, steady(*ms))).collect(),
-                can_lead: true,
-                has_handed_over: false,
+                ..MemberReport::default()
             };
             (id, report)
         });
         let reports: BTreeMap<_, _> = reports.collect();
-        let voters = reports.keys().copied().collect();
-        VoterHealth { voters, reports }
+        let voter_sets = vec![reports.keys().copied().collect()];
+        VoterHealth {
+            voter_sets,
+            reports,
+        }
+    }
+
+    fn best(health: &VoterHealth) -> Option<u64> {
+        let faster = health.voters().filter(|id| health.should_replace(1, *id));
+        let candidates = faster.map(|id| Candidate {
+            id,
+            delay: health.delay_as_leader(id),
+            ..Candidate::default()
+        });
+        ranking::best(candidates).map(|it| it.id)
     }
 
     fn successor(disks: &[u64], links: &[(u64, u64, u64)]) -> Option<u64> {
-        health(disks, links).successor(1, FAILED)
+        best(&health(disks, links))
     }
 
     #[test]
@@ -156,7 +159,7 @@ mod tests {
         for id in [2, 3] {
             health.reports.get_mut(&id).unwrap().disk.high = Duration::from_millis(900);
         }
-        assert_eq!(health.successor(1, FAILED), None);
+        assert_eq!(best(&health), None);
     }
 
     #[test]
@@ -164,7 +167,7 @@ mod tests {
         assert_eq!(successor(&[1_200, 5, 1_200], &[]), None);
         let mut third_is_down = health(&[1_200, 5, 0], &[(1, 3, 1_000), (2, 3, 1_000)]);
         third_is_down.reports.remove(&3);
-        assert_eq!(third_is_down.successor(1, FAILED), None);
+        assert_eq!(best(&third_is_down), None);
     }
 
     #[test]
@@ -195,10 +198,17 @@ mod tests {
     fn a_voter_that_has_just_handed_over_succeeds_only_a_hopeless_leader() {
         for (disk, expected) in [(400, None), (5_000, Some(3))] {
             let mut health = health(&[disk, 5, 5], &[]);
-            health.reports.get_mut(&2).unwrap().can_lead = false;
+            health.reports.get_mut(&2).unwrap().is_measured = false;
             health.reports.get_mut(&3).unwrap().has_handed_over = true;
-            assert_eq!(health.successor(1, FAILED), expected);
+            assert_eq!(best(&health), expected);
         }
+    }
+
+    #[test]
+    fn a_joint_membership_needs_a_quorum_of_each_set_of_voters() {
+        let mut health = health(&[5, 900, 5], &[]);
+        health.voter_sets.insert(0, BTreeSet::from([1, 2]));
+        assert_eq!(health.delay_as_leader(1), Duration::from_millis(900));
     }
 
     #[test]

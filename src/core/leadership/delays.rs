@@ -3,12 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Time between two samples.
-pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(300);
-/// A delay counts after six samples, or 1.8 s. Holders can bear 6.4 s without a renewal of their session.
-const SAMPLES: usize = 11;
-/// Time until all samples are new.
-pub const WINDOW: Duration = SAMPLE_INTERVAL.saturating_mul(SAMPLES as u32);
+use crate::timings::POLLS_PER_WINDOW as SAMPLES;
+
+/// A shorter delay is not worth an election. TCP repeats a lost packet after 200 ms.
+pub const LIMPING_MIN: Duration = Duration::from_millis(150);
 /// The delay of a link on which calls fail, and the most that any link has.
 pub const FAILED: Duration = Duration::from_secs(1);
 /// A link has failed if Raft's calls broke before this many of the last samples. A single reset breaks them before one or two.
@@ -95,6 +93,7 @@ impl LinkDelay {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::timings::POLL_INTERVAL;
 
     const fn ms(count: u64) -> Duration {
         Duration::from_millis(count)
@@ -149,7 +148,7 @@ mod tests {
     fn a_call_without_a_reply_counts_while_it_waits() {
         let mut link = LinkDelay::default();
         link.record_call(Some(ms(0)));
-        (1..=8).for_each(|tick| link.sample(SAMPLE_INTERVAL * tick, false));
+        (1..=8).for_each(|tick| link.sample(POLL_INTERVAL * tick, false));
         assert!(link.excess.estimate().low > ms(890));
     }
 }

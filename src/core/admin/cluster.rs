@@ -11,8 +11,8 @@ use utoipa::{OpenApi, ToSchema};
 use super::authorization::authorize_change;
 use super::cluster_status::cluster_status;
 use super::context::{AdminContext, AdminState, not_in_cluster};
+use super::problem::task_ended;
 use crate::auth::rules::Right;
-use crate::membership::change::MembershipError;
 use crate::membership::local_node::LocalNode;
 use crate::membership::{admission, finalize};
 use sidelock_http::json::{OK, json_response};
@@ -93,8 +93,7 @@ async fn change_membership(
     let node_id = body.node.flatten().filter(|node_id| *node_id != 0);
     // The change goes on if the caller leaves.
     let change = tokio::spawn(change(admin.local_node.clone(), verb, node_id));
-    let stopped = |_| MembershipError::UnknownOutcome("the node stopped".into());
-    change.await.map_err(stopped)??;
+    change.await.map_err(task_ended)??;
     Ok(json_response(OK, &cluster_status(&admin.local_node).await))
 }
 

@@ -1,6 +1,7 @@
 //! Hash slots and the other clusters of the fleet. `sidelock fleet` calls these routes at each cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -18,7 +19,8 @@ use utoipa::OpenApi;
 use super::authorization::{AdminRequest, authorize_and_parse};
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
 use super::context::{AdminContext, AdminState, Server};
-use super::problem::unavailable;
+use super::problem::{task_ended, unavailable};
+use super::routing::handover;
 use crate::auth::rules::Right;
 use crate::sessions::table_reader::SlotHolder;
 use sidelock_http::json::{OK, json_response};
@@ -171,12 +173,14 @@ async fn give_slot_away(
     propose(&admin, body.into_close(slot))
         .await?
         .map_err(fleet_problem)?;
+    let operator = caller.and_then(|it| it.identity.clone());
     let mut holders = Vec::new();
     loop {
         let table = admin.table()?;
         // Before the attempt, so that no change is missed.
         let change = table.reader().watch_slot(slot);
-        match propose(&admin, FleetCommand::GiveAway { slot }).await? {
+        let attempt = tokio::spawn(try_to_give_away(Arc::clone(&admin), operator.clone(), slot));
+        match attempt.await.map_err(task_ended)?? {
             Ok(FleetReply::GivenAway(handover)) => {
                 let body = GiveAwayResult::GivenAway(HandoverBody::from(&handover));
                 return Ok(json_response(OK, &body));
@@ -200,6 +204,21 @@ async fn give_slot_away(
             tracing::debug!(%slot, "slot still in use");
         }
     }
+}
+
+/// Once the slot is given away, this node sees to it that the next cluster opens it, even if the caller has left.
+async fn try_to_give_away(
+    admin: Arc<AdminContext>,
+    operator: Option<Arc<str>>,
+    slot: HashSlot,
+) -> Result<Result<FleetReply, FleetError>, Problem> {
+    let reply = propose(&admin, FleetCommand::GiveAway { slot }).await?;
+    if let Ok(FleetReply::GivenAway(handover)) = &reply {
+        let shutdown = admin.shutdown_token.clone();
+        let open = handover::open_later(admin, operator, slot.number(), handover.into());
+        tokio::spawn(shutdown.run_until_cancelled_owned(open));
+    }
+    Ok(reply)
 }
 
 fn holder_body(holder: &SlotHolder) -> SlotHolderBody {

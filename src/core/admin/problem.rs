@@ -62,6 +62,11 @@ pub(super) fn from_propose_error(error: &ProposeError, leader: Option<String>) -
     }
 }
 
+/// The task of a change has not run to its end, as when the node stops.
+pub(super) fn task_ended(_: tokio::task::JoinError) -> Problem {
+    not_confirmed("the outcome is unknown: the node has stopped working on the change")
+}
+
 impl From<MembershipError> for Problem {
     fn from(error: MembershipError) -> Self {
         match error {

@@ -231,6 +231,12 @@ class Interruptions(FleetTest):
             self.assertIn("interrupted: repeat the command", errors)
             self.assertNotIn("finishing moves that were interrupted", errors)
 
+    def test_a_slot_opens_although_its_operator_has_left_after_the_first_step(self):
+        self.main.run("fleet", "move", "{foo}", "--to", "main")
+        self.assertEqual(self.main.request("POST", "/v1/fleet/slots/918/give-away", {"to": "eu", "max_closed_ms": 20_000})[0], 200)
+        token = self.take("{foo}")
+        self.assertEqual(self.eu.request("GET", lock_path("{foo}"))[1]["holders"][0]["token"], token)
+
 
 class Terminal(FleetTest):
     def test_moves_show_a_bar_and_name_the_busy_slots(self):

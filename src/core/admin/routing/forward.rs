@@ -1,4 +1,4 @@
-//! Sends a change of policies or closures on to the other clusters, in the name of the operator who made it.
+//! Sends a change on to other clusters, in the name of the operator who made it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,14 +45,27 @@ pub(super) fn adopt_operator(admin: &AdminContext, request: &mut Request) -> Res
     }
 }
 
-pub(super) struct RuleChange {
-    method: Method,
-    path: String,
-    body: Bytes,
-    operator: Option<Arc<str>>,
+pub(super) struct ForwardedChange {
+    pub method: Method,
+    pub path: String,
+    pub body: Bytes,
+    pub operator: Option<Arc<str>>,
 }
 
-impl RuleChange {
+pub(super) struct ForwardError {
+    pub reason: String,
+    /// The cluster has refused the change, and would do so again.
+    pub is_final: bool,
+}
+
+impl From<String> for ForwardError {
+    fn from(reason: String) -> Self {
+        let is_final = false;
+        Self { reason, is_final }
+    }
+}
+
+impl ForwardedChange {
     pub(super) fn new(request: &Parts, body: Bytes) -> Self {
         let caller = request.extensions.get::<ConnectionInfo>();
         Self {
@@ -72,19 +85,18 @@ impl RuleChange {
         let client = NodeClient::new(admin);
         let mut sent = Vec::new();
         for (name, cluster) in directory.others() {
-            let request = self.send(&client, name, &cluster.http);
-            sent.push(tokio::time::timeout(FORWARD_TIMEOUT, request));
+            sent.push(self.send(&client, name, &cluster.http));
         }
         let results = join_all(sent).await;
         let mut reached = Vec::from_iter(directory.name.clone());
         let (mut failed, mut has_changed) = (Vec::new(), false);
         for (name, result) in directory.other_names().into_iter().zip(results) {
-            match result.unwrap_or_else(|_elapsed| Err("no answer in time".to_owned())) {
+            match result {
                 Ok(is_changed) => {
                     has_changed |= is_changed;
                     reached.push(name);
                 }
-                Err(reason) => failed.push((name, reason)),
+                Err(error) => failed.push((name, error.reason)),
             }
         }
         if failed.is_empty() {
@@ -96,12 +108,23 @@ impl RuleChange {
         Err(unavailable(ProblemCode::PartialChange, text).with_extension(MISSING_FIELD, missing))
     }
 
-    async fn send(
+    pub(super) async fn send(
         &self,
         client: &Result<NodeClient, String>,
         cluster: &str,
         addresses: &[String],
-    ) -> Result<bool, String> {
+    ) -> Result<bool, ForwardError> {
+        let sent = tokio::time::timeout(FORWARD_TIMEOUT, self.call(client, cluster, addresses));
+        let late = |_elapsed| Err("no answer in time".to_owned().into());
+        sent.await.unwrap_or_else(late)
+    }
+
+    async fn call(
+        &self,
+        client: &Result<NodeClient, String>,
+        cluster: &str,
+        addresses: &[String],
+    ) -> Result<bool, ForwardError> {
         let client = client.as_ref().map_err(String::clone)?;
         let url = client.ready_node(addresses).await? + &self.path;
         let mut request = client
@@ -119,22 +142,24 @@ impl RuleChange {
             return Ok(true);
         }
         let problem: Value = response.json().await.unwrap_or_default();
-        match (problem["code"].as_str(), problem["detail"].as_str()) {
-            (Some("not-found"), _) if self.method == Method::DELETE => Ok(false),
-            (Some(code), Some(detail)) => Err(format!("{code}: {detail}")),
-            _ => Err(format!("HTTP status {status}")),
-        }
+        let reason = match (problem["code"].as_str(), problem["detail"].as_str()) {
+            (Some("not-found"), _) if self.method == Method::DELETE => return Ok(false),
+            (Some(code), Some(detail)) => format!("{code}: {detail}"),
+            _ => format!("HTTP status {status}"),
+        };
+        let is_final = status.is_client_error();
+        Err(ForwardError { reason, is_final })
     }
 }
 
 /// Calls nodes with the present certificate of this one, and follows their redirects to the leader.
-struct NodeClient {
+pub(super) struct NodeClient {
     http: reqwest::Client,
     scheme: &'static str,
 }
 
 impl NodeClient {
-    fn new(admin: &AdminContext) -> Result<Self, String> {
+    pub(super) fn new(admin: &AdminContext) -> Result<Self, String> {
         let (builder, scheme) = match &admin.access_control.credentials {
             Some(credentials) => (http_client::with_credentials(credentials), "https"),
             None => (Ok(http_client::plaintext()), "http"),

@@ -6,9 +6,10 @@ use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use super::forward::{RuleChange, adopt_operator};
+use super::forward::{ForwardedChange, adopt_operator};
 use super::scope::Scope;
 use crate::admin::context::{AdminContext, AdminState};
+use crate::admin::problem::task_ended;
 use sidelock_http::json::NO_CONTENT;
 use sidelock_views::fleet::directory::{CLUSTER_HEADER, MISSING_HEADER};
 use sidelock_views::problem::{Problem, ProblemCode};
@@ -20,12 +21,16 @@ pub(in crate::admin) async fn route_in_fleet(
 ) -> Result<Response, Problem> {
     let scope = Scope::of(request.method(), request.uri().path());
     let is_addressed = check_addressee(&admin, &request)?;
-    if scope == Scope::Rule {
+    if matches!(scope, Scope::Rule | Scope::Handover) {
         adopt_operator(&admin, &mut request)?;
     }
     match scope {
-        Scope::Complete => Ok(next.run(request).await),
-        Scope::Rule if !is_addressed => change_all_clusters(&admin, request, next).await,
+        Scope::Complete | Scope::Handover => Ok(next.run(request).await),
+        Scope::Rule if !is_addressed => {
+            // The change goes on if the caller leaves.
+            let change = async move { change_all_clusters(&admin, request, next).await };
+            tokio::spawn(change).await.map_err(task_ended)?
+        }
         Scope::Rule | Scope::Cluster => Ok(name_missing_clusters(&admin, next.run(request).await)),
     }
 }
@@ -53,7 +58,7 @@ async fn change_all_clusters(
     // The authorization has received and limited the body.
     let body = to_bytes(body, usize::MAX).await;
     let body = body.map_err(|error| Problem::invalid(error.to_string()))?;
-    let change = RuleChange::new(&parts, body.clone());
+    let change = ForwardedChange::new(&parts, body.clone());
     let is_deletion = parts.method == Method::DELETE;
     let response = next.run(Request::from_parts(parts, body.into())).await;
     // An earlier attempt may have deleted the rule only here.

@@ -2,6 +2,7 @@
 
 pub(super) mod directory;
 mod forward;
+pub(super) mod handover;
 pub(super) mod middleware;
 pub(super) mod placement;
 mod scope;

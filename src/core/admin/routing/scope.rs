@@ -8,6 +8,8 @@ pub(super) enum Scope {
     Complete,
     /// A change of policies or closures, which all clusters get.
     Rule,
+    /// The opening of a slot, which its last cluster can send for an operator.
+    Handover,
     /// Only this cluster is covered, and the response names the others.
     Cluster,
 }
@@ -24,6 +26,7 @@ impl Scope {
             ["closures" | "policies", ..] if !method.is_safe() => Self::Rule,
             // Records stay in the cluster that wrote them.
             ["locks", _, "history"] => Self::Cluster,
+            ["fleet", "slots", _, "open"] => Self::Handover,
             ["locks", _, ..] | ["fleet", ..] => Self::Complete,
             _ => Self::Cluster,
         }

@@ -106,6 +106,7 @@ pub struct LeadershipPolicy {
     needs_new_answers: bool,
     term_began: Instant,
     leader_changed_at: Instant,
+    /// Since when this node has served in this term, perhaps with pauses. A transfer ends that.
     serving_since: Option<Instant>,
     /// Since when a preferred voter could have taken over.
     preferred_since: Option<Instant>,
@@ -207,7 +208,9 @@ impl LeadershipPolicy {
         if (node.term, node.leader) != (before.term, before.leader) {
             self.leader_changed_at = now;
         }
-        self.serving_since = node.is_serving.then(|| self.serving_since.unwrap_or(now));
+        if node.is_serving {
+            self.serving_since.get_or_insert(now);
+        }
         let others = node.lags.keys().copied().filter(|id| *id != own_id);
         self.peers.set_members(others);
         self.own_report = MemberReport {
@@ -288,7 +291,8 @@ impl LeadershipPolicy {
 
     fn faster_successor(&self, now: Instant) -> Option<(u64, TransferReason)> {
         // Older samples can be of the time in which this node was down.
-        self.serving_since.filter(|at| now >= *at + POLL_WINDOW)?;
+        let since = self.serving_since.filter(|_| self.node.is_serving);
+        since.filter(|at| now >= *at + POLL_WINDOW)?;
         let (own_id, health) = (self.config.own_id, &self.health);
         // A leader with a bad network may not know how far its followers are, or whether they answer.
         let candidates = self.candidates().filter(|it| it.can_lead);

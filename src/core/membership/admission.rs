@@ -38,7 +38,6 @@ pub async fn replace(
     node_id: u16,
 ) -> Result<(), MembershipError> {
     let turn = manager.take_turn().await?;
-    let has_asked = node.recent_join_requests().contains_key(&node_id);
     match (
         turn.disks_of(node_id).count(),
         applicant(node, &turn, node_id),
@@ -49,8 +48,7 @@ pub async fn replace(
             )));
         }
         (_, Some(new)) => admit(node, manager, &turn, new).await?,
-        // A caller that repeats its request after an interruption may find the replacement finished.
-        (1, None) if !has_asked => {
+        (1, None) if !is_replaced(manager, &turn, node_id).await => {
             let advice = "start it with an empty data directory";
             return Err(no_join_request(node_id, advice));
         }
@@ -58,6 +56,17 @@ pub async fn replace(
     }
     drop(turn);
     manager.finish_replacement(node_id).await
+}
+
+/// Whether the node runs with a disk that has replaced another. A caller that repeats its request can find that.
+async fn is_replaced(manager: &MembershipManager, turn: &Turn<'_>, node_id: u16) -> bool {
+    let newest = turn.disks_of(node_id).last();
+    let Some(id) = newest.filter(|it| it.incarnation > 1).map(Member::raft_id) else {
+        return false;
+    };
+    let (policy, limit) = (manager.policy(), manager.group().timings().call_timeout());
+    let asked_at = policy.ask_members();
+    policy.wait(limit, |it| it.has_answered(id, asked_at)).await
 }
 
 /// The disk that asks to join under this node id, unless it is a member.

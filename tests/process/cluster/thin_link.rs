@@ -96,4 +96,8 @@ async fn the_next_leader_finishes_a_replacement_whose_caller_has_left() {
         (members.len() == 3 && members.contains(&new_voter) && is_over).then_some(())
     };
     cluster.until("the end of the change", is_finished).await;
+    // A script that repeats its interrupted command succeeds.
+    cluster
+        .change(cluster.leader().await, "replace", wiped)
+        .await;
 }

@@ -18,7 +18,7 @@ use crate::world::{PODS, STEP_US, World};
 const SECOND_US: u64 = 1_000_000;
 const FAULT_US: u64 = 24 * SECOND_US;
 /// Within what the default clock margin tolerates.
-const DRIFT_PPM_MAX: i64 = 4_000;
+pub const DRIFT_PPM_MAX: i64 = 4_000;
 const DURABLE_TTL_MS: u32 = 10_000;
 /// A third of the lease.
 const DURABLE_RENEWAL_INTERVAL: Duration = Duration::from_millis(3_333);
@@ -272,6 +272,10 @@ impl World {
         for node in &mut self.nodes {
             node.retention = LogRetention::default();
         }
+        self.use_default_sidecars();
+    }
+
+    pub fn use_default_sidecars(&mut self) {
         for pod in &mut self.pods {
             let defaults = driver::Config::new(Vec::new(), String::new()).lock_manager;
             pod.config.session_ttl = defaults.session_ttl;

@@ -160,6 +160,7 @@ impl World {
             if !has_granted && tries.iter().any(|(pod, id)| self.is_granted(*pod, id)) {
                 has_granted = true;
                 let seconds = (waited + TRY_EVERY * STEP_US).div_ceil(1_000_000);
+                println!("a grant after {waited} µs; {situation}");
                 self.coverage.add(&format!("grant_within_{seconds}s"), 1);
             }
         }

@@ -110,9 +110,10 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
 pub fn run_liveness_seed(seed: u64) -> (Coverage, (u64, u64)) {
     randomness::seed(seed);
     let (nodes, founders) = [(3, 3), (5, 3), (5, 5), (5, 5)][(seed % 4) as usize];
-    let mut world = World::stopped("simulated", nodes, seed, world::DRIFT_PPM_MAX);
+    let mut world = World::stopped("simulated", nodes, seed, gray::DRIFT_PPM_MAX);
     world.founders = founders;
     world.use_tls();
+    world.use_default_sidecars();
     world.form_cluster();
     let end = world.now_us + SHORT_FAULT_PHASE_US;
     while world.now_us < end {

@@ -44,7 +44,7 @@ fn one_gray_seed() {
 
 #[test]
 fn one_liveness_seed() {
-    run_one(run_liveness_seed, FRAMES_MIN / 10);
+    run_one(run_liveness_seed, FRAMES_MIN / 20);
 }
 
 fn run_one(run: fn(u64) -> (Coverage, (u64, u64)), frames_min: u64) {

@@ -31,7 +31,7 @@ use crate::trace::Trace;
 pub const STEP_US: u64 = 5_000;
 pub const PODS: usize = 3;
 /// Two clocks drift apart by at most twice this rate, which is less than the sidecars tolerate.
-pub const DRIFT_PPM_MAX: i64 = 45_000;
+const DRIFT_PPM_MAX: i64 = 45_000;
 /// Some runs exceed what the sidecars tolerate.
 const EXCESSIVE_DRIFT_PPM_MAX: i64 = 400_000;
 /// Steps between two comparisons of the nodes' lock tables.

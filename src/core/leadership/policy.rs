@@ -330,7 +330,8 @@ impl LeadershipPolicy {
             Some(Candidate {
                 id,
                 can_win: self.is_caught_up(id),
-                can_lead: report.can_lead && !self.node.obstacles.contains_key(&id),
+                // Its own view decides whether it serves. It differs from ours if nobody can call this node.
+                can_lead: report.can_lead,
                 delay: self.health.delay_as_leader(id),
                 is_preferred: report.prefers_leading,
                 last_index: lag.map_or(0, |lag| u64::MAX - lag),

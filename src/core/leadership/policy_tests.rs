@@ -126,8 +126,10 @@ fn a_new_leader_serves_only_after_a_quorum_has_answered_in_its_term() {
 #[test]
 fn a_leader_that_may_not_serve_hands_over_only_to_one_that_may() {
     let mut bench = Bench::new();
+    // This node's view of node 5 does not count.
     let differs = |id| (id, Obstacle::Differs(Vec::new()));
-    bench.node.obstacles = (1..=3).map(differs).collect();
+    bench.node.obstacles = [1, 5].map(differs).into();
+    (2..=3).for_each(|id| bench.report(id).can_lead = false);
     assert_eq!(bench.run(20).transfer, None, "it has its permit");
     bench.node.term = 8;
     bench.reports[4] = None;

@@ -76,7 +76,9 @@ impl World {
         let id = self.nodes[node].id();
         let is_whole = self.operator.replaced.is_none() && UnfinishedChange::of(&latest).is_none();
         let can_shrink = latest.voter_ids().count() > VOTERS_MIN && self.rng.random_bool(0.5);
-        if latest.get_node(&id).is_none() {
+        if is_retired(&latest, &self.nodes[node].member) {
+            // A real node refuses to admit this disk again.
+        } else if latest.get_node(&id).is_none() {
             self.send_request(leader, node, Request::Add);
         } else if latest.non_write_voter_ids().any(|it| it == id) && self.rng.random_bool(0.8) {
             self.send_request(leader, node, Request::Promote);
@@ -98,15 +100,7 @@ impl World {
             return;
         };
         for node in 0..self.nodes.len() {
-            let Member {
-                node_id,
-                incarnation,
-                ..
-            } = self.nodes[node].member;
-            let mut retired = committed
-                .nodes()
-                .filter_map(|(_, it)| it.retired.get(&node_id));
-            if retired.any(|last| *last >= incarnation) {
+            if is_retired(&committed, &self.nodes[node].member) {
                 self.give_new_disk(node);
                 self.coverage.add("nodes_removed", 1);
             }
@@ -179,6 +173,11 @@ impl World {
             timeout(patience, send(manager, member, request)).await.ok();
         });
     }
+}
+
+fn is_retired(membership: &Membership, disk: &Member) -> bool {
+    let mut members = membership.nodes().map(|(_, member)| member);
+    members.any(|it| it.retired.get(&disk.node_id) >= Some(&disk.incarnation))
 }
 
 async fn send(manager: MembershipManager, member: Member, request: Request) -> Option<()> {

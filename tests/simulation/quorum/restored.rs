@@ -58,7 +58,12 @@ impl World {
     pub fn write_backup(&mut self) {
         if self.steps.is_multiple_of(BACKUP_EVERY) {
             let copy = |node: &Node| node.table(|table, index| (table.clone(), index));
-            let copied = self.nodes.iter().find_map(copy);
+            // A node with a new disk refuses a backup.
+            let copied = self
+                .nodes
+                .iter()
+                .filter_map(copy)
+                .find(|(_, index)| *index > 0);
             self.restores.backup = copied.or_else(|| self.restores.backup.take());
         }
     }

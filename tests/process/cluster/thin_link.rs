@@ -47,9 +47,12 @@ async fn a_node_catches_up_over_a_thin_link() {
     proxy.limit_rate(Some(125_000));
     cluster.change(1, "add", 2).await;
     cluster.until_applied(2, index).await;
+    // A connection that ends for lack of an answer to its ping loses what it has carried so far.
+    let log_bytes = cluster.metric(1, "sidelock_raft_log_bytes").await.unwrap();
+    let share = proxy.forwarded_bytes() as f64 / log_bytes;
     assert!(
-        proxy.forwarded_bytes() > 1_000_000,
-        "the log took another way"
+        (0.9..1.3).contains(&share),
+        "{share} times the log was sent"
     );
 }
 

@@ -13,11 +13,13 @@ use super::responses::event_stream::mode_changes;
 use super::responses::mode::freshness_of;
 use super::spans::RequestTrace;
 use sidelock_http::locks::{BreakOutcome, LockBackend, LockFeeds, LockServer, ReadOutcome};
+use sidelock_http::server::ClientConnection;
 use sidelock_sidecar::service::{BreakAnswer, ReadResult, Sidecar};
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::Consistency;
+use sidelock_telemetry::audit::{self, ActionResult, OperatorAction, PendingAction};
 use sidelock_views::freshness::{Freshness, UNKNOWN_AGE_MS};
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
@@ -26,6 +28,7 @@ use sidelock_wire::queries::{AnyOutput, AnyQuery};
 struct SidecarBackend {
     sidecar: Arc<dyn Sidecar>,
     allows_breaks: bool,
+    client: Option<Arc<ClientConnection>>,
     lock_feeds: LockFeeds,
     trace_id: Arc<str>,
 }
@@ -36,6 +39,7 @@ impl LockServer for AppState {
         Arc::new(SidecarBackend {
             sidecar: self.sidecar.clone(),
             allows_breaks: self.config.operator_routes,
+            client: request.extensions.get().cloned(),
             lock_feeds: self.lock_feeds.clone(),
             trace_id: trace.map(|it| it.trace_id.clone()).unwrap_or_default(),
         })
@@ -80,12 +84,21 @@ impl LockBackend for SidecarBackend {
         self.sidecar.full_name(name)
     }
 
-    fn authorize_break(&self, _name: &LockName) -> Result<(), Problem> {
+    fn authorize_break(&self, name: &LockName) -> Result<(), Problem> {
         if self.allows_breaks {
             return Ok(());
         }
         let detail = "this sidecar does not break locks; send the request to a node, or start the sidecar \
              with --operator-routes";
+        // No node learns of this request.
+        let name = self.full_name(name).unwrap_or_else(|| name.clone());
+        let action = PendingAction::begin(OperatorAction {
+            address: self.client.as_ref().and_then(|it| Some(it.peer()?.address)),
+            action: audit::BREAK_ACTION.to_owned(),
+            object: Some(name.as_str().to_owned()),
+            ..OperatorAction::default()
+        });
+        action.finish(ActionResult::Denied, detail);
         Err(Problem::new(ProblemCode::Forbidden, detail))
     }
 

@@ -36,7 +36,7 @@ use sidelock_config::limits;
 use sidelock_platform::clock::SharedClock;
 use sidelock_platform::delay_gauge::DelayGauge;
 use sidelock_telemetry::core_metrics::CoreMetrics;
-use sidelock_telemetry::metrics_push;
+use sidelock_telemetry::{audit, metrics_push};
 use sidelock_tls::connector::Connector;
 
 /// Time for each task to end when the node stops.
@@ -82,6 +82,7 @@ impl CoreNode {
         let storage = open_storage(config.data_dir.clone(), &runtimes.apply).await?;
         let metrics = Arc::new(CoreMetrics::default());
         storage.set_metrics(Arc::clone(&metrics));
+        audit::start_export(&metrics);
         let limits = ListenerLimits::new(config.single_node);
         let listeners = NodeListeners::open(&config, limits, &runtimes, &edge_delay).await?;
         let (grpc_address, http_address) = (listeners.grpc_address, listeners.http_address);

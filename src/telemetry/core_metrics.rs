@@ -56,13 +56,15 @@ pub enum CountedEvent {
     SnapshotFailure,
     /// A history record that the collector did not take in time.
     LostLogRecord,
+    /// The same for a record of the audit trail.
+    LostAuditRecord,
     /// Raft's thread got a connection of another node.
     RaftConnection,
     /// Another node has applied revisions earlier, so timers end sooner.
     TimerCorrection,
 }
 
-const EVENT_COUNTERS: [(CountedEvent, &str); 12] = [
+const EVENT_COUNTERS: [(CountedEvent, &str); 13] = [
     (CountedEvent::Election, "sidelock_elections"),
     (CountedEvent::Grant, "sidelock_core_grants"),
     (CountedEvent::SessionExpired, "sidelock_sessions_expired"),
@@ -79,6 +81,7 @@ const EVENT_COUNTERS: [(CountedEvent, &str); 12] = [
     (CountedEvent::Snapshot, "sidelock_snapshots"),
     (CountedEvent::SnapshotFailure, "sidelock_snapshot_failures"),
     (CountedEvent::LostLogRecord, "sidelock_history_records_lost"),
+    (CountedEvent::LostAuditRecord, "sidelock_audit_records_lost"),
     (CountedEvent::RaftConnection, "sidelock_raft_connections"),
     (CountedEvent::TimerCorrection, "sidelock_timer_corrections"),
 ];

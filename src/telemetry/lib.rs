@@ -3,10 +3,12 @@
 pub mod names;
 
 pub mod attribute_limits;
+pub mod audit;
 pub mod contention;
 mod contention_window;
 pub mod core_metrics;
 pub mod exit_flush;
+pub mod log_export;
 mod log_rate_limit;
 pub mod logs;
 pub mod long_waits;

@@ -11,6 +11,7 @@ use tracing::callsite::Identifier;
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Filter};
 
+use super::audit;
 use super::token_bucket::TokenBucket;
 use sidelock_platform::clock::SharedClock;
 
@@ -54,8 +55,8 @@ impl<S: Subscriber> Filter<S> for LogRateLimit {
 
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        // The warning below is as rare as the lines that it precedes.
-        if metadata.target() == module_path!() {
+        // The warning below is as rare as the lines that it precedes. The audit trail must be complete.
+        if [module_path!(), audit::TARGET].contains(&metadata.target()) {
             return true;
         }
         match self.admit(metadata) {

@@ -12,7 +12,7 @@ use tracing_subscriber::{Layer, fmt, registry};
 
 use super::log_rate_limit::LogRateLimit;
 use super::otlp_transport::Destination;
-use super::{output, propagation, resource, traces, variables};
+use super::{audit, output, propagation, resource, traces, variables};
 use sidelock_config::inert_text;
 use sidelock_platform::clock::BootClock;
 
@@ -68,9 +68,10 @@ pub fn start(name: &str, options: LogOptions) {
     } else {
         lines.json().flatten_event(true).boxed()
     };
+    let filter = filter.unwrap_or_else(|| EnvFilter::new(default_filter));
     let lines = lines
         .with_filter(LogRateLimit::new(Arc::new(BootClock)))
-        .with_filter(filter.unwrap_or_else(|| EnvFilter::new(default_filter)));
+        .with_filter(with_audit_trail(filter));
     let (spans, export_error) = match traces::export_layer(&resource::describe(name)) {
         Ok(layer) => (layer, None),
         Err(error) => (None, Some(error)),
@@ -115,6 +116,12 @@ fn filter_from_env() -> Result<Option<EnvFilter>, tracing_subscriber::filter::Pa
     }
 }
 
+/// No filter switches the audit trail off. This directive replaces one for the same target, and overrides all wider ones.
+fn with_audit_trail(filter: EnvFilter) -> EnvFilter {
+    let directive = format!("{}=info", audit::TARGET).parse();
+    filter.add_directive(directive.expect("the target is a path"))
+}
+
 /// Users name a layer by its public path, `sidelock::core`, but the layer logs under its crate's name, `sidelock_core`. Only
 /// `sidelock::cli` and `sidelock::trace` are no crates, so each directive stays and gets a twin.
 fn with_crate_names(filter: &str) -> String {
@@ -147,6 +154,15 @@ mod tests {
             line.contains(r"attached identity=a\u001b[2J\u000a\u009b\u202eb"),
             "{line:?}"
         );
+    }
+
+    #[test]
+    fn no_filter_switches_the_audit_trail_off() {
+        for filter in ["off", "error", "sidelock=off", "sidelock::audit=off"] {
+            let filter = with_audit_trail(EnvFilter::new(with_crate_names(filter)));
+            let _guard = registry().with(filter).set_default();
+            assert!(enabled!(target: audit::TARGET, Level::INFO));
+        }
     }
 
     #[test]

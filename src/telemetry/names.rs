@@ -125,6 +125,7 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_snapshots", Counter, &[], "Snapshots created"),
     metric(Core, "sidelock_snapshot_failures", Counter, &[], "Snapshots that could not be created"),
     metric(Core, "sidelock_history_records_lost", Counter, &[], "History records that were not exported as log records, because the collector did not accept them in time"),
+    metric(Core, "sidelock_audit_records_lost", Counter, &[], "Records of the audit trail that were not exported as log records, because the collector did not accept them in time"),
     metric(Core, "sidelock_storage_failed", Gauge, &[], "1 if a write or a sync has failed, else 0; the node then accepts no more writes"),
     metric(Core, "sidelock_disk_pending_seconds", Gauge, &[], "Age of the oldest write or sync of the data directory that has not finished, else 0; it grows while the disk hangs"),
     metric(Core, "sidelock_disk_free_bytes", Gauge, &[], "Free space in the file system of the data directory"),
@@ -155,7 +156,7 @@ pub struct Attribute {
     pub name: &'static str,
     /// string, int, double or boolean.
     pub kind: &'static str,
-    /// The spans that have it, and `log records` if these have it.
+    /// The spans that have it, and `log records` or `audit records` if these have it.
     pub spans: &'static str,
     pub help: &'static str,
 }
@@ -203,6 +204,16 @@ attributes! {
     LOCK_OPERATION = "lock.operation", "string", "lock.operation", "Kind of the operation, such as acquire, delegate, release or return";
     LOCK_ENTRY_COMMANDS = "lock.entry.commands", "int", "raft.entry", "Number of commands in the log entry";
     LOCK_ENTRY_INDEX = "lock.entry.index", "int", "lock.apply", "Index of the log entry";
+    AUDIT_SEQUENCE = "lock.audit.sequence", "int", "audit records", "Counts the records of the process, from 1";
+    AUDIT_CALLER = "lock.audit.caller", "string", "audit records", "Verified identity of the caller";
+    AUDIT_ADDRESS = "lock.audit.address", "string", "audit records", "IP address and port from which the request came";
+    AUDIT_VIA = "lock.audit.via", "string", "audit records", "The sidecar or node that passed the request on";
+    AUDIT_ACTION = "lock.audit.action", "string", "audit records", "Method and route";
+    AUDIT_OBJECT = "lock.audit.object", "string", "audit records", "The lock, prefix, slot or verb in the path";
+    AUDIT_QUERY = "lock.audit.query", "string", "audit records", "Query string of the request";
+    AUDIT_BODY = "lock.audit.body", "string", "audit records", "Start of the JSON body of the request";
+    AUDIT_RESULT = "lock.audit.result", "string", "audit records", "succeeded, denied, failed, redirected or unknown";
+    AUDIT_DETAIL = "lock.audit.detail", "string", "audit records", "Why the action has not succeeded";
 }
 
 #[cfg(test)]

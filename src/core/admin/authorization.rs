@@ -19,6 +19,7 @@ use crate::auth::rules::Right;
 use sidelock_config::limits;
 use sidelock_http::json_object::parse_document;
 use sidelock_http::server::{ClientConnection, check_admitted};
+use sidelock_telemetry::audit::BodyExcerpt;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_ui as ui;
 use sidelock_views::backup::RESTORE_PATH;
@@ -57,6 +58,8 @@ pub(super) async fn authorize(
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         response = problem.render(uri.path(), "");
         complete_location(response.headers_mut(), &admin, &uri);
+        // For the audit trail.
+        response.extensions_mut().insert(problem);
     }
     response
 }
@@ -96,7 +99,12 @@ fn is_admin(admin: &AdminContext, request: &Request) -> bool {
 async fn receive_body(request: Request, bytes_max: usize) -> Result<Request, Problem> {
     let (parts, body) = request.into_parts();
     match collect_body(body, bytes_max, limits::BODY_READ_TIMEOUT).await {
-        Ok(body) => Ok(Request::from_parts(parts, body.into())),
+        Ok(body) => {
+            if let Some(excerpt) = parts.extensions.get::<BodyExcerpt>() {
+                excerpt.fill(&body);
+            }
+            Ok(Request::from_parts(parts, body.into()))
+        }
         Err(problem) => {
             let close = HeaderValue::from_static("close");
             Err(problem.with_header(header::CONNECTION, close))

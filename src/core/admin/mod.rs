@@ -1,5 +1,6 @@
 //! The HTTP API for operators, probes and scrapers, and the web page.
 
+mod audit;
 pub mod authorization;
 mod backup;
 mod clock_rate;

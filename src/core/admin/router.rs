@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::routing::get;
 use axum::{Router, middleware};
 
+use super::audit::{AuditedApi, record_actions};
 use super::authorization::authorize;
 use super::context::AdminContext;
 use super::routing::directory;
@@ -28,6 +29,13 @@ pub fn router(admin: AdminContext) -> Router {
         .layer(middleware::from_fn_with_state(
             Arc::clone(&admin),
             authorize,
+        ))
+        .layer(middleware::from_fn_with_state(
+            AuditedApi {
+                admin: Arc::clone(&admin),
+                routes: api_paths().into(),
+            },
+            record_actions,
         ))
         .with_state(admin)
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use serde_json::json;
+
 use super::proposer::{Proposer, RequestFailure, RequestOrigin};
 use super::replies::{ReplyResult, reply_message};
 use super::table_reader::TableReader;
@@ -11,6 +13,7 @@ use crate::raft::group::ProposeError;
 use sidelock_table::command::{BreakLock, Command};
 use sidelock_table::id::{LockName, SessionId};
 use sidelock_table::reply::{BreakReply, Reply as TableReply};
+use sidelock_telemetry::audit::{self, ActionResult, OperatorAction, PendingAction};
 use sidelock_wire::v1;
 use sidelock_wire::v1::query_reply::Reply;
 
@@ -54,7 +57,11 @@ impl CallHandler {
         request: v1::BreakLock,
         caller: CallingSidecar,
     ) -> v1::QueryReply {
-        reply_message(id, self.break_lock(request, caller).await, None)
+        let action = audited_break(&request, &caller);
+        let result = self.break_lock(request, caller).await;
+        let (outcome, detail) = break_outcome(&result);
+        action.finish(outcome, detail);
+        reply_message(id, result, None)
     }
 
     async fn break_lock(&self, request: v1::BreakLock, caller: CallingSidecar) -> ReplyResult {
@@ -83,6 +90,35 @@ impl CallHandler {
                 Err(error) => Err(proposal_error(&error)),
             };
         }
+    }
+}
+
+/// The record looks like that of the same request at the node's own port.
+fn audited_break(request: &v1::BreakLock, caller: &CallingSidecar) -> PendingAction {
+    let action = PendingAction::begin(OperatorAction {
+        caller: caller.rights.identity().cloned(),
+        via: Some(format!("sidecar {}", caller.name)),
+        action: audit::BREAK_ACTION.to_owned(),
+        object: Some(request.name.clone()),
+        ..OperatorAction::default()
+    });
+    let body = json!({"force": request.force, "reason": request.reason});
+    action.body().fill(body.to_string().as_bytes());
+    action
+}
+
+fn break_outcome(result: &ReplyResult) -> (ActionResult, &'static str) {
+    match result {
+        Ok(Reply::Moved(_)) => (ActionResult::Redirected, "another cluster serves the lock"),
+        Ok(_) => (ActionResult::Succeeded, ""),
+        Err(v1::QueryError::Forbidden) => (
+            ActionResult::Denied,
+            "the node accepts no breaks from sidecars, or no access rule allows this one",
+        ),
+        Err(v1::QueryError::NotLeader) => (ActionResult::Redirected, "this node does not lead"),
+        Err(v1::QueryError::NoQuorum) => (ActionResult::Unknown, "not confirmed in time"),
+        Err(v1::QueryError::Invalid) => (ActionResult::Failed, "the lock name is invalid"),
+        Err(_) => (ActionResult::Failed, "this node is overloaded"),
     }
 }
 

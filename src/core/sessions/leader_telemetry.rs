@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::attempt_log::AttemptLog;
-use super::history_export::HistoryExport;
+use super::history_export::{ExportedEvent, HistoryExport};
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::Table;
 use sidelock_table::claim::{ClaimSummary, EndCause};
@@ -227,7 +227,7 @@ impl LeaderTelemetry {
             let record = measured.as_ref().unwrap_or(record);
             if let Some(export) = &self.0.export {
                 let view = HistoryView::new(revision, record.clone());
-                export.add(view, state.span_id(record.claim));
+                export.add(ExportedEvent::new(view, state.span_id(record.claim)));
             }
             self.record_history(&mut state, now, table, record);
         }

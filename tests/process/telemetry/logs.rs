@@ -1,7 +1,9 @@
-//! Users' text in the log.
+//! Users' text in the log, and the export of the audit trail.
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use sidelock::telemetry::names;
 
+use crate::collector::{Collector, text};
 use crate::processes::Processes;
 
 #[tokio::test]
@@ -14,4 +16,30 @@ async fn control_and_direction_characters_are_escaped_without_loss() {
     assert!(!log.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{log:?}");
     let mut lines = log.lines().flat_map(serde_json::from_str::<Value>);
     assert!(lines.any(|line| line["identity"] == identity), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_audit_trail_is_exported_as_log_records() {
+    let (collector, addresses) = Collector::start().await;
+    let env = [
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", addresses.http.as_str()),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
+        ("OTEL_LOGS_EXPORTER", "otlp"),
+    ];
+    let processes = Processes::start(&env).await;
+    let policy = json!({"lock_delay_ms": 7});
+    processes.set_policy("shop%2F", Some(policy)).await;
+    let is_audit = |name: &str| name == "lock.audit";
+    let exported = |it: &Collector| it.logs().into_iter().find(|it| is_audit(&it.event_name));
+    let record = collector.until("an audit record", exported).await;
+    assert!(record.time_unix_nano > 0);
+    for (name, expected) in [
+        (names::AUDIT_SEQUENCE, "1"),
+        (names::AUDIT_ACTION, "PUT /v1/policies/{prefix}"),
+        (names::AUDIT_OBJECT, "shop/"),
+        (names::AUDIT_BODY, r#"{"lock_delay_ms":7}"#),
+        (names::AUDIT_RESULT, "succeeded"),
+    ] {
+        assert_eq!(text(&record.attributes, name).as_deref(), Some(expected));
+    }
 }

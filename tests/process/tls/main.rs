@@ -1,5 +1,6 @@
 //! Real processes with right, wrong and missing certificates.
 
+mod audit;
 mod commands;
 mod consents;
 mod hanging_files;

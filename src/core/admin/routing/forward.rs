@@ -10,8 +10,10 @@ use axum::http::{Method, header};
 use futures::future::{join_all, select_ok};
 use serde_json::Value;
 
+use super::scope::Scope;
 use crate::admin::context::AdminContext;
 use crate::admin::problem::unavailable;
+use sidelock_http::server::ClientConnection;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_tls::http_client::{self, root_cause};
 use sidelock_views::fleet::directory::{
@@ -24,25 +26,35 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(8);
 /// The identity for which a node forwards a change.
 const OPERATOR_HEADER: &str = "sidelock-operator";
 
-/// Makes the operator the caller of a forwarded change, so that the access rules of this cluster decide about it. Only the
-/// identity of this node may speak for others: whoever has it can write to the Raft log anyway.
-pub(super) fn adopt_operator(admin: &AdminContext, request: &mut Request) -> Result<(), Problem> {
-    let Some(operator) = request.headers().get(OPERATOR_HEADER) else {
-        return Ok(());
+/// The operator for whom another node has forwarded this request, if it has. Only the identity of this node may speak for
+/// others: whoever has it can write to the Raft log anyway.
+pub(in crate::admin) fn forwarded_operator(
+    admin: &AdminContext,
+    request: &Request,
+) -> Result<Option<Arc<str>>, Problem> {
+    let scope = Scope::of(request.method(), request.uri().path());
+    let operator = request.headers().get(OPERATOR_HEADER);
+    let Some(operator) = operator.filter(|_| matches!(scope, Scope::Rule | Scope::Handover)) else {
+        return Ok(None);
     };
-    let operator: Arc<str> = String::from_utf8_lossy(operator.as_bytes()).into();
     let credentials = admin.access_control.credentials.as_ref();
     let own = credentials.and_then(|it| it.identity());
-    match request.extensions_mut().get_mut::<ConnectionInfo>() {
-        Some(caller) if own.is_some() && caller.identity == own => {
-            caller.identity = Some(operator);
-            Ok(())
-        }
-        _ => {
-            let text = "only nodes with the identity of this cluster may forward a change: use the command line, which calls each cluster with your certificate";
-            Err(Problem::new(ProblemCode::Forbidden, text))
-        }
+    let connection = ClientConnection::of(request);
+    if own.is_none() || connection.peer().is_none_or(|it| it.identity != own) {
+        let text = "only nodes with the identity of this cluster may forward a change: use the command line, which calls each cluster with your certificate";
+        return Err(Problem::new(ProblemCode::Forbidden, text));
     }
+    Ok(Some(String::from_utf8_lossy(operator.as_bytes()).into()))
+}
+
+/// Makes the operator the caller of a forwarded change, so that the access rules of this cluster decide about it.
+pub(super) fn adopt_operator(admin: &AdminContext, request: &mut Request) -> Result<(), Problem> {
+    if let Some(operator) = forwarded_operator(admin, request)?
+        && let Some(caller) = request.extensions_mut().get_mut::<ConnectionInfo>()
+    {
+        caller.identity = Some(operator);
+    }
+    Ok(())
 }
 
 pub(super) struct ForwardedChange {

@@ -21,9 +21,7 @@ pub(in crate::admin) async fn route_in_fleet(
 ) -> Result<Response, Problem> {
     let scope = Scope::of(request.method(), request.uri().path());
     let is_addressed = check_addressee(&admin, &request)?;
-    if matches!(scope, Scope::Rule | Scope::Handover) {
-        adopt_operator(&admin, &mut request)?;
-    }
+    adopt_operator(&admin, &mut request)?;
     match scope {
         Scope::Complete | Scope::Handover => Ok(next.run(request).await),
         Scope::Rule if !is_addressed => {

@@ -1,7 +1,7 @@
 //! The routes of a node in a fleet. Each one answers for the whole fleet, or names the clusters that it does not cover.
 
 pub(super) mod directory;
-mod forward;
+pub(super) mod forward;
 pub(super) mod handover;
 pub(super) mod middleware;
 pub(super) mod placement;

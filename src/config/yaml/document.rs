@@ -4,8 +4,12 @@ use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
 
-use super::brackets;
+use super::fields::Field;
 use super::tree::{self, Node, Value};
+use super::{brackets, merge_keys};
+
+/// Starts the keys of the top level that only hold anchors, as in Compose files.
+const EXTENSION_PREFIX: &str = "x-";
 
 /// All errors are messages for people. They name the line; the caller adds the file.
 #[derive(Debug)]
@@ -25,7 +29,7 @@ impl<'a> Document<'a> {
         })?;
         brackets::check(text)?;
         let root = tree::parse(text).map_err(|error| with_hint(text, &error))?;
-        let document = Self { text, root };
+        let mut document = Self { text, root };
         if matches!(document.root.value, Value::Text(_) | Value::List(_)) {
             // Without the text: this may be the wrong file, with a key or a token.
             return Err(document.error_at(
@@ -34,6 +38,15 @@ impl<'a> Document<'a> {
             ));
         }
         document.check(&document.root)?;
+        merge_keys::resolve(&mut document.root).map_err(|number| {
+            document.error_at_number(number, "`<<` needs a mapping, or a list of mappings")
+        })?;
+        if let Value::Map(entries) = &mut document.root.value {
+            entries.retain(|(key, _)| {
+                !key.text()
+                    .is_some_and(|it| it.starts_with(EXTENSION_PREFIX))
+            });
+        }
         Ok(document)
     }
 
@@ -53,12 +66,18 @@ impl<'a> Document<'a> {
 
     /// A field of type `String` gets the text as it was typed. A blank value is an empty list, or `None`.
     pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, String> {
-        serde_yaml_ng::from_str(self.text).map_err(|error| with_line(&error))
+        T::deserialize(Field(&self.root)).map_err(|error| {
+            self.error_at_number(error.node.unwrap_or(self.root.number), &error.problem)
+        })
     }
 
     /// Adds the path and the line of a node to a message. Parses the file again.
     pub fn error_at(&self, node: &Node, problem: &str) -> String {
-        with_line(&tree::error_at(self.text, node, problem))
+        self.error_at_number(node.number, problem)
+    }
+
+    fn error_at_number(&self, number: usize, problem: &str) -> String {
+        with_line(&tree::error_at(self.text, number, problem))
     }
 
     fn check(&self, node: &Node) -> Result<(), String> {
@@ -104,9 +123,7 @@ fn with_hint(text: &str, error: &serde_yaml_ng::Error) -> String {
         "not allowed in this context",
         "unknown anchor",
     ];
-    if message.contains("more than one document") {
-        "the file has several YAML documents: remove the `---` between them".to_owned()
-    } else if !signs.iter().any(|sign| message.contains(sign)) {
+    if !signs.iter().any(|sign| message.contains(sign)) {
         message
     } else if line.is_some_and(|line| line.contains('\t')) {
         format!("{message}; this line has a tab: use spaces")

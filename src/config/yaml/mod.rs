@@ -2,6 +2,8 @@
 
 mod brackets;
 mod document;
+mod fields;
+mod merge_keys;
 mod tree;
 
 pub use document::Document;

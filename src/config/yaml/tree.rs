@@ -11,12 +11,24 @@ use serde_yaml_ng::Error;
 use super::brackets::{too_deep, too_many};
 use crate::limits::{FILE_BYTES_MAX, YAML_DEPTH_MAX, YAML_VALUES_MAX};
 
+const SEVERAL_DOCUMENTS: &str =
+    "the file has several YAML documents: remove the `---` between them";
+
 /// A key or a value, and its place in the file.
 #[derive(Debug)]
 pub struct Node {
     /// How many nodes begin before this one.
-    number: usize,
+    pub(super) number: usize,
     pub value: Value,
+    pub(super) plain: Option<Plain>,
+}
+
+/// What YAML makes of a text without quotes, if that is not a text.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Plain {
+    Bool(bool),
+    Integer(i128),
+    Float(f64),
 }
 
 #[derive(Debug)]
@@ -68,10 +80,10 @@ pub(super) fn parse(text: &str) -> Result<Node, Error> {
     }
 }
 
-/// An error with the path and the line of a node.
-pub(super) fn error_at(text: &str, node: &Node, problem: &str) -> Error {
+/// An error with the path and the line of the node with this number.
+pub(super) fn error_at(text: &str, number: usize, problem: &str) -> Error {
     let mut walk = Walk {
-        failure: Some((node.number, problem)),
+        failure: Some((number, problem)),
         ..Walk::default()
     };
     walk.run(text)
@@ -79,10 +91,10 @@ pub(super) fn error_at(text: &str, node: &Node, problem: &str) -> Error {
         .unwrap_or_else(|| de::Error::custom(problem))
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 enum Kind {
     Null,
-    Scalar,
+    Scalar(Option<Plain>),
     Collection,
 }
 
@@ -98,8 +110,22 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
+    /// Skips empty documents, such as the one after a final `---`.
     fn run(&mut self, text: &str) -> Result<Node, Error> {
-        self.deserialize(serde_yaml_ng::Deserializer::from_str(text))
+        let mut root = Node {
+            number: 0,
+            value: Value::Blank,
+            plain: None,
+        };
+        let is_empty = |node: &Node| matches!(node.value, Value::Blank | Value::Null);
+        for document in serde_yaml_ng::Deserializer::from_str(text) {
+            match self.deserialize(document)? {
+                node if is_empty(&node) => {}
+                node if is_empty(&root) => root = node,
+                _ => return Err(de::Error::custom(SEVERAL_DOCUMENTS)),
+            }
+        }
+        Ok(root)
     }
 
     /// Counts a node, and returns the kind that the first walk has found.
@@ -125,7 +151,7 @@ impl Walk<'_> {
         Ok(match self.enter::<E>(kind)? {
             Kind::Null if text.is_empty() => Value::Blank,
             Kind::Null => Value::Null,
-            Kind::Scalar | Kind::Collection => Value::Text(text.to_owned()),
+            Kind::Scalar(_) | Kind::Collection => Value::Text(text.to_owned()),
         })
     }
 }
@@ -137,19 +163,27 @@ impl<'de> DeserializeSeed<'de> for &mut Walk<'_> {
         let number = self.next;
         self.depth += 1;
         let value = match self.kinds.get(number) {
-            Some(Kind::Null | Kind::Scalar) => parser.deserialize_str(&mut *self),
+            Some(Kind::Null | Kind::Scalar(_)) => parser.deserialize_str(&mut *self),
             Some(Kind::Collection) | None => parser.deserialize_any(&mut *self),
         }?;
         self.depth -= 1;
-        Ok(Node { number, value })
+        let plain = match self.kinds[number] {
+            Kind::Scalar(plain) => plain,
+            Kind::Null | Kind::Collection => None,
+        };
+        Ok(Node {
+            number,
+            value,
+            plain,
+        })
     }
 }
 
 /// Values that the parser has converted. The second walk gets their text.
 macro_rules! visit_converted {
-    ($($method:ident($type:ty)),*) => {
-        $(fn $method<E: de::Error>(self, _: $type) -> Result<Value, E> {
-            self.scalar(Kind::Scalar, "")
+    ($variant:ident: $($method:ident($type:ty)),*) => {
+        $(fn $method<E: de::Error>(self, value: $type) -> Result<Value, E> {
+            self.scalar(Kind::Scalar(Some(Plain::$variant(value.into()))), "")
         })*
     };
 }
@@ -161,18 +195,23 @@ impl<'de> Visitor<'de> for &mut Walk<'_> {
         f.write_str("a text, a list or a mapping")
     }
 
-    visit_converted!(visit_bool(bool), visit_i64(i64), visit_u64(u64));
-    visit_converted!(visit_i128(i128), visit_u128(u128), visit_f64(f64));
+    visit_converted!(Bool: visit_bool(bool));
+    visit_converted!(Integer: visit_i64(i64), visit_u64(u64), visit_i128(i128));
+    visit_converted!(Float: visit_f64(f64));
+
+    fn visit_u128<E: de::Error>(self, value: u128) -> Result<Value, E> {
+        self.visit_i128(value.try_into().unwrap_or(i128::MAX))
+    }
 
     fn visit_borrowed_str<E: de::Error>(self, text: &'de str) -> Result<Value, E> {
-        self.scalar(Kind::Scalar, text)
+        self.scalar(Kind::Scalar(None), text)
     }
 
     /// The parser lends `""` from the file. So an empty text here is `|` or `>` without any lines.
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
         match text {
             "" => self.visit_unit(),
-            text => self.scalar(Kind::Scalar, text),
+            text => self.scalar(Kind::Scalar(None), text),
         }
     }
 

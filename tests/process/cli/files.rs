@@ -7,8 +7,10 @@ use sidelock::config::api_token::ApiToken;
 use sidelock::config::file::{OptionScope, apply_defaults};
 use sidelock::config::token_file::TokenFile;
 use sidelock::config::watched_file::WatchedFile;
+use sidelock::config::yaml::Document;
 use sidelock::config::{address, duration, list, text_file};
 use sidelock::core::auth::rules::{AccessRules, Right};
+use sidelock::views::policies::PolicyBody;
 use sidelock_testkit::cluster::child::TimedCommand;
 use tempfile::NamedTempFile;
 
@@ -269,11 +271,7 @@ fn doubtful_policies_are_refused_with_file_and_line() {
             3,
         ),
         ("- prefix: a\n  max_hold_ms: soon", "a time with a unit", 3),
-        (
-            "- prefix: a\n  max_hold_ms: '5000'",
-            "a time with a unit",
-            3,
-        ),
+        ("- prefix: a\n  max_hold_ms: '5.5'", "a time with a unit", 3),
         ("- prefix: a\n  max_hold_ms: 1.5", "a time with a unit", 3),
         (
             "- prefix: a\n  max_hold_ms: 99999999999999999999",
@@ -288,6 +286,14 @@ fn doubtful_policies_are_refused_with_file_and_line() {
         ),
         ("- prefix: a\n  consent: ops", "the keys `validators`", 3),
         ("- deploy/", "expected a policy such as", 2),
+        ("- prefix: a\n  delegate: never", "expected a boolean", 3),
+        ("- prefix: a\n  order: strict", "`enforce` or `warn`", 3),
+        ("- prefix: a\n  <<: b", "`<<` needs a mapping", 3),
+        (
+            "- <<: {limits: 1}\n  prefix: a",
+            "unknown field `limits`",
+            2,
+        ),
         (
             "- {prefix: a, owner: , limit: null}\n- prefix: a",
             "same `prefix`",
@@ -303,6 +309,67 @@ fn doubtful_policies_are_refused_with_file_and_line() {
             .unwrap();
         assert_names(&String::from_utf8_lossy(&output.stderr), cause, line);
     }
+}
+
+#[test]
+fn merge_keys_fill_in_what_a_mapping_lacks() {
+    let merged = rules(
+        "x-readers: &readers {prefixes: [''], may: [read]}
+rules:
+  - &shop {identities: [cart], prefixes: [shop/], may: [claim]}
+  - &bank
+    identities: [teller]
+    <<: *shop
+    prefixes: [bank/]
+  - {<<: [*readers, *bank], identities: [ops]}
+  - {<<: *bank, may: [break]}
+",
+    );
+    let written_out = rules(
+        "rules:
+  - {identities: [cart], prefixes: [shop/], may: [claim]}
+  - {identities: [teller], prefixes: [bank/], may: [claim]}
+  - {identities: [ops], prefixes: [''], may: [read]}
+  - {identities: [teller], prefixes: [bank/], may: [break]}
+",
+    );
+    assert_eq!(merged.unwrap(), written_out.unwrap());
+    let text = "x-all: &all {region: eu, identity: a}\n<<: *all\nidentity: b";
+    let found = options("sidecar --core a:1", text).unwrap();
+    for (name, value) in [("region", "eu"), ("identity", "b")] {
+        assert_eq!(found.get_one::<String>(name).unwrap(), value);
+    }
+}
+
+#[test]
+fn empty_documents_are_skipped() {
+    for text in [
+        "region: eu\n---\n",
+        "---\n# ours\n---\nregion: eu\n---\n# end\n...\n",
+    ] {
+        let found = options("sidecar --core a:1", text).unwrap();
+        assert_eq!(found.get_one::<String>("region").unwrap(), "eu");
+    }
+    let late = options("sidecar --core a:1", "---\n---\nregion:\n---\n");
+    assert_names(&late.unwrap_err(), "no value", 3);
+    let error = rules("rules: []\n---\n---\nrules: []\n").unwrap_err();
+    assert!(error.contains("several YAML documents"), "{error}");
+    rules("rules: []\n---\n[").unwrap_err();
+}
+
+#[test]
+fn the_field_decides_what_a_value_is() {
+    let policy = |fields: &str| {
+        let text = format!("{{{fields}}}");
+        let document = Document::parse(text.as_bytes(), "fields").unwrap();
+        document.deserialize::<PolicyBody>().unwrap()
+    };
+    let as_json =
+        r#"{"owner": "007", "max_hold_ms": 5000, "limit": 3, "max_claims": 16, "delegate": false}"#;
+    assert_eq!(
+        policy("owner: 007, max_hold_ms: '5000', limit: \"3\", max_claims: 0x10, delegate: no"),
+        serde_json::from_str(as_json).unwrap()
+    );
 }
 
 #[tokio::test]
@@ -356,6 +423,16 @@ fn files_have_limits_of_size_and_nesting() {
             "200000 values",
         ),
         (aliased("a".repeat(10_000)), "aliases expanded"),
+        (
+            format!(
+                "a: &a {{b: [{}]}}\nc: {{<<: [{}]}}",
+                "a,".repeat(1_000),
+                "*a,".repeat(1_000)
+            ),
+            "200000 values",
+        ),
+        ("rules: &a {<<: *a}".to_owned(), "levels deep"),
+        ("---\n".repeat(200_001), "200000 values"),
     ] {
         let error = rules(&text).unwrap_err();
         assert!(error.contains(cause), "{error}");

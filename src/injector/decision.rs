@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::admission::AdmissionRequest;
 use super::annotations;
 use super::annotations::{INJECT_LABEL, PodOptions};
+use super::copied_pod;
 use super::kubernetes_version::NATIVE_SIDECARS_SINCE;
 use super::pod::Pod;
 use super::pod_changes;
@@ -12,7 +13,7 @@ use super::settings::{SIDECAR_PORTS, Settings};
 use super::sidecar_spec;
 use super::sidecar_spec::SidecarSpec;
 use super::telemetry;
-use super::warnings::Warnings;
+use super::warnings::{Warnings, quoted};
 
 #[derive(Debug)]
 pub struct Decision {
@@ -29,7 +30,7 @@ pub enum InjectionOutcome {
     /// The pod gets a sidecar.
     Injected,
     /// The pod has a sidecar, but another webhook has added containers since. They get the sidecar's address, or the sidecar
-    /// moves behind those of a mesh.
+    /// moves behind those of a mesh. Or the pod is a copy from another namespace.
     Updated,
     /// The pod has a sidecar, and nothing has to change.
     Unchanged,
@@ -76,7 +77,14 @@ fn evaluate(
         return Err(InjectionOutcome::NotApplicable);
     }
     match pod_changes::sidecar_index(&pod) {
-        Some(index) => Ok(update(&request.object, &pod, index, settings)),
+        Some(index) => Ok(update(
+            &request.object,
+            &pod,
+            index,
+            namespace,
+            settings,
+            warnings,
+        )),
         None => inject(&request.object, &pod, namespace, settings, warnings),
     }
 }
@@ -85,9 +93,18 @@ fn update(
     object: &Value,
     pod: &Pod<'_>,
     index: usize,
+    namespace: &str,
     settings: &Settings,
+    warnings: &mut Warnings,
 ) -> (InjectionOutcome, Vec<Value>) {
     let mut changed = object.clone();
+    let sidecar = &mut changed["spec"]["initContainers"][index];
+    if let Some(old) = copied_pod::move_to_namespace(sidecar, namespace) {
+        warnings.add(format_args!(
+            "the pod's sidecar was made for the namespace {}; it now uses the locks of {namespace}",
+            quoted(&old)
+        ));
+    }
     pod_changes::update(&mut changed, pod, index, settings);
     let patch = pod_changes::json_patch(object, &changed);
     match patch.is_empty() {

@@ -2,6 +2,7 @@
 
 pub mod admission;
 mod annotations;
+mod copied_pod;
 pub mod decision;
 pub mod kubernetes_version;
 mod mesh;

@@ -17,6 +17,8 @@ pub struct Settings {
     pub core_addresses: Vec<String>,
     /// Pods in the injector's own namespace get no sidecar, because the cluster must be able to start without the injector.
     pub injector_namespace: String,
+    /// Lock names that start with one of these do not get the prefix of the pod's namespace.
+    pub shared_prefixes: Vec<String>,
     /// The authorities that sign the certificates of the nodes. Without them, sidecars connect without TLS and send no token.
     pub ca_source: Option<CaSource>,
     /// The audience of the service account tokens with which sidecars identify themselves. `None`: no tokens.

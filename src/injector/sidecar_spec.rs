@@ -22,6 +22,9 @@ const OTLP_VOLUME: &str = "sidelock-otlp";
 pub(super) const VOLUME_NAMES: [&str; 4] =
     [STATE_VOLUME, SOCKET_VOLUME, IDENTITY_VOLUME, OTLP_VOLUME];
 
+pub(super) const NAME_PREFIX_FLAG: &str = "--name-prefix";
+pub(super) const IDENTITY_VARIABLE: &str = "SIDELOCK_IDENTITY";
+
 /// The address of the local API.
 pub(super) const API_URL: &str = "http://127.0.0.1:5625";
 
@@ -130,7 +133,7 @@ impl SidecarSpec<'_> {
             args.extend([name.to_owned(), value.to_owned()]);
         };
         option("--core", &self.settings.core_addresses.join(","));
-        option("--name-prefix", &format!("{}/", self.namespace));
+        option(NAME_PREFIX_FLAG, &name_prefix(self.namespace));
         option("--state-dir", STATE_DIR);
         if let Some(socket) = &self.options.socket {
             option("--socket", &socket.path);
@@ -164,8 +167,13 @@ impl SidecarSpec<'_> {
             json!({"name": "POD_NAME", "valueFrom": {
                 "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.name"},
             }}),
-            json!({"name": "SIDELOCK_IDENTITY", "value": format!("{namespace}/$(POD_NAME)")}),
+            json!({"name": IDENTITY_VARIABLE, "value": identity(namespace)}),
         ];
+        if !self.settings.shared_prefixes.is_empty() {
+            // Kubernetes would expand `$(NAME)`, and turns `$$` into `$`.
+            let prefixes = self.settings.shared_prefixes.join(",").replace('$', "$$");
+            env.push(json!({"name": "SIDELOCK_SHARED_PREFIXES", "value": prefixes}));
+        }
         if let Some(filter) = &self.options.log_filter {
             env.push(json!({"name": "SIDELOCK_LOG", "value": filter}));
         }
@@ -260,6 +268,15 @@ impl SidecarSpec<'_> {
             ("livenessProbe", every(10, 3, get("/livez"))),
         ]
     }
+}
+
+pub(super) fn name_prefix(namespace: &str) -> String {
+    format!("{namespace}/")
+}
+
+/// The sidecar's name for people. Kubernetes fills in the name of the pod.
+pub(super) fn identity(namespace: &str) -> String {
+    format!("{namespace}/$(POD_NAME)")
 }
 
 fn memory_volume(name: &str, size: &str) -> Value {

@@ -16,6 +16,7 @@ use super::warnings::Warnings;
 
 /// Where the sidecar finds the collector's authorities, as `ca.pem`.
 pub(super) const CA_DIR: &str = "/var/run/secrets/sidelock-otlp";
+pub(super) const ATTRIBUTES_VARIABLE: &str = "OTEL_RESOURCE_ATTRIBUTES";
 /// The key of the headers in their secret.
 const SECRET_KEY: &str = "headers";
 /// OpenTelemetry's convention for annotations that become attributes.
@@ -129,9 +130,9 @@ pub(super) fn env(settings: &TelemetrySettings, pod: &Pod<'_>, namespace: &str) 
     let mut variables: BTreeMap<String, String> = settings.variables.clone();
     // A later attribute overrides an earlier one.
     let mut attributes = pod_attributes(pod, namespace);
-    attributes.extend(variables.remove("OTEL_RESOURCE_ATTRIBUTES"));
+    attributes.extend(variables.remove(ATTRIBUTES_VARIABLE));
     attributes.extend(annotated_attributes(pod));
-    variables.insert("OTEL_RESOURCE_ATTRIBUTES".to_owned(), attributes.join(","));
+    variables.insert(ATTRIBUTES_VARIABLE.to_owned(), attributes.join(","));
     if settings.ca.is_some() {
         let name = "OTEL_EXPORTER_OTLP_CERTIFICATE".to_owned();
         variables.insert(name, format!("{CA_DIR}/ca.pem"));
@@ -153,16 +154,22 @@ pub(super) fn env(settings: &TelemetrySettings, pod: &Pod<'_>, namespace: &str) 
     env
 }
 
-fn pod_attributes(pod: &Pod<'_>, namespace: &str) -> Vec<String> {
-    let mut attributes = vec![
+pub(super) fn namespace_attributes(namespace: &str) -> Vec<String> {
+    vec![
         format!("service.namespace={namespace}"),
         format!("service.instance.id={namespace}.$(POD_NAME).sidelock"),
         format!("k8s.namespace.name={namespace}"),
+    ]
+}
+
+fn pod_attributes(pod: &Pod<'_>, namespace: &str) -> Vec<String> {
+    let mut attributes = namespace_attributes(namespace);
+    attributes.extend([
         "k8s.pod.name=$(POD_NAME)".to_owned(),
         "k8s.pod.uid=$(POD_UID)".to_owned(),
         "k8s.node.name=$(NODE_NAME)".to_owned(),
         "k8s.container.name=sidelock".to_owned(),
-    ];
+    ]);
     if let Some((kind, name)) = pod.workload() {
         attributes.push(attribute(
             &format!("k8s.{}.name", kind.to_lowercase()),

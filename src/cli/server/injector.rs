@@ -10,6 +10,7 @@ use super::shutdown::ShutdownSignals;
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::config::address::{self, ListenAddress};
 use crate::config::list::{self, List};
+use crate::config::prefix;
 use crate::injector::kubernetes_version::KubernetesVersion;
 use crate::injector::settings::{CaSource, DefaultPortExclusions, Settings, TelemetrySettings};
 use crate::injector::telemetry;
@@ -56,6 +57,10 @@ pub struct Args {
     #[arg(long, value_name = "NAMESPACE", env = "SIDELOCK_NAMESPACE",
           value_parser = clap::builder::NonEmptyStringValueParser::new())]
     namespace: String,
+    /// Lock names that start with one of these prefixes do not get the prefix of the pod's namespace, so all namespaces
+    /// share them. Can be repeated
+    #[arg(long, value_name = "PREFIX,...", env = "SIDELOCK_SHARED_PREFIXES", value_parser = parse_shared_prefixes)]
+    shared_prefix: Vec<List<String>>,
     /// Authorities that sign the certificates of the nodes, PEM. Each pod gets a copy. Without this option or
     /// --ca-config-map, sidecars connect without TLS
     #[arg(
@@ -119,6 +124,15 @@ pub struct Args {
     trace_url: Option<String>,
 }
 
+/// No sidecar would start with an invalid one.
+fn parse_shared_prefixes(text: &str) -> Result<List<String>, String> {
+    let Ok(prefixes) = list::parse_names(text);
+    prefixes
+        .iter()
+        .map(|it| prefix::parse_name_prefix(it))
+        .collect()
+}
+
 fn parse_otel_variable(text: &str) -> Result<(String, String), &'static str> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
     match text.split_once('=') {
@@ -153,6 +167,7 @@ pub async fn run(args: Args) -> CommandResult {
             image: args.image,
             core_addresses: args.core.concat(),
             injector_namespace: args.namespace,
+            shared_prefixes: args.shared_prefix.concat(),
             ca_source: args.ca_config_map.map(CaSource::ConfigMap),
             token_audience: Some(args.token_audience).filter(|text| !text.is_empty()),
             kubernetes_version: args.kubernetes_version,

@@ -4,6 +4,7 @@
 mod annotations;
 mod golden;
 mod meshes;
+mod namespaces;
 mod pod_changes;
 mod random;
 mod sidecar;

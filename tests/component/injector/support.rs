@@ -19,6 +19,7 @@ pub fn settings() -> Settings {
             .map(|n| format!("core-{n}.cores.sidelock.svc.cluster.local:5626"))
             .collect(),
         injector_namespace: "sidelock".to_owned(),
+        shared_prefixes: Vec::new(),
         ca_source: Some(CaSource::Inline(PEM.to_owned())),
         token_audience: Some("sidelock".to_owned()),
         kubernetes_version: Some(version("1.31")),

@@ -6,6 +6,7 @@ pub mod byte_size;
 pub mod duration;
 pub mod file;
 mod file_reader;
+pub mod identity;
 pub mod inert_text;
 pub mod limits;
 pub mod list;

@@ -14,12 +14,35 @@ pub fn mistake(prefix: &str) -> Option<&'static str> {
     }
 }
 
+/// [`mistake`] for a prefix in an access rule or a policy, where no empty result shows that it matches nothing.
+fn mistake_in_file(prefix: &str) -> Option<&'static str> {
+    let slash = (prefix == "/").then_some("the prefix of all locks is \"\", not `/`");
+    mistake(prefix).or(syntax_mistake(prefix)).or(slash)
+}
+
+/// Signs that were meant as YAML, and have become a part of a text.
+pub(crate) fn syntax_mistake(text: &str) -> Option<&'static str> {
+    if text.starts_with(['“', '”', '„', '‘', '’', '«']) {
+        Some("typographic quotes are part of the text")
+    } else if [", ", " - ", "/ ", "/,"].iter().any(|it| text.contains(it)) {
+        Some("one list item looks like several")
+    } else {
+        None
+    }
+}
+
 /// A text that names the prefix, its mistake, and what it matches.
 pub fn warning(prefix: &str) -> Option<String> {
-    let mistake = mistake(prefix)?;
-    Some(format!(
-        "{mistake}, so only names that start with exactly {prefix:?} match"
-    ))
+    Some(describe(prefix, mistake(prefix)?))
+}
+
+/// [`warning`] for a prefix in an access rule or a policy.
+pub fn warning_in_file(prefix: &str) -> Option<String> {
+    Some(describe(prefix, mistake_in_file(prefix)?))
+}
+
+fn describe(prefix: &str, mistake: &str) -> String {
+    format!("{mistake}, so only names that start with exactly {prefix:?} match")
 }
 
 /// # Errors
@@ -51,7 +74,7 @@ mod tests {
             assert!(mistake(prefix).is_some(), "{prefix:?}");
         }
         for prefix in ["", "deploy/", "my jobs/", "{eu}"] {
-            assert_eq!(mistake(prefix), None, "{prefix:?}");
+            assert_eq!(mistake_in_file(prefix), None, "{prefix:?}");
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Policies in requests, responses and files, with the bounds of each field.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::policy_numbers::{count, millis, optional_count, optional_millis};
-use sidelock_config::limits;
-use sidelock_config::prefix::warning as prefix_warning;
+use sidelock_config::prefix::warning_in_file;
+use sidelock_config::{identity, limits};
 use sidelock_table::apply::policy_set;
 use sidelock_table::command::{ConsentRule, Policy, PolicySet};
 use sidelock_table::id::LOCK_NAME_BYTES_MAX;
@@ -281,17 +281,18 @@ impl PolicyBody {
         Ok(self.to_unchecked_policy())
     }
 
-    /// A text for each prefix that hardly matches the locks that its author means. `prefix` is that of the policy.
+    /// A text for each prefix or validator that hardly matches what its author means, and for consent that no claim can get.
+    /// `prefix` is that of the policy.
     pub fn warnings(&self, prefix: &str) -> Vec<String> {
         let after = self.after.iter().map(|it| ("after", it.as_str()));
         let prefixes = [("prefix", prefix)].into_iter().chain(after);
-        let warnings = prefixes.filter_map(|(field, typed)| {
-            Some(format!(
-                "policy {prefix:?}, `{field}`: {}",
-                prefix_warning(typed)?
-            ))
-        });
-        warnings.collect()
+        let of_prefixes =
+            prefixes.filter_map(|(field, typed)| Some((field, warning_in_file(typed)?)));
+        let of_consent = self.consent.iter().flat_map(ConsentRuleBody::warnings);
+        let warnings = of_prefixes.chain(of_consent.map(|text| ("consent", text)));
+        warnings
+            .map(|(field, text)| format!("policy {prefix:?}, `{field}`: {text}"))
+            .collect()
     }
 
     fn check(&self, prefix: &str) -> Result<(), String> {
@@ -300,6 +301,21 @@ impl PolicyBody {
         }
         check_prefix("prefix", prefix)?;
         self.check_fields()
+    }
+}
+
+impl ConsentRuleBody {
+    fn warnings(&self) -> Vec<String> {
+        let validators = BTreeSet::from_iter(&self.validators);
+        let describe = |it: &&String| Some(format!("validator {it:?}: {}", identity::mistake(it)?));
+        let mut warnings: Vec<String> = validators.iter().filter_map(describe).collect();
+        let (needed, count) = (self.needed, validators.len());
+        if needed as usize > count && !validators.iter().any(|it| it.ends_with('*')) {
+            warnings.push(format!(
+                "`needed` is {needed}, but `validators` has only {count}, so no claim can get consent"
+            ));
+        }
+        warnings
     }
 }
 

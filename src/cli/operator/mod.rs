@@ -15,6 +15,7 @@ mod history_reader;
 pub mod locks;
 pub mod policies;
 mod policy_file;
+mod policy_warnings;
 pub mod replay;
 
 pub mod core_endpoint;

@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 
 use super::core_endpoint::CoreEndpoint;
 use super::policy_file;
+use super::policy_warnings::{
+    warn_of_dropped_guards, warn_of_missing_namespaces, warn_of_mistakes,
+};
 use super::routing::coverage::note_missing;
 use super::routing::targets::{ClusterChoice, Targets};
 use crate::cli::answers;
@@ -118,7 +121,7 @@ fn list(answer: Value, as_json: bool) -> CommandResult {
     let list = answers::parse::<PolicyList>(&answer);
     // JSON also shows the policies of a later release, whose fields are unknown here.
     if let Ok(list) = &list {
-        warn_of_prefixes(&list.items);
+        warn_of_mistakes(&list.items);
     }
     if as_json {
         return print::json(&answer);
@@ -126,14 +129,6 @@ fn list(answer: Value, as_json: bool) -> CommandResult {
     let list = list?;
     let rows = list.items.into_iter().map(policy_row).collect();
     print::table(&["PREFIX", "OWNER", "RULES"], rows, "no policies")
-}
-
-fn warn_of_prefixes(policies: &[PolicyBody]) {
-    for policy in policies {
-        for warning in policy.warnings(policy.prefix.as_deref().unwrap_or_default()) {
-            print::note(&format!("warning: {warning}"));
-        }
-    }
 }
 
 fn policy_row(mut policy: PolicyBody) -> Vec<String> {
@@ -150,14 +145,17 @@ fn policy_row(mut policy: PolicyBody) -> Vec<String> {
 
 pub async fn apply(node: &Client, only: Option<&str>, file: &Path, dry_run: bool) -> CommandResult {
     let items = policy_file::read(file)?;
-    warn_of_prefixes(&items);
-    let wanted = PolicyList { items }.to_set();
+    warn_of_mistakes(&items);
+    warn_of_dropped_guards(&items);
+    let list = PolicyList { items };
+    let wanted = list.to_set();
     let wanted =
         wanted.map_err(|error| Failure::usage(format_args!("{}: {error}", file.display())))?;
     let targets = match dry_run {
         true => Targets::for_reads(node, only).await?,
         false => Targets::for_changes(node, only).await?,
     };
+    warn_of_missing_namespaces(node, &list.items).await;
     if targets.is_fleet() {
         warn_of_cluster_limits(&wanted);
     }

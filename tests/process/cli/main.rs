@@ -11,6 +11,7 @@ mod files;
 mod flock;
 mod operate;
 mod options;
+mod policy_warnings;
 mod replay;
 mod run;
 mod terminal;

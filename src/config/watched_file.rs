@@ -25,6 +25,7 @@ pub struct WatchedFile<T> {
     parse: ParseFn<T>,
     contents: tokio::sync::Mutex<Vec<Vec<u8>>>,
     value: watch::Sender<Arc<T>>,
+    reload_error: watch::Sender<Option<String>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +60,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
             parse: Box::new(parse),
             contents: tokio::sync::Mutex::new(contents),
             value: watch::Sender::new(Arc::new(value)),
+            reload_error: watch::Sender::new(None),
         })
     }
 
@@ -84,21 +86,24 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         self.value.subscribe()
     }
 
+    /// Why [`Self::watch`] cannot use the present content of the files.
+    pub fn reload_error(&self) -> Option<String> {
+        self.reload_error.borrow().clone()
+    }
+
     /// Reloads the files when they change. Never returns.
     pub async fn watch(&self) {
-        let mut last_error = String::new();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let error = self.reload().await.err().map(|error| error.to_string());
-            let error = error.unwrap_or_default();
+            let last_error = self.reload_error.send_replace(error.clone());
             // Warn once for each problem, which may last for days.
-            if !error.is_empty() && error != last_error {
+            if error.is_some() && error != last_error {
                 tracing::warn!(
                     error,
                     "cannot reload files; the previous content stays in use"
                 );
             }
-            last_error = error;
         }
     }
 

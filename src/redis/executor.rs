@@ -549,7 +549,7 @@ fn run_steps(
 pub fn error_reply(error: ClaimError) -> Reply {
     let word = match &error {
         ClaimError::Unavailable(Unavailable::Draining) => "ERR",
-        ClaimError::Unavailable(Unavailable::Forbidden) | ClaimError::Denied { .. } => "NOPERM",
+        ClaimError::Unavailable(Unavailable::Forbidden(_)) | ClaimError::Denied { .. } => "NOPERM",
         // Clients may repeat the call, so this is only for requests without any effect.
         ClaimError::Unavailable(Unavailable::Moved { .. }) => "TRYAGAIN",
         ClaimError::Unavailable(Unavailable::MemoryFull(_)) | ClaimError::TableFull { .. } => "OOM",

@@ -188,10 +188,8 @@ impl From<ClaimError> for Problem {
                     .with_extension("clusters", places.collect::<Map<_, _>>())
             }
             ClaimError::Invalid(detail) => Self::invalid(detail),
-            ClaimError::Denied { lock } => {
-                let detail = format!(
-                    "no access rule lets this sidecar claim lock {lock:?}; ask an operator for one"
-                );
+            ClaimError::Denied { lock, denial } => {
+                let detail = format!("{denial}; ask an operator for one");
                 Self::new(ProblemCode::Forbidden, detail).with_extension("lock", lock.as_str())
             }
             ClaimError::Unavailable(unavailable) => unavailable.into(),
@@ -238,9 +236,9 @@ impl From<Unavailable> for Problem {
                 "a write to the sidecar's state directory hangs; try again later".into(),
                 Some(RETRY_AFTER),
             ),
-            Unavailable::Forbidden => (
+            Unavailable::Forbidden(denial) => (
                 ProblemCode::Forbidden,
-                "no access rule lets this sidecar do this; ask an operator for one".into(),
+                format!("{denial}; ask an operator for one").into(),
                 None,
             ),
             Unavailable::UnusableReply { why } => (

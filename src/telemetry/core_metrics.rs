@@ -62,9 +62,11 @@ pub enum CountedEvent {
     RaftConnection,
     /// Another node has applied revisions earlier, so timers end sooner.
     TimerCorrection,
+    /// Only an access rule for all identities and all locks allowed a claim.
+    ClaimOutsideNamespace,
 }
 
-const EVENT_COUNTERS: [(CountedEvent, &str); 13] = [
+const EVENT_COUNTERS: [(CountedEvent, &str); 14] = [
     (CountedEvent::Election, "sidelock_elections"),
     (CountedEvent::Grant, "sidelock_core_grants"),
     (CountedEvent::SessionExpired, "sidelock_sessions_expired"),
@@ -84,6 +86,10 @@ const EVENT_COUNTERS: [(CountedEvent, &str); 13] = [
     (CountedEvent::LostAuditRecord, "sidelock_audit_records_lost"),
     (CountedEvent::RaftConnection, "sidelock_raft_connections"),
     (CountedEvent::TimerCorrection, "sidelock_timer_corrections"),
+    (
+        CountedEvent::ClaimOutsideNamespace,
+        "sidelock_claims_outside_namespace",
+    ),
 ];
 
 /// These counters exist from the start: an alert would miss the first increase of a counter that is not there yet.

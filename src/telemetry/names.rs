@@ -132,6 +132,8 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_disk_size_bytes", Gauge, &[], "Size of the file system of the data directory"),
     metric(Core, "sidelock_backup_last_success_seconds", Gauge, &[], "Unix time of the last complete and confirmed backup that this node has written; 0 if there was none"),
     metric(Core, "sidelock_drill_last_success_seconds", Gauge, &[], "Unix time of the last successful `sidelock drill` with a backup of this node; 0 if there was none"),
+    metric(Core, "sidelock_rules_load_failed", Gauge, &[], "1 while the file with the access rules is invalid or unreadable, else 0; the node keeps its previous rules"),
+    metric(Core, "sidelock_claims_outside_namespace", Counter, &[], "Requests for locks outside the sidecar's own namespace that only an access rule for all identities and all locks allows"),
     metric(Core, "sidelock_token_keys_age_seconds", Gauge, &[], "Time since this node's keys for tokens were fetched from the issuer, or since its start if it has none; 0 without OIDC discovery"),
     metric(Both, "sidelock_certificate_valid_seconds", Gauge, &[], "Time until the certificate expires; only with TLS"),
     metric(Core, "sidelock_timer_corrections", Counter, &[], "Times that this node, after catching up, learned from another one that leases and other timers began earlier"),

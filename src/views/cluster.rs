@@ -160,6 +160,10 @@ pub struct MemberBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub cannot_lead: Option<String>,
+    /// Why it cannot load its file with access rules. It keeps its previous rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub rules_error: Option<String>,
     /// The number of sidecars whose connections it carries to another node; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

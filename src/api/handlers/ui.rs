@@ -67,7 +67,7 @@ async fn overview(state: &AppState) -> Value {
     let results = overview_panels().map(|panel| async move {
         let read = sidecar.read_any(panel.query.clone(), Consistency::Available);
         let read = match read.await {
-            Err(Unavailable::Forbidden) => return Some(("forbidden".to_owned(), true.into())),
+            Err(Unavailable::Forbidden(_)) => return Some(("forbidden".to_owned(), true.into())),
             read => read.ok()?,
         };
         let freshness = freshness_of(&read, sidecar.current_mode());

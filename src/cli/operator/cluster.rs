@@ -197,10 +197,17 @@ fn print_table(status: &ClusterStatusBody) -> CommandResult {
         let reason = member.cannot_lead.as_ref()?;
         Some(format!("node {} cannot lead: {reason}", member.node))
     });
+    let rule_errors = members.iter().filter_map(|member| {
+        let (node, error) = (member.node, member.rules_error.as_ref()?);
+        Some(format!(
+            "node {node} keeps its previous access rules: {error}"
+        ))
+    });
     let tunnels = members.iter().flat_map(describe_tunnels);
     let change = status.unfinished_change.iter();
     let change = change.map(|it| format!("unfinished change: {it}"));
-    for line in change.chain(differences).chain(obstacles).chain(tunnels) {
+    let settings = differences.chain(obstacles).chain(rule_errors);
+    for line in change.chain(settings).chain(tunnels) {
         print::line(&print::sanitize(&line))?;
     }
     Ok(exit::OK)

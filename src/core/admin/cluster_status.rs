@@ -162,6 +162,9 @@ fn member_body(
         cannot_lead: report
             .map(|it| it.cannot_lead.clone())
             .filter(|reason| !reason.is_empty()),
+        rules_error: report
+            .map(|it| it.rules_error.clone())
+            .filter(|error| !error.is_empty()),
     }
 }
 

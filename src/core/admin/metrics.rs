@@ -71,6 +71,10 @@ impl MetricsCollector {
             "sidelock_may_lead",
             flag(self.settings.obstacle().is_none()),
         );
+        set(
+            "sidelock_rules_load_failed",
+            flag(self.settings.rules_error().is_some()),
+        );
         set("sidelock_tunnels_carried", self.tunnels.open_count().into());
         let keys_age = self.settings.issuer_keys().map(|keys| keys.age());
         set(

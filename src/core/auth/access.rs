@@ -211,6 +211,12 @@ impl Rights {
             (None, Some(_)) => false,
         }
     }
+
+    /// See [`AccessRules::needs_open_rule`].
+    pub(crate) fn needs_open_rule(&self, name: &str) -> bool {
+        let known = self.identity.as_ref().zip(self.rules.as_ref());
+        known.is_some_and(|(identity, rules)| rules.current().needs_open_rule(identity, name))
+    }
 }
 
 /// Everything that no rule allows is denied.

@@ -1,11 +1,12 @@
 //! Access rules from a YAML file: which rights an identity has for which locks.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use sidelock_config::prefix;
 use sidelock_config::yaml::Document;
+use sidelock_config::{identity, prefix};
 use sidelock_table::views::name_filter::NameFilter;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -36,6 +37,9 @@ struct Rule {
     /// Prefixes of lock names. The empty prefix stands for all locks.
     #[serde(default)]
     prefixes: Vec<String>,
+    /// Adds the prefix `NAMESPACE/` for each identity that has a namespace.
+    #[serde(default)]
+    own_namespace: bool,
     may: Vec<Right>,
 }
 
@@ -45,31 +49,64 @@ impl Rule {
             return Err("an identity is empty");
         }
         let is_about_locks = self.may.iter().any(|right| *right != Right::Admin);
-        if is_about_locks && self.prefixes.is_empty() {
-            return Err("a rule about locks needs `prefixes`; use [\"\"] for all locks");
+        if is_about_locks && self.prefixes.is_empty() && !self.own_namespace {
+            return Err(
+                "a rule about locks needs `prefixes` or `own_namespace`; use [\"\"] for all locks",
+            );
         }
         Ok(())
     }
 
     /// Why a valid rule can hardly mean what its author intended.
-    fn warning(&self) -> Option<&'static str> {
-        let is_limited = !self.prefixes.is_empty() && !self.prefixes.contains(&String::new());
-        let mut texts = self.identities.iter().chain(&self.prefixes);
-        if self.may.contains(&Right::Admin) && is_limited {
-            Some("`prefixes` does not limit the right `admin`")
-        } else if let Some(mistake) = self.prefixes.iter().find_map(|it| prefix::mistake(it)) {
-            Some(mistake)
-        } else if self
+    fn warning(&self) -> Option<String> {
+        let mut of_identities = self
             .identities
             .iter()
-            .any(|it| it.trim_end_matches('*').contains('*'))
-        {
-            Some("`*` is a wildcard only at the end of an identity")
-        } else if texts.any(|it| it.contains(", ") || it.contains(" - ")) {
-            Some("one list item looks like several; check its quotes and indentation")
+            .filter_map(|it| Some(format!("identity {it:?}: {}", identity::mistake(it)?)));
+        let mut of_prefixes = self
+            .prefixes
+            .iter()
+            .filter_map(|it| prefix::warning_in_file(it));
+        let of_texts = of_identities.next().or_else(|| of_prefixes.next());
+        of_texts.or_else(|| self.contradiction().map(str::to_owned))
+    }
+
+    /// Which fields do not go together.
+    fn contradiction(&self) -> Option<&'static str> {
+        let is_limited = !self.has_all_locks() && (self.own_namespace || !self.prefixes.is_empty());
+        let mut patterns = self.identities.iter();
+        if self.identities.is_empty() || self.may.is_empty() {
+            Some("the rule allows nothing, because `identities` or `may` is empty")
+        } else if self.may.contains(&Right::Admin) && is_limited {
+            Some("`prefixes` or `own_namespace` does not limit the right `admin`")
+        } else if self.own_namespace && self.has_all_locks() {
+            Some("`own_namespace` limits nothing beside the prefix \"\"")
+        } else if self.own_namespace && !patterns.any(|it| identity::may_have_namespace(it)) {
+            Some("`own_namespace` needs service accounts, or SPIFFE ids with /ns/NAMESPACE/sa/")
         } else {
             None
         }
+    }
+
+    fn has_all_locks(&self) -> bool {
+        self.prefixes.iter().any(String::is_empty)
+    }
+
+    /// Whether the rule is for all identities and all locks.
+    fn is_open(&self) -> bool {
+        self.has_all_locks() && self.identities.iter().any(|it| it == "*")
+    }
+
+    /// Whether the rule is for a lock, or for all locks whose names start with `name`.
+    fn covers(&self, identity: &str, name: &str) -> bool {
+        self.prefixes.iter().any(|it| name.starts_with(it))
+            || (self.own_namespace && is_in_own_namespace(identity, name))
+    }
+
+    fn prefixes_for(&self, identity: &str) -> impl Iterator<Item = Cow<'_, str>> {
+        let namespace = identity::namespace(identity).filter(|_| self.own_namespace);
+        let own = namespace.map(|namespace| Cow::Owned(format!("{namespace}/")));
+        self.prefixes.iter().map(Cow::from).chain(own)
     }
 }
 
@@ -92,8 +129,8 @@ impl AccessRules {
 
     /// Whether the identity has this right for a lock, or for all locks whose names start with `name`.
     pub fn allows(&self, identity: &str, right: Right, name: &str) -> bool {
-        self.prefixes(identity, right)
-            .any(|prefixes| prefixes.is_none_or(|all| all.iter().any(|it| name.starts_with(it))))
+        self.rules_for(identity, right)
+            .any(|rule| right == Right::Admin || rule.covers(identity, name))
     }
 
     /// Whether the identity has this right for at least some of the locks whose names start with `prefix`.
@@ -101,13 +138,21 @@ impl AccessRules {
         self.allows(identity, right, prefix)
             || self
                 .prefixes(identity, right)
-                .flatten()
-                .any(|all| all.iter().any(|it| it.starts_with(prefix)))
+                .any(|it| it.starts_with(prefix))
+    }
+
+    /// Whether the identity would lose the right to claim `name` if `own_namespace` replaced the rules that are for all
+    /// identities and all locks.
+    pub(crate) fn needs_open_rule(&self, identity: &str, name: &str) -> bool {
+        let rules = || self.rules_for(identity, Right::Claim);
+        !is_in_own_namespace(identity, name)
+            && rules().any(Rule::is_open)
+            && !rules().any(|rule| !rule.is_open() && rule.covers(identity, name))
     }
 
     pub(crate) fn readable(&self, identity: &str) -> NameFilter {
-        let prefixes = self.prefixes(identity, Right::Read).flatten().flatten();
-        NameFilter::new(prefixes.map(String::as_str))
+        let prefixes: Vec<_> = self.prefixes(identity, Right::Read).collect();
+        NameFilter::new(prefixes.iter().map(|it| &**it))
     }
 
     /// Each rule in a form that does not depend on how the file was written.
@@ -116,22 +161,37 @@ impl AccessRules {
             let identities = BTreeSet::from_iter(&rule.identities);
             let prefixes = BTreeSet::from_iter(&rule.prefixes);
             let rights = BTreeSet::from_iter(&rule.may);
-            serde_json::to_string(&(identities, prefixes, rights)).ok()
+            let form = serde_json::to_string(&(identities, prefixes, rights)).ok()?;
+            // Other rules keep the form that nodes of earlier releases compute.
+            Some(match rule.own_namespace {
+                true => form + " own_namespace",
+                false => form,
+            })
         })
     }
 
-    /// The prefixes of each rule that gives the identity this right; `None` if names do not matter for it.
     fn prefixes<'a>(
         &'a self,
         identity: &'a str,
         right: Right,
-    ) -> impl Iterator<Item = Option<&'a [String]>> {
-        let rules = self.rules.iter().filter(move |rule| {
+    ) -> impl Iterator<Item = Cow<'a, str>> {
+        self.rules_for(identity, right)
+            .flat_map(move |rule| rule.prefixes_for(identity))
+    }
+
+    /// The rules that give the identity this right on some locks.
+    fn rules_for<'a>(&'a self, identity: &'a str, right: Right) -> impl Iterator<Item = &'a Rule> {
+        self.rules.iter().filter(move |rule| {
             let mut patterns = rule.identities.iter();
             rule.may.contains(&right) && patterns.any(|it| identity_matches(it, identity))
-        });
-        rules.map(move |rule| (right != Right::Admin).then_some(rule.prefixes.as_slice()))
+        })
     }
+}
+
+/// Does not allocate, because every claim passes here.
+fn is_in_own_namespace(identity: &str, name: &str) -> bool {
+    let rest = identity::namespace(identity).and_then(|namespace| name.strip_prefix(namespace));
+    rest.is_some_and(|rest| rest.starts_with('/'))
 }
 
 fn identity_matches(pattern: &str, identity: &str) -> bool {
@@ -164,6 +224,7 @@ rules:
             Rule {
                 identities,
                 prefixes,
+                own_namespace: false,
                 may: vec![right],
             }
             .warning()
@@ -176,9 +237,114 @@ rules:
             ("shop", "shop/ ", Right::Claim, "a space"),
             ("*-shop", "shop/", Right::Claim, "only at the end"),
             ("shop, bank", "shop/", Right::Claim, "like several"),
+            ("shop", "shop/ shared/", Right::Claim, "like several"),
+            ("shop", "“shop/”", Right::Claim, "typographic"),
+            ("shop", "/", Right::Claim, "all locks"),
+            ("system:serviceaccount:shop", "shop/", Right::Claim, "NAME"),
         ] {
             assert!(warning(identity, prefix, right).unwrap().contains(words));
         }
+    }
+
+    fn parse(rules: &str) -> AccessRules {
+        AccessRules::parse(format!("rules: [{rules}]").as_bytes()).expect("rules")
+    }
+
+    #[test]
+    fn fields_that_do_not_go_together_get_a_warning() {
+        let warning = |fields: &str| parse(&format!("{{{fields}}}")).rules[0].warning();
+        for (fields, words) in [
+            ("identities: [], may: [admin]", "allows nothing"),
+            ("identities: [ops], may: []", "allows nothing"),
+            (
+                "identities: ['*'], own_namespace: true, may: [admin]",
+                "does not limit",
+            ),
+            (
+                "identities: ['*'], own_namespace: true, prefixes: [''], may: [read]",
+                "limits nothing",
+            ),
+            (
+                "identities: [ops, 'app-*'], own_namespace: true, may: [read]",
+                "needs service accounts",
+            ),
+        ] {
+            assert!(warning(fields).unwrap().contains(words), "{fields}");
+        }
+        for pattern in ["*", "system:serviceaccount:*", "spiffe://a/*", CART] {
+            let fields = format!("identities: ['{pattern}'], own_namespace: true, may: [claim]");
+            assert_eq!(warning(&fields), None);
+        }
+    }
+
+    const CART: &str = "system:serviceaccount:shop:cart";
+
+    #[test]
+    fn one_rule_binds_each_namespace_to_its_own_prefix() {
+        let rules = parse(
+            "{identities: ['*'], own_namespace: true, prefixes: [shared/], may: [read, claim]}",
+        );
+        for (identity, name, allowed) in [
+            (CART, "shop/1", true),
+            (CART, "shop/", true),
+            (CART, "shared/db", true),
+            (CART, "shop", false),
+            (CART, "shop-staging/1", false),
+            (CART, "bank/shop/1", false),
+            (CART, "", false),
+            ("spiffe://a/ns/bank/sa/teller", "bank/1", true),
+            ("spiffe://a/ns/bank/sa/teller", "shop/1", false),
+            ("shop", "shop/1", false),
+            ("shop", "/1", false),
+            ("shop", "shared/db", true),
+        ] {
+            for right in [Right::Read, Right::Claim] {
+                assert_eq!(
+                    rules.allows(identity, right, name),
+                    allowed,
+                    "{identity} {name}"
+                );
+            }
+        }
+        assert!(!rules.allows(CART, Right::Break, "shop/1"));
+        assert!(rules.allows_some(CART, Right::Read, "sho"));
+        assert!(!rules.allows_some(CART, Right::Read, "bank/"));
+        assert_eq!(rules.readable(CART), NameFilter::new(["shared/", "shop/"]));
+    }
+
+    #[test]
+    fn only_claims_that_nothing_else_allows_need_the_open_rule() {
+        let shared = "{identities: ['*'], prefixes: [shared/], may: [claim]}";
+        let batch = "{identities: [batch], prefixes: [''], may: [claim]}";
+        let open = "{identities: ['*'], prefixes: [''], may: [claim]}";
+        let rules = parse(&format!("{open}, {shared}, {batch}"));
+        for (identity, name, needs) in [
+            (CART, "bank/1", true),
+            ("vm", "shop/1", true),
+            (CART, "shop/1", false),
+            (CART, "shared/db", false),
+            ("batch", "bank/1", false),
+        ] {
+            assert_eq!(
+                rules.needs_open_rule(identity, name),
+                needs,
+                "{identity} {name}"
+            );
+        }
+        assert!(!parse(shared).needs_open_rule(CART, "bank/1"));
+    }
+
+    #[test]
+    fn rules_without_own_namespace_keep_the_form_of_earlier_releases() {
+        let form = |more: &str| {
+            let rules = parse(&format!(
+                "{{identities: [a], prefixes: [b], may: [read]{more}}}"
+            ));
+            rules.canonical_rules().collect::<String>()
+        };
+        assert_eq!(form(""), r#"[["a"],["b"],["read"]]"#);
+        assert_eq!(form(", own_namespace: false"), form(""));
+        assert_ne!(form(", own_namespace: true"), form(""));
     }
 
     #[test]

@@ -208,6 +208,7 @@ impl LocalNode {
             tunnels: self.0.tunnels.list(),
             settings: Some(self.0.settings.own()),
             cannot_lead: obstacle.unwrap_or_default(),
+            rules_error: self.0.settings.rules_error().unwrap_or_default(),
             socket_addresses: self.0.address_exchange.report(),
         }
     }

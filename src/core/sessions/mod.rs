@@ -4,6 +4,7 @@ pub mod age_exchange;
 pub mod applied_times;
 mod attempt_log;
 mod calls;
+mod claim_reports;
 pub mod command_bytes;
 mod deadlock_search;
 mod durable_requests;

@@ -10,6 +10,7 @@ use tokio::task::coop::consume_budget;
 use tonic::Status;
 
 use super::calls::CallingSidecar;
+use super::claim_reports::ClaimReports;
 use super::leader_telemetry;
 use super::proposer::{RequestFailure, RequestOrigin};
 use super::queries;
@@ -83,6 +84,7 @@ pub struct SidecarStream {
     session_key: Option<SessionKey>,
     /// Name and verified identity of the sidecar.
     identity: Arc<str>,
+    claim_reports: ClaimReports,
     /// The session that this stream is attached to.
     session: Option<SessionId>,
     /// A request to open a session that is not answered yet. No further frames are read meanwhile.
@@ -105,6 +107,7 @@ impl SidecarStream {
             incoming: incoming.boxed(),
             outbox: Arc::default(),
             leadership: table.group().leadership(),
+            claim_reports: ClaimReports::new(table.telemetry().clone()),
             table,
             trust_changes: sidecar.credentials.as_ref().map(Credentials::subscribe),
             trust_bundle_due: sidecar.credentials.is_some(),
@@ -211,6 +214,8 @@ impl SidecarStream {
             let span = SpanHandle::from_w3c("lock.operation", parent, state, None);
             let mut operation = SequencedOperation::try_from(operation).map_err(malformed_frame)?;
             self.check_rights(&mut operation);
+            self.claim_reports
+                .report_operation(&self.sidecar.rights, &operation.operation);
             if span.is_recording() {
                 span.set_attribute(
                     names::LOCK_OPERATION,
@@ -241,6 +246,8 @@ impl SidecarStream {
             let refused = error_reply(id, v1::QueryError::Overloaded);
             return self.outbox.push_query_reply(refused);
         }
+        self.claim_reports
+            .report_call(&self.sidecar.rights, &message);
         let handler = || self.table.call_handler(self.origin());
         match message.query {
             Some(v1::query::Query::Durable(request)) => {
@@ -390,6 +397,8 @@ impl SidecarStream {
         self.session_key = Some(open.key);
         self.name_prefix_due = !open.name_prefix.is_empty() && !self.keeps_name_prefixes();
         self.identity = Arc::clone(&open.identity);
+        self.claim_reports
+            .report_session(&self.sidecar.rights, &open);
         self.table
             .dispatcher()
             .streams()
@@ -560,6 +569,11 @@ impl SidecarStream {
             socket_addresses: self.socket_addresses(),
             fleet: self.fleet(),
             region: self.sidecar.node_region.to_string(),
+            identity: self
+                .sidecar
+                .rights
+                .identity()
+                .map_or_else(String::new, ToString::to_string),
             ..self.empty_frame()
         }
     }

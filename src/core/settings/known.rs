@@ -86,6 +86,11 @@ impl KnownSettings {
         self.0.source.issuer_keys()
     }
 
+    /// Why this node still uses an earlier content of its file with access rules.
+    pub fn rules_error(&self) -> Option<String> {
+        self.0.source.rules_error()
+    }
+
     /// Resolves when this node must stop serving.
     pub async fn serving_stopped(&self) {
         let mut obstacle = self.0.obstacle.subscribe();

@@ -91,6 +91,11 @@ pub trait SettingsSource: Send + Sync + 'static {
     fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
         None
     }
+
+    /// Why the node still uses an earlier content of its file with access rules.
+    fn rules_error(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The values from flags, and from files, which change while the node runs.
@@ -123,6 +128,10 @@ impl SettingsSource for OwnSettings {
 
     fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
         self.access_control.issuer_keys()
+    }
+
+    fn rules_error(&self) -> Option<String> {
+        self.access_control.rules.as_ref()?.reload_error()
     }
 }
 

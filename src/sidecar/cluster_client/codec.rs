@@ -133,6 +133,7 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
                 .filter_map(|slot| HashSlot::new(slot.try_into().ok()?))
                 .collect(),
         }),
+        verified_identity: (!frame.identity.is_empty()).then(|| frame.identity.into()),
         region: frame.region,
         fleet: frame
             .fleet

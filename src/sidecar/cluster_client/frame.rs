@@ -112,6 +112,22 @@ impl CallRequest {
         }
     }
 
+    /// The right that the request needs, and the locks that it names.
+    pub fn action(&self) -> (&'static str, Vec<&str>) {
+        match self {
+            Self::Break { name, .. } => ("break", vec![name.as_str()]),
+            Self::Durable(DurableRequest::Take(take)) => {
+                let locks = take.acquire.locks.iter();
+                ("claim", locks.map(|lock| lock.name.as_str()).collect())
+            }
+            Self::Durable(DurableRequest::Transact(transaction)) => {
+                let keys = transaction.compares.iter();
+                ("claim", keys.map(|key| key.lock.as_str()).collect())
+            }
+            Self::Durable(_) => ("claim", Vec::new()),
+        }
+    }
+
     /// How long the leader may wait for a change before it answers.
     pub fn wait(&self) -> Duration {
         match self {
@@ -170,6 +186,8 @@ pub struct IncomingFrame {
     pub policies: Option<PolicySet>,
     /// The locks that are closed after the events of this frame, if that may have changed.
     pub closed_locks: Option<ClosedLocks>,
+    /// The identity of this sidecar's certificate or token, if the node has sent it.
+    pub verified_identity: Option<Arc<str>>,
     /// Where the node runs, if it has sent that.
     pub region: String,
     /// The fleet of the cluster, if there is one and the node sends it.

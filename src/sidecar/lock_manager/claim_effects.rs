@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::refusals::refusal_error;
 use super::responses::{CallerResponse, ClaimResult};
 use super::state::LockManager;
 use crate::claims::claim::{Claim, ClaimPhase, Placement};
@@ -145,10 +144,7 @@ impl LockManager {
             return self.request_claim(now, key);
         }
         let reason = ClaimReason::of(&refusal);
-        let retry_estimator = &mut self.retry_estimator;
-        let error = refusal_error(&self.name_prefix, refusal, |waiter_count| {
-            retry_estimator.for_held_lock(waiter_count)
-        });
+        let error = self.refusal_error(refusal);
         self.respond_to_claim_callers(key, &Err(error));
         let how = EndOptions {
             state: ClaimState::Cancelled,

@@ -97,7 +97,8 @@ impl LockManager {
         let finished = self.call_queue.handle_response(stream, response);
         self.record_evidence(now, evidence);
         if let Some((queued, result)) = finished {
-            let answer = result.map_err(|refusal| self.node_refusal_error(refusal));
+            let answer =
+                result.map_err(|refusal| self.node_refusal_error(refusal, queued.request.action()));
             self.deliver_answer(now, &queued, answer);
         }
     }
@@ -175,7 +176,7 @@ impl LockManager {
     fn handle_give_back_reply(&mut self, now: Instant, id: ClaimId, result: &CallResult) {
         if result
             .as_ref()
-            .is_err_and(|error| *error != Unavailable::Forbidden)
+            .is_err_and(|error| !matches!(error, Unavailable::Forbidden(_)))
         {
             return self.give_backs.send_at(now + RETRY_INTERVAL, id);
         }

@@ -60,6 +60,9 @@ impl LockManager {
         if !self.session.is_current_stream(stream) {
             return;
         }
+        if frame.verified_identity.is_some() {
+            self.verified_identity = frame.verified_identity;
+        }
         if let Some(report) = frame.node_report {
             self.session.record_node_report(stream, report);
         }

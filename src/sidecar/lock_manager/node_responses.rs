@@ -2,7 +2,7 @@
 
 use super::state::LockManager;
 use crate::cluster_client::frame::{NodeRefusal, NodeResponse};
-use crate::service::Unavailable;
+use crate::service::{Denial, Unavailable};
 use sidelock_platform::clock::Instant;
 
 /// The reason of [`Unavailable::UnusableReply`] if, for example, the node runs an earlier release.
@@ -50,10 +50,18 @@ impl LockManager {
         }
     }
 
-    pub(super) fn node_refusal_error(&mut self, refusal: NodeRefusal) -> Unavailable {
+    /// `request` is a verb, and the whole names that the request is about.
+    pub(super) fn node_refusal_error(
+        &mut self,
+        refusal: NodeRefusal,
+        request: (&str, Vec<&str>),
+    ) -> Unavailable {
         match refusal {
             NodeRefusal::NotLeader | NodeRefusal::NoQuorum => self.unavailable_error(),
-            NodeRefusal::Forbidden => Unavailable::Forbidden,
+            NodeRefusal::Forbidden => {
+                let (verb, names) = request;
+                Unavailable::Forbidden(Denial::new(self.verified_identity.as_ref(), verb, names))
+            }
             NodeRefusal::DelegateUnreachable => Unavailable::DelegateUnreachable {
                 retry_after: self.retry_estimator.for_missing_quorum(),
             },

@@ -8,7 +8,7 @@ use crate::ids::StreamRef;
 use crate::reads::pending::{PendingRead, READS_MAX};
 use crate::service::{Consistency, ReadResult};
 use sidelock_platform::clock::Instant;
-use sidelock_wire::queries::{AnyOutput, AnyQuery};
+use sidelock_wire::queries::{Access, AnyOutput, AnyQuery};
 use sidelock_wire::query_class::QueryClass;
 
 impl LockManager {
@@ -74,12 +74,17 @@ impl LockManager {
         let evidence = QuorumEvidence::of(&response);
         let finished = self.reads.handle_response(stream, response);
         self.record_evidence(now, evidence);
-        if let Some((caller, result)) = finished {
+        if let Some((pending, result)) = finished {
             if let Ok(read) = &result {
                 self.read_cache.insert_output(now, read);
             }
-            let answer = result.map_err(|refusal| self.node_refusal_error(refusal));
-            self.responses.respond(caller, CallerResponse::Read(answer));
+            let answer = result.map_err(|refusal| {
+                let (Access::All(name) | Access::Filtered(name) | Access::ReadOrClaim(name)) =
+                    pending.request.query.access();
+                self.node_refusal_error(refusal, ("read", vec![name]))
+            });
+            self.responses
+                .respond(pending.caller, CallerResponse::Read(answer));
         }
     }
 

@@ -1,14 +1,16 @@
 //! Turns the cluster's refusals into errors for apps.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::service::{ClaimError, LockContention, Unavailable};
+use crate::service::{ClaimError, Denial, LockContention, Unavailable};
 use sidelock_table::reply::Refusal;
 use sidelock_wire::queries::NamePrefix;
 
 /// The error for an app whose claim the cluster has refused. `retry_after` gets the number of waiting claims.
 pub(super) fn refusal_error(
     name_prefix: &NamePrefix,
+    identity: Option<&Arc<str>>,
     refusal: Refusal,
     retry_after: impl FnOnce(u32) -> Duration,
 ) -> ClaimError {
@@ -89,6 +91,7 @@ pub(super) fn refusal_error(
         },
         Refusal::Invalid(text) => ClaimError::Invalid(text.to_string()),
         Refusal::Denied { lock } => ClaimError::Denied {
+            denial: Denial::new(identity, "claim", [lock.as_str()]),
             lock: name_prefix.strip(&lock),
         },
     }

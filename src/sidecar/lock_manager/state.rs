@@ -69,6 +69,8 @@ pub struct LockManagerConfig {
 #[derive(Debug)]
 pub struct LockManager {
     pub(super) name_prefix: NamePrefix,
+    /// The identity that the access rules see, as a node has last reported it.
+    pub(super) verified_identity: Option<Arc<str>>,
     pub(super) started_at: Instant,
     pub(super) memory: MemoryBudget,
     pub(super) claims: Claims,
@@ -112,6 +114,7 @@ impl LockManager {
         let (node_count, no_quorum_after) = (config.node_count, config.no_quorum_after);
         Self {
             name_prefix: NamePrefix(config.name_prefix),
+            verified_identity: None,
             started_at: now,
             claims: Claims::new(config.persist_claims, &config.memory, hash_key),
             delegations: Delegations::new(config.delegations_enabled, &config.memory),
@@ -238,9 +241,12 @@ impl LockManager {
     /// The error for an app whose claim the cluster has refused.
     pub fn refusal_error(&mut self, refusal: Refusal) -> ClaimError {
         let retry_estimator = &mut self.retry_estimator;
-        refusal_error(&self.name_prefix, refusal, |waiter_count| {
-            retry_estimator.for_held_lock(waiter_count)
-        })
+        refusal_error(
+            &self.name_prefix,
+            self.verified_identity.as_ref(),
+            refusal,
+            |waiter_count| retry_estimator.for_held_lock(waiter_count),
+        )
     }
 
     pub(super) fn overloaded_error(&mut self) -> Unavailable {

@@ -128,7 +128,7 @@ impl PendingReads {
         &mut self,
         stream: StreamRef,
         response: QueryResponse,
-    ) -> Option<(CallerId, Result<ReadResult<AnyOutput>, NodeRefusal>)> {
+    ) -> Option<(PendingRead, Result<ReadResult<AnyOutput>, NodeRefusal>)> {
         let read = self.requests.sent_on(response.id, stream)?;
         let needs_other_node = match &response.result {
             Ok(_) => read.lane == ReadTarget::Leader && !response.linearizable,
@@ -153,7 +153,7 @@ impl PendingReads {
             Ok(_another) => Err(NodeRefusal::WrongReply),
             Err(refusal) => Err(refusal),
         };
-        Some((read.caller, result))
+        Some((read, result))
     }
 
     /// There is no quorum. Reads that accept it are sent to any node; the others end and are returned.

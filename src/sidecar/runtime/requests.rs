@@ -12,7 +12,7 @@ use crate::cluster_client::frame::{CallReply, CallRequest};
 use crate::lock_manager::state::CallerResponse;
 use crate::service::{
     Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
-    Consistency, DrainView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar,
+    Consistency, Denial, DrainView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, Sidecar,
     SidecarMode, StatusView, TraceContext, Unavailable,
 };
 use crate::telemetry_event::TelemetryEvent;
@@ -250,7 +250,7 @@ impl Sidecar for Driver {
         let consistency = query.consistency(consistency);
         // A name that is too long cannot be claimed through this sidecar, so it is not shown either.
         let query = query.add_prefix(&self.name_prefix);
-        let query = query.ok_or(Unavailable::Forbidden)?;
+        let query = query.ok_or(Unavailable::Forbidden(Denial::default()))?;
         let end = self.clock.now() + query.wait();
         loop {
             let left = end.since(self.clock.now()).min(NODE_LONG_POLL_MAX);
@@ -268,7 +268,9 @@ impl Sidecar for Driver {
         reason: Arc<str>,
         force: bool,
     ) -> Result<BreakAnswer, Unavailable> {
-        let name = self.full_name(name).ok_or(Unavailable::Forbidden)?;
+        let name = self
+            .full_name(name)
+            .ok_or(Unavailable::Forbidden(Denial::default()))?;
         let request = CallRequest::Break {
             name,
             reason,

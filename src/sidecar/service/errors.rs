@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::claim_view::ClaimView;
+use super::denial::Denial;
 use crate::outage::Outage;
 use sidelock_config::duration::HumanDuration;
 use sidelock_platform::memory_budget::BudgetFull;
@@ -125,10 +126,12 @@ pub enum ClaimError {
         policy: Arc<str>,
     },
     /// The sidecar has no right to claim the lock.
-    #[error("this sidecar may not claim {lock:?}")]
+    #[error("{denial}")]
     Denied {
-        /// The lock.
+        /// The lock, as the app has named it.
         lock: LockName,
+        /// Who was denied what.
+        denial: Denial,
     },
     /// The locks are in different clusters of the fleet: the locks of each.
     #[error("the locks are in {} clusters", .0.len())]
@@ -220,8 +223,8 @@ pub enum Unavailable {
     #[error("the sidecar is draining")]
     Draining,
     /// The sidecar has no right to do this.
-    #[error("this sidecar has no right to do this")]
-    Forbidden,
+    #[error("{0}")]
+    Forbidden(Denial),
     /// A cluster node has sent a reply that cannot be used.
     #[error("the reply of the cluster cannot be used: {why}")]
     UnusableReply {
@@ -267,7 +270,7 @@ impl Unavailable {
     #[must_use]
     pub fn with_unknown_outcome(self, claim_id: Option<ClaimId>) -> Self {
         match self {
-            Self::OutcomeUnknown { .. } | Self::Moved { .. } | Self::Forbidden => self,
+            Self::OutcomeUnknown { .. } | Self::Moved { .. } | Self::Forbidden(_) => self,
             cause => Self::OutcomeUnknown {
                 cause: Box::new(cause),
                 claim_id,

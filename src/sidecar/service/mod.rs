@@ -3,6 +3,7 @@
 
 mod claim_request;
 mod claim_view;
+mod denial;
 mod errors;
 mod interface;
 mod read_result;
@@ -13,6 +14,7 @@ pub use claim_view::{
     BreakAnswer, ClaimAnswer, ClaimEvent, ClaimEventKind, ClaimView, LeaveNotice, QueueEntry,
     ReleaseAnswer,
 };
+pub use denial::Denial;
 pub use errors::{ClaimError, LockContention, PolicyNote, Unavailable};
 pub use interface::{Sidecar, TypedRead};
 pub use read_result::ReadResult;

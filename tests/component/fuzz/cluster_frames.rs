@@ -25,6 +25,7 @@ pub fn frame(dice: &mut Dice, received: &mut ReceivedFrames) -> v1::CoreFrame {
         socket_addresses: std::collections::BTreeMap::new(),
         cluster_id: "cluster".to_owned(),
         from: 1,
+        identity: "sidecar".to_owned(),
         leader: dice.once_in(16).then(|| leader(dice)),
         attached: dice.once_in(4).then(|| attached(dice, received)),
         renewals: (0..dice.below(2))

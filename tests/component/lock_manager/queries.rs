@@ -133,10 +133,10 @@ fn a_call_goes_before_an_earlier_read_and_each_gets_its_own_refusal() {
         ..Default::default()
     };
     bench.receive(decode(frame).unwrap());
-    assert_eq!(
+    assert!(matches!(
         bench.response_to(call),
-        Some(CallerResponse::Call(Err(Unavailable::Forbidden)))
-    );
+        Some(CallerResponse::Call(Err(Unavailable::Forbidden(_))))
+    ));
     assert!(matches!(
         bench.response_to(read),
         Some(CallerResponse::Read(Err(Unavailable::Overloaded { .. })))

@@ -117,7 +117,16 @@ tls:
     # -- CA of the injector's certificate, as PEM
     injectorCa: ""
 
-# -- Access rules with `identities`, `prefixes` and `may`. Default: every authenticated sidecar may read and claim all
+# -- Each pod may read and claim only the locks of its namespace, and `sharedPrefixes`. Off by default, so that no upgrade narrows access
+ownNamespace: false
+
+# -- Prefixes of locks that all namespaces share, such as `shared/`. Injected sidecars put no namespace before such names
+sharedPrefixes: []
+
+# -- Access rules in addition to the others, with `identities`, `prefixes` or `own_namespace`, and `may`
+extraRules: []
+
+# -- Access rules that replace the default, by which every authenticated sidecar may read and claim all
 rules: []
 
 # -- Rules for locks by prefix, as in the file of `sidelock policies apply`. Default: the chart changes no policies

@@ -221,6 +221,25 @@ groups:
           summary: The nodes of a cluster have different settings
           description: 'The nodes differ in --{{ $labels.setting }}. The cluster follows the value of its leader, and some nodes may be unable to lead.'
           runbook: https://sidelock.dev/docs/runbooks/settings-differ.md
+      # A node reads a half-written file again after two seconds.
+      - alert: SidelockRulesNotLoaded
+        expr: sidelock_rules_load_failed == 1
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: A node cannot load its access rules
+          description: '{{ $labels.instance }} keeps its previous access rules, and would not start again with the present file.'
+          runbook: https://sidelock.dev/docs/runbooks/rules-not-loaded.md
+      # One is enough: a job that runs once a day is denied only once, and no retry helps.
+      - alert: SidelockClaimsForbidden
+        expr: sum by (cluster, cell) (increase(sidelock_core_refusals_total{code="forbidden"}[15m])) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: The access rules deny claims
+          description: 'No access rule allowed {{ $value | humanize }} claims in 15 minutes. The log of the leader names the sidecars and their locks.'
+          runbook: https://sidelock.dev/docs/runbooks/claims-forbidden.md
       # Nodes fetch the keys every 5 minutes.
       - alert: SidelockTokenKeysStale
         expr: sidelock_token_keys_age_seconds > 1800

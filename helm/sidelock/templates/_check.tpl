@@ -9,6 +9,9 @@
 {{- if and .Values.rules (not .Values.tls.enabled) -}}
 {{- fail "rules need tls.enabled: without TLS, sidecars have no identity" -}}
 {{- end -}}
+{{- if and (or .Values.ownNamespace .Values.extraRules) (not .Values.tls.enabled) -}}
+{{- fail "ownNamespace and extraRules need tls.enabled: without TLS, sidecars have no identity" -}}
+{{- end -}}
 {{- if and .Values.policies (not .Values.keeper.enabled) -}}
 {{- fail "policies need keeper.enabled: the keeper sets them. Or use `sidelock policies apply`" -}}
 {{- end -}}

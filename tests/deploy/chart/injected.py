@@ -85,6 +85,9 @@ def check(world):
         return
     for number, (how, values) in enumerate(VALUES.items()):
         check_patch(world.report, how, patch_with(world, f"injected-{number}", values))
+    sidecar = patch_with(world, "injected-shared", {"sharedPrefixes": ["shared/", "db:"]})["/spec/initContainers"][0]
+    variable = {"name": "SIDELOCK_SHARED_PREFIXES", "value": "shared/,db:"}
+    world.report.ok("the sidecar gets the shared prefixes", variable in sidecar["env"], str(sidecar["env"]))
 
 
 def check_patch(report, how, patch):

@@ -8,7 +8,7 @@ from helm import CHART, NAMESPACE, PROFILES, RELEASE, ROOT
 
 RELEASES = os.path.join(ROOT, "tests", "compat", "releases")
 # Values that no released chart has. The other keys of their sections stay absent.
-NEW_VALUES = "restore.from=backups,tls.source=keeper,mesh.ambient=true"
+NEW_VALUES = "restore.from=backups,tls.source=keeper,mesh.ambient=true,ownNamespace=true"
 
 
 def chart_with_values_of(commit, work):

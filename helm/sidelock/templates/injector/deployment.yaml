@@ -47,6 +47,9 @@ spec:
             - --image={{ include "sidelock.image" (dict "image" .Values.image "tag" .Chart.AppVersion) }}
             - --core={{ include "sidelock.coreList" . }}
             - --namespace={{ .Release.Namespace }}
+            {{- with .Values.sharedPrefixes }}
+            - {{ printf "--shared-prefix=%s" (join "," .) | quote }}
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - --ca-file=/etc/sidelock/ca/ca.crt
             {{- end }}

@@ -13,5 +13,14 @@
 - {name: warning about sidecars without identity, values: {tokens: {enabled: false}}, notes: 'WARNING: the nodes will refuse injected sidecars'}
 - {name: warning about a star in the prefix of a policy, values: {policies: [{prefix: 'deploy/*'}]}, notes: 'WARNING: `\*` is no wildcard .* "deploy/\*" match'}
 - {name: warning about a space in an order, values: {policies: [{prefix: a/, after: ['b/ ']}]}, notes: 'WARNING: a space at either end .* "b/ " match'}
-- {name: warning about a star in an access rule, values: {rules: [{identities: ['a*'], prefixes: ['shop/*'], may: [read]}]}, notes: 'no wildcard .* "shop/\*" match'}
-- {name: no warning about plain prefixes, values: {policies: [{prefix: '', after: [b/]}], rules: [{identities: ['a*'], prefixes: [''], may: [read]}]}, notes: '(?s)\A(?!.*start with exactly)'}
+- {name: warning about a star in an access rule, values: {rules: [{identities: ['a*'], prefixes: ['shop/*'], may: [claim]}]}, notes: 'no wildcard .* "shop/\*" match'}
+- {name: no warning about plain prefixes, values: {policies: [{prefix: '', after: [b/]}], rules: [{identities: ['a*'], prefixes: [''], may: [claim]}]}, notes: '(?s)\A(?!.*start with exactly)'}
+- {name: warning about a slash for all locks, values: {extraRules: [{identities: [a], prefixes: [/], may: [read]}]}, notes: 'WARNING: the prefix of all locks is ""'}
+- {name: warning about two prefixes in one text, values: {extraRules: [{identities: [a], prefixes: [a/ b/], may: [read]}]}, notes: 'WARNING: one list item looks like several'}
+- {name: warning about typographic quotes, values: {policies: [{prefix: “a/”}]}, notes: 'WARNING: typographic quotes'}
+- {name: warning about a namespace without an account, values: {extraRules: [{identities: ['system:serviceaccount:shop'], prefixes: [a/], may: [read]}]}, notes: 'WARNING: the identity .* NAME may be'}
+- {name: warning about a group of service accounts, values: {extraRules: [{identities: ['system:serviceaccounts:shop'], prefixes: [a/], may: [read]}]}, notes: 'WARNING: the identity .* NAME may be'}
+- {name: warning about a star inside a validator, values: {policies: [{prefix: a/, consent: {validators: ['a*b'], needed: 1, within_ms: 1000}}]}, notes: 'WARNING: the identity "a\*b" .* only at the end'}
+- {name: warning about too few validators, values: {policies: [{prefix: a/, consent: {validators: [a], needed: 2, within_ms: 1000}}]}, notes: 'WARNING: no claim can get consent'}
+- {name: warning about consent that is switched off, values: {policies: [{prefix: a/, consent: &consent {validators: [a], needed: 1, within_ms: 1000}}, {prefix: a/b}]}, notes: 'WARNING: the policy "a/b" switches off the consent of "a/"'}
+- {name: no warning about consent that is repeated, values: {policies: [{prefix: a/, consent: *consent}, {prefix: a/b, consent: *consent}, {prefix: ''}]}, notes: '(?s)\A(?!.*WARNING)'}

@@ -33,7 +33,11 @@ class Release(Namespace):
         """Runs the README's command. All pods of the release must comply with the restricted standard."""
         self.ensure(RESTRICTED)
         arguments = shlex.join([*as_options(values), *options, "--namespace", self.name, "--wait"])
-        shell(f"{readme_command('helm install sidelock')} {arguments}", checkout or self.checkout)
+        command = readme_command("helm install sidelock")
+        # --set would override the values, and the chart of an earlier release lacks this one.
+        if checkout or "ownNamespace" in values:
+            command = command.replace("--set ownNamespace=true", "")
+        shell(f"{command} {arguments}", checkout or self.checkout)
 
     def helm(self, *arguments):
         return run("helm", *arguments, "--namespace", self.name, cwd=self.checkout)

@@ -18,7 +18,7 @@ from harness.release import Release
 SHOP_RULE = {"identities": ["system:serviceaccount:shop:cart"], "prefixes": ["shop/"], "may": ["read", "claim"]}
 APPS_RULE = {"identities": [f"system:serviceaccount:{APPS}:*"], "prefixes": [f"{APPS}/"], "may": ["read", "claim"]}
 # All else has the chart's defaults.
-USUAL_VALUES = {"rules": [SHOP_RULE, APPS_RULE]}
+USUAL_VALUES = {"ownNamespace": False, "rules": [SHOP_RULE, APPS_RULE]}
 LOG_LINES = 12
 
 

@@ -67,7 +67,7 @@ def with_kubectl(world):
 
 def plaintext(world):
     """Without TLS, the keeper has no certificate that would give it the right to change the cluster."""
-    release = world.install({"tls": {"enabled": False}, "tokens": {"enabled": False}, "policies": [POLICY]})
+    release = world.install({"tls": {"enabled": False}, "ownNamespace": False, "tokens": {"enabled": False}, "policies": [POLICY]})
     check_policies(world, "after the installation", POLICY)
     grow_and_shrink(world)
     check_policies(world, "after two upgrades", POLICY)

@@ -48,6 +48,18 @@ impl TokenFile {
     /// # Errors
     /// If no read has succeeded yet. The message does not name the file.
     pub async fn read(&self) -> io::Result<String> {
+        self.read_within(REFRESH_TIMEOUT).await
+    }
+
+    /// The same for a caller that nothing waits for. A slow volume causes no warning then.
+    ///
+    /// # Errors
+    /// See [`Self::read`].
+    pub async fn read_patiently(&self) -> io::Result<String> {
+        self.read_within(FIRST_READ_TIMEOUT).await
+    }
+
+    async fn read_within(&self, refresh_timeout: Duration) -> io::Result<String> {
         // On a slow volume, each read ends after its caller has given up.
         if let Some(Ok(token)) = self.0.reader.latest().map(parse) {
             self.last().update(token);
@@ -57,7 +69,7 @@ impl TokenFile {
         }
         let limit = match self.last().token.is_empty() {
             true => FIRST_READ_TIMEOUT,
-            false => REFRESH_TIMEOUT,
+            false => refresh_timeout,
         };
         let read = self.0.reader.read(limit).await.and_then(parse);
         let mut last = self.last();

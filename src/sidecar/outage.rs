@@ -41,7 +41,7 @@ pub enum Outage {
     /// No node answers. `failure` has the address of one, and its error.
     #[error("no node of the cluster answers{}", in_brackets(failure.as_deref()))]
     CoreUnreachable { failure: Option<Arc<str>> },
-    /// No node answers, and at least this one because of credentials.
+    /// No node answers, and at least this one because of credentials. Or they have lapsed, and this is the leader.
     #[error("{why} (node {node})")]
     CredentialsRefused { node: Arc<str>, why: Arc<str> },
 }

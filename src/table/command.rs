@@ -92,6 +92,9 @@ pub enum Command {
     Transact(Box<Transaction>),
     /// Refuses a claim whose validators have not decided in time.
     EndConsent { claim: ClaimRef },
+    /// Refuses a claim if it still waits, because its sidecar has lost the right to this lock. Needs
+    /// [`crate::version::Feature::DeniedWaiters`].
+    DenyWaiter { claim: ClaimRef, lock: LockName },
     /// Logs that time has passed, so that restarts of all nodes do not start long leases anew.
     AdvanceClock {
         /// The revision of the last such command, [`crate::state::lock_table::Counters::clock_revision`]. The command

@@ -56,6 +56,7 @@ impl Command {
             | Self::ExpireLeases(_)
             | Self::Vote(_)
             | Self::EndConsent { .. }
+            | Self::DenyWaiter { .. }
             | Self::AdvanceClock { .. }
             | Self::FirstFormat(_)
             | Self::Fleet(_)

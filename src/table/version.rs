@@ -78,6 +78,8 @@ pub enum Feature {
     NamePrefixes,
     /// The operation [`crate::command::Operation::Withdraw`].
     Withdrawals,
+    /// The command [`crate::command::Command::DenyWaiter`].
+    DeniedWaiters,
     /// The command [`crate::command::Command::Hint`].
     GrantHints,
     /// A quick check precedes the search for a deadlock, so commands have more steps left for other work.
@@ -116,6 +118,7 @@ impl Feature {
             | Self::KeptMinHolds
             | Self::NamePrefixes => 3,
             Self::Withdrawals
+            | Self::DeniedWaiters
             | Self::GrantHints
             | Self::CycleFilter
             | Self::DatedDelays

@@ -49,7 +49,7 @@ impl CertificateAuthority {
     /// If the name is not valid in a certificate.
     pub fn new(name: &str, days: u16) -> Result<Self, rcgen::Error> {
         let key = KeyPair::generate()?;
-        let mut params = certificate_params(name, days)?;
+        let mut params = certificate_params(name, lifetime_of(days))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let pem = params.self_signed(&key)?.pem();
@@ -86,7 +86,19 @@ impl CertificateAuthority {
     /// # Errors
     /// If a name is not valid in a certificate.
     pub fn issue(&self, subject: &Subject) -> Result<IssuedCertificate, rcgen::Error> {
-        let mut params = certificate_params(&subject.common_name, self.valid_days)?;
+        self.issue_for(subject, lifetime_of(self.valid_days))
+    }
+
+    /// The same with a lifetime of its own.
+    ///
+    /// # Errors
+    /// See [`Self::issue`].
+    pub fn issue_for(
+        &self,
+        subject: &Subject,
+        lifetime: std::time::Duration,
+    ) -> Result<IssuedCertificate, rcgen::Error> {
+        let mut params = certificate_params(&subject.common_name, lifetime)?;
         for host in &subject.hosts {
             params.subject_alt_names.push(match host.parse() {
                 Ok(address) => SanType::IpAddress(address),
@@ -174,7 +186,14 @@ fn unix_seconds() -> i64 {
     i64::try_from(clock::unix_nanos() / 1_000_000_000).unwrap_or(0)
 }
 
-fn certificate_params(common_name: &str, days: u16) -> Result<CertificateParams, rcgen::Error> {
+fn lifetime_of(days: u16) -> std::time::Duration {
+    Duration::days(days.into()).unsigned_abs()
+}
+
+fn certificate_params(
+    common_name: &str,
+    lifetime: std::time::Duration,
+) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name = DistinguishedName::new();
     params
@@ -183,6 +202,6 @@ fn certificate_params(common_name: &str, days: u16) -> Result<CertificateParams,
     let now =
         OffsetDateTime::from_unix_timestamp(unix_seconds()).map_err(|_| rcgen::Error::Time)?;
     params.not_before = now - CLOCK_SKEW_MAX;
-    params.not_after = now + Duration::days(i64::from(days));
+    params.not_after = now + lifetime;
     Ok(params)
 }

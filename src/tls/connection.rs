@@ -28,6 +28,8 @@ pub struct ConnectionInfo {
     pub encrypted: bool,
     /// The verified identity, if the client has sent a certificate.
     pub identity: Option<Arc<str>>,
+    /// When the certificate with that identity expires, since 1970.
+    pub expires_at: Option<Duration>,
 }
 
 /// `Left` without TLS, `Right` with TLS.

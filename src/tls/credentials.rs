@@ -3,11 +3,13 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
+use super::identity::since_1970;
 use super::rustls_config::{ClientAuth, PemFiles, TlsError, TlsMaterial};
 use sidelock_config::watched_file::{WatchedFile, WatchedFileError};
 use sidelock_platform::clock;
@@ -69,6 +71,12 @@ impl Credentials {
         let current = self.0.files.current();
         let identity = current.identity.as_ref();
         identity.map(|(identity, _)| identity.clone())
+    }
+
+    /// When our certificate expires, since 1970.
+    pub fn certificate_expires_at(&self) -> Option<Duration> {
+        let current = self.0.files.current();
+        Some(since_1970(current.identity.as_ref()?.1))
     }
 
     /// Seconds until our certificate expires, by the wall clock, for metrics. Negative if it has expired.

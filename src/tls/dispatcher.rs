@@ -137,6 +137,7 @@ impl ConnectionDispatcher {
                     address,
                     encrypted: false,
                     identity: None,
+                    expires_at: None,
                 };
                 let connection = Connection::new(PlainOrTls::Left(socket), info, slot);
                 (destination, connection.with_unread(first_bytes))

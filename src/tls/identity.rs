@@ -1,6 +1,7 @@
 //! Derives the identity of a client or server from its verified certificate: the SPIFFE id, else the common name.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
@@ -46,6 +47,11 @@ pub fn from_certificate(certificate: &CertificateDer<'_>) -> Option<(Arc<str>, i
     let has_valid_length = (1..=IDENTITY_BYTES_MAX).contains(&identity.len());
     let is_valid = has_valid_length && !identity.contains(char::is_control);
     is_valid.then(|| (identity.into(), expires_at))
+}
+
+/// Converts the time of [`from_certificate`]. Earlier times count as 1970.
+pub(super) fn since_1970(seconds: i64) -> Duration {
+    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }
 
 #[cfg(test)]

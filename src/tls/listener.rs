@@ -125,9 +125,7 @@ pub(super) async fn limit_handshake<T>(
 pub(super) fn client_info(stream: &TlsStream<TcpStream>, peer: SocketAddr) -> ConnectionInfo {
     let certificates = stream.get_ref().1.peer_certificates();
     let leaf = certificates.and_then(<[_]>::first);
-    let identity = leaf
-        .and_then(identity::from_certificate)
-        .map(|(identity, _expires_at)| identity);
+    let (identity, expires_at) = leaf.and_then(identity::from_certificate).unzip();
     if leaf.is_some() && identity.is_none() {
         // The client has the same rights as one without a certificate.
         tracing::info!(%peer, "the certificate contains no valid identity, or several");
@@ -136,5 +134,6 @@ pub(super) fn client_info(stream: &TlsStream<TcpStream>, peer: SocketAddr) -> Co
         address: peer,
         encrypted: true,
         identity,
+        expires_at: expires_at.map(identity::since_1970),
     }
 }

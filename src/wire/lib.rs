@@ -15,6 +15,9 @@ pub const FRAME_FULL_BYTES: usize = 1 << 20;
 /// Maximum size of one item, so that a frame stays below [`FRAME_BYTES_MAX`] even if it was almost full before.
 pub const ITEM_BYTES_MAX: usize = 2 << 20;
 
+/// The header with the key of a sidecar's session, in hexadecimal. With it, an expired token is enough to continue the session.
+pub const SESSION_KEY_HEADER: &str = "sidelock-session-key";
+
 /// The Raft group that messages and stored keys name. A cluster has only one, but the number stays in both formats, so that
 /// data and nodes of earlier versions remain usable.
 pub const RAFT_GROUP: u32 = 0;

@@ -279,6 +279,7 @@ fn load_access(args: &Args) -> Result<AccessControl, Failure> {
         rules,
         jwt_verifier: load_token_keys(args)?,
         allows_no_tokens: args.allow_no_tokens,
+        ..AccessControl::default()
     })
 }
 

@@ -1,20 +1,27 @@
 //! Authenticates callers by certificate or token, and gives them the rights that the access rules grant.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
+use super::credential::Proof;
 use super::issuer_keys::IssuerKeys;
-use super::jwt::{JwtIssuer, JwtVerifier};
+use super::jwt::{JwtIssuer, JwtVerifier, VerifiedToken};
+use super::reconnect_passes::ReconnectPasses;
 use super::rules::{AccessRules, Right};
 use sidelock_config::watched_file::WatchedFile;
 use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_platform::clock::{BootClock, Clock, unix_nanos};
+use sidelock_table::id::SessionKey;
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::listener::ClientAuth;
+use sidelock_wire::SESSION_KEY_HEADER;
 use sidelock_wire::queries::Access;
 
 /// Without credentials, everybody may do everything; the node then listens only on its own machine.
@@ -27,6 +34,18 @@ pub struct AccessControl {
     pub jwt_verifier: Option<TokenKeys>,
     /// Whether a missing `jwt_verifier` is on purpose, even if other nodes have one.
     pub allows_no_tokens: bool,
+    pub reconnect_passes: ReconnectPasses,
+}
+
+/// A sidecar that may open a stream.
+pub(crate) struct Admission {
+    pub(crate) rights: Rights,
+    /// Whether the sidecar continues a session. It may do so without any right.
+    pub(crate) is_returning: bool,
+    /// `None` without TLS.
+    pub(super) proof: Option<Proof>,
+    /// Whether the sidecar reports new credentials on its stream.
+    pub(super) sends_updates: bool,
 }
 
 /// The source of the keys that verify tokens.
@@ -41,6 +60,13 @@ impl TokenKeys {
         match self {
             Self::File(file) => file.current().issuer().clone(),
             Self::Issuer(keys) => keys.issuer().clone(),
+        }
+    }
+
+    pub(super) fn current(&self) -> Option<Arc<JwtVerifier>> {
+        match self {
+            Self::File(file) => Some(file.current()),
+            Self::Issuer(keys) => keys.verifier(),
         }
     }
 
@@ -75,36 +101,63 @@ impl AccessControl {
         self.identity_rights(caller.and_then(|caller| caller.identity.clone()))
     }
 
-    /// The rights of a sidecar, by its certificate or else by its token.
+    /// Identifies a sidecar by its certificate, or else by its token. `has_session` says whether an identity has a live session
+    /// with a key. An expired token is enough to continue that session, because its issuer may be down.
     pub(crate) async fn authenticate(
         &self,
         caller: Option<&ConnectionInfo>,
         headers: &MetadataMap,
-    ) -> Result<Rights, Status> {
+        has_session: impl FnOnce(SessionKey, &str) -> bool,
+    ) -> Result<Admission, Status> {
+        let session_key = session_key(headers);
+        let resumes = |identity: &str| session_key.is_some_and(|key| has_session(key, identity));
         let rights = self.rights(caller);
         if rights.identity().is_some() || self.credentials.is_none() {
-            return Ok(rights);
+            return Ok(Admission {
+                is_returning: rights.identity().map(AsRef::as_ref).is_some_and(resumes),
+                rights,
+                proof: caller.and_then(|it| it.expires_at).map(Proof::Certificate),
+                sends_updates: session_key.is_some(),
+            });
         }
-        let reject = |reason: &str| {
-            tracing::info!(reason, "sidecar not authenticated");
-            Status::unauthenticated(reason)
-        };
-        let verifier = self.jwt_verifier.as_ref();
-        let verifier =
-            verifier.ok_or_else(|| reject("use a client certificate with an identity"))?;
+        let (token, has_pass) = self.verify_token(headers).await?;
+        let is_returning = has_pass || resumes(&token.subject);
+        let has_expired = token.valid_until <= Duration::from_nanos(unix_nanos());
+        if has_expired && !is_returning {
+            return Err(unauthenticated("invalid token: it has expired"));
+        }
+        Ok(Admission {
+            rights: self.identity_rights(Some(Arc::clone(&token.subject))),
+            is_returning,
+            proof: Some(Proof::Token(Box::new(token))),
+            sends_updates: session_key.is_some(),
+        })
+    }
+
+    /// Also returns whether the token has one of the [`ReconnectPasses`]. Its key may have been withdrawn then.
+    async fn verify_token(&self, headers: &MetadataMap) -> Result<(VerifiedToken, bool), Status> {
+        let keys = self.jwt_verifier.as_ref();
+        let keys =
+            keys.ok_or_else(|| unauthenticated("use a client certificate with an identity"))?;
         let header = headers.get("authorization");
         let token = header
             .and_then(|header| header.to_str().ok()?.strip_prefix("Bearer "))
-            .ok_or_else(|| reject("use a client certificate with an identity, or a token"))?;
-        let verifier = match verifier {
+            .ok_or_else(|| {
+                unauthenticated("use a client certificate with an identity, or a token")
+            })?;
+        if let Some(known) = self.reconnect_passes.find(BootClock.now(), token) {
+            return Ok((known, true));
+        }
+        let verifier = match keys {
             TokenKeys::File(file) => file.current(),
             TokenKeys::Issuer(keys) => keys.verifier_for(token).await.ok_or_else(|| {
                 Status::unavailable("this node has no keys of the token issuer yet: see its log")
             })?,
         };
-        let subject = verifier.verify(token);
-        let subject = subject.map_err(|error| reject(&format!("invalid token: {error}")))?;
-        Ok(self.identity_rights(Some(subject)))
+        let verified = verifier.verify(token);
+        let verified =
+            verified.map_err(|error| unauthenticated(&format!("invalid token: {error}")))?;
+        Ok((verified, false))
     }
 
     fn identity_rights(&self, identity: Option<Arc<str>>) -> Rights {
@@ -112,6 +165,7 @@ impl AccessControl {
             identity,
             tls_enabled: self.credentials.is_some(),
             rules: self.rules.clone(),
+            is_lapsed: Arc::default(),
         }
     }
 
@@ -144,15 +198,36 @@ impl AccessControl {
     }
 }
 
-/// The rights of one caller. They change with the access rules.
+fn session_key(headers: &MetadataMap) -> Option<SessionKey> {
+    let text = headers.get(SESSION_KEY_HEADER)?.to_str().ok()?;
+    u128::from_str_radix(text, 16).ok().map(SessionKey)
+}
+
+fn unauthenticated(reason: &str) -> Status {
+    tracing::info!(reason, "sidecar not authenticated");
+    Status::unauthenticated(reason)
+}
+
+/// The rights of one caller. They change with the access rules, and end with the caller's credential.
 #[derive(Debug, Clone, Default)]
 pub struct Rights {
     identity: Option<Arc<str>>,
     tls_enabled: bool,
     rules: Option<Arc<WatchedFile<AccessRules>>>,
+    /// Shared by all clones, so that requests under way notice it too.
+    is_lapsed: Arc<AtomicBool>,
 }
 
 impl Rights {
+    /// Whether the caller's credential has expired or was withdrawn. No rule applies to the caller then.
+    pub fn is_lapsed(&self) -> bool {
+        self.is_lapsed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_lapsed(&self, is_lapsed: bool) {
+        self.is_lapsed.store(is_lapsed, Ordering::Relaxed);
+    }
+
     /// The verified identity.
     pub fn identity(&self) -> Option<&Arc<str>> {
         self.identity.as_ref()
@@ -175,6 +250,7 @@ impl Rights {
     /// The names that the caller may read under the current rules.
     pub fn readable(&self) -> NameFilter {
         match (&self.identity, &self.rules) {
+            _ if self.is_lapsed() => NameFilter::new([]),
             _ if self.allows(Right::Read, "") => NameFilter::all(),
             (Some(identity), Some(rules)) => rules.current().readable(identity),
             _ => NameFilter::new([]),
@@ -203,6 +279,7 @@ impl Rights {
 
     fn check(&self, right: Right, is_granted: impl Fn(&AccessRules, &str) -> bool) -> bool {
         match (&self.identity, &self.rules) {
+            _ if self.is_lapsed() => false,
             // Without TLS, only this machine can connect.
             (None, None) => !self.tls_enabled,
             // Breaking locks and changing the cluster need a rule.

@@ -118,12 +118,24 @@ impl IssuerKeys {
     /// Waits briefly for new keys if the token's key is unknown. `None` if this node has no keys.
     pub(super) async fn verifier_for(&self, token: &str) -> Option<Arc<JwtVerifier>> {
         let mut updates = self.current.subscribe();
-        let known = self.verifier();
-        if known.is_none_or(|verifier| verifier.lacks_key_of(token)) {
-            self.fetch_needed.notify_one();
+        if self.fetch_if_unknown(token) {
             timeout(CALLER_WAIT, updates.changed()).await.ok();
         }
         self.verifier()
+    }
+
+    /// Has the keys fetched soon if the token's key is unknown. Returns whether it is.
+    pub(super) fn fetch_if_unknown(&self, token: &str) -> bool {
+        let is_unknown = self.verifier().is_none_or(|it| it.lacks_key_of(token));
+        if is_unknown {
+            self.fetch_needed.notify_one();
+        }
+        is_unknown
+    }
+
+    /// Reports each fetch, and each adoption of newer keys.
+    pub(super) fn subscribe(&self) -> watch::Receiver<impl Send + Sync + use<>> {
+        self.current.subscribe()
     }
 
     /// Asks another node for newer keys.
@@ -205,7 +217,7 @@ impl IssuerKeys {
         }
     }
 
-    fn verifier(&self) -> Option<Arc<JwtVerifier>> {
+    pub(super) fn verifier(&self) -> Option<Arc<JwtVerifier>> {
         Some(Arc::clone(&self.current.borrow().as_ref()?.verifier))
     }
 

@@ -1,13 +1,15 @@
 //! Verifies JSON Web Tokens (RFC 7519), such as Kubernetes projects into pods, with a key set (RFC 7517).
 //!
-//! Unlike leases, tokens expire by the wall clock. A stream that was opened with a token does not end when the token does.
+//! Unlike leases, tokens expire by the wall clock.
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use jsonwebtoken::jwk::{AlgorithmParameters, JwkSet};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 
 use super::jwt_signature;
 use sidelock_tls::identity::IDENTITY_BYTES_MAX;
@@ -19,6 +21,25 @@ const ALGORITHMS: [Algorithm; 4] = [
     Algorithm::ES384,
     Algorithm::EdDSA,
 ];
+
+/// For clocks that differ: a token counts for this long after its expiry.
+const EXPIRY_LEEWAY: Duration = Duration::from_secs(60);
+
+pub(super) type TokenDigest = [u8; 32];
+
+/// A token that the issuer has signed for this audience. It may have expired.
+#[derive(Debug, Clone)]
+pub(super) struct VerifiedToken {
+    pub(super) subject: Arc<str>,
+    /// Since 1970, with the leeway.
+    pub(super) valid_until: Duration,
+    pub(super) digest: TokenDigest,
+    key: AlgorithmParameters,
+}
+
+pub(super) fn digest(token: &str) -> TokenDigest {
+    Sha256::digest(token).into()
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JwtIssuer {
@@ -37,6 +58,7 @@ pub struct JwtVerifier {
 #[derive(Deserialize)]
 struct JwtClaims {
     sub: String,
+    exp: f64,
 }
 
 impl JwtVerifier {
@@ -82,11 +104,17 @@ impl JwtVerifier {
         id.is_some_and(|id| self.keys.find(&id).is_none())
     }
 
-    /// Returns the subject of a valid token.
+    /// Whether the key that has verified a token is still in the set. Far cheaper than the signature.
+    pub(super) fn has_key_of(&self, token: &VerifiedToken) -> bool {
+        let mut keys = self.keys.keys.iter();
+        keys.any(|key| key.algorithm == token.key)
+    }
+
+    /// Checks everything but the expiry.
     ///
     /// # Errors
     /// A message for the caller.
-    pub fn verify(&self, token: &str) -> Result<Arc<str>, String> {
+    pub(super) fn verify(&self, token: &str) -> Result<VerifiedToken, String> {
         let message = |error: jsonwebtoken::errors::Error| error.to_string();
         let header = decode_header(token).map_err(message)?;
         if !ALGORITHMS.contains(&header.alg) {
@@ -97,32 +125,40 @@ impl JwtVerifier {
             None => self.keys.keys.first().filter(|_| self.keys.keys.len() == 1),
         };
         let key = key.ok_or("its key is not in the key set of this node")?;
-        let key = DecodingKey::from_jwk(key).map_err(message)?;
+        let decoding_key = DecodingKey::from_jwk(key).map_err(message)?;
         let mut validation = Validation::new(header.alg);
         validation.set_issuer(&[&self.issuer.issuer]);
         validation.set_audience(&[&self.issuer.audience]);
         validation.required_spec_claims =
             HashSet::from(["exp", "iss", "aud", "sub"].map(str::to_owned));
         validation.validate_nbf = true;
-        let claims = decode::<JwtClaims>(token, &key, &validation)
+        validation.validate_exp = false;
+        let claims = decode::<JwtClaims>(token, &decoding_key, &validation)
             .map_err(message)?
             .claims;
         let has_valid_length = (1..=IDENTITY_BYTES_MAX).contains(&claims.sub.len());
-        match has_valid_length && !claims.sub.contains(char::is_control) {
-            true => Ok(claims.sub.into()),
-            false => Err("its subject is not a valid identity".to_owned()),
+        if !has_valid_length || claims.sub.contains(char::is_control) {
+            return Err("its subject is not a valid identity".to_owned());
         }
+        let expires_at = Duration::try_from_secs_f64(claims.exp);
+        let expires_at = expires_at.map_err(|_| "its expiry is not a valid time")?;
+        Ok(VerifiedToken {
+            subject: claims.sub.into(),
+            valid_until: expires_at.saturating_add(EXPIRY_LEEWAY),
+            digest: digest(token),
+            key: key.algorithm.clone(),
+        })
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use serde_json::{Value, json};
 
     use super::*;
 
     /// Public keys of each accepted kind, with a token that PyJWT has signed. The tokens expire in the year 2200.
-    fn samples() -> Vec<(String, JwtVerifier, String)> {
+    pub(in crate::auth) fn samples() -> Vec<(String, JwtVerifier, String)> {
         let samples: Vec<Value> = serde_json::from_str(include_str!("jwt_samples.json")).unwrap();
         let samples = samples.iter().map(|sample| {
             let issuer = JwtIssuer {
@@ -141,7 +177,7 @@ mod tests {
     fn each_key_accepts_only_its_own_token() {
         for (key, verifier, _) in samples() {
             for (signer, _, token) in samples() {
-                let subject = verifier.verify(&token).ok();
+                let subject = verifier.verify(&token).ok().map(|it| it.subject);
                 let expected = (key == signer).then_some("till");
                 assert_eq!(subject.as_deref(), expected, "{key} and {signer}");
             }

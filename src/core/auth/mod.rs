@@ -1,9 +1,13 @@
 //! Authentication and authorization of sidecars, nodes and operators.
 
 pub mod access;
+pub mod access_watch;
+mod credential;
+pub(crate) mod holder_rights;
 pub mod issuer_keys;
 pub mod jwt;
 mod jwt_signature;
+pub mod reconnect_passes;
 pub mod redact;
 pub mod rules;
 pub(crate) mod stored_keys;

@@ -50,7 +50,7 @@ impl ClaimReports {
     /// Call it after the check of rights. The leader counts a denied operation when the table refuses it.
     pub(super) fn report_operation(&mut self, rights: &Rights, operation: &Operation) {
         match operation {
-            Operation::Denied(lock) => self.log_denial(lock.as_str()),
+            Operation::Denied(lock) => self.log_denial(rights, lock.as_str()),
             Operation::Acquire(acquire)
             | Operation::AcquireReserved { acquire, .. }
             | Operation::Delegate { acquire, .. } => {
@@ -70,7 +70,7 @@ impl ClaimReports {
         match claimed_names(call).find(is_denied) {
             Some(lock) => {
                 self.telemetry.metrics().record_refusal("forbidden");
-                self.log_denial(lock);
+                self.log_denial(rights, lock);
             }
             None => self.report_allowed(rights, claimed_names(call)),
         }
@@ -89,8 +89,9 @@ impl ClaimReports {
         }
     }
 
-    fn log_denial(&mut self, lock: &str) {
-        if start_interval(&mut self.denial_logged_at, self.telemetry.now()) {
+    /// The stream logs a lapsed credential itself, and no rule would help then.
+    fn log_denial(&mut self, rights: &Rights, lock: &str) {
+        if !rights.is_lapsed() && start_interval(&mut self.denial_logged_at, self.telemetry.now()) {
             let (sidecar, lock) = (&*self.sidecar, shortened(lock));
             tracing::warn!(sidecar, lock, "no access rule allows the claim");
         }

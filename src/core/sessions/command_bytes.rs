@@ -38,7 +38,9 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
                     .as_ref()
                     .map_or(0, |principal| principal.len())
         }
-        Command::EndLockDelay { lock, .. } => lock.as_str().len(),
+        Command::EndLockDelay { lock, .. } | Command::DenyWaiter { lock, .. } => {
+            lock.as_str().len()
+        }
         Command::Break(request) => {
             request.lock.as_str().len() + request.reason.len() + request.operator.len()
         }

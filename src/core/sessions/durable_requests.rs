@@ -1,5 +1,5 @@
 //! Answers the requests of sidecars about durable claims. Whoever knows the id of such a claim may act on it, if the sidecar
-//! may claim all its locks.
+//! may claim all its locks, or has the identity that took it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use super::calls::{CallHandler, CallingSidecar, proposal_error};
 use super::replies::{ReplyResult, read_error};
 use super::table_reader::ClaimPlace;
 use crate::auth::access::Rights;
-use crate::auth::redact;
 use crate::auth::rules::Right;
+use crate::auth::{holder_rights, redact};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::claim::{EndCause, LockRequest};
 use sidelock_table::command::{
@@ -65,6 +65,10 @@ impl CallHandler {
             DurableRequest::Release(release) => {
                 self.check_rights(&release.id, rights).await?;
                 self.release(release).await
+            }
+            // Validators need no rule, but a valid credential.
+            DurableRequest::Vote(_) | DurableRequest::ListConsents if rights.is_lapsed() => {
+                Err(v1::QueryError::Forbidden)
             }
             DurableRequest::Vote(vote) => {
                 let identity = caller.identity().clone();
@@ -137,7 +141,8 @@ impl CallHandler {
         session: Option<SessionId>,
     ) -> DurableResult {
         let mut names = transaction.compares.iter().map(|it| it.lock.as_str());
-        if !names.all(|name| rights.allows(Right::Claim, name)) {
+        let is_holder = |table: &_| holder_rights::allows_transaction(rights, table, &transaction);
+        if !names.all(|name| rights.allows(Right::Claim, name)) && !self.reader.read(is_holder) {
             return Err(v1::QueryError::Forbidden);
         }
         self.expire_overdue(&transaction.compares).await?;
@@ -354,15 +359,21 @@ impl CallHandler {
         }
     }
 
-    /// Checks that the sidecar may claim the locks of the claim. Only a node that knows all entries can say that an id is
-    /// unknown.
+    /// Checks that the sidecar may claim the locks of the claim, or has taken it. Only a node that knows all entries can
+    /// say that an id is unknown.
     async fn check_rights(&self, id: &ClaimId, rights: &Rights) -> Result<(), v1::QueryError> {
         let mut locks = self.reader.claimed_locks(id);
         if locks.is_none() {
             self.ensure_linearizable().await?;
             locks = self.reader.claimed_locks(id);
         }
-        locks.map_or(Ok(()), |locks| check_locks(&locks, rights))
+        let checked = locks.map_or(Ok(()), |locks| check_locks(&locks, rights));
+        checked.or_else(
+            |denied| match self.reader.read(|table| table.durable_view(id)) {
+                Some(view) if holder_rights::has_taken(rights, &view.claim) => Ok(()),
+                Some(_) | None => Err(denied),
+            },
+        )
     }
 
     /// After a restore, a cluster has durable claims over locks that it does not serve any more. Until an operator has asked the

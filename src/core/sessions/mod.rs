@@ -13,6 +13,7 @@ mod history_export;
 pub mod history_retention;
 mod late_revisions;
 mod leader_telemetry;
+mod lost_rights;
 pub mod proposals;
 pub mod proposer;
 mod queries;

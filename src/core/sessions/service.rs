@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::replicated_table::CurrentTable;
 use super::sidecar_stream::{ConnectedSidecar, SidecarStream};
 use crate::auth::access::AccessControl;
+use crate::auth::access_watch::AccessWatch;
 use crate::settings::eligibility::Obstacle;
 use crate::settings::known::KnownSettings;
 use sidelock_tls::address_book::KnownAddresses;
@@ -63,7 +64,12 @@ impl Cluster for SessionService {
             return Err(Status::unavailable(obstacle.to_string()));
         }
         let (caller, headers) = (request.extensions().get(), request.metadata());
-        let rights = self.access_control.authenticate(caller, headers).await?;
+        let has_session =
+            |key, identity: &str| table.reader().read(|it| it.has_session(key, identity));
+        let admission = self
+            .access_control
+            .authenticate(caller, headers, has_session)
+            .await?;
         let credentials = self.access_control.credentials.clone();
         let permit = Arc::clone(&self.session_permits).try_acquire_owned();
         let permit = permit.map_err(|_none| {
@@ -71,7 +77,8 @@ impl Cluster for SessionService {
             Status::unavailable("this node has no connections left for further sidecars")
         })?;
         let sidecar = ConnectedSidecar {
-            rights,
+            rights: admission.rights.clone(),
+            access_watch: AccessWatch::start(&self.access_control, admission),
             credentials,
             node_region: Arc::clone(&self.region),
             permit: Some(Arc::new(permit)),

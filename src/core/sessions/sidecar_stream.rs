@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::task::coop::consume_budget;
@@ -12,6 +12,7 @@ use tonic::Status;
 use super::calls::CallingSidecar;
 use super::claim_reports::ClaimReports;
 use super::leader_telemetry;
+use super::lost_rights::RightsReview;
 use super::proposer::{RequestFailure, RequestOrigin};
 use super::queries;
 use super::replicated_table::ReplicatedTable;
@@ -19,6 +20,8 @@ use super::replies::error_reply;
 use super::running_queries::{QueryTurn, RunningQueries};
 use super::stream_outbox::{StreamEnd, StreamOutbox};
 use crate::auth::access::Rights;
+use crate::auth::access_watch::{AccessChange, AccessWatch};
+use crate::auth::holder_rights::sidecar_label;
 use crate::auth::redact;
 use crate::auth::rules::Right;
 use crate::raft::history::ROLLBACK_ADVICE;
@@ -48,9 +51,11 @@ use sidelock_wire::v1;
 const REPEATED_EVENTS_MAX: usize = 65_536;
 
 /// The sidecar at the other end of a stream.
-#[derive(Debug, Clone, Default)]
+#[derive(Default)]
 pub struct ConnectedSidecar {
     pub rights: Rights,
+    /// Keeps `rights` current, if the connection uses TLS.
+    pub access_watch: Option<AccessWatch>,
     /// This node's TLS credentials, if the connection uses TLS.
     pub credentials: Option<Credentials>,
     /// Where this node runs.
@@ -91,6 +96,8 @@ pub struct SidecarStream {
     pending_open: Option<BoxFuture<'static, Result<Reply, RequestFailure>>>,
     /// Operations that came in the same frame as the pending open.
     parked_operations: Vec<(SequencedOperation, SpanHandle)>,
+    /// Runs while the session may have waiters or delegations that its rights do not cover.
+    rights_review: Option<BoxFuture<'static, ()>>,
     /// All calls but those of [`QueryClass::Read`].
     calls: RunningQueries,
     /// These run only while the stream has nothing else to do.
@@ -122,6 +129,7 @@ impl SidecarStream {
             session: None,
             pending_open: None,
             parked_operations: Vec::new(),
+            rights_review: None,
             calls: RunningQueries::default(),
             reads: RunningQueries::default(),
         }
@@ -161,7 +169,9 @@ impl SidecarStream {
                     let socket_addresses = self.socket_addresses();
                     return Ok(Some(v1::CoreFrame { socket_addresses, ..self.empty_frame() }));
                 }
-                opened = wait_for_open(&mut self.pending_open), if self.pending_open.is_some() => {
+                change = access_changed(&mut self.sidecar.access_watch) => self.handle_access_change(change)?,
+                () = wait_for(&mut self.rights_review) => self.rights_review = None,
+                opened = wait_for(&mut self.pending_open), if self.pending_open.is_some() => {
                     self.pending_open = None;
                     self.finish_open(opened)?;
                 }
@@ -176,6 +186,54 @@ impl SidecarStream {
         }
     }
 
+    fn handle_access_change(&mut self, change: AccessChange) -> Result<(), Status> {
+        match change {
+            AccessChange::Reconnect => {
+                if let Some(watch) = &self.sidecar.access_watch {
+                    watch.prepare_reconnect(self.session_key.is_some());
+                }
+                let text =
+                    "the credential of this stream has ended: connect again with the present one";
+                return Err(Status::unavailable(text));
+            }
+            AccessChange::Credential => {
+                self.leader_due = true;
+                self.log_credential();
+            }
+            AccessChange::Rules => {}
+        }
+        let review = self.new_rights_review();
+        self.rights_review = review.map(|review| review.run_after_change().boxed());
+        Ok(())
+    }
+
+    /// Only the node with the session logs, so that one cause has one line.
+    fn log_credential(&self) {
+        let identity = &*self.identity;
+        match (self.session, self.lapse()) {
+            (Some(_), Some(reason)) => {
+                tracing::warn!(identity, reason, "sidecar gets no new locks")
+            }
+            (Some(_), None) => tracing::info!(identity, "sidecar has a valid credential again"),
+            (None, _) => {}
+        }
+    }
+
+    fn lapse(&self) -> Option<&'static str> {
+        self.sidecar.access_watch.as_ref()?.lapse()
+    }
+
+    /// `None` without a session, or if the sidecar may take every lock.
+    fn new_rights_review(&self) -> Option<RightsReview> {
+        let rights = &self.sidecar.rights;
+        Some(RightsReview {
+            session: self.session.filter(|_| !rights.allows(Right::Claim, ""))?,
+            table: self.table.clone(),
+            rights: rights.clone(),
+            origin: self.origin(),
+        })
+    }
+
     async fn finish_turn(&mut self, turn: QueryTurn) {
         for reply in turn.replies {
             self.outbox.push_query_reply(reply);
@@ -188,6 +246,9 @@ impl SidecarStream {
     /// A frame can have thousands of requests. Other streams get turns in between.
     async fn receive_frame(&mut self, frame: v1::SidecarFrame) -> Result<(), Status> {
         self.check_route(&frame)?;
+        if let (Some(update), Some(watch)) = (frame.credentials, &mut self.sidecar.access_watch) {
+            watch.offer(update);
+        }
         if let Some(seen) = &frame.last_commit {
             self.check_history(log_id_from_proto(seen)).await?;
         }
@@ -380,9 +441,7 @@ impl SidecarStream {
         }
         // The verified identity, not the one that the sidecar sent.
         open.principal = self.sidecar.rights.identity().cloned();
-        if let Some(principal) = &open.principal {
-            open.identity = format!("{} ({principal})", open.identity).into();
-        }
+        open.identity = sidecar_label(&open.identity, &self.sidecar.rights).into();
         if !serving {
             self.leader_due = true;
             self.open_failed = true;
@@ -392,6 +451,11 @@ impl SidecarStream {
         let table = self.table.group().applied_table();
         if !table.read(|table, _| table.may_open_session(open.key, open.principal.as_ref())) {
             return Err(wrong_identity());
+        }
+        if let (Some(reason), Some(principal)) = (self.lapse(), &open.principal)
+            && !table.read(|table, _| table.has_session(open.key, principal))
+        {
+            return Err(Status::unauthenticated(reason));
         }
         self.detach();
         self.session_key = Some(open.key);
@@ -467,6 +531,10 @@ impl SidecarStream {
             }
         }
         tracing::info!(%session, identity = %self.identity, "sidecar attached");
+        if self.lapse().is_some() {
+            self.log_credential();
+        }
+        self.rights_review = self.new_rights_review().map(|review| review.run().boxed());
         Ok(())
     }
 
@@ -510,6 +578,7 @@ impl SidecarStream {
     }
 
     fn detach(&mut self) {
+        self.rights_review = None;
         if let Some(key) = self.session_key.take() {
             let session = self.session.take();
             if let Some(session) = session {
@@ -574,6 +643,7 @@ impl SidecarStream {
                 .rights
                 .identity()
                 .map_or_else(String::new, ToString::to_string),
+            lapsed_credential: self.lapse().unwrap_or_default().to_owned(),
             ..self.empty_frame()
         }
     }
@@ -685,9 +755,14 @@ async fn addresses_changed(known: &mut Option<watch::Receiver<KnownAddresses>>) 
     known.as_mut()?.changed().await.ok()
 }
 
-async fn wait_for_open(
-    pending: &mut Option<BoxFuture<'static, Result<Reply, RequestFailure>>>,
-) -> Result<Reply, RequestFailure> {
+async fn access_changed(watch: &mut Option<AccessWatch>) -> AccessChange {
+    match watch {
+        Some(watch) => watch.next_change().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn wait_for<T>(pending: &mut Option<BoxFuture<'static, T>>) -> T {
     match pending {
         Some(pending) => pending.await,
         None => std::future::pending().await,

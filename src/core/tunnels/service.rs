@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::reachability::Reachability;
 use super::registry::TunnelRegistry;
 use crate::auth::access::{AccessControl, Rights};
+use crate::auth::holder_rights::sidecar_label;
 use crate::raft::group::CurrentGroup;
 use crate::raft::peer_addresses::PeerAddresses;
 use crate::timings::RaftTimings;
@@ -72,8 +73,21 @@ impl Tunnel for TunnelService {
         let caller = request.extensions().get::<ConnectionInfo>();
         let connection = caller.map(|caller| caller.address);
         let access = &context.access_control;
-        let rights = access.authenticate(caller, request.metadata()).await?;
-        check_rights(&rights)?;
+        let has_session = |key, identity: &str| {
+            let group = context.group.borrow().clone();
+            group.is_some_and(|it| {
+                it.applied_table()
+                    .read(|table, _| table.has_session(key, identity))
+            })
+        };
+        let admission = access
+            .authenticate(caller, request.metadata(), has_session)
+            .await?;
+        let rights = admission.rights;
+        // A holder needs its tunnel also after it has lost its rule.
+        if !admission.is_returning {
+            check_rights(&rights)?;
+        }
         let is_full = || Status::resource_exhausted("this node carries no further tunnels");
         let registration = context.registry.reserve(connection, self.tunnels_max);
         let registration = registration.ok_or_else(is_full)?;
@@ -151,10 +165,7 @@ fn check_rights(rights: &Rights) -> Result<(), Status> {
 /// The name that the sidecar has sent, and its verified identity.
 fn sidecar_name(name: &str, rights: &Rights) -> String {
     let name = &name[..name.floor_char_boundary(SIDECAR_NAME_BYTES_MAX)];
-    match rights.identity() {
-        Some(identity) => format!("{name} ({identity})"),
-        None => name.to_owned(),
-    }
+    sidecar_label(name, rights)
 }
 
 /// Ends when either side closes. Reads the next chunk only when the last one is written.

@@ -103,6 +103,7 @@ impl Server {
                 address,
                 encrypted: false,
                 identity: None,
+                expires_at: None,
             };
             return self.serve_connection(socket, Some(peer), &slot).await;
         };

@@ -82,6 +82,9 @@ fn decode_node_report(frame: &v1::CoreFrame) -> Option<NodeReport> {
         term: leader.term,
         leader: (leader.id != 0).then(|| (leader.id, leader.address.as_str().into())),
         members: members.collect(),
+        lapsed_credential: Some(frame.lapsed_credential.as_str())
+            .filter(|it| !it.is_empty())
+            .map(Into::into),
     })
 }
 

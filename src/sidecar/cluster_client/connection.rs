@@ -19,6 +19,7 @@ use tonic::{Code, Request, Streaming};
 
 use super::cluster_identity::ClusterIdentity;
 use super::codec;
+use super::credential_updates;
 use super::frame::{ConnectFailure, IncomingFrame, OutgoingFrame, StreamExpectation};
 use super::links::{Link, Links, Traffic};
 use super::nodes::NodeDirectory;
@@ -28,9 +29,10 @@ use sidelock_config::token_file::TokenFile;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::backoff::{Backoff, full_jitter};
 use sidelock_platform::clock::Instant;
+use sidelock_table::id::SessionKey;
 use sidelock_tls::connector::Connector;
 use sidelock_wire::v1::cluster_client::ClusterClient;
-use sidelock_wire::{FRAME_BYTES_MAX, v1};
+use sidelock_wire::{FRAME_BYTES_MAX, SESSION_KEY_HEADER, v1};
 
 /// A node that takes longer to accept a stream counts as unreachable.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,6 +66,8 @@ pub trait StreamHost: Send + Sync + 'static {
     fn links(&self) -> &Links;
     /// Raft id and address of the leader that the nodes name.
     fn known_leader(&self) -> Option<(u64, Arc<str>)>;
+    /// The key of the present session, or of the next one.
+    fn session_key(&self) -> SessionKey;
     /// Whether silence on this stream matters.
     fn expectation_of(&self, stream: StreamRef) -> StreamExpectation;
     /// Connects to members of the cluster that are not called yet.
@@ -103,7 +107,7 @@ pub struct ConnectOptions {
     pub connector: Connector,
     /// For the list of tunnels at a node.
     pub sidecar_name: Arc<str>,
-    /// File with a token for the cluster. It is read again for each stream, because tokens are replaced.
+    /// File with a token for the cluster. Tokens are replaced, so it is read again for each stream, and while one is open.
     pub token_file: Option<TokenFile>,
 }
 
@@ -242,8 +246,11 @@ pub(super) async fn run_stream<H: StreamHost>(
     // The connection stays open for as long as the request's frames do not end.
     let ended = CancellationToken::new();
     let _end_on_drop = ended.clone().drop_guard();
-    let frames = outgoing.into_frames().take_until(ended.cancelled_owned());
-    let request = authorized_request(host.connect_options(), frames).await?;
+    let options = host.connect_options();
+    let updates =
+        credential_updates::frames(options.connector.credentials(), options.token_file.as_ref());
+    let frames = stream::select(outgoing.into_frames(), updates);
+    let request = authorized_request(&**host, frames.take_until(ended.cancelled_owned())).await?;
     let mut client = ClusterClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX);
     let accepted = timeout(ACCEPT_TIMEOUT, client.session(request)).await;
     let mut incoming = accepted
@@ -356,12 +363,19 @@ fn learn_addresses(connector: &Connector, frame: &v1::CoreFrame) {
     }
 }
 
-/// A request with the sidecar's token, if it has one.
+/// A request with the sidecar's token, if it has one. With TLS, it also names the session: a node lets a sidecar continue that
+/// one even without a rule, or with an expired token.
 pub(super) async fn authorized_request<T>(
-    options: &ConnectOptions,
+    host: &impl StreamHost,
     body: T,
 ) -> Result<Request<T>, StreamError> {
-    let mut request = Request::new(body);
+    let (options, mut request) = (host.connect_options(), Request::new(body));
+    if options.connector.credentials().is_some() {
+        let key = AsciiMetadataValue::try_from(format!("{:x}", host.session_key().0));
+        let mut key = key.expect("digits are valid in a header");
+        key.set_sensitive(true);
+        request.metadata_mut().insert(SESSION_KEY_HEADER, key);
+    }
     if let Some(file) = &options.token_file {
         let token = read_bearer_token(file).await?;
         request.metadata_mut().insert("authorization", token);

@@ -248,6 +248,8 @@ pub struct NodeReport {
     pub leader: Option<(u64, Arc<str>)>,
     /// Empty if they have not changed.
     pub members: Vec<ClusterMember>,
+    /// Why the node no longer accepts this sidecar's token or certificate for anything but the locks that it holds.
+    pub lapsed_credential: Option<Arc<str>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

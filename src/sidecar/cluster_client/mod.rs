@@ -3,6 +3,7 @@
 pub mod cluster_identity;
 pub mod codec;
 pub mod connection;
+mod credential_updates;
 pub mod frame;
 pub mod links;
 pub mod nodes;

@@ -144,7 +144,7 @@ async fn open_tunnel<H: StreamHost>(
         data: data.unwrap_or_default(), // reading from memory does not fail
         ..v1::TunnelRequest::default()
     });
-    let request = authorized_request(options, stream::iter([first]).chain(chunks)).await?;
+    let request = authorized_request(host, stream::iter([first]).chain(chunks)).await?;
     let replies = TunnelClient::new(carrier).open(request).await;
     let replies = replies.map_err(StreamError::Tunnel)?.into_inner();
     let chunks = replies.map(|reply| reply.map(|it| it.data).map_err(io::Error::other));
@@ -160,7 +160,7 @@ async fn ask_for_leader<H: StreamHost>(
     (raft_id, _): &Target,
 ) -> Result<Target, StreamError> {
     let mut client = ClusterClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
-    let request = authorized_request(host.connect_options(), stream::empty()).await?;
+    let request = authorized_request(host, stream::empty()).await?;
     let frame = client
         .session(request)
         .await?

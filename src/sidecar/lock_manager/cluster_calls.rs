@@ -114,6 +114,7 @@ impl LockManager {
             0 => error,
             _ => queued.request.error_after_sending(error),
         });
+        let answer = answer.map_err(|error| self.explain_denial(error));
         let caller = queued.caller;
         match self.remove_call(caller) {
             Some(call) => self.finish_call(now, caller, call, answer),

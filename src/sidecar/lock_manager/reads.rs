@@ -83,6 +83,7 @@ impl LockManager {
                     pending.request.query.access();
                 self.node_refusal_error(refusal, ("read", vec![name]))
             });
+            let answer = answer.map_err(|error| self.explain_denial(error));
             self.responses
                 .respond(pending.caller, CallerResponse::Read(answer));
         }

@@ -240,6 +240,11 @@ impl LockManager {
 
     /// The error for an app whose claim the cluster has refused.
     pub fn refusal_error(&mut self, refusal: Refusal) -> ClaimError {
+        if let Refusal::Denied { .. } = refusal
+            && let Some(error) = self.lapsed_credential_error()
+        {
+            return error.into();
+        }
         let retry_estimator = &mut self.retry_estimator;
         refusal_error(
             &self.name_prefix,
@@ -247,6 +252,21 @@ impl LockManager {
             refusal,
             |waiter_count| retry_estimator.for_held_lock(waiter_count),
         )
+    }
+
+    /// Nodes deny a sidecar with a lapsed credential as they deny one without a rule. The app learns the real cause.
+    pub(super) fn explain_denial(&mut self, error: Unavailable) -> Unavailable {
+        match error {
+            Unavailable::Forbidden(_) => self.lapsed_credential_error().unwrap_or(error),
+            other => other,
+        }
+    }
+
+    fn lapsed_credential_error(&mut self) -> Option<Unavailable> {
+        Some(Unavailable::Outage {
+            cause: self.session.lapsed_credential()?,
+            retry_after: self.retry_estimator.for_missing_quorum(),
+        })
     }
 
     pub(super) fn overloaded_error(&mut self) -> Unavailable {

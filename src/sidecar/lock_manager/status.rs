@@ -10,6 +10,7 @@ use crate::service::{
 };
 use crate::session::node_reports::KnownLeader;
 use sidelock_platform::clock::Instant;
+use sidelock_table::id::SessionKey;
 
 impl LockManager {
     /// The mode.
@@ -30,6 +31,11 @@ impl LockManager {
     /// The leader that the nodes name, whether or not the sidecar reaches it.
     pub fn known_leader(&self) -> Option<KnownLeader> {
         self.session.known_leader()
+    }
+
+    /// The key of the present session, or of the next one.
+    pub fn session_key(&self) -> SessionKey {
+        self.session.key()
     }
 
     /// Tells a stream whether its silence matters.

@@ -42,7 +42,7 @@ use sidelock_config::token_file::TokenFile;
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::fleet::command::FleetCluster;
-use sidelock_table::id::ClaimId;
+use sidelock_table::id::{ClaimId, SessionKey};
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::credentials::Credentials;
@@ -537,6 +537,10 @@ impl StreamHost for Driver {
 
     fn links(&self) -> &Links {
         &self.links
+    }
+
+    fn session_key(&self) -> SessionKey {
+        self.lock_state().lock_manager.session_key()
     }
 
     fn known_leader(&self) -> Option<(u64, Arc<str>)> {

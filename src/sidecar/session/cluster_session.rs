@@ -127,6 +127,10 @@ impl ClusterSession {
         self.lease.id()
     }
 
+    pub fn key(&self) -> SessionKey {
+        self.lease.key()
+    }
+
     /// Name of this sidecar, for people.
     pub fn identity(&self) -> &Arc<str> {
         self.lease.identity()
@@ -211,6 +215,11 @@ impl ClusterSession {
     /// The leader that the nodes name, whether or not the sidecar reaches it.
     pub fn known_leader(&self) -> Option<KnownLeader> {
         self.node_reports.leader()
+    }
+
+    /// See [`NodeReports::lapsed_credential`].
+    pub fn lapsed_credential(&self) -> Option<Outage> {
+        self.node_reports.lapsed_credential()
     }
 
     /// Why requests are not answered, if they are not.

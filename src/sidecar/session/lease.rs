@@ -125,6 +125,10 @@ impl SessionLease {
         self.id
     }
 
+    pub fn key(&self) -> SessionKey {
+        self.key
+    }
+
     /// Name of the sidecar, for people.
     pub fn identity(&self) -> &std::sync::Arc<str> {
         &self.config.identity

@@ -59,6 +59,18 @@ impl NodeReports {
         (!has_resigned).then_some(leader)
     }
 
+    /// Why the leader lets this sidecar only keep its locks, if it does.
+    pub fn lapsed_credential(&self) -> Option<Outage> {
+        let leader = self.leader()?;
+        let reports = self.reports.values();
+        let mut reports = reports.filter(|report| report.raft_id == leader.raft_id);
+        let reason = reports.find_map(|report| report.lapsed_credential.as_deref())?;
+        Some(Outage::CredentialsRefused {
+            node: leader.address,
+            why: format!("{reason}, so it can only renew and release its locks: check --token-file or --tls-cert").into(),
+        })
+    }
+
     /// Why requests are not answered, if they are not.
     pub fn outage(&self) -> Outage {
         if self.reports.is_empty() {
@@ -161,6 +173,7 @@ mod tests {
                 term,
                 leader: leader.map(|id| (id, address(id))),
                 members: members.clone().collect(),
+                lapsed_credential: None,
             };
             known.record_report(node, report);
         }

@@ -142,6 +142,10 @@ impl Table {
                 self.end_consent(context, *claim, Some(Refusal::ConsentTimeout));
                 Reply::Done
             }
+            Command::DenyWaiter { claim, lock } => {
+                self.deny_waiter(context, *claim, lock);
+                Reply::Done
+            }
             Command::AdvanceClock { since, ms } => {
                 self.advance_clock(*since, *ms);
                 Reply::Done

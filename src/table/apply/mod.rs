@@ -2,6 +2,7 @@ pub mod admission;
 pub mod break_lock;
 pub mod claim_lifecycle;
 mod closure;
+pub mod denial;
 pub mod dispatch;
 mod hot_locks;
 pub mod policy;

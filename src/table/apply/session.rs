@@ -75,6 +75,15 @@ impl Table {
         owner.is_none() || owner == principal
     }
 
+    /// Whether this principal has a live session with this key.
+    pub fn has_session(&self, key: SessionKey, principal: &str) -> bool {
+        let session = self
+            .sessions_by_key
+            .get(&key)
+            .and_then(|id| self.session(*id));
+        session.is_some_and(|session| session.principal.as_deref() == Some(principal))
+    }
+
     /// The reply to a request for a session, if applying the request would change nothing.
     pub fn unchanged_by_open(&self, open: &OpenSession) -> Option<Reply> {
         let id = *self.sessions_by_key.get(&open.key)?;

@@ -267,6 +267,7 @@ convert_oneof!(Command <=> disk::command::Command, in Command {
     Vote(vote) <=> Vote,
     Transact(transact) <=> Transact,
     EndConsent { claim: session + seq } <=> EndConsent(disk::EndConsent),
+    DenyWaiter { claim: session + seq, lock } <=> DenyWaiter(disk::DenyWaiter),
     SetClosure { prefix, closure } <=> SetClosure(disk::SetClosure),
     EndClosureGrace { prefix, since } <=> EndClosureGrace(disk::EndClosureGrace),
     LimitHistory { records, up_to } <=> LimitHistory(disk::LimitHistory),

@@ -22,6 +22,7 @@ pub fn frame(dice: &mut Dice, received: &mut ReceivedFrames) -> v1::CoreFrame {
     received.revision += 1;
     v1::CoreFrame {
         last_commit: None,
+        lapsed_credential: String::new(),
         socket_addresses: std::collections::BTreeMap::new(),
         cluster_id: "cluster".to_owned(),
         from: 1,

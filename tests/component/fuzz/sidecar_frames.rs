@@ -322,6 +322,7 @@ pub fn frame(dice: &mut Dice, known: &KnownState) -> v1::SidecarFrame {
         to: dice.usual_or_any(&[1]),
         ready_for_grants: dice.once_in(2),
         last_commit: None,
+        credentials: None,
         open: dice.once_in(2).then(|| open(dice, 1, 1)),
         renewals: (0..dice.below(2)).map(|_| renewal(dice, known)).collect(),
         operations: (0..=dice.below(3))

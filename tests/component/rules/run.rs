@@ -6,6 +6,7 @@ mod closures;
 mod deadlocks;
 mod delegated_permits;
 mod delegations;
+mod denials;
 mod durable_claims;
 mod fleets;
 mod grants_and_queues;

@@ -6,6 +6,7 @@ mod consents;
 mod hanging_files;
 mod identity;
 mod issuer;
+mod lost_rights;
 mod namespaces;
 mod network;
 mod operators;

@@ -9,7 +9,7 @@ use sidelock::core::raft_types::raft_id;
 use sidelock::tls::connector::Connector;
 use sidelock::wire::v1;
 use sidelock::wire::v1::tunnel_client::TunnelClient;
-use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::certificates::{Certificates, replace};
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::http::send_to_node;
 use sidelock_testkit::cluster::pod::Pod;
@@ -380,4 +380,22 @@ async fn a_waiter_gets_its_grant_through_a_tunnel_although_its_sidecar_sends_not
     site.until_carrier(leader, |_| true).await;
     let log = site.pod().read_log();
     assert!(!log.contains("keep-alive timed out"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_gets_a_tunnel_after_it_has_lost_its_rule() {
+    let mut site = Site::start().await;
+    site.pod = Some(site.new_sidecar("sidecar-0").start_live().await);
+    site.take("held", false).await;
+    replace(
+        &site.cluster.rules_file(),
+        "rules: [{identities: [ops], prefixes: [''], may: [read]}]",
+    );
+    for node in 1..=3 {
+        site.cluster.until_logged(node, "files reloaded").await;
+    }
+    let leader = site.until_direct().await;
+    site.set(leader, Some(Fault::BlackHole));
+    site.until_carrier(leader, |_| true).await;
+    site.pod().release("held").await;
 }

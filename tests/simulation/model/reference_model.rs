@@ -162,6 +162,7 @@ impl ReferenceModel {
             }
             Command::LimitHistory { .. } => Reply::Done,
             Command::Hint(_) => unreachable!("the schedules have no hints"),
+            Command::DenyWaiter { .. } => unreachable!("the schedules have no access rules"),
             Command::SetQuota { .. } => unreachable!("the schedules have no quota"),
             Command::SetTableVersion(version) => {
                 self.table_version = self.table_version.max(*version);

@@ -224,6 +224,7 @@ impl Bench {
                 term: 1,
                 leader: serving.then(|| (1, "node:1".into())),
                 members: Vec::new(),
+                lapsed_credential: None,
             }),
             ..IncomingFrame::default()
         });

@@ -359,7 +359,7 @@ fn urgency(command: &Command) -> Urgency {
             | Operation::Denied(_) => true,
         },
         Command::Transact(transaction) => transaction.takes().next().is_none(),
-        Command::OpenSession(_) | Command::ReleaseDurable(_) => true,
+        Command::OpenSession(_) | Command::ReleaseDurable(_) | Command::DenyWaiter { .. } => true,
         _ => false,
     };
     match is_urgent {

@@ -78,9 +78,9 @@ impl FleetSidecar {
         uses_id(claim) || claim.is_durable && owner.is_some_and(|owner| Arc::ptr_eq(&owner, member))
     }
 
-    /// The clusters that get the request for a durable claim before the one with its slot, last first, because they know the id.
-    /// Each answers for its claim, or passes the request on if the id is free. Clusters that do not answer soon are left out: their
-    /// outage must not spread.
+    /// The clusters that get the request for a durable claim first, last first, because they may know the id. Each answers for its
+    /// claim, or passes the request on if the id is free. Clusters that do not answer soon are left out: their outage must not
+    /// spread.
     pub(super) async fn earlier_users_of_id(
         &self,
         id: &ClaimId,
@@ -93,7 +93,7 @@ impl FleetSidecar {
             true => self.all_members(),
             false => self.members_in_use(),
         };
-        // The cluster that gets the request checks the id itself.
+        // This cluster checks the id itself. So it gets the request even if the slot moves while the others answer.
         let Some(next) = self.member_with(id).or_else(|| self.member_for_slot(slot)) else {
             return Vec::new();
         };
@@ -110,7 +110,8 @@ impl FleetSidecar {
         });
         let mut known: Vec<_> = known.collect();
         known.sort_by_key(|(uses_id, _)| *uses_id);
-        known.into_iter().map(|(_, member)| member).collect()
+        let known = known.into_iter().map(|(_, member)| member);
+        std::iter::once(next).chain(known).collect()
     }
 
     /// The driver for the slot in an id, if it has the claim. An app's own id, such as `deploy-1.2`, only seems to name one.

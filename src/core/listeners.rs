@@ -8,7 +8,6 @@ use std::time::Duration;
 use axum::Router;
 use futures::stream::{BoxStream, StreamExt};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -28,6 +27,7 @@ use super::sessions::replicated_table::CurrentTable;
 use super::sessions::service::session_server;
 use super::storage::data_dir::Storage;
 use super::tunnels::service::{TunnelContext, tunnel_server};
+use crate::sessions::stream_permits::StreamPermits;
 use sidelock_http::server::{Server, ServerLimits, ServerTls};
 use sidelock_platform::connection_limit::ConnectionLimit;
 use sidelock_platform::delay_gauge::DelayGauge;
@@ -160,7 +160,8 @@ impl ListenerLimits {
         }
     }
 
-    /// Sidecars get three quarters of the gRPC connections. The rest is for other nodes, because a quorum needs them.
+    /// One team gets three quarters of the gRPC connections, and all teams six sevenths. The rest is for other nodes, because
+    /// a quorum needs them.
     pub(super) fn sessions_max(self) -> usize {
         self.grpc / 4 * 3
     }
@@ -263,7 +264,7 @@ fn all_routes(
     let routes = node_routes(&services, &access);
     let region = &services.local_node.config().region;
     let settings = services.local_node.settings().clone();
-    let session_permits = Arc::new(Semaphore::new(services.sessions_max));
+    let session_permits = StreamPermits::new(services.sessions_max);
     let known_addresses = services.connector.known_addresses();
     let tunnels = tunnel_server(TunnelContext {
         group: services.group,

@@ -324,6 +324,14 @@ mutants! {
     TableQuotaIgnored by "rules a_full_table_refuses_new_claims_of_every_kind",
     /// One identity can use the whole quota.
     OneIdentityTakesAll by "rules one_identity_cannot_use_the_whole_quota",
+    /// One team can use all of a resource that is refused when it is full.
+    OneTeamTakesAll by "rules a_team_that_fills_the_quota_leaves_room_for_another",
+    /// A full store evicts from the smallest team.
+    SmallestTeamEvicted by "rules a_busy_team_drops_only_its_own_history",
+    /// A team finds the durable claims of other teams by any id.
+    TeamsShareIds by "rules a_team_sees_the_same_outcomes_beside_a_reckless_team",
+    /// A narrower closure keeps a wider one from revoking.
+    InnerClosureHidesOuter by "rules a_wider_closure_revokes_under_a_narrower_one",
     /// A node that crashed between the writes of a large snapshot starts with the part that it has.
     InstallNotFinished by "storage a_crash_during_the_install_of_a_large_snapshot_loses_nothing",
     /// A sidecar accepts claims beyond its memory budget.

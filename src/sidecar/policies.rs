@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_policy_sets_the_lease_that_the_app_has_not_stated() {
-        let prefix = NamePrefix("".into());
+        let prefix = NamePrefix::default();
         let mut claim = request(10_000, true);
         policies().apply(&mut claim, &prefix).expect("allowed");
         assert_eq!(claim.ttl, Duration::from_secs(2));
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn a_lease_beyond_the_policy_is_an_error_that_names_the_bound() {
         let mut claim = request(5_001, false);
-        let error = policies().apply(&mut claim, &NamePrefix("".into()));
+        let error = policies().apply(&mut claim, &NamePrefix::default());
         let policy = "a/".into();
         let max = 5_000;
         let field = "ttl_ms";

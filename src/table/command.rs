@@ -11,6 +11,7 @@ use crate::id::{
     ClaimId, ClaimRef, DelayNumber, Generation, LockName, RenewalNumber, Revision, Seq, SessionId,
     SessionKey, Token,
 };
+use crate::team::Team;
 
 /// One change of the lock table. A log entry holds many, applied in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -197,6 +198,8 @@ pub struct LeaseRenewal {
 pub struct DurableRelease {
     /// The whole claim id.
     pub id: ClaimId,
+    /// The team that has the id. The leader sets it. Ignored without [`crate::version::Feature::Teams`].
+    pub team: Team,
     /// Set if a sidecar gives back what its own request has made, see [`Take::attempt`]. The release has no effect if the
     /// claim is another one, or if an app has renewed it. `None` if an app releases the claim.
     pub attempt: Option<u64>,
@@ -552,6 +555,8 @@ pub struct Closure {
     pub grace_ms: u32,
     /// Whether holders lose their locks after that time.
     pub revokes: bool,
+    /// Whether they lose them at once then, as in a forced break. Needs [`crate::version::Feature::NestedClosures`].
+    pub forces: bool,
     /// Whether the locks open again after that time.
     pub reopens: bool,
     /// The revision of the closing. The table sets it.

@@ -23,6 +23,7 @@ pub mod refusal;
 pub mod reply;
 mod rules;
 pub mod state;
+pub mod team;
 pub mod token_floor;
 pub mod version;
 pub mod views;

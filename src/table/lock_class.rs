@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::id::{ClaimId, LockName, OwnerId, Revision};
+use crate::team::Team;
 
 /// The first path segment of a lock's name, such as `orders` in `orders/42`. If a policy orders the locks of a prefix, all
 /// segments that the prefix touches, such as `prod/deploy`. A sidecar's name prefix comes before the first segment:
@@ -83,6 +84,8 @@ pub struct LockOrderEdge {
     pub count: u64,
     /// The first observation.
     pub sample: LockOrderSample,
+    /// The team of the first observation.
+    pub team: Team,
     /// The classes of the cycle that this edge closed, beginning with the two classes of this edge. Each class was
     /// held while the next was taken, and the last while the first was taken. Empty if the edge closed no cycle.
     pub closed_cycle: Arc<[LockClass]>,

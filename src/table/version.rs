@@ -88,6 +88,11 @@ pub enum Feature {
     DatedDelays,
     /// The state [`crate::durable::lease::LeaseState::Last`]. A lease that spans the whole maximum hold time ends with that cause.
     LastLeases,
+    /// Claims, ids, history records, lock orders and free locks belong to a [`crate::team::Team`], and their limits are divided
+    /// among the teams.
+    Teams,
+    /// Any closure of a lock revokes it, not only that with the longest prefix. The field [`crate::command::Closure::forces`].
+    NestedClosures,
 }
 
 impl Feature {
@@ -122,7 +127,9 @@ impl Feature {
             | Self::GrantHints
             | Self::CycleFilter
             | Self::DatedDelays
-            | Self::LastLeases => 4,
+            | Self::LastLeases
+            | Self::Teams
+            | Self::NestedClosures => 4,
         }
     }
 }

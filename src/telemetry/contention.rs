@@ -8,6 +8,7 @@ pub use super::contention_window::FinishedWait;
 use super::contention_window::{ContentionWindow, Interval, LockStats};
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::LockName;
+use sidelock_table::team::Team;
 use sidelock_table::views::contention::{CONTENDED_LOCKS_MAX, ContentionView, TimeWindow};
 use sidelock_table::views::name_filter::NameFilter;
 
@@ -22,6 +23,8 @@ pub struct ContentionTracker {
 /// The claims that wait for one lock now.
 #[derive(Debug, Default)]
 struct CurrentWaiters {
+    /// That of the newest waiter.
+    team: Team,
     count: u32,
     /// The sum of the times at which the waits started, since boot. It gives the total waiting time at any moment.
     start_sum: Duration,
@@ -73,17 +76,23 @@ impl ContentionTracker {
         self.waiters.clear();
     }
 
-    /// A claim starts to wait.
+    /// A claim starts to wait at a sidecar, which has only one team.
     pub fn record_queued(&mut self, now: Instant, lock: &LockName) {
-        self.record_waiting_since(now, lock, now);
+        self.record_waiting_since(now, (&Team::default(), lock), now);
     }
 
     /// A claim that has begun to wait elsewhere goes on waiting here.
-    pub fn record_waiting_since(&mut self, now: Instant, lock: &LockName, since: Instant) {
+    pub fn record_waiting_since(
+        &mut self,
+        now: Instant,
+        (team, lock): (&Team, &LockName),
+        since: Instant,
+    ) {
         let waiting = self.waiters.entry(lock.clone()).or_default();
         waiting.add(since);
+        waiting.team.clone_from(team);
         let waiters = u64::from(waiting.count);
-        self.update_windows(now, |interval| interval.record_waiters(lock, waiters));
+        self.update_windows(now, |interval| interval.record_waiters(team, lock, waiters));
     }
 
     /// A claim that has waited since `since` leaves the queue. `granted` is its wait if it got the lock.
@@ -120,21 +129,26 @@ impl ContentionTracker {
     }
 
     /// Claims that did not want to wait have found the lock in use.
-    pub fn record_refused_tries(&mut self, now: Instant, lock: &LockName, count: u32) {
+    pub fn record_refused_tries(
+        &mut self,
+        now: Instant,
+        (team, lock): (&Team, &LockName),
+        count: u32,
+    ) {
         if count > 0 {
             self.update_windows(now, |interval| {
-                interval.record_refused_tries(lock, count.into())
+                interval.record_refused_tries(team, lock, count.into())
             });
         }
     }
 
     /// A claim no longer holds the lock.
     pub fn record_hold(&mut self, now: Instant, lock: &LockName, held: Duration) {
-        let waiters = self.waiters.get(lock).map(|waiting| waiting.count);
+        let waiters = self.waiters.get(lock).map(|it| (it.team.clone(), it.count));
         self.update_windows(now, |interval| {
             // An interval counts holds only of locks with waiters, and these may have come in an earlier one.
-            if let Some(waiters) = waiters {
-                interval.record_waiters(lock, waiters.into());
+            if let Some((team, waiters)) = &waiters {
+                interval.record_waiters(team, lock, (*waiters).into());
             }
             interval.record_hold(lock, held);
         });
@@ -209,6 +223,7 @@ mod tests {
 
     fn finished_wait(ms: u64, at: Instant) -> FinishedWait {
         FinishedWait {
+            team: Team::default(),
             claim_id: "c".into(),
             owner: "o".into(),
             identity: "pod".into(),
@@ -224,7 +239,7 @@ mod tests {
         let (mut tracker, lock) = (ContentionTracker::default(), lock_name("a"));
         let wait = finished_wait(700, at_seconds(3));
         tracker.record_wait(at_seconds(3), &lock, wait.clone());
-        tracker.record_refused_tries(at_seconds(40), &lock, 2);
+        tracker.record_refused_tries(at_seconds(40), (&Team::default(), &lock), 2);
         let waited = Duration::from_millis(695);
         tracker.correct_wait(&lock, &wait, waited);
         for window in TimeWindow::ALL {

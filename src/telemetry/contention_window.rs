@@ -2,14 +2,17 @@
 //!
 //! The window is a ring of intervals. Each interval keeps the locks with the most waiting time, by the space-saving sketch
 //! (Metwally, Agrawal and El Abbadi, 2005): when it is full, a new lock replaces the one with the least waiting time and
-//! starts with that time, which is reported as `overcount`.
+//! starts with that time, which is reported as `overcount`. The largest team replaces its own locks, and gives up entries to
+//! smaller teams.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use sidelock_platform::clock::Instant;
+use sidelock_table::collections::shares::Shares;
 use sidelock_table::id::LockName;
+use sidelock_table::team::Team;
 use sidelock_table::views::contention::{ContendedLock, ContentionTotals, TimeWindow, WaitSample};
 
 /// Most locks in one interval.
@@ -26,6 +29,7 @@ pub struct FinishedWait {
     pub owner: Arc<str>,
     /// The identity of the sidecar.
     pub identity: Arc<str>,
+    pub team: Team,
     pub waited: Duration,
     /// One of the claims that this one waited for.
     pub blocked_by: Option<Arc<str>>,
@@ -136,12 +140,13 @@ impl ContentionWindow {
 pub(super) struct Interval {
     totals: ContentionTotals,
     locks: BTreeMap<LockName, LockStats>,
+    lock_counts: Shares,
 }
 
 impl Interval {
     /// Notes how many claims wait for a lock at the moment.
-    pub(super) fn record_waiters(&mut self, lock: &LockName, waiters: u64) {
-        if let Some(stats) = self.stats_for(lock, Duration::ZERO) {
+    pub(super) fn record_waiters(&mut self, team: &Team, lock: &LockName, waiters: u64) {
+        if let Some(stats) = self.stats_for(team, lock, Duration::ZERO) {
             stats.peak_waiters = stats.peak_waiters.max(waiters);
         }
     }
@@ -149,7 +154,7 @@ impl Interval {
     pub(super) fn record_wait(&mut self, lock: &LockName, wait: &FinishedWait) {
         self.totals.wait_time += wait.waited;
         self.totals.waits += 1;
-        if let Some(stats) = self.stats_for(lock, wait.waited) {
+        if let Some(stats) = self.stats_for(&wait.team, lock, wait.waited) {
             stats.wait_time += wait.waited;
             stats.waits += 1;
             stats.longest_wait = stats.longest_wait.max(wait.waited);
@@ -175,9 +180,9 @@ impl Interval {
         }
     }
 
-    pub(super) fn record_refused_tries(&mut self, lock: &LockName, count: u64) {
+    pub(super) fn record_refused_tries(&mut self, team: &Team, lock: &LockName, count: u64) {
         self.totals.refused_tries += count;
-        if let Some(stats) = self.stats_for(lock, Duration::ZERO) {
+        if let Some(stats) = self.stats_for(team, lock, Duration::ZERO) {
             stats.refused_tries += count;
         }
     }
@@ -198,30 +203,60 @@ impl Interval {
         }
     }
 
-    /// The entry of a lock. In a full interval, a new lock gets one only if it has waiting time.
-    fn stats_for(&mut self, lock: &LockName, wait_time: Duration) -> Option<&mut LockStats> {
+    fn stats_for(
+        &mut self,
+        team: &Team,
+        lock: &LockName,
+        wait_time: Duration,
+    ) -> Option<&mut LockStats> {
         if !self.locks.contains_key(lock) {
-            let mut stats = LockStats::default();
-            if self.locks.len() >= LOCKS_MAX {
-                if wait_time.is_zero() {
-                    return None;
-                }
-                let least = self.locks.iter().min_by_key(|(_, stats)| stats.wait_time);
-                let (name, inherited) =
-                    least.map(|(name, least)| (name.clone(), least.wait_time))?;
-                self.locks.remove(&name);
-                stats.wait_time = inherited;
-                stats.overcount = inherited;
-            }
+            let inherited = match self.locks.len() >= LOCKS_MAX {
+                true => self.make_room(team, wait_time)?,
+                false => Duration::ZERO,
+            };
+            let stats = LockStats {
+                team: team.clone(),
+                wait_time: inherited,
+                overcount: inherited,
+                ..LockStats::default()
+            };
+            self.lock_counts.add(team, 1);
             self.locks.insert(lock.clone(), stats);
         }
         self.locks.get_mut(lock)
+    }
+
+    /// Removes an entry, and returns the time that the new one inherits. A team that is as large as any replaces a lock only for
+    /// one that has waiting time. A smaller team has never lost an entry, so it inherits nothing.
+    fn make_room(&mut self, team: &Team, wait_time: Duration) -> Option<Duration> {
+        let own = self.lock_counts.of(team);
+        let (largest, most) = self.lock_counts.iter().max_by_key(|(_, count)| *count)?;
+        let is_smaller = own + 1 < most;
+        if !is_smaller && wait_time.is_zero() {
+            return None;
+        }
+        let victim = if is_smaller || own == 0 {
+            largest
+        } else {
+            team
+        };
+        let entries = self.locks.iter().filter(|(_, stats)| stats.team == *victim);
+        let name = entries.min_by_key(|(_, stats)| stats.wait_time)?.0.clone();
+        let least = self.locks.remove(&name)?;
+        self.lock_counts.remove(&least.team, 1);
+        Some(if is_smaller {
+            Duration::ZERO
+        } else {
+            least.wait_time
+        })
     }
 }
 
 /// The numbers of one lock. [`ContendedLock`] explains the fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct LockStats {
+    /// The team for which the entry counts in its interval.
+    team: Team,
     pub(super) wait_time: Duration,
     overcount: Duration,
     waits: u64,
@@ -295,23 +330,39 @@ impl LockStats {
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_interval_keeps_a_bounded_number_of_locks() {
-        let mut interval = Interval::default();
+    fn record_waits(interval: &mut Interval, team: &str, locks: usize, waited: Duration) {
         let wait = FinishedWait {
             claim_id: "c".into(),
             owner: "o".into(),
             identity: "pod".into(),
-            waited: Duration::from_millis(1),
+            team: Team(team.into()),
+            waited,
             blocked_by: None,
             trace_id: "".into(),
             ended_at: Instant::default(),
         };
-        for number in 0..2 * LOCKS_MAX {
-            let lock = LockName::parse(&format!("lock/{number}")).expect("a name");
+        for number in 0..locks {
+            let lock = LockName::parse(&format!("{team}{number}")).expect("a name");
             interval.record_wait(&lock, &wait);
         }
+    }
+
+    #[test]
+    fn an_interval_keeps_a_bounded_number_of_locks() {
+        let mut interval = Interval::default();
+        record_waits(&mut interval, "", 2 * LOCKS_MAX, Duration::from_millis(1));
         assert_eq!(interval.locks.len(), LOCKS_MAX);
         assert_eq!(interval.totals.waits, 2 * LOCKS_MAX as u64);
+    }
+
+    #[test]
+    fn long_waits_of_one_team_do_not_hide_the_short_ones_of_another() {
+        let (mut interval, short) = (Interval::default(), Duration::from_millis(1));
+        record_waits(&mut interval, "staging/", 2 * LOCKS_MAX, 1_000 * short);
+        record_waits(&mut interval, "prod/", 10, short);
+        record_waits(&mut interval, "staging/", 2 * LOCKS_MAX, 1_000 * short);
+        let prod = interval.locks.values().filter(|it| &*it.team.0 == "prod/");
+        assert_eq!(Vec::from_iter(prod.map(|it| it.wait_time)), [short; 10]);
+        assert_eq!(interval.locks.len(), LOCKS_MAX);
     }
 }

@@ -10,7 +10,7 @@ use super::json_values::{end_cause_name, with_json_data};
 use sidelock_table::claim::ClaimInfo;
 use sidelock_table::id::Token;
 use sidelock_table::state::lock_table::HistoryEvent;
-use sidelock_table::views::locks::HistoryView;
+use sidelock_table::views::locks::{HistoryPage, HistoryView};
 
 /// An event in the history of a lock.
 #[derive(Debug, Serialize, ToSchema)]
@@ -223,6 +223,10 @@ pub struct HistoryList<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     next_cursor: Option<&'a str>,
+    /// Matching records up to this revision may have been dropped because the history was full; absent if none was.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    dropped_up_to: Option<u64>,
     /// The clusters of a fleet that this response does not cover; absent if it covers all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     missing_clusters: Vec<String>,
@@ -230,10 +234,11 @@ pub struct HistoryList<'a> {
 
 impl<'a> HistoryList<'a> {
     /// Converts a page of history.
-    pub fn new(items: &'a [HistoryView], next_cursor: Option<&'a str>) -> Self {
+    pub fn new(page: &'a HistoryPage, next_cursor: Option<&'a str>) -> Self {
         Self {
-            items: items.iter().map(HistoryItemBody::from).collect(),
+            items: page.records.iter().map(HistoryItemBody::from).collect(),
             next_cursor,
+            dropped_up_to: Some(page.dropped_up_to.0).filter(|at| *at > 0),
             missing_clusters: Vec::new(),
         }
     }

@@ -254,6 +254,7 @@ impl QueryParams {
             }
         };
         let query = HistoryQuery {
+            shared_prefixes: Vec::new(),
             source,
             prefix: self.prefix()?,
             after: cursor.unwrap_or_default().max(Revision(after.unwrap_or(0))),

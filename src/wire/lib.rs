@@ -17,6 +17,8 @@ pub const ITEM_BYTES_MAX: usize = 2 << 20;
 
 /// The header with the key of a sidecar's session, in hexadecimal. With it, an expired token is enough to continue the session.
 pub const SESSION_KEY_HEADER: &str = "sidelock-session-key";
+/// The header of a stream in which a sidecar states its name prefix, for the requests that need no session.
+pub const NAME_PREFIX_HEADER: &str = "sidelock-name-prefix-bin";
 
 /// The Raft group that messages and stored keys name. A cluster has only one, but the number stays in both formats, so that
 /// data and nodes of earlier versions remain usable.

@@ -5,6 +5,7 @@
         cluster.start()
 """
 
+import json
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -45,9 +46,13 @@ class Credentials(Certificates):
 class ProductionCluster(Cluster):
     """The nodes have mutual TLS and access rules, and accept tokens."""
 
-    def __init__(self, binary: str, directory: str, credentials: Credentials, *, rules: Sequence[dict] = TEAM_RULES,
+    def __init__(self, binary: str, directory: str, credentials: Credentials, *, rules: Sequence[dict] | str = TEAM_RULES,
                  flags: Sequence[str] = (), **options: Any) -> None:
-        super().__init__(binary, directory, tls=credentials, rules=[*rules, *CERTIFICATE_RULES],
+        if isinstance(rules, str):  # YAML that ends in its list of rules
+            rules = "\n".join([rules, *(f"  - {json.dumps(rule)}" for rule in CERTIFICATE_RULES)])
+        else:
+            rules = [*rules, *CERTIFICATE_RULES]
+        super().__init__(binary, directory, tls=credentials, rules=rules,
                          flags=[*credentials.issuer.node_flags, *flags], **options)
         self.credentials = credentials
         self._memory = tempfile.TemporaryDirectory(prefix="sidelock-state-", dir="/dev/shm")

@@ -146,6 +146,9 @@ pub(crate) struct StatusBody<'a> {
     /// The text that the sidecar puts before every lock name; empty if there is none.
     #[schema(required = false, example = "shop/")]
     name_prefix: &'a str,
+    /// Lock names that start with one of these get no `name_prefix`, so other teams share them; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    shared_prefixes: Vec<String>,
     /// The memory that apps make the sidecar use.
     memory: MemoryBody,
     /// The nodes of the cluster.
@@ -221,6 +224,7 @@ impl<'a> StatusBody<'a> {
             in_flight: view.operations_in_flight,
             uptime_ms: millis(view.uptime),
             name_prefix: &view.name_prefix,
+            shared_prefixes: view.shared_prefixes.clone(),
             cores: view.cores.iter().map(CoreNodeBody::from).collect(),
         }
     }

@@ -1,5 +1,6 @@
 //! `sidelock locks close` and `open`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -10,12 +11,16 @@ use super::routing::targets::{ClusterChoice, Targets, note_other_clusters};
 use crate::cli::answers::{self, Page};
 use crate::cli::client::{Client, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::exit::{CommandResult, Failure, OK};
-use crate::cli::print;
+use crate::cli::{layout, print};
 use crate::config::duration;
+use crate::platform::clock::{BootClock, Clock};
 use crate::table::duration::millis;
+use crate::table::views::locks::PAGE_MAX;
 
 /// How often `close` looks whether locks are still held.
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often it counts them for the operator.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
 pub struct CloseArgs {
@@ -30,6 +35,12 @@ pub struct CloseArgs {
     /// Take the locks away after that time. Otherwise the command waits until their holders release them
     #[arg(long)]
     revoke: bool,
+    /// Free the locks at once after that time, without waiting for their leases. Holders may still be working
+    #[arg(long, requires = "revoke")]
+    force: bool,
+    /// Only show who holds how many of the locks
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     clusters: ClusterChoice,
     #[command(flatten)]
@@ -51,12 +62,18 @@ pub async fn close(args: CloseArgs) -> CommandResult {
     let only = args.clusters.only_cluster.as_deref();
     let targets = Targets::for_changes(&args.core.client()?, only).await?;
     let prefix = &args.prefix;
-    let body = json!({
+    if args.dry_run {
+        return print_holders(&targets, prefix).await;
+    }
+    let mut body = json!({
         "prefix": prefix,
         "reason": args.reason,
         "grace_ms": millis(args.grace),
         "revoke": args.revoke,
     });
+    if args.force {
+        body["force"] = true.into(); // nodes of earlier releases refuse the field
+    }
     let close = async |node: &Client| {
         let sent = node.request(Method::POST, "/v1/closures", Some(&body), REQUEST_TIMEOUT);
         sent.await.map_err(Failure::from)
@@ -80,16 +97,72 @@ pub async fn close(args: CloseArgs) -> CommandResult {
 }
 
 async fn wait_until_free(node: &Client, prefix: &str) -> Result<(), Failure> {
-    let prefix = encode_path_segment(prefix);
-    let first = format!("/v1/locks?prefix={prefix}&state=held&limit=1&consistency=linearizable");
-    let mut path = first.clone();
+    let mut reported_at = BootClock.now();
     loop {
-        let held: Page<Value> = answers::parse(&node.get(&path).await?)?;
-        match (held.items.is_empty(), held.next_cursor) {
-            (true, None) => return Ok(()),
-            // A node looks at only so many locks for one page.
-            (true, Some(next)) => path = format!("{first}&cursor={}", encode_path_segment(&next)),
-            (false, _) => tokio::time::sleep(CLOSE_POLL_INTERVAL).await,
+        let is_due = BootClock.now().since(reported_at) >= PROGRESS_INTERVAL;
+        let held = count_held(node, prefix, if is_due { u64::MAX } else { 1 }).await?;
+        if held.locks == 0 {
+            return Ok(());
+        }
+        if is_due {
+            print::note(&format!("locks that are still held: {}", held.locks));
+            reported_at = BootClock.now();
+        }
+        tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
+    }
+}
+
+async fn print_holders(targets: &Targets, prefix: &str) -> CommandResult {
+    let count = async |node: &Client| count_held(node, prefix, u64::MAX).await;
+    let (mut locks, mut rows) = (0, Vec::new());
+    for (cluster, held) in targets.ask(count).await {
+        let held = held?;
+        locks += held.locks;
+        let cluster = if targets.is_fleet() { &cluster } else { "" };
+        rows.extend(held.by_sidecar.into_iter().map(|(sidecar, count)| {
+            vec![
+                ("SIDECAR", sidecar),
+                ("HOLDS", count.to_string()),
+                ("CLUSTER", cluster.to_owned()),
+            ]
+        }));
+    }
+    if !rows.is_empty() {
+        layout::print_fitted(&rows)?;
+    }
+    print::line(&format!(
+        "{prefix}: nothing was changed. Locks that are held: {locks}"
+    ))
+}
+
+#[derive(Default)]
+struct HeldLocks {
+    locks: u64,
+    /// A lock can have several holders.
+    by_sidecar: BTreeMap<String, u64>,
+}
+
+/// Stops once it has found `enough` locks.
+async fn count_held(node: &Client, prefix: &str, enough: u64) -> Result<HeldLocks, Failure> {
+    let (prefix, limit) = (encode_path_segment(prefix), enough.min(PAGE_MAX as u64));
+    let first =
+        format!("/v1/locks?prefix={prefix}&state=held&limit={limit}&consistency=linearizable");
+    let (mut path, mut held) = (first.clone(), HeldLocks::default());
+    loop {
+        let page: Page<Value> = answers::parse(&node.get(&path).await?)?;
+        held.locks += page.items.len() as u64;
+        let holders = page
+            .items
+            .iter()
+            .filter_map(|lock| lock["holders"].as_array());
+        for holder in holders.flatten() {
+            let sidecar = print::field_text(&holder["identity"]);
+            *held.by_sidecar.entry(sidecar).or_default() += 1;
+        }
+        // A node looks at only so many locks for one page, so a page can be empty.
+        match page.next_cursor.filter(|_| held.locks < enough) {
+            Some(next) => path = format!("{first}&cursor={}", encode_path_segment(&next)),
+            None => return Ok(held),
         }
     }
 }

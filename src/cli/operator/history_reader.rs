@@ -190,6 +190,8 @@ struct ClusterHistory {
     /// The last revision that was read.
     after: u64,
     has_more: bool,
+    /// Whether dropped records were noted on stderr.
+    is_gap_noted: bool,
     /// The clusters that the last page did not cover.
     others: Vec<String>,
     /// Whether something was noted on stderr that is still so.
@@ -203,6 +205,7 @@ impl ClusterHistory {
             unread: VecDeque::new(),
             after: 0,
             has_more: true,
+            is_gap_noted: false,
             others: Vec::new(),
             is_noted: false,
         }
@@ -220,6 +223,13 @@ impl ClusterHistory {
         self.has_more = false;
         let page = self.fetch(selection.path(self.after)).await?;
         self.others = missing_clusters(&page);
+        if page["dropped_up_to"].is_u64() && !std::mem::replace(&mut self.is_gap_noted, true) {
+            let of = self.source.name().map(|name| format!(" of cluster {name}"));
+            print::note(&format!(
+                "earlier records may be missing: the history{} was full, and has dropped some",
+                of.unwrap_or_default()
+            ));
+        }
         let page: Page<Value> = answers::parse(&page)?;
         let records: Vec<HistoryRecord> = answers::parse_all(&page.items)?;
         let next = page.next_cursor.and_then(|next| next.parse().ok());

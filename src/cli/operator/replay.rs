@@ -98,6 +98,7 @@ fn print_events(
     };
     while *shown < table.revision() {
         let page = table.history_after(&HistoryQuery {
+            shared_prefixes: Vec::new(),
             prefix: args.lock.as_ref().map_or("", LockName::as_str).to_owned(),
             after: *shown,
             limit: PAGE_MAX,

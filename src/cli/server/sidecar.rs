@@ -29,6 +29,7 @@ use crate::platform::{file_descriptors, host, memory_limit};
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
 use crate::tls::learned_authorities;
+use crate::wire::queries::NamePrefix;
 
 /// The memory of a sidecar without apps.
 const PROGRAM_BYTES: u64 = 8 << 20;
@@ -90,6 +91,14 @@ pub struct Args {
         value_parser = prefix::parse_name_prefix
     )]
     name_prefix: String,
+    /// Lock names that start with this get no --name-prefix, so that teams can share the locks. Several can follow, with commas
+    #[arg(
+        long = "shared-prefix",
+        value_name = "TEXT",
+        env = "SIDELOCK_SHARED_PREFIXES",
+        value_parser = list::parse_names
+    )]
+    shared_prefixes: Vec<List<String>>,
     /// Send every claim to the cluster. By default, the sidecar may keep a released lock and grant it again itself
     #[arg(long, env = "SIDELOCK_NO_DELEGATIONS", value_parser = BoolishValueParser::new())]
     no_delegations: bool,
@@ -172,7 +181,12 @@ pub async fn run(args: Args) -> CommandResult {
     if let Some(warning) = prefix::mistake(&args.name_prefix) {
         tracing::warn!(prefix = args.name_prefix, warning, "suspicious name prefix");
     }
-    config.lock_manager.name_prefix = args.name_prefix.into();
+    let shared = args.shared_prefixes.concat();
+    for warning in shared.iter().filter_map(|it| prefix::warning(it)) {
+        tracing::warn!(warning, "suspicious shared prefix");
+    }
+    let name_prefix = NamePrefix::new(&args.name_prefix).sharing(&shared);
+    config.lock_manager.name_prefix = name_prefix.map_err(Failure::usage)?;
     config.lock_manager.delegations_enabled = !args.no_delegations;
     let sidecar = start(config, args.state_dir)?;
     for (address, _) in &tcp {

@@ -22,8 +22,10 @@ use sidelock_http::json_object;
 use sidelock_http::json_object::parse_object;
 use sidelock_http::locks::ConsistencyParam;
 use sidelock_http::route::{ResponseFormat, Route};
+use sidelock_table::Table;
 use sidelock_table::command::{Closure, Command};
 use sidelock_table::id::{LOCK_NAME_BYTES_MAX, Revision};
+use sidelock_table::version::Feature;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_views::query::{QueryParams, path_name};
@@ -67,13 +69,17 @@ struct CloseBody {
     /// Take the locks away after that time.
     #[schema(nullable = false)]
     revoke: Option<bool>,
+    /// With `revoke`: free the locks at once then, although their holders may still be working.
+    #[schema(nullable = false)]
+    force: Option<bool>,
 }
 
 json_object!(CloseBody {
     prefix,
     reason,
     grace_ms,
-    revoke
+    revoke,
+    force
 });
 
 /// A closed prefix.
@@ -90,6 +96,9 @@ struct ClosureBody<'a> {
     grace_ms: u32,
     /// Whether the locks are taken away after that time.
     revoke: bool,
+    /// Whether they are freed at once then; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    force: bool,
 }
 
 /// All closed prefixes.
@@ -128,6 +137,7 @@ fn closure_body((prefix, closure): &(Arc<str>, Closure)) -> ClosureBody<'_> {
         operator: &closure.operator,
         grace_ms: closure.grace_ms,
         revoke: closure.revokes,
+        force: closure.forces,
     }
 }
 
@@ -159,6 +169,7 @@ async fn close(
         operator: operator_name(caller).into(),
         grace_ms: body.grace_ms.unwrap_or(0),
         revokes: body.revoke.unwrap_or(false),
+        forces: body.force.unwrap_or(false),
         since: Revision(0),
         is_revoking: false,
     };
@@ -166,6 +177,12 @@ async fn close(
     check(&prefix, &closure)?;
     if let Some(warning) = sidelock_config::prefix::warning(&prefix) {
         tracing::warn!(warning, "suspicious closure");
+    }
+    let can_force = |table: &Table| table.has(Feature::NestedClosures);
+    if closure.forces && !admin.confirmed_table().await?.reader().read(can_force) {
+        let text =
+            "`force` needs table version 4: finish the upgrade with `sidelock cluster finalize`";
+        return Err(Problem::invalid(text));
     }
     if admin.table()?.reader().closures().len() >= CLOSURES_MAX {
         let text = format!("{CLOSURES_MAX} prefixes are closed already; open some first");
@@ -183,6 +200,9 @@ fn check(prefix: &str, closure: &Closure) -> Result<(), Problem> {
     if closure.reason.is_empty() || closure.reason.len() > limits::REASON_BYTES_MAX {
         let text = format!("`reason` must have 1 to {} bytes", limits::REASON_BYTES_MAX);
         return Err(Problem::invalid(text));
+    }
+    if closure.forces && !closure.revokes {
+        return Err(Problem::invalid("`force` needs `revoke`"));
     }
     if closure.grace_ms > GRACE_MS_MAX {
         let text = format!(

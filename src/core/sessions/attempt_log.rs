@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use sidelock_config::limits::{ATTEMPTS_KEPT_MAX, TRY_SERIES_GAP_MAX};
 use sidelock_table::claim::EndCause;
+use sidelock_table::collections::shares::EvictionOrder;
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, ClaimRef, OwnerId, Revision, Seq, SessionId};
 use sidelock_table::state::lock_table::{HistoryEvent, HistoryRecord};
 use sidelock_table::state::record_details::{RecordDetails, RecordTime, saturate};
+use sidelock_table::team::Team;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView};
 
@@ -17,6 +19,7 @@ use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView};
 pub struct AttemptLog {
     /// The `claim` of a record has the session of its sidecar, and its series as seq.
     records: BTreeMap<Revision, HistoryRecord>,
+    by_team: EvictionOrder<Revision>,
     /// The newest record of each series of tries.
     series: BTreeMap<ClaimRef, Revision>,
 }
@@ -32,7 +35,7 @@ impl AttemptLog {
         &mut self,
         unix_ms: u64,
         session: SessionId,
-        identity: &Arc<str>,
+        (identity, team): (&Arc<str>, Team),
         attempts: FailedAttempts,
     ) {
         let last = self.records.last_key_value().map_or(0, |(last, _)| last.0);
@@ -57,6 +60,7 @@ impl AttemptLog {
             },
             info: attempts.info,
             identity: Arc::clone(identity),
+            team,
         };
         if attempts.refused_tries > 0 {
             let id = self.continue_series(&mut record).unwrap_or_else(|| {
@@ -68,19 +72,27 @@ impl AttemptLog {
             record.info.claim_id = id;
             self.series.insert(record.claim, number);
         }
+        self.by_team.insert(&record.team, number, 1);
         self.records.insert(number, record);
         if self.records.len() > ATTEMPTS_KEPT_MAX
-            && let Some((number, oldest)) = self.records.pop_first()
+            && let Some(number) = self.by_team.next_victim().map(|(_, it)| *it)
+            && let Some(oldest) = self.remove(number)
             && self.series.get(&oldest.claim) == Some(&number)
         {
             self.series.remove(&oldest.claim);
         }
     }
 
+    fn remove(&mut self, number: Revision) -> Option<HistoryRecord> {
+        let record = self.records.remove(&number)?;
+        self.by_team.remove(&record.team, &number, 1);
+        Some(record)
+    }
+
     /// Moves the earlier tries of the same series into `record`, and returns their id. `None` if a new series begins.
     fn continue_series(&mut self, record: &mut HistoryRecord) -> Option<ClaimId> {
-        let number = self.series.get(&record.claim)?;
-        let (earlier, later) = (self.records.get(number)?.details, &mut record.details);
+        let number = *self.series.get(&record.claim)?;
+        let (earlier, later) = (self.records.get(&number)?.details, &mut record.details);
         let added_ms = later
             .time
             .unix_ms()?
@@ -91,7 +103,7 @@ impl AttemptLog {
         }
         later.waited_ms = earlier.waited_ms.saturating_add(saturate(added_ms));
         later.refused_tries = earlier.refused_tries.saturating_add(later.refused_tries);
-        Some(self.records.remove(number)?.info.claim_id)
+        Some(self.remove(number)?.info.claim_id)
     }
 
     /// One page of records, in the order of their last reports.
@@ -100,12 +112,13 @@ impl AttemptLog {
             .records
             .range((Bound::Excluded(query.after), Bound::Unbounded));
         let records: Vec<HistoryView> = newer
-            .filter(|(_, record)| record.locks[0].name.as_str().starts_with(&query.prefix))
+            .filter(|(_, record)| query.selects(record))
             .take(query.limit)
             .map(|(number, record)| HistoryView::new(*number, record.clone()))
             .collect();
         HistoryPage {
             up_to: records.last().map_or(query.after, |last| last.revision),
+            dropped_up_to: Revision(0),
             has_more: records.len() == query.limit,
             records,
         }

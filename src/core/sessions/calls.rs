@@ -13,6 +13,7 @@ use crate::raft::group::ProposeError;
 use sidelock_table::command::{BreakLock, Command};
 use sidelock_table::id::{LockName, SessionId};
 use sidelock_table::reply::{BreakReply, Reply as TableReply};
+use sidelock_table::team::Team;
 use sidelock_telemetry::audit::{self, ActionResult, OperatorAction, PendingAction};
 use sidelock_wire::v1;
 use sidelock_wire::v1::query_reply::Reply;
@@ -22,6 +23,8 @@ pub(super) struct CallingSidecar {
     pub(super) rights: Rights,
     /// The name of the sidecar, for requests without a verified identity.
     pub(super) name: Arc<str>,
+    /// `None` until the sidecar has reported its name prefix.
+    pub(super) team: Option<Team>,
     /// The session that the sidecar's stream is attached to.
     pub(super) session: Option<SessionId>,
 }

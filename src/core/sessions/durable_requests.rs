@@ -1,5 +1,5 @@
 //! Answers the requests of sidecars about durable claims. Whoever knows the id of such a claim may act on it, if the sidecar
-//! may claim all its locks, or has the identity that took it.
+//! [reaches the id](sidelock_table::Table::find_id), and may claim all its locks or has the identity that took it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use sidelock_table::durable::lease::LeaseState;
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::id::{ClaimId, Revision, SessionId};
 use sidelock_table::reply::{DurableReply, Refusal, RenewedLease, Reply as TableReply, VoteReply};
+use sidelock_table::team::{Team, TeamClaimId};
 use sidelock_table::version::Feature;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::v1;
@@ -56,15 +57,15 @@ impl CallHandler {
                 wait_ms,
             } => {
                 let wait = Duration::from_millis(wait_ms.into());
-                self.get(&id, rights, (after_revision, wait)).await
+                self.get(&id, caller, (after_revision, wait)).await
             }
             DurableRequest::Renew { id, ttl_ms, value } => {
-                self.check_rights(&id, rights).await?;
+                let id = self.find_claim(&id, caller).await?;
                 self.renew(&id, ttl_ms, value).await
             }
             DurableRequest::Release(release) => {
-                self.check_rights(&release.id, rights).await?;
-                self.release(release).await
+                let team = self.find_claim(&release.id, caller).await?.team;
+                self.release(DurableRelease { team, ..release }).await
             }
             // Validators need no rule, but a valid credential.
             DurableRequest::Vote(_) | DurableRequest::ListConsents if rights.is_lapsed() => {
@@ -233,6 +234,7 @@ impl CallHandler {
                 (&mut take.ttl_ms, locks, hold_left_ms)
             }
             Change::Renew { id, ttl_ms } | Change::Replace { id, ttl_ms, .. } => {
+                let id = &self.key_of(id, None);
                 let current = self.reader.lease(id);
                 let locks = self.reader.claimed_locks(id).unwrap_or_default();
                 (ttl_ms, locks, current.and_then(|it| it.hold_left_ms))
@@ -256,23 +258,24 @@ impl CallHandler {
     async fn get(
         &self,
         id: &ClaimId,
-        rights: &Rights,
+        caller: &CallingSidecar,
         (after, wait): (Revision, Duration),
     ) -> DurableResult {
         let now = || self.proposer.telemetry().now();
         let arrived = now();
+        let likely = &self.key_of(id, caller.team.as_ref());
         let stage = || {
             self.reader
-                .read(|table| Some(table.durable_view(id)?.stage))
+                .read(|table| Some(table.durable_view(likely)?.stage))
         };
         if wait > COMMIT_WAIT && matches!(stage(), Some(DurableStage::Waiting { ahead: 1.., .. })) {
-            self.reader.wait_for_claim(id, after, COMMIT_WAIT).await;
+            self.reader.wait_for_claim(likely, after, COMMIT_WAIT).await;
         }
         if !self.proposer.has_committed_since(arrived) {
             self.ensure_linearizable().await?;
         }
         let wait = wait.saturating_sub(now().since(arrived));
-        self.check_rights(id, rights).await?;
+        let id = &self.find_claim(id, caller).await?;
         if self.is_at_other_cluster(id)? {
             return Ok(DurableReply::Unknown);
         }
@@ -281,7 +284,7 @@ impl CallHandler {
     }
 
     /// A renewal never shortens a lease, so it gets at least the time that is left.
-    async fn renew(&self, id: &ClaimId, ttl_ms: u32, value: Option<Arc<str>>) -> DurableResult {
+    async fn renew(&self, id: &TeamClaimId, ttl_ms: u32, value: Option<Arc<str>>) -> DurableResult {
         if self.is_at_other_cluster(id)? {
             return Ok(DurableReply::Unknown);
         }
@@ -359,26 +362,43 @@ impl CallHandler {
         }
     }
 
-    /// Checks that the sidecar may claim the locks of the claim, or has taken it. Only a node that knows all entries can
-    /// say that an id is unknown.
-    async fn check_rights(&self, id: &ClaimId, rights: &Rights) -> Result<(), v1::QueryError> {
-        let mut locks = self.reader.claimed_locks(id);
-        if locks.is_none() {
+    /// Finds the claim that the sidecar means, and checks that it may claim its locks or has taken it. Only a node that knows all
+    /// entries can say that the sidecar's team has no claim with an id.
+    async fn find_claim(
+        &self,
+        id: &ClaimId,
+        caller: &CallingSidecar,
+    ) -> Result<TeamClaimId, v1::QueryError> {
+        let team = caller.team.as_ref();
+        let mut key = self.key_of(id, team);
+        let mut locks = self.reader.claimed_locks(&key);
+        if locks.is_none() || key.team.has_prefix() && Some(&key.team) != team {
             self.ensure_linearizable().await?;
-            locks = self.reader.claimed_locks(id);
+            key = self.key_of(id, team);
+            locks = self.reader.claimed_locks(&key);
         }
-        let checked = locks.map_or(Ok(()), |locks| check_locks(&locks, rights));
-        checked.or_else(
-            |denied| match self.reader.read(|table| table.durable_view(id)) {
-                Some(view) if holder_rights::has_taken(rights, &view.claim) => Ok(()),
-                Some(_) | None => Err(denied),
-            },
-        )
+        // A sidecar of an earlier release reports its prefix with its session, a moment later.
+        if team.is_none() && self.reader.read(|table| table.is_team_id(id)) {
+            return Err(v1::QueryError::NoQuorum);
+        }
+        let has_taken = || {
+            let view = self.reader.read(|table| table.durable_view(&key));
+            view.is_some_and(|view| holder_rights::has_taken(&caller.rights, &view.claim))
+        };
+        match locks.map_or(Ok(()), |locks| check_locks(&locks, &caller.rights)) {
+            Err(denied) if !has_taken() => Err(denied),
+            Ok(()) | Err(_) => Ok(key),
+        }
+    }
+
+    fn key_of(&self, id: &ClaimId, team: Option<&Team>) -> TeamClaimId {
+        let team = team.cloned().unwrap_or_default();
+        self.reader.read(|table| table.find_id(&team, id))
     }
 
     /// After a restore, a cluster has durable claims over locks that it does not serve any more. Until an operator has asked the
     /// other clusters where the locks are, nobody knows whether such a claim still counts.
-    fn is_at_other_cluster(&self, id: &ClaimId) -> Result<bool, v1::QueryError> {
+    fn is_at_other_cluster(&self, id: &TeamClaimId) -> Result<bool, v1::QueryError> {
         let locks = self.reader.claimed_locks(id);
         match locks.and_then(|locks| self.reader.place_of(&locks)) {
             None => Ok(false),
@@ -388,7 +408,7 @@ impl CallHandler {
     }
 
     /// Ended ids stay when their slot moves, and sidecars find them here. A claim that was refused for the move goes on elsewhere.
-    fn has_ended_here(&self, id: &ClaimId) -> bool {
+    fn has_ended_here(&self, id: &TeamClaimId) -> bool {
         match self
             .reader
             .read(|table| table.durable_view(id))

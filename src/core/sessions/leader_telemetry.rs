@@ -17,6 +17,7 @@ use sidelock_table::id::{ClaimId, ClaimRef, LockName, Revision, SessionId};
 use sidelock_table::reply::{OperationReply, Refusal, SequencedReply};
 use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord};
 use sidelock_table::state::record_details::saturate;
+use sidelock_table::team::Team;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView};
 use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
@@ -114,13 +115,15 @@ impl LeaderTelemetry {
     pub fn record_attempts(
         &self,
         session: SessionId,
-        identity: &Arc<str>,
+        (identity, team): (&Arc<str>, Team),
         attempts: FailedAttempts,
     ) {
         let (lock, count) = (&attempts.lock.name, attempts.refused_tries);
-        self.with_contention(|tracker| tracker.record_refused_tries(self.now(), lock, count));
+        self.with_contention(|tracker| {
+            tracker.record_refused_tries(self.now(), (&team, lock), count)
+        });
         self.attempts()
-            .add(self.unix_ms(), session, identity, attempts);
+            .add(self.unix_ms(), session, (identity, team), attempts);
     }
 
     /// What [`Self::record_attempts`] has kept.
@@ -381,7 +384,8 @@ impl LeaderTelemetryState {
 
     fn start_wait(&mut self, now: Instant, table: &Table, record: &HistoryRecord, lock: &LockName) {
         let since = Instant::from_boot(now.since_boot().saturating_sub(reported_wait(record)));
-        self.contention.record_waiting_since(now, lock, since);
+        self.contention
+            .record_waiting_since(now, (&record.team, lock), since);
         let blocker = blocking_holder(table, record);
         let wait = ObservedWait {
             since,
@@ -423,7 +427,8 @@ impl LeaderTelemetryState {
             if self.waits.contains_key(&claim) || table.is_try(claim) {
                 continue;
             }
-            self.contention.record_queued(now, lock);
+            self.contention
+                .record_waiting_since(now, (&info.team, lock), now);
             let wait = ObservedWait {
                 since: now,
                 lock: lock.clone(),
@@ -490,6 +495,7 @@ fn finished_wait(
         claim_id: record.info.claim_id.as_str().into(),
         owner: record.info.owner.as_str().into(),
         identity: Arc::clone(&record.identity),
+        team: record.team.clone(),
         waited,
         blocked_by,
         trace_id: Arc::clone(&record.info.trace_id),

@@ -24,6 +24,7 @@ pub mod scanner;
 pub mod service;
 pub mod sidecar_stream;
 mod stream_outbox;
+pub mod stream_permits;
 pub mod table_age;
 pub mod table_quota;
 pub mod table_reader;

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::replicated_table::CurrentTable;
 use super::sidecar_stream::{ConnectedSidecar, SidecarStream};
+use super::stream_permits::{StreamPermits, stated_team};
 use crate::auth::access::AccessControl;
 use crate::auth::access_watch::AccessWatch;
 use crate::settings::eligibility::Obstacle;
@@ -23,7 +24,7 @@ pub fn session_server(
     region: &str,
     access_control: AccessControl,
     settings: KnownSettings,
-    session_permits: Arc<Semaphore>,
+    session_permits: Arc<StreamPermits>,
     known_addresses: watch::Receiver<KnownAddresses>,
 ) -> ClusterServer<SessionService> {
     let service = SessionService {
@@ -44,8 +45,7 @@ pub struct SessionService {
     region: Arc<str>,
     access_control: AccessControl,
     settings: KnownSettings,
-    /// One permit for each stream, so that some connections remain for the other nodes.
-    session_permits: Arc<Semaphore>,
+    session_permits: Arc<StreamPermits>,
     known_addresses: watch::Receiver<KnownAddresses>,
 }
 
@@ -71,9 +71,14 @@ impl Cluster for SessionService {
             .authenticate(caller, headers, has_session)
             .await?;
         let credentials = self.access_control.credentials.clone();
-        let permit = Arc::clone(&self.session_permits).try_acquire_owned();
-        let permit = permit.map_err(|_none| {
-            tracing::warn!("sidecar refused: raise this node's limit of open files (ulimit -n)");
+        let team = stated_team(headers);
+        let charged = team.clone().unwrap_or_default();
+        let permit = self.session_permits.try_acquire(charged.clone());
+        let permit = permit.ok_or_else(|| {
+            tracing::warn!(
+                name_prefix = &*charged.0,
+                "sidecar refused: raise this node's limit of open files (ulimit -n)"
+            );
             Status::unavailable("this node has no connections left for further sidecars")
         })?;
         let sidecar = ConnectedSidecar {
@@ -82,6 +87,7 @@ impl Cluster for SessionService {
             credentials,
             node_region: Arc::clone(&self.region),
             permit: Some(Arc::new(permit)),
+            team,
             known_addresses: Some(self.known_addresses.clone()),
         };
         let stream = SidecarStream::new(table, sidecar, request.into_inner());

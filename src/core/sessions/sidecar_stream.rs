@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 use tonic::Status;
 
@@ -19,6 +19,7 @@ use super::replicated_table::ReplicatedTable;
 use super::replies::error_reply;
 use super::running_queries::{QueryTurn, RunningQueries};
 use super::stream_outbox::{StreamEnd, StreamOutbox};
+use super::stream_permits::StreamPermit;
 use crate::auth::access::Rights;
 use crate::auth::access_watch::{AccessChange, AccessWatch};
 use crate::auth::holder_rights::sidecar_label;
@@ -35,6 +36,7 @@ use sidelock_table::duration::millis_u32;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{Revision, SessionId, SessionKey};
 use sidelock_table::reply::{Reply, SequencedReply};
+use sidelock_table::team::Team;
 use sidelock_table::version::Feature;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_telemetry::names;
@@ -61,7 +63,9 @@ pub struct ConnectedSidecar {
     /// Where this node runs.
     pub node_region: Arc<str>,
     /// Counts against the number of streams that a node serves.
-    pub permit: Option<Arc<OwnedSemaphorePermit>>,
+    pub permit: Option<Arc<StreamPermit>>,
+    /// Sidecars of earlier releases report it only when they open a session.
+    pub team: Option<Team>,
     /// Where this node reaches other nodes.
     pub known_addresses: Option<watch::Receiver<KnownAddresses>>,
 }
@@ -338,6 +342,7 @@ impl SidecarStream {
         CallingSidecar {
             rights: self.sidecar.rights.clone(),
             name: Arc::clone(&self.identity),
+            team: self.sidecar.team.clone(),
             session: self.session,
         }
     }
@@ -354,9 +359,10 @@ impl SidecarStream {
         if let Some(session) = self.session
             && self.sidecar.rights.allows(Right::Claim, lock)
         {
+            let team = self.sidecar.team.clone().unwrap_or_default();
             self.table
                 .telemetry()
-                .record_attempts(session, &self.identity, attempts);
+                .record_attempts(session, (&self.identity, team), attempts);
         }
     }
 
@@ -439,6 +445,7 @@ impl SidecarStream {
             let end = open.identity.floor_char_boundary(SIDECAR_NAME_BYTES_MAX);
             open.identity = open.identity[..end].into();
         }
+        self.sidecar.team = Some(Team(open.name_prefix.clone()));
         // The verified identity, not the one that the sidecar sent.
         open.principal = self.sidecar.rights.identity().cloned();
         open.identity = sidecar_label(&open.identity, &self.sidecar.rights).into();

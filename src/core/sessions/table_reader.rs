@@ -24,9 +24,10 @@ use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::duration::{millis, millis_u32};
 use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
-use sidelock_table::id::{ClaimId, ClaimRef, LockName, RenewalNumber, Revision};
+use sidelock_table::id::{ClaimRef, LockName, RenewalNumber, Revision};
 use sidelock_table::reply::{DurableReply, RenewedLease};
 use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent};
+use sidelock_table::team::TeamClaimId;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
 use sidelock_table::views::name_filter::NameFilter;
@@ -292,7 +293,7 @@ impl TableReader {
     }
 
     /// A durable claim with the time that is left of its lease.
-    fn with_time_left(&self, id: &ClaimId, mut view: DurableView) -> DurableView {
+    fn with_time_left(&self, id: &TeamClaimId, mut view: DurableView) -> DurableView {
         if let Some(current) = self.lease(id) {
             view.left_ms = current.left_ms;
             view.queued_ms = self.0.dispatcher.before_lease_ms(current.claim);
@@ -317,7 +318,7 @@ impl TableReader {
     /// unknown.
     pub async fn wait_for_claim(
         &self,
-        id: &ClaimId,
+        id: &TeamClaimId,
         after: Revision,
         wait: Duration,
     ) -> Option<DurableView> {
@@ -343,7 +344,7 @@ impl TableReader {
     }
 
     /// The locks of a durable claim, live or ended.
-    pub fn claimed_locks(&self, id: &ClaimId) -> Option<Arc<[LockRequest]>> {
+    pub fn claimed_locks(&self, id: &TeamClaimId) -> Option<Arc<[LockRequest]>> {
         let table = self.0.group.applied_table();
         table.read(|table, _| table.durable_locks(id))
     }
@@ -448,7 +449,7 @@ impl TableReader {
     }
 
     /// The live claim with this id, and what is left of its lease.
-    pub fn lease(&self, id: &ClaimId) -> Option<CurrentLease> {
+    pub fn lease(&self, id: &TeamClaimId) -> Option<CurrentLease> {
         let found = self.0.group.applied_table().read(|table, _| {
             let claim = table.durable_claim(id)?;
             let record = table.claim(claim)?;
@@ -508,7 +509,11 @@ impl TableReader {
                 name: key.lock.clone(),
                 mode: Mode::Exclusive,
             };
-            let lease = holder.id.as_ref().and_then(|id| self.lease(id));
+            let id = self.read(|table| {
+                let lease = table.lease(*table.lock(&key.lock)?.holders.claims().next()?)?;
+                (holder.id.as_ref() == Some(&lease.id.id)).then(|| lease.id.clone())
+            });
+            let lease = id.and_then(|id| self.lease(&id));
             // The timer is exact, whereas ages of revisions are sampled.
             let timer = lease
                 .as_ref()
@@ -544,7 +549,7 @@ impl TableReader {
     }
 
     /// The reply to a renewal that was applied.
-    pub fn renewal_reply(&self, id: &ClaimId, renewed: Option<RenewedLease>) -> DurableReply {
+    pub fn renewal_reply(&self, id: &TeamClaimId, renewed: Option<RenewedLease>) -> DurableReply {
         let table = self.0.group.applied_table();
         table.read(|table, _| table.renewal_reply(id, renewed))
     }

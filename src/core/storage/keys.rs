@@ -21,7 +21,7 @@
 //! | state | 0, 8, session, seq | DelegationState | as in the lock table |
 //! | state | 0, 9, class, 0, class | sidelock.v1.LockOrderEdge | as in the lock table |
 //! | state | 0, 10, session, seq | Lease | as in the lock table |
-//! | state | 0, 11, id | EndedId | as in the lock table |
+//! | state | 0, 11, id; with a team: 0, 11, id, 0, team | EndedId | as in the lock table |
 //! | state | 0, 12, prefix | PolicyReview | as in the lock table |
 //! | state | 0, 13, prefix | Closure | as in the lock table |
 //! | state | 0, 14, session, seq | sidelock.v1.PendingConsent | as in the lock table |
@@ -29,16 +29,18 @@
 //! | state | 0, 16 | sidelock.v1.Fleet | permanent, overwritten |
 //! | state | 0, 17, hash slot | Slot | as in the lock table |
 //! | state | 0, 18, hash slot, hash slot | JointClaim | as in the lock table |
+//! | state | 0, 19, team | HistoryGap | as in the lock table |
 //! | state | 0, 255 | empty | while a large snapshot is installed |
 //!
 //! Numbers are big-endian, so that keys sort by what they name: the first number is a u32, the second (the kind) a u8,
 //! all others are u64. Kinds are only ever added, never reused. A value is a format byte, the message, and the CRC-32C
-//! of key, format and message. Lock classes contain no control characters, so a zero byte can separate them.
+//! of key, format and message. Lock classes and ids contain no control characters, so a zero byte can end them.
 
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::{ClaimId, ClaimRef, LockName, Revision, Seq, SessionId};
 use sidelock_table::lock_class::LockClass;
 use sidelock_table::state::lock_table::{StoredKey, StoredObject};
+use sidelock_table::team::{Team, TeamClaimId};
 use sidelock_wire::RAFT_GROUP;
 
 /// The format of most values.
@@ -134,7 +136,10 @@ pub fn object(key: &StoredKey) -> Vec<u8> {
         StoredKey::Delegation(claim) => numeric_key(8, &[claim.session.0, claim.seq.0]),
         StoredKey::LockOrder(before, after) => text_key(9, &format!("{before}\0{after}")),
         StoredKey::Lease(claim) => numeric_key(10, &[claim.session.0, claim.seq.0]),
-        StoredKey::EndedId(id) => text_key(11, id.as_str()),
+        StoredKey::EndedId(TeamClaimId { id, team }) => match team.has_prefix() {
+            true => text_key(11, &format!("{id}\0{}", team.0)),
+            false => text_key(11, id.as_str()),
+        },
         StoredKey::PolicyReview(prefix) => text_key(12, prefix),
         StoredKey::Closure(prefix) => text_key(13, prefix),
         StoredKey::PendingConsent(claim) => numeric_key(14, &[claim.session.0, claim.seq.0]),
@@ -144,6 +149,7 @@ pub fn object(key: &StoredKey) -> Vec<u8> {
         StoredKey::JointClaim((first, second)) => {
             numeric_key(18, &[first.number().into(), second.number().into()])
         }
+        StoredKey::HistoryGap(team) => text_key(19, &team.0),
     }
 }
 
@@ -177,10 +183,11 @@ pub fn parse_object(key: &[u8]) -> Option<StoredKey> {
             let (session, seq) = (SessionId(number()?), Seq(number()?));
             (StoredKey::Lease(ClaimRef { session, seq }), 16)
         }
-        11 => (
-            StoredKey::EndedId(ClaimId::parse(text()?).ok()?),
-            rest.len(),
-        ),
+        11 => {
+            let (id, team) = text()?.split_once('\0').unwrap_or((text()?, ""));
+            let id = TeamClaimId::new(&Team(team.into()), &ClaimId::parse(id).ok()?);
+            (StoredKey::EndedId(id), rest.len())
+        }
         12 => (StoredKey::PolicyReview(text()?.into()), rest.len()),
         13 => (StoredKey::Closure(text()?.into()), rest.len()),
         14 => {
@@ -194,6 +201,7 @@ pub fn parse_object(key: &[u8]) -> Option<StoredKey> {
             let pair = (slot(number()?)?, slot(number()?)?);
             (StoredKey::JointClaim(pair), 16)
         }
+        19 => (StoredKey::HistoryGap(Team(text()?.into())), rest.len()),
         _ => return None,
     };
     (rest.len() == length).then_some(key)

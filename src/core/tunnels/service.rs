@@ -9,7 +9,6 @@ use futures::stream::{self, BoxStream, StreamExt};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -20,6 +19,7 @@ use crate::auth::access::{AccessControl, Rights};
 use crate::auth::holder_rights::sidecar_label;
 use crate::raft::group::CurrentGroup;
 use crate::raft::peer_addresses::PeerAddresses;
+use crate::sessions::stream_permits::{StreamPermits, stated_team};
 use crate::timings::RaftTimings;
 use sidelock_config::limits::{SIDECAR_NAME_BYTES_MAX, TUNNEL_CHUNK_BYTES};
 use sidelock_mutants::{self as mutants, Mutant};
@@ -39,7 +39,7 @@ pub struct TunnelContext {
     pub connector: Connector,
     pub registry: TunnelRegistry,
     /// A tunnel needs a file descriptor, as the stream of a sidecar does. So both take these permits.
-    pub session_permits: Arc<Semaphore>,
+    pub session_permits: Arc<StreamPermits>,
     pub shutdown: CancellationToken,
     pub timings: RaftTimings,
 }
@@ -55,7 +55,7 @@ pub struct TunnelService {
 pub fn tunnel_server(context: TunnelContext) -> TunnelServer<TunnelService> {
     let service = TunnelService {
         reachability: Reachability::new(context.connector.clone()),
-        tunnels_max: context.session_permits.available_permits() / 2,
+        tunnels_max: context.session_permits.capacity() / 2,
         context,
     };
     TunnelServer::new(service).max_decoding_message_size(TUNNEL_CHUNK_BYTES + 64)
@@ -91,13 +91,16 @@ impl Tunnel for TunnelService {
         let is_full = || Status::resource_exhausted("this node carries no further tunnels");
         let registration = context.registry.reserve(connection, self.tunnels_max);
         let registration = registration.ok_or_else(is_full)?;
+        let team = stated_team(request.metadata());
         let mut incoming = request.into_inner();
         let first = timeout(FIRST_MESSAGE_TIMEOUT, incoming.message()).await;
         let first = first.unwrap_or(Ok(None))?;
         let first = first.ok_or_else(|| Status::invalid_argument("the tunnel names no member"))?;
         let address = self.member_address(&first)?;
-        let permit = Arc::clone(&context.session_permits).try_acquire_owned();
-        let permit = permit.map_err(|_none| is_full())?;
+        let permit = context
+            .session_permits
+            .try_acquire(team.unwrap_or_default());
+        let permit = permit.ok_or_else(is_full)?;
         let socket = self.connect(&address).await?;
         let sidecar = sidecar_name(&first.sidecar, &rights);
         tracing::info!(sidecar, to = address, "tunnel opened for a sidecar");

@@ -70,7 +70,7 @@ async fn get_lock_history(
     };
     let (page, freshness) = backend.read(query, params.consistency()?).await?;
     let next = page.next().map(|revision| revision.to_string());
-    let list = HistoryList::new(&page.records, next.as_deref()).without(freshness.missing_names());
+    let list = HistoryList::new(&page, next.as_deref()).without(freshness.missing_names());
     Ok(read_response(freshness, &list))
 }
 
@@ -135,6 +135,6 @@ async fn list_history(Backend(backend): Backend, request: Request) -> Result<Res
         page.records.retain(|view| view.record.log_index == 0);
     }
     let next = page.next().map(|revision| revision.to_string());
-    let list = HistoryList::new(&page.records, next.as_deref()).without(freshness.missing_names());
+    let list = HistoryList::new(&page, next.as_deref()).without(freshness.missing_names());
     Ok(read_response(freshness, &list))
 }

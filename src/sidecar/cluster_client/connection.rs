@@ -13,7 +13,7 @@ use futures::stream::{self, Stream, StreamExt};
 use prost::Message;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tonic::metadata::AsciiMetadataValue;
+use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Streaming};
 
@@ -32,7 +32,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::id::SessionKey;
 use sidelock_tls::connector::Connector;
 use sidelock_wire::v1::cluster_client::ClusterClient;
-use sidelock_wire::{FRAME_BYTES_MAX, SESSION_KEY_HEADER, v1};
+use sidelock_wire::{FRAME_BYTES_MAX, NAME_PREFIX_HEADER, SESSION_KEY_HEADER, v1};
 
 /// A node that takes longer to accept a stream counts as unreachable.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -107,6 +107,7 @@ pub struct ConnectOptions {
     pub connector: Connector,
     /// For the list of tunnels at a node.
     pub sidecar_name: Arc<str>,
+    pub name_prefix: Arc<str>,
     /// File with a token for the cluster. Tokens are replaced, so it is read again for each stream, and while one is open.
     pub token_file: Option<TokenFile>,
 }
@@ -363,13 +364,17 @@ fn learn_addresses(connector: &Connector, frame: &v1::CoreFrame) {
     }
 }
 
-/// A request with the sidecar's token, if it has one. With TLS, it also names the session: a node lets a sidecar continue that
-/// one even without a rule, or with an expired token.
+/// A request with the sidecar's name prefix, and its token if it has one. With TLS, it also names the session: a node lets a
+/// sidecar continue that one even without a rule, or with an expired token.
 pub(super) async fn authorized_request<T>(
     host: &impl StreamHost,
     body: T,
 ) -> Result<Request<T>, StreamError> {
     let (options, mut request) = (host.connect_options(), Request::new(body));
+    let prefix = BinaryMetadataValue::from_bytes(options.name_prefix.as_bytes());
+    request
+        .metadata_mut()
+        .insert_bin(NAME_PREFIX_HEADER, prefix);
     if options.connector.credentials().is_some() {
         let key = AsciiMetadataValue::try_from(format!("{:x}", host.session_key().0));
         let mut key = key.expect("digits are valid in a header");

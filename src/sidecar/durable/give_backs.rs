@@ -10,6 +10,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::DurableRelease;
 use sidelock_table::id::ClaimId;
+use sidelock_table::team::Team;
 
 /// Has at most one request for each id. The next request with the id waits until the earlier one is undone.
 #[derive(Debug, Default)]
@@ -60,6 +61,7 @@ impl GiveBacks {
             return;
         };
         let release = DurableRelease {
+            team: Team::default(),
             id: id.clone(),
             attempt: Some(attempt),
             cause,

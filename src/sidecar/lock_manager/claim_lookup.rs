@@ -27,6 +27,7 @@ use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, RenewalNumber};
 use sidelock_table::reply::{DurableReply, Refusal};
+use sidelock_table::team::Team;
 use sidelock_wire::convert::durable::DurableRequest;
 
 impl LockManager {
@@ -113,6 +114,7 @@ impl LockManager {
         // If the outcome stays unknown, others may have the locks.
         self.promises.withdraw(id, None);
         let release = DurableRelease {
+            team: Team::default(),
             id: id.clone(),
             attempt: None,
             cause: EndCause::Released,

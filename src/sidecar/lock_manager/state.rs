@@ -53,8 +53,7 @@ pub struct LockManagerConfig {
     pub clock_margin: ClockMargin,
     /// How long requests are held while no quorum is seen.
     pub no_quorum_after: Duration,
-    /// Prefix of all lock names.
-    pub name_prefix: Arc<str>,
+    pub name_prefix: NamePrefix,
     /// Whether locks can be delegated to this sidecar.
     pub delegations_enabled: bool,
     /// Whether the sidecar has a state directory.
@@ -105,7 +104,7 @@ impl LockManager {
         let session_config = SessionConfig {
             ttl: config.session_ttl,
             identity: config.identity,
-            name_prefix: config.name_prefix.clone(),
+            name_prefix: config.name_prefix.own().clone(),
             clock_margin: config.clock_margin,
             // Two renewals in a row may get lost.
             renew_interval: config.session_ttl / 3,
@@ -113,7 +112,7 @@ impl LockManager {
         let hash_key = StdRng::from_seed(config.rng_seed.map(u8::reverse_bits)).random();
         let (node_count, no_quorum_after) = (config.node_count, config.no_quorum_after);
         Self {
-            name_prefix: NamePrefix(config.name_prefix),
+            name_prefix: config.name_prefix,
             verified_identity: None,
             started_at: now,
             claims: Claims::new(config.persist_claims, &config.memory, hash_key),

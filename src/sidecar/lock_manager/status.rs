@@ -86,7 +86,8 @@ impl LockManager {
             through: None,
         });
         StatusView {
-            name_prefix: self.name_prefix.0.to_string(),
+            name_prefix: self.name_prefix.own().to_string(),
+            shared_prefixes: self.name_prefix.shared().to_vec(),
             mode: self.mode_view(now),
             granted: self.claims.granted_count(),
             queued: self.claims.queued_count(),

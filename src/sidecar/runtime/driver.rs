@@ -104,7 +104,7 @@ impl Config {
                     reserve: Duration::from_millis(100),
                 },
                 no_quorum_after: Duration::from_secs(3),
-                name_prefix: "".into(),
+                name_prefix: NamePrefix::default(),
                 delegations_enabled: true,
                 persist_claims: false,
                 memory: MemoryBudget::default(),
@@ -255,6 +255,7 @@ impl Driver {
         let connect_options = ConnectOptions {
             connector: Connector::new(config.tls),
             sidecar_name: config.lock_manager.identity.clone(),
+            name_prefix: config.lock_manager.name_prefix.own().clone(),
             token_file: config.token_file,
         };
         let telemetry = SidecarTelemetry::new(

@@ -249,17 +249,22 @@ impl Sidecar for Driver {
     ) -> Result<ReadResult<AnyOutput>, Unavailable> {
         let consistency = query.consistency(consistency);
         // A name that is too long cannot be claimed through this sidecar, so it is not shown either.
-        let query = query.add_prefix(&self.name_prefix);
-        let query = query.ok_or(Unavailable::Forbidden(Denial::default()))?;
-        let end = self.clock.now() + query.wait();
-        loop {
-            let left = end.since(self.clock.now()).min(NODE_LONG_POLL_MAX);
-            let mut read = self.read_once(query.with_wait(left), consistency).await?;
-            if query.is_news(&read.value) || self.clock.now() >= end {
-                query.strip_prefix(&mut read.value, &self.name_prefix);
-                return Ok(read);
+        let own = query.add_prefix(&self.name_prefix);
+        let own = own.ok_or(Unavailable::Forbidden(Denial::default()))?;
+        let mut read = self.poll(&own, consistency).await?;
+        for part in query.shared_parts(&self.name_prefix) {
+            match self.poll(&part, consistency).await {
+                Ok(shared) => {
+                    read.linearizable &= shared.linearizable;
+                    read.age = read.age.max(shared.age);
+                    read.value = query.merge(read.value, shared.value);
+                }
+                // A list shows what the rules allow.
+                Err(Unavailable::Forbidden(_)) => {}
+                Err(error) => return Err(error),
             }
         }
+        Ok(read)
     }
 
     async fn break_lock(
@@ -499,6 +504,23 @@ impl Driver {
                 Some(CallerResponse::Call(reply)) => reply.inspect_err(log_wrong_reply),
                 other => Err(missing_response_error(other)),
             },
+        }
+    }
+
+    /// Reads until there is news or the query's wait is over. The query has the cluster's names, and the result the app's.
+    async fn poll(
+        &self,
+        query: &AnyQuery,
+        consistency: Consistency,
+    ) -> Result<ReadResult<AnyOutput>, Unavailable> {
+        let end = self.clock.now() + query.wait();
+        loop {
+            let left = end.since(self.clock.now()).min(NODE_LONG_POLL_MAX);
+            let mut read = self.read_once(query.with_wait(left), consistency).await?;
+            if query.is_news(&read.value) || self.clock.now() >= end {
+                query.strip_prefix(&mut read.value, &self.name_prefix);
+                return Ok(read);
+            }
         }
     }
 

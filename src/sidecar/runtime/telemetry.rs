@@ -10,6 +10,7 @@ use sidelock_config::limits::ATTEMPTS_REPORTED_MAX;
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::{ClaimId, LockName};
+use sidelock_table::team::Team;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
 use sidelock_telemetry::long_waits::{self, LONG_WAIT};
@@ -39,8 +40,11 @@ struct TelemetryState {
 
 impl TelemetryState {
     fn record_attempt(&mut self, now: Instant, mut attempt: FailedAttempts) {
-        self.contention
-            .record_refused_tries(now, &attempt.lock.name, attempt.refused_tries);
+        self.contention.record_refused_tries(
+            now,
+            (&Team::default(), &attempt.lock.name),
+            attempt.refused_tries,
+        );
         if let Some((earlier, at)) = self.attempts.remove(&attempt.series) {
             attempt.refused_tries = attempt.refused_tries.saturating_add(earlier.refused_tries);
             attempt.duration = earlier.duration + now.since(at);
@@ -186,6 +190,7 @@ impl SidecarTelemetry {
             self.metrics.record_handover(took, exemplar);
         }
         let sample = FinishedWait {
+            team: Team::default(),
             claim_id: waited.claim_id.as_str().into(),
             owner: waited.owner.as_str().into(),
             identity: Arc::clone(&self.identity),

@@ -104,6 +104,8 @@ pub struct SessionView {
 pub struct StatusView {
     /// The value of `--name-prefix`.
     pub name_prefix: String,
+    /// Names with these prefixes get no name prefix.
+    pub shared_prefixes: Vec<String>,
     /// The mode and the session.
     pub mode: ModeView,
     /// Claims that hold.

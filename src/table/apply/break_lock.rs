@@ -53,17 +53,7 @@ impl Table {
                 return BreakReply::Partial;
             }
             if break_request.force {
-                let details = EndDetails {
-                    note: note.clone(),
-                    ..EndDetails::new(EndCause::Broken)
-                };
-                let revision = self.end_claim(context, holder, details);
-                context.effects.push(Effect::ClaimEnded {
-                    claim: holder,
-                    revision,
-                    cause: EndCause::Broken,
-                    cycle: Vec::new(),
-                });
+                self.force_release(context, holder, note.clone());
             } else {
                 self.request_release(context, holder, note.clone());
             }
@@ -75,6 +65,26 @@ impl Table {
         } else {
             BreakReply::Requested
         }
+    }
+
+    /// Ends a claim that holds, although its app may still be working.
+    pub(crate) fn force_release(
+        &mut self,
+        context: &mut ApplyContext,
+        claim: ClaimRef,
+        note: Arc<str>,
+    ) {
+        let details = EndDetails {
+            note,
+            ..EndDetails::new(EndCause::Broken)
+        };
+        let revision = self.end_claim(context, claim, details);
+        context.effects.push(Effect::ClaimEnded {
+            claim,
+            revision,
+            cause: EndCause::Broken,
+            cycle: Vec::new(),
+        });
     }
 
     /// Sends a request to the sidecar of a holder, unless it has one already. In the minimum hold of a claim, nobody works

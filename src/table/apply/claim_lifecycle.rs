@@ -338,6 +338,7 @@ impl Table {
         for request in claim.locks.iter() {
             let limit = self.policy_limit_of(&request.name);
             let lock = self.lock_or_insert(&request.name);
+            lock.team.clone_from(&claim.team);
             let first_blocked = lock.first_blocked_position(limit);
             was_contended |= !lock.queue.is_empty();
             let smallest_limit = lock.limits.smallest();
@@ -427,7 +428,8 @@ impl Table {
         if context.changed_locks.insert(name.clone()) {
             self.dirty_keys.insert(StoredKey::Lock(name.clone()));
             if !self.free_locks.is_empty() {
-                self.free_locks.remove(&(before, name.clone()));
+                self.free_locks
+                    .remove(&lock.team, &(before, name.clone()), 1);
             }
         }
     }
@@ -440,6 +442,7 @@ impl Table {
             metadata: acquire.metadata.clone(),
             value: acquire.value.clone(),
             identity: self.charged_identity(claim_ref.session),
+            team: self.team_of(claim_ref.session),
             reserved_arrivals: 0..0,
             quotas: self.quotas_of(claim_ref, &acquire.locks),
             stage: ClaimStage::Waiting {

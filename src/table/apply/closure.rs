@@ -14,6 +14,7 @@ use crate::reply::Refusal;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimStage, HistoryEvent, StoredKey, Table};
 use crate::version::Feature;
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many holders of one lock are asked to leave. A lock with more holders is shared by programs that need no notice each.
 const NOTIFIED_HOLDERS_MAX: usize = 1_024;
@@ -37,6 +38,7 @@ impl Table {
                 let closure = Closure {
                     since,
                     is_revoking: false,
+                    forces: closure.forces && self.has(Feature::NestedClosures),
                     ..closure.clone()
                 };
                 self.closures.insert(prefix.clone(), closure);
@@ -72,6 +74,24 @@ impl Table {
         closure.is_some() && closures_are_enforced() || self.is_evicted(name)
     }
 
+    /// The closure that decides about the holders of a lock: the strictest one that revokes already, or else the newest.
+    pub(crate) fn deciding_closure(&self, name: &LockName) -> Option<&Closure> {
+        let name = name.as_str();
+        let (mut prefix, mut deciding) = longest_prefix(&self.closures, name)?;
+        if !self.has(Feature::NestedClosures) || mutants::is_active(Mutant::InnerClosureHidesOuter)
+        {
+            return Some(deciding);
+        }
+        let rank = |it: &Closure| (it.is_revoking && it.forces, it.is_revoking, it.since);
+        while let Some((last, _)) = prefix.char_indices().next_back()
+            && let Some((shorter, wider)) = longest_prefix(&self.closures, &name[..last])
+        {
+            prefix = shorter;
+            deciding = std::cmp::max_by_key(deciding, wider, |it| rank(it));
+        }
+        Some(deciding)
+    }
+
     /// Why a claim over these locks is refused, if one of them is closed.
     pub(crate) fn closure_refusal(&self, locks: &[LockRequest]) -> Option<Refusal> {
         let names = locks.iter().map(|request| &request.name);
@@ -90,9 +110,10 @@ impl Table {
     /// What the holder of a durable claim must know about the newest closure of its locks. Everybody who reads the claim sees
     /// it, because no single sidecar serves the holder.
     pub(crate) fn leave_request(&self, locks: &[LockRequest]) -> Option<LeaveRequest> {
-        let names = locks.iter().map(|request| request.name.as_str());
-        let closures = names.filter_map(|name| longest_prefix(&self.closures, name));
-        let closures = closures.map(|(_, closure)| closure.clone());
+        let closures = locks
+            .iter()
+            .filter_map(|it| self.deciding_closure(&it.name));
+        let closures = closures.cloned();
         let moves = locks.iter().flat_map(|it| self.move_notice(&it.name));
         let closure = closures.chain(moves).max_by_key(|it| it.since)?;
         Some(LeaveRequest {
@@ -120,8 +141,7 @@ impl Table {
         context: &mut ApplyContext,
         name: &LockName,
     ) -> bool {
-        let closure = longest_prefix(&self.closures, name.as_str());
-        let Some(closure) = closure.map(|(_, closure)| closure.clone()) else {
+        let Some(closure) = self.deciding_closure(name).cloned() else {
             return true;
         };
         while let Some(waiter) = self.locks.get(name).and_then(|lock| lock.queue.first()) {
@@ -143,7 +163,13 @@ impl Table {
             }
             self.ask_to_leave(context, holder, &closure);
         }
-        true
+        // A forced closure frees the lock of any number of holders.
+        let is_held = || {
+            self.locks
+                .get(name)
+                .is_some_and(|it| !it.holders.is_empty())
+        };
+        !(closure.is_revoking && closure.forces && is_held())
     }
 
     /// Notifies a holder that its lock is closed, or revokes its claim if the grace is over.
@@ -154,8 +180,10 @@ impl Table {
         closure: &Closure,
     ) {
         let note: Arc<str> = format!("{}: {}", closure.operator, closure.reason).into();
-        if closure.is_revoking {
-            return self.request_release(context, claim, note);
+        match (closure.is_revoking, closure.forces) {
+            (true, true) => return self.force_release(context, claim, note),
+            (true, false) => return self.request_release(context, claim, note),
+            (false, _) => {}
         }
         let is_asked = context.holders_are_asked || !context.asked_holders.insert(claim);
         if is_asked && self.has(Feature::HoldersAskedOnce) {

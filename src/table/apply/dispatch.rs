@@ -247,8 +247,7 @@ impl Table {
         });
     }
 
-    /// Recalls delegations of the changed locks, notifies watchers, and forgets the oldest free locks beyond
-    /// [`FREE_LOCKS_MAX`].
+    /// Recalls delegations of the changed locks, notifies watchers, and forgets the free locks beyond [`FREE_LOCKS_MAX`].
     fn finish_changed_locks(&mut self, context: &mut ApplyContext) {
         while let Some(name) = context.locks_to_recall.pop_first() {
             self.recall_delegations(context, &name);
@@ -267,8 +266,9 @@ impl Table {
             if lock.is_idle() {
                 self.deferred_queues.remove(&name);
                 if lock.newest_tokens.any.is_some() && !self.is_evicted(&name) {
+                    self.free_locks
+                        .insert(&lock.team, (revision, name.clone()), 1);
                     self.report_free_lock(context, &name);
-                    self.free_locks.insert((revision, name.clone()));
                 } else {
                     self.forget_lock(context, &name);
                 }
@@ -279,9 +279,15 @@ impl Table {
             });
         }
         while self.free_locks.len() > FREE_LOCKS_MAX
-            && let Some((_, oldest)) = self.free_locks.pop_first()
+            && let Some((team, oldest)) = self.free_locks.next_victim()
         {
-            self.forget_lock(context, &oldest);
+            let (team, oldest) = (team.clone(), oldest.clone());
+            if self.free_locks.teams().nth(1).is_some() {
+                let forgotten = &mut self.counters.newest_forgotten_revision;
+                *forgotten = oldest.0.max(*forgotten);
+            }
+            self.free_locks.remove(&team, &oldest, 1);
+            self.forget_lock(context, &oldest.1);
         }
     }
 }

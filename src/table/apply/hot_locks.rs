@@ -167,7 +167,7 @@ impl Table {
             Command::Operate(sequenced) => sequenced,
             Command::Take(take) => return self.joined_queues(&take.acquire),
             Command::ReleaseDurable(release) => {
-                return left_queues(self.leases.claim_of(&release.id));
+                return left_queues(self.leases.claim_of(&self.released_id(release)));
             }
             _ => return None,
         };

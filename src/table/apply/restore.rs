@@ -82,6 +82,7 @@ impl Table {
             operator: "sidelock core --restore".into(),
             grace_ms: quarantine_ms,
             revokes: false,
+            forces: false,
             reopens: true,
             since,
             is_revoking: false,
@@ -147,9 +148,10 @@ impl Table {
 
     /// The old cluster may have granted any of these locks once more, so none of their tokens is current.
     fn forget_free_locks(&mut self) {
-        for (_, name) in std::mem::take(&mut self.free_locks) {
-            self.locks.remove(&name);
-            self.placement.unindex_lock(&name);
+        let free_locks = std::mem::take(&mut self.free_locks);
+        for (_, name) in free_locks.teams().flat_map(|(_, locks)| locks) {
+            self.locks.remove(name);
+            self.placement.unindex_lock(name);
         }
         self.counters.newest_forgotten_token = self.counters.last_token;
     }

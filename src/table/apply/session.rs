@@ -11,6 +11,7 @@ use crate::id::{ClaimRef, Generation, RenewalNumber, Seq, SessionId, SessionKey}
 use crate::reply::{OperationReply, Refusal, RenewalReply, Reply, SequencedReply};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{ClaimRecord, ClaimStage, Session, StoredKey, Table};
+use crate::team::Team;
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -433,6 +434,21 @@ impl Table {
         waiting
             .or_else(|| Some(self.claims_of(id).next()?.0))
             .or_else(|| self.first_unconfirmed(id))
+    }
+
+    /// The team of a session's new claims.
+    pub(crate) fn team_of(&self, session: SessionId) -> Team {
+        let session = self.sessions.get(&session);
+        let session = session.filter(|_| self.has(Feature::Teams));
+        session.map_or_else(Team::default, |it| Team(it.name_prefix.clone()))
+    }
+
+    /// The claim need not be live. A durable claim can outlive its session.
+    pub(crate) fn team_of_claim(&self, claim: ClaimRef) -> Team {
+        match self.claims.get(&claim) {
+            Some(record) => record.team.clone(),
+            None => self.team_of(claim.session),
+        }
     }
 
     /// The host or pod name of the sidecar that requested a claim. A durable claim can outlive its session.

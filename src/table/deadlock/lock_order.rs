@@ -16,10 +16,11 @@ use crate::lock_class::{LockClass, LockOrderEdge, LockOrderInversion, LockOrderS
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::CLAIM_IS_LIVE;
 use crate::state::lock_table::{StoredKey, Table};
+use crate::team::Team;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many edges are kept, at about 300 bytes each. A lock name without a path is a class of its own, so programs can
-/// create any number of classes. Further edges are counted but not kept.
+/// create any number of classes. Further edges of the largest team are counted but not kept.
 pub const ORDER_EDGES_MAX: usize = 4_096;
 /// How many locks of an owner are checked at a grant. The locks of its newest claims count. Otherwise an owner with
 /// thousands of locks would pay for all of them at each grant.
@@ -85,8 +86,9 @@ impl Table {
             })
             .collect();
         let mut search = WorkBudget::with_limit(self.rules.bound(CYCLE_SEARCH_MAX));
+        let team = self.team_of_claim(claim_ref);
         for (edge, sample) in seen {
-            self.record_order_edge(context, &mut search, edge, sample);
+            self.record_order_edge(context, &mut search, &team, edge, sample);
         }
         context.budget.spend(search.used());
     }
@@ -95,13 +97,14 @@ impl Table {
         &mut self,
         context: &mut ApplyContext,
         search: &mut WorkBudget,
+        team: &Team,
         key: (LockClass, LockClass),
         sample: LockOrderSample,
     ) {
         context.budget.spend(1);
         if let Some(edge) = self.lock_order.get_mut(&key) {
             edge.count += 1;
-        } else if self.lock_order.len() >= ORDER_EDGES_MAX {
+        } else if self.lock_order.len() >= ORDER_EDGES_MAX && !self.evict_order_edge(search, team) {
             self.counters.missed_order_edges += 1;
             return;
         } else if !search.has_remaining() {
@@ -112,12 +115,59 @@ impl Table {
             let edge = LockOrderEdge {
                 count: 1,
                 sample,
+                team: team.clone(),
                 closed_cycle,
             };
-            self.lock_order.insert(key.clone(), edge);
+            self.insert_order_edge(key.clone(), edge);
         }
         // The storage writes changed keys in batches, so thousands of counts of one edge cost one write.
         self.dirty_keys.insert(StoredKey::LockOrder(key.0, key.1));
+    }
+
+    /// Returns whether the edge existed.
+    pub(crate) fn insert_order_edge(
+        &mut self,
+        key: (LockClass, LockClass),
+        edge: LockOrderEdge,
+    ) -> bool {
+        let age = (edge.sample.revision, key.clone());
+        self.order_edges_by_team.insert(&edge.team, age, 1);
+        self.lock_order.insert(key, edge).is_some()
+    }
+
+    /// Whether a team has about as many edges as the largest. Only such a team can have missed or lost an edge.
+    pub(crate) fn has_most_order_edges(&self, team: &Team) -> bool {
+        let most = self.order_edges_by_team.largest();
+        let most = most.map_or(0, |(_, edges)| edges.len() as u64);
+        self.order_edges_by_team.weights().of(team) + 1 >= most
+    }
+
+    /// Makes room for an edge of a smaller team. The largest team loses its newest edge, because a reported cycle consists of
+    /// older ones.
+    fn evict_order_edge(&mut self, search: &mut WorkBudget, team: &Team) -> bool {
+        if self.has_most_order_edges(team) || !search.has_remaining() {
+            return false;
+        }
+        let largest = self.order_edges_by_team.largest();
+        let newest = largest.and_then(|(team, edges)| Some((team.clone(), edges.last()?.clone())));
+        let Some((largest, age)) = newest else {
+            return false;
+        };
+        let (since, victim) = &age;
+        let first = (*since, (LockClass::before_all(), LockClass::before_all()));
+        let teams = self.order_edges_by_team.teams();
+        for (_, key) in teams.flat_map(|(_, edges)| edges.range(&first..)) {
+            search.spend(1);
+            if key != victim && has_step(&self.lock_order[key].closed_cycle, victim) {
+                return false;
+            }
+        }
+        self.lock_order.remove(victim);
+        self.order_edges_by_team.remove(&largest, &age, 1);
+        self.counters.missed_order_edges += 1;
+        let (_, (before, after)) = age;
+        self.dirty_keys.insert(StoredKey::LockOrder(before, after));
+        true
     }
 
     /// Reports a new edge that closes a cycle, or that violates the declared order of a policy.
@@ -215,4 +265,9 @@ impl Table {
             .take_while(move |((before, _), _)| before == class)
             .map(|((_, after), _)| after)
     }
+}
+
+fn has_step(cycle: &[LockClass], (before, after): &(LockClass, LockClass)) -> bool {
+    let mut steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
+    steps.any(|step| step == (before, after))
 }

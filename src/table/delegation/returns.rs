@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::lifecycle::ENDED_CLAIMS_MAX;
 use crate::apply::claim_lifecycle::EndDetails;
-use crate::apply::policy::longest_prefix;
 use crate::claim::{EndCause, LockRequest, Mode};
 use crate::collections::holders::{Holder, RecallState};
 use crate::command::{DelegationReturn, RetainedClaim};
@@ -320,6 +319,7 @@ impl Table {
             metadata: retained.metadata.clone(),
             value: None,
             identity: self.charged_identity(claim_ref.session),
+            team: self.team_of(claim_ref.session),
             // Locks whose policy limits claims are never delegated.
             quotas: Vec::new(),
             reserved_arrivals: 0..0,
@@ -339,8 +339,9 @@ impl Table {
         } else {
             self.next_revision()
         };
-        let closure = longest_prefix(&self.closures, request.name.as_str());
-        if let Some((_, closure)) = closure.map(|(prefix, it)| (prefix, it.clone())) {
+        if let Some(mut closure) = self.deciding_closure(&request.name).cloned() {
+            // The claim is no holder yet. The review of a forced closure has not reached this lock, and will end the claim.
+            closure.forces = false;
             self.ask_to_leave(context, claim_ref, &closure);
         }
         let lock = self.lock_or_insert(&request.name);

@@ -5,15 +5,17 @@
 use super::ended_ids::EndedId;
 use super::pending_consent::{PendingConsent, VoteReply};
 use crate::claim::{EndCause, LockRequest};
+use crate::collections::shares::room;
 use crate::command::{ConsentRule, ConsentVote, Take};
 use crate::effect::Effect;
-use crate::id::{ClaimId, ClaimRef, RenewalNumber, Revision, SessionId};
+use crate::id::{ClaimRef, RenewalNumber, Revision, SessionId};
 use crate::reply::{DurableReply, Refusal};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{StoredKey, Table};
+use crate::team::TeamClaimId;
 use crate::version::Feature;
 
-/// How many claims can await consent at the same time. People decide most of them.
+/// How many claims can await consent at the same time, as the capacity that teams divide. People decide most of them.
 pub const CONSENTS_MAX: u32 = 1_000;
 
 impl Table {
@@ -23,9 +25,9 @@ impl Table {
     }
 
     /// The claim with this whole id, if it awaits consent.
-    pub(crate) fn pending_consent(&self, id: &ClaimId) -> Option<&PendingConsent> {
+    pub(crate) fn pending_consent(&self, id: &TeamClaimId) -> Option<&PendingConsent> {
         let mut pending = self.pending_consents.values();
-        pending.find(|pending| pending.take.id() == id)
+        pending.find(|pending| *pending.take.id() == id.id && pending.team == id.team)
     }
 
     /// The rule of the policies that demand consent for these locks.
@@ -52,10 +54,12 @@ impl Table {
         &mut self,
         context: &mut ApplyContext,
         claim: ClaimRef,
-        take: &Take,
+        (id, take): (&TeamClaimId, &Take),
         rule: ConsentRule,
     ) -> DurableReply {
-        if self.pending_consents.len() >= CONSENTS_MAX as usize {
+        let own = self.pending_consents().filter(|it| it.team == id.team);
+        let (own, total) = (own.count() as u64, self.pending_consents.len() as u64);
+        if room(CONSENTS_MAX.into(), own, total) == 0 {
             return DurableReply::Refused(Refusal::TooManyConsents {
                 lock: take.acquire.locks[0].name.clone(),
                 consents_max: CONSENTS_MAX,
@@ -68,6 +72,7 @@ impl Table {
         let pending = PendingConsent {
             claim,
             take: take.clone(),
+            team: id.team.clone(),
             claimant: self.quota_identity(claim.session),
             rule,
             given: Vec::new(),
@@ -76,7 +81,7 @@ impl Table {
         };
         self.pending_consents.insert(claim, pending);
         self.mark_consent(context, claim);
-        self.found(take.id())
+        self.found(id)
     }
 
     /// Counts a vote. With the last one that was needed, the claim queues.
@@ -109,7 +114,8 @@ impl Table {
         }
         self.pending_consents.remove(&claim);
         // Nobody waits for the reply of this command, so the sidecar must confirm even a grant at once.
-        let taken = self.take_lease(context, claim, &pending.take, RenewalNumber(0));
+        let request = (&pending.id(), &pending.take);
+        let taken = self.take_lease(context, claim, request, RenewalNumber(0));
         if let Err(refusal) = taken {
             self.remember_ended(pending, Some(refusal));
         }
@@ -148,7 +154,7 @@ impl Table {
     }
 
     fn remember_ended(&mut self, pending: PendingConsent, refusal: Option<Refusal>) {
-        let id = pending.take.id().clone();
+        let id = pending.id();
         let ended = EndedId {
             claim: pending.summary(),
             locks: pending.take.acquire.locks.as_slice().into(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::claim::EndCause;
 use crate::id::{ClaimId, ClaimRef, RenewalNumber, Revision, SessionId};
+use crate::team::{Team, TeamClaimId};
 
 /// The longest time that one [`crate::command::Command::AdvanceClock`] logs, in milliseconds.
 pub const CLOCK_STEP_MS: u32 = 60_000;
@@ -16,7 +17,7 @@ pub(super) const CONFIRM_TIMEOUT_MS: u32 = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
     /// The whole claim id. Everything else in the table has the shown id.
-    pub id: ClaimId,
+    pub id: TeamClaimId,
     /// See [`crate::command::Take::attempt`].
     pub attempt: u64,
     /// See [`crate::command::Take::fingerprint`].
@@ -71,7 +72,7 @@ pub struct LeaseTimer {
 pub(crate) struct Leases {
     by_claim: BTreeMap<ClaimRef, Lease>,
     /// All leases except those in their minimum hold. Derived from `by_claim`.
-    by_id: BTreeMap<ClaimId, ClaimRef>,
+    by_id: BTreeMap<TeamClaimId, ClaimRef>,
     /// Claims that wait, or whose sidecar has not confirmed the grant. Derived from `by_claim`.
     unconfirmed: BTreeSet<ClaimRef>,
 }
@@ -86,8 +87,18 @@ impl Leases {
         self.by_claim.get_mut(&claim)
     }
 
-    pub(crate) fn claim_of(&self, id: &ClaimId) -> Option<ClaimRef> {
+    pub(crate) fn claim_of(&self, id: &TeamClaimId) -> Option<ClaimRef> {
         self.by_id.get(id).copied()
+    }
+
+    /// The claims of all teams with this id.
+    pub(crate) fn claims_with<'a>(
+        &'a self,
+        id: &'a ClaimId,
+    ) -> impl Iterator<Item = (&'a Team, ClaimRef)> {
+        let claims = self.by_id.range(TeamClaimId::without_team(id)..);
+        let claims = claims.take_while(move |(key, _)| key.id == *id);
+        claims.map(|(key, claim)| (&key.team, *claim))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ClaimRef, &Lease)> {

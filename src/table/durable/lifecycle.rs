@@ -9,10 +9,11 @@ use super::shown_id::with_shown_id;
 use crate::claim::{ClaimSummary, EndCause, LockRequest};
 use crate::command::{DurableRelease, LeaseRenewal, Take};
 use crate::effect::Effect;
-use crate::id::{ClaimId, ClaimRef, RenewalNumber, Revision, SessionId};
+use crate::id::{ClaimRef, RenewalNumber, Revision, SessionId};
 use crate::reply::{DurableReply, OperationReply, Refusal, RenewedLease};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimStage, StoredKey, Table};
+use crate::team::TeamClaimId;
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -25,7 +26,7 @@ impl Table {
         if self.session(take.session).is_none() {
             return DurableReply::UnknownSession;
         }
-        let id = take.id();
+        let id = &self.taken_id(take);
         if let Some(claim) = self.leases.claim_of(id) {
             let lease = self.leases.get(claim);
             let is_same = lease.is_some_and(|lease| {
@@ -44,6 +45,8 @@ impl Table {
         if let Some(refusal) = self.placement_refusal(&take.acquire.locks) {
             return DurableReply::Refused(refusal);
         }
+        // The key that was found may be that of an ended claim without a team.
+        let id = &TeamClaimId::new(&self.team_of(take.session), take.id());
         let revision = self.next_revision();
         let claim = ClaimRef::durable(take.session, revision);
         match self.consent_rule(&take.acquire.locks) {
@@ -54,11 +57,11 @@ impl Table {
                 if let Some(refusal) = closed.filter(|_| self.has(Feature::ClosedBeforeConsent)) {
                     return DurableReply::Refused(refusal);
                 }
-                return self.await_consent(context, claim, take, rule);
+                return self.await_consent(context, claim, (id, take), rule);
             }
             Err(refusal) => return DurableReply::Refused(refusal),
         }
-        match self.take_lease(context, claim, take, RenewalNumber(1)) {
+        match self.take_lease(context, claim, (id, take), RenewalNumber(1)) {
             Ok(()) => self.found(id),
             Err(refusal) => DurableReply::Refused(refusal),
         }
@@ -72,10 +75,9 @@ impl Table {
         &mut self,
         context: &mut ApplyContext,
         claim: ClaimRef,
-        take: &Take,
+        (id, take): (&TeamClaimId, &Take),
         granted: RenewalNumber,
     ) -> Result<(), Refusal> {
-        let id = take.id();
         let acquire = with_shown_id(&take.acquire, claim);
         let number = match self.acquire(context, claim, &acquire, 0) {
             OperationReply::Refused(refusal) => return Err(refusal),
@@ -157,12 +159,13 @@ impl Table {
         context: &mut ApplyContext,
         release: &DurableRelease,
     ) -> DurableReply {
-        if let Some(pending) = self.pending_consent(&release.id)
+        let id = &self.released_id(release);
+        if let Some(pending) = self.pending_consent(id)
             && release.attempt.is_none_or(|it| it == pending.take.attempt)
         {
             self.end_consent(context, pending.claim, None);
         }
-        let claim = self.leases.claim_of(&release.id);
+        let claim = self.leases.claim_of(id);
         let lease = claim.and_then(|claim| self.leases.get(claim));
         let is_unused = release.is_unused && self.has(Feature::UnusedReleases);
         let is_meant = lease.is_some_and(|lease| is_meant(lease, release.attempt, is_unused));
@@ -170,7 +173,7 @@ impl Table {
             (Some(claim), Some(_)) => {
                 // No app knows of the claim, so no minimum hold has begun.
                 self.end_silently(context, claim, release.cause);
-                self.set_used_up(&release.id, is_unused);
+                self.set_used_up(id, is_unused);
             }
             (Some(claim), None) => {
                 let record = self.claims.get(&claim).expect(CLAIM_IS_LIVE);
@@ -182,13 +185,13 @@ impl Table {
                     true => _ = self.end_silently(context, claim, cause),
                     false => self.end_lease(context, claim, cause),
                 }
-                self.set_used_up(&release.id, true);
+                self.set_used_up(id, true);
             }
             (None, Some(_)) => {}
             // The request for a claim that was cancelled may come once more.
-            (None, None) => self.set_used_up(&release.id, true),
+            (None, None) => self.set_used_up(id, true),
         }
-        self.found(&release.id)
+        self.found(id)
     }
 
     /// Ends claims whose last renewal is still the given one.
@@ -301,13 +304,15 @@ impl Table {
         }
     }
 
-    /// Forgets ids that ended up to this revision, and the oldest ones if there are too many.
+    /// Forgets ids that ended up to this revision, and further ones if there are too many.
     pub(crate) fn trim_ended_ids(&mut self, up_to: Revision) {
         let bytes_max = self.ended_id_bytes_max();
+        let mut outdated = self.ended_ids.ended_up_to(up_to, COMMAND_FORGOTTEN_MAX);
         for _ in 0..COMMAND_FORGOTTEN_MAX {
-            let Some(id) = self.ended_ids.pop_outdated(up_to, bytes_max) else {
+            let Some(id) = outdated.pop().or_else(|| self.ended_ids.excess(bytes_max)) else {
                 return;
             };
+            self.ended_ids.remove(&id);
             self.dirty_keys.insert(StoredKey::EndedId(id));
         }
     }
@@ -369,26 +374,26 @@ impl Table {
         self.trim_ended_ids(Revision(0));
     }
 
-    pub(super) fn insert_ended_id(&mut self, id: ClaimId, ended: EndedId) {
+    pub(super) fn insert_ended_id(&mut self, id: TeamClaimId, ended: EndedId) {
         self.ended_ids.insert(id.clone(), ended);
         self.dirty_keys.insert(StoredKey::EndedId(id));
     }
 
     /// See [`EndedId::is_used_up`].
-    fn set_used_up(&mut self, id: &ClaimId, is_used_up: bool) {
+    fn set_used_up(&mut self, id: &TeamClaimId, is_used_up: bool) {
         if self.ended_ids.set_used_up(id, is_used_up) {
             self.dirty_keys.insert(StoredKey::EndedId(id.clone()));
         }
     }
 
-    fn found_or_conflict(&self, id: &ClaimId, is_same_request: bool) -> DurableReply {
+    fn found_or_conflict(&self, id: &TeamClaimId, is_same_request: bool) -> DurableReply {
         match is_same_request {
             true => self.found(id),
             false => DurableReply::Conflict,
         }
     }
 
-    pub(super) fn found(&self, id: &ClaimId) -> DurableReply {
+    pub(super) fn found(&self, id: &TeamClaimId) -> DurableReply {
         self.durable_view(id)
             .map_or(DurableReply::Unknown, DurableReply::Found)
     }

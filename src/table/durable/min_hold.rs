@@ -11,6 +11,7 @@ use crate::id::{ClaimRef, RenewalNumber, Revision};
 use crate::reply::{OperationReply, PreviousState};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{ClaimStage, Table};
+use crate::team::TeamClaimId;
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -78,7 +79,7 @@ impl Table {
     fn min_hold_lease(&self, claim_ref: ClaimRef, left_ms: u32, revision: Revision) -> Lease {
         Lease {
             // Nobody finds a claim in its minimum hold by its id.
-            id: self.claims[&claim_ref].info.claim_id.clone(),
+            id: TeamClaimId::without_team(&self.claims[&claim_ref].info.claim_id),
             attempt: 0,
             fingerprint: 0,
             identity: self.identity_of(claim_ref),

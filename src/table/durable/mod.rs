@@ -6,6 +6,7 @@
 
 pub mod consent;
 pub mod ended_ids;
+mod id_lookup;
 pub mod key_view;
 pub mod lease;
 pub(crate) mod lifecycle;

@@ -6,6 +6,7 @@ use super::shown_id::with_shown_id;
 use crate::claim::ClaimSummary;
 use crate::command::{ConsentRule, Take};
 use crate::id::{ClaimRef, Revision};
+use crate::team::{Team, TeamClaimId};
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// A claim that awaits consent.
@@ -15,6 +16,8 @@ pub struct PendingConsent {
     pub claim: ClaimRef,
     /// With the whole claim id.
     pub take: Take,
+    /// The team that has the id.
+    pub team: Team,
     /// The identity that must not vote.
     pub claimant: Arc<str>,
     /// As it was when the claim was requested.
@@ -28,6 +31,10 @@ pub struct PendingConsent {
 }
 
 impl PendingConsent {
+    pub(super) fn id(&self) -> TeamClaimId {
+        TeamClaimId::new(&self.team, self.take.id())
+    }
+
     /// The claim as others see it.
     pub fn summary(&self) -> ClaimSummary {
         ClaimSummary {

@@ -8,13 +8,14 @@ use super::lease::LeaseState;
 use super::pending_consent::PendingConsent;
 use super::view::{DurableStage, DurableView};
 use crate::claim::{EndCause, LockRequest};
-use crate::id::{ClaimId, ClaimRef, RenewalNumber};
+use crate::id::{ClaimRef, RenewalNumber};
 use crate::reply::{DurableReply, RenewedLease};
 use crate::state::lock_table::{ClaimStage, Table};
+use crate::team::TeamClaimId;
 
 impl Table {
     /// A durable claim, live or ended, by its whole id. `None` if the id is unknown.
-    pub fn durable_view(&self, id: &ClaimId) -> Option<DurableView> {
+    pub fn durable_view(&self, id: &TeamClaimId) -> Option<DurableView> {
         match self.leases.claim_of(id) {
             Some(claim) => self.live_view(claim),
             None => match self.pending_consent(id) {
@@ -25,7 +26,7 @@ impl Table {
     }
 
     /// The locks of a durable claim, live or ended.
-    pub fn durable_locks(&self, id: &ClaimId) -> Option<Arc<[LockRequest]>> {
+    pub fn durable_locks(&self, id: &TeamClaimId) -> Option<Arc<[LockRequest]>> {
         match self.leases.claim_of(id) {
             Some(claim) => Some(self.claim(claim)?.locks.clone()),
             None => match self.pending_consent(id) {
@@ -82,7 +83,7 @@ impl Table {
 
     /// The reply to a renewal by id, from the table after [`crate::command::Command::RenewLeases`] and the element of
     /// its reply for this renewal.
-    pub fn renewal_reply(&self, id: &ClaimId, renewed: Option<RenewedLease>) -> DurableReply {
+    pub fn renewal_reply(&self, id: &TeamClaimId, renewed: Option<RenewedLease>) -> DurableReply {
         let Some(view) = self.durable_view(id) else {
             return DurableReply::Unknown;
         };

@@ -1,8 +1,9 @@
 //! The leases of the table, and when they end.
 
 use super::lease::{CONFIRM_TIMEOUT_MS, Lease, LeaseState, LeaseTimer};
-use crate::id::{ClaimId, ClaimRef, RenewalNumber, Revision};
+use crate::id::{ClaimRef, RenewalNumber, Revision};
 use crate::state::lock_table::{ClaimStage, Table};
+use crate::team::TeamClaimId;
 use crate::version::Feature;
 
 impl Table {
@@ -12,7 +13,7 @@ impl Table {
     }
 
     /// The claim with this whole id, while it awaits consent, waits or holds.
-    pub fn durable_claim(&self, id: &ClaimId) -> Option<ClaimRef> {
+    pub fn durable_claim(&self, id: &TeamClaimId) -> Option<ClaimRef> {
         let pending = || Some(self.pending_consent(id)?.claim);
         self.leases.claim_of(id).or_else(pending)
     }

@@ -18,6 +18,7 @@ use crate::id::{ClaimId, ClaimRef, LockName, RenewalNumber, Revision};
 use crate::reply::{DurableReply, Refusal};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimStage, HistoryEvent, Table};
+use crate::team::TeamClaimId;
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -85,7 +86,7 @@ impl Table {
             lease.is_some_and(|lease| lease.is_key && self.origin.is_before_restore(lease));
         let is_key = lease.is_some_and(|lease| lease.is_key) && !is_lost;
         let holder = KeyHolder {
-            id: lease.filter(|_| is_key).map(|lease| lease.id.clone()),
+            id: lease.filter(|_| is_key).map(|lease| lease.id.id.clone()),
             value: claim.value.clone().filter(|_| !is_lost),
             left_ms: lease.map_or(0, |lease| lease.ttl_ms),
             renewed_at: lease.map_or(*granted_at, |lease| lease.renewed_at),
@@ -131,18 +132,20 @@ impl Table {
     /// Whether this is a resend. A transaction without any trace can be applied again: it has only renewed claims, or others
     /// have replaced all that it did.
     fn was_applied(&self, transaction: &Transaction) -> bool {
+        let team = self.team_of(transaction.session);
         let mut changes = transaction.changes.iter();
         changes.any(|change| match change {
             Change::Take(take) => {
-                let id = take.id();
-                self.leases.claim_of(id).is_some() || self.ended_ids.get(id).is_some()
+                let id = self.taken_id(take);
+                self.leases.claim_of(&id).is_some() || self.ended_ids.get(&id).is_some()
             }
-            Change::Release { id } => {
-                let ended = self.ended_ids.get(id);
+            // On a shared lock, another team may have taken the key.
+            Change::Release { id } => self.ended_ids.teams_with(id).any(|team| {
+                let ended = self.ended_ids.get(&TeamClaimId::new(team, id));
                 ended.is_some_and(|ended| ended.attempt == transaction.attempt)
-            }
+            }),
             Change::Replace { id, .. } => {
-                let claim = self.durable_view(id);
+                let claim = self.durable_view(&self.find_id(&team, id));
                 claim.is_some_and(|claim| claim.attempt == transaction.attempt)
             }
             Change::Renew { .. } => false,
@@ -202,7 +205,7 @@ impl Table {
     /// A claim that awaits consent keeps its id, because it may still get its lock.
     fn pending_refusal(&self, transaction: &Transaction) -> Option<Refusal> {
         let mut takes = transaction.takes();
-        let is_pending = takes.any(|take| self.pending_consent(take.id()).is_some());
+        let is_pending = takes.any(|take| self.pending_consent(&self.taken_id(take)).is_some());
         let text = "another claim with this id awaits consent: use a new id";
         is_pending.then(|| Refusal::Invalid(text.into()))
     }
@@ -359,7 +362,12 @@ impl Table {
     fn take_key(&mut self, context: &mut ApplyContext, take: &Take) {
         let revision = self.next_revision();
         let claim = ClaimRef::durable(take.session, revision);
-        let taken = self.take_lease(context, claim, take, RenewalNumber(1));
+        let taken = self.take_lease(
+            context,
+            claim,
+            (&self.taken_id(take), take),
+            RenewalNumber(1),
+        );
         if taken.is_err() {
             return; // it was checked before
         }
@@ -383,13 +391,14 @@ impl Table {
     }
 
     /// The claim of a Redis client, if the transaction compares its lock. The node has checked the right to these locks only.
-    fn key_claim(&self, transaction: &Transaction, id: &ClaimId) -> Option<ClaimRef> {
-        let claim = self.leases.claim_of(id)?;
-        let is_key = self.leases.get(claim)?.is_key;
-        let lock = &self.claim(claim)?.locks.first()?.name;
-        let mut compares = transaction.compares.iter();
-        let is_compared = compares.any(|compare| compare.lock == *lock);
-        (is_key && is_compared).then_some(claim)
+    pub(crate) fn key_claim(&self, transaction: &Transaction, id: &ClaimId) -> Option<ClaimRef> {
+        let is_compared = |claim: ClaimRef| {
+            let lock = &self.claim(claim)?.locks.first()?.name;
+            transaction.compares.iter().find(|it| it.lock == *lock)
+        };
+        let is_key = |claim: ClaimRef| self.leases.get(claim).is_some_and(|it| it.is_key);
+        let mut claims = self.leases.claims_with(id).map(|(_, claim)| claim);
+        claims.find(|claim| is_key(*claim) && is_compared(*claim).is_some())
     }
 }
 

@@ -398,6 +398,7 @@ impl Table {
             operator: "sidelock fleet".into(),
             grace_ms: max_closed_ms,
             revokes: false,
+            forces: false,
             reopens: true,
             since,
             is_revoking: false,
@@ -411,7 +412,8 @@ impl Table {
         if let Some(lock) = lock
             && !context.changed_locks.contains(name)
         {
-            self.free_locks.remove(&(lock.revision, name.clone()));
+            self.free_locks
+                .remove(&lock.team, &(lock.revision, name.clone()), 1);
             self.forget_lock(context, name);
         }
     }

@@ -18,6 +18,7 @@ use crate::collections::lock_queue::Link;
 use crate::collections::lock_queue::QueuePosition;
 use crate::collections::lock_queue::{LockQueue, QueuedClaim};
 use crate::collections::occupancy::SemaphoreLimits;
+use crate::collections::shares::EvictionOrder;
 use crate::durable::lease::LeaseState;
 use crate::id::{ClaimRef, LockName, PRIORITY_MAX, RenewalNumber, Seq, Token};
 use crate::invariants::lookup::{ensure, mode};
@@ -269,9 +270,10 @@ fn free_locks_are_indexed(table: &Table) -> Result<(), String> {
     let idle =
         |lock: &Lock| lock.holders.is_empty() && lock.queue.is_empty() && lock.delay.is_none();
     let locks = table.locks.iter().filter(|(_, lock)| idle(lock));
-    let expected: BTreeSet<_> = locks
-        .map(|(name, lock)| (lock.revision, name.clone()))
-        .collect();
+    let mut expected = EvictionOrder::default();
+    for (name, lock) in locks {
+        expected.insert(&lock.team, (lock.revision, name.clone()), 1);
+    }
     ensure(table.free_locks == expected, || {
         format!(
             "the index of free locks is {:?}, expected {expected:?}",
@@ -285,7 +287,8 @@ fn free_locks_are_indexed(table: &Table) -> Result<(), String> {
         let lock = table.locks.get(*name);
         lock.is_none_or(|lock| lock.newest_tokens.any.is_none())
     };
-    let useless = table.free_locks.iter().map(|(_, name)| name).find(useless);
+    let free = table.free_locks.teams().flat_map(|(_, locks)| locks);
+    let useless = free.map(|(_, name)| name).find(useless);
     ensure(useless.is_none(), || {
         format!("{useless:?} is kept without a newest token")
     })

@@ -20,6 +20,7 @@ use crate::state::lock_table::{
     ClaimRecord, ClaimStage, Counters, HistoryEvent, HistoryRecord, LockDelay, NewestTokens,
     OwnerClaim, Session, Table,
 };
+use crate::team::Team;
 
 const PERMIT: fn(u32, u32) -> Mode = |permits, limit| Mode::Semaphore { permits, limit };
 
@@ -93,6 +94,7 @@ fn claim(owner: &str, requests: &[(&str, Mode)], stage: ClaimStage) -> ClaimReco
         metadata: BTreeMap::new(),
         value: None,
         identity: "pod".into(),
+        team: Team::default(),
         quotas: Vec::new(),
         stage,
     }
@@ -235,7 +237,9 @@ fn valid_table() -> Table {
         exclusive: token(8),
         semaphore: None,
     };
-    table.free_locks.insert((Revision(7), lock_name("f")));
+    table
+        .free_locks
+        .insert(&Team::default(), (Revision(7), lock_name("f")), 1);
     for (before, after, closes) in [
         ("a", "b", &[][..]),
         ("b", "c", &[]),
@@ -262,11 +266,10 @@ fn add_order_edge(table: &mut Table, before: &str, after: &str, closes: &[&str])
             identity: "pod".into(),
             revision: Revision(5),
         },
+        team: Team::default(),
         closed_cycle: closes.iter().map(|name| lock_class(name)).collect(),
     };
-    table
-        .lock_order
-        .insert((lock_class(before), lock_class(after)), edge);
+    table.insert_order_edge((lock_class(before), lock_class(after)), edge);
 }
 
 fn order_edge_mut<'a>(table: &'a mut Table, before: &str, after: &str) -> &'a mut LockOrderEdge {
@@ -285,6 +288,7 @@ fn history_record(event: HistoryEvent) -> HistoryRecord {
         claim: claim_ref(1, 1),
         info: claim_info("ann"),
         identity: "pod".into(),
+        team: Team::default(),
         details: Default::default(),
     }
 }
@@ -345,9 +349,12 @@ const CORRUPTIONS: &[Corruption] = &[
             claim("gil", &[("a", Mode::Exclusive)], waiting(1)),
         );
     }),
-    ("free_locks_are_indexed", |t| t.free_locks.clear()),
     ("free_locks_are_indexed", |t| {
-        t.free_locks.insert((Revision(8), lock_name("a")));
+        t.free_locks = Default::default()
+    }),
+    ("free_locks_are_indexed", |t| {
+        t.free_locks
+            .insert(&Team::default(), (Revision(8), lock_name("a")), 1);
     }),
     ("free_locks_are_indexed", |t| {
         t.locks.entry(lock_name("f")).or_default().newest_tokens.any = None;
@@ -358,7 +365,8 @@ const CORRUPTIONS: &[Corruption] = &[
             let lock = t.locks.entry(name.clone()).or_default();
             lock.revision = Revision(number);
             lock.newest_tokens.any = token(1);
-            t.free_locks.insert((Revision(number), name));
+            t.free_locks
+                .insert(&Team::default(), (Revision(number), name), 1);
         }
     }),
     ("totals_agree_with_claims", |t| {
@@ -438,8 +446,12 @@ const CORRUPTIONS: &[Corruption] = &[
         let all = (1..10_002).map(|at| (Revision(at), record.clone()));
         t.history.extend(all);
     }),
-    ("usage_agrees_with_objects", |t| t.usage.claim_bytes += 1),
-    ("usage_agrees_with_objects", |t| t.usage.history_bytes += 1),
+    ("usage_agrees_with_objects", |t| {
+        _ = t.usage.bytes_by_team.add(&Team::default(), 1)
+    }),
+    ("usage_agrees_with_objects", |t| {
+        t.history_by_team.insert(&Team::default(), Revision(1), 1)
+    }),
     ("deadlocks_are_indexed", |t| {
         t.deadlock_records.insert(Revision(1));
     }),

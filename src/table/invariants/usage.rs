@@ -1,26 +1,35 @@
 //! The invariant of the bytes that the quota counts.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use super::lookup::ensure;
+use crate::collections::shares::EvictionOrder;
 use crate::state::lock_table::Table;
-use crate::state::usage_counts::{IdentityUsage, Usage};
+use crate::state::usage_counts::Usage;
 
-/// The counted bytes are the sums over the claims and the history records.
+/// The counted bytes and edges are the sums over the claims, the history records and the lock order.
 pub(super) fn usage_agrees_with_objects(table: &Table) -> Result<(), String> {
-    let mut by_identity: BTreeMap<Arc<str>, IdentityUsage> = BTreeMap::new();
+    let mut expected = Usage::default();
     for (name, claim) in &table.claims {
-        let own = by_identity.entry(claim.identity.clone()).or_default();
+        let bytes = claim.footprint(name.is_durable());
+        let own = expected
+            .by_identity
+            .entry(claim.identity.clone())
+            .or_default();
         own.claims += 1;
-        own.bytes += claim.footprint(name.is_durable());
+        own.bytes += bytes;
+        expected.bytes_by_team.add(&claim.team, bytes);
     }
-    let expected = Usage {
-        claim_bytes: by_identity.values().map(|own| own.bytes).sum(),
-        history_bytes: table.history.values().map(|it| it.footprint()).sum(),
-        by_identity,
-    };
     ensure(table.usage == expected, || {
         format!("the usage is {:?}, expected {expected:?}", table.usage)
-    })
+    })?;
+    let (mut records, mut edges) = (EvictionOrder::default(), EvictionOrder::default());
+    for (at, record) in &table.history {
+        records.insert(&record.team, *at, record.footprint());
+    }
+    for (key, edge) in &table.lock_order {
+        edges.insert(&edge.team, (edge.sample.revision, key.clone()), 1);
+    }
+    ensure(
+        table.history_by_team == records && table.order_edges_by_team == edges,
+        || "the shares of history or lock order differ from their objects".to_owned(),
+    )
 }

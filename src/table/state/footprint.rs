@@ -39,6 +39,7 @@ impl ClaimRecord {
             value,
             stage: _,
             identity: _,
+            team: _,
             quotas: _,
             reserved_arrivals: _,
         } = self;

@@ -1,13 +1,15 @@
-//! The history of the lock table: one record for each change of a claim.
+//! The history of the lock table: one record for each change of a claim. When it is full, the team whose records are largest in
+//! sum loses its oldest one.
 
 use std::sync::Arc;
 
-use super::lock_table::{HistoryEvent, HistoryRecord, Table};
+use super::lock_table::{HistoryEvent, HistoryRecord, StoredKey, Table};
 use super::record_details::RecordDetails;
 use crate::claim::{ClaimInfo, EndCause, LockRequest, WaitEdge};
 use crate::id::{ClaimRef, Revision};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::CLAIM_IS_LIVE;
+use crate::team::Team;
 use crate::version::Feature;
 
 /// How many records are kept unless an operator chose another number. The leader also drops old records, with
@@ -63,9 +65,9 @@ impl Table {
         self.history.len() > self.history_limit() as usize || self.has_excess_history_bytes()
     }
 
-    /// The newest record stays, because the command that has made it may add details.
+    /// One record stays, however large it is.
     fn has_excess_history_bytes(&self) -> bool {
-        self.usage.history_bytes > self.history_bytes_max() && self.history.len() > 1
+        self.history_by_team.weights().total() > self.history_bytes_max() && self.history.len() > 1
     }
 
     /// The next revision. Every change has its own.
@@ -107,25 +109,26 @@ impl Table {
             claim: claim_ref,
             info: self.rules.recorded_info(info),
             identity: self.identity_of(claim_ref),
+            team: self.team_of_claim(claim_ref),
         };
         if record.event.cycle().is_some() {
             self.deadlock_records.insert(revision);
         }
         let bytes = record.footprint();
-        self.usage.history_bytes += bytes;
+        self.history_by_team.insert(&record.team, revision, bytes);
         self.count_unstored(bytes);
         self.history.insert(revision, record);
         // After the limit was reduced, each new record replaces two old ones.
         for _ in 0..2 {
             if self.has_excess_history() {
-                self.forget_oldest_record();
+                self.evict_record();
             }
         }
         for _ in 0..REPLACED_RECORDS_MAX {
             if !self.has_excess_history_bytes() {
                 break;
             }
-            self.forget_oldest_record();
+            self.evict_record();
         }
         revision
     }
@@ -152,22 +155,60 @@ impl Table {
 
     /// Drops the records up to and including `up_to` and those beyond the limit, [`COMMAND_TRIMS_MAX`] at most.
     pub(crate) fn trim_history(&mut self, context: &mut ApplyContext, up_to: Revision) {
+        self.forget_history_gaps(up_to);
         for _ in 0..self.rules.bound(COMMAND_TRIMS_MAX) {
-            let has_excess = self.has_excess_history();
-            let oldest = self.history.first_key_value();
-            if !oldest.is_some_and(|(oldest, _)| has_excess || *oldest <= up_to) {
-                return;
+            match self.history.first_key_value() {
+                Some((oldest, _)) if *oldest <= up_to => _ = self.remove_record(*oldest),
+                Some(_) if self.has_excess_history() => self.evict_record(),
+                Some(_) | None => return,
             }
-            self.forget_oldest_record();
             context.budget.spend(1);
         }
     }
 
-    fn forget_oldest_record(&mut self) {
-        if let Some((at, record)) = self.history.pop_first() {
-            self.usage.history_bytes -= record.footprint();
-            self.deadlock_records.remove(&at);
-            self.history_dropped = at;
+    /// The newest record that was dropped to make room, of the teams for which `is_read` holds. 0 if there is none.
+    pub(crate) fn newest_evicted_record(&self, is_read: impl Fn(&Team) -> bool) -> Revision {
+        let gaps = self.history_gaps.iter().filter(|(team, _)| is_read(team));
+        gaps.map(|(_, newest)| *newest).max().unwrap_or_default()
+    }
+
+    fn evict_record(&mut self) {
+        let victim = self.history_by_team.next_victim().map(|(_, at)| *at);
+        let Some((at, record)) = victim.and_then(|at| Some((at, self.remove_record(at)?))) else {
+            return;
+        };
+        if !self.has(Feature::Teams) {
+            return;
         }
+        // Readers select by name, and any team may read a shared lock.
+        let mut names = record.locks.iter().map(|lock| lock.name.as_str());
+        let team = match names.all(|name| record.team.covers(name)) {
+            true => record.team,
+            false => Team::default(),
+        };
+        let newest = self.history_gaps.entry(team.clone()).or_default();
+        *newest = at.max(*newest);
+        self.dirty_keys.insert(StoredKey::HistoryGap(team));
+    }
+
+    /// Records of this age would be gone by now in any case.
+    fn forget_history_gaps(&mut self, up_to: Revision) {
+        for (team, _) in self.history_gaps.extract_if(.., |_, at| *at <= up_to) {
+            self.dirty_keys.insert(StoredKey::HistoryGap(team));
+        }
+    }
+
+    fn remove_record(&mut self, at: Revision) -> Option<HistoryRecord> {
+        let is_oldest = self.history.keys().next() == Some(&at);
+        let record = self.history.remove(&at)?;
+        self.history_by_team
+            .remove(&record.team, &at, record.footprint());
+        self.deadlock_records.remove(&at);
+        if is_oldest {
+            self.history_dropped = at;
+        } else if at <= self.reported_revision {
+            self.evicted_records.push(at);
+        }
+        Some(record)
     }
 }

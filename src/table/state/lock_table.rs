@@ -14,6 +14,7 @@ use crate::collections::holders::Holders;
 use crate::collections::lock_queue::LockQueue;
 use crate::collections::lock_queue::QueuePosition;
 use crate::collections::occupancy::SemaphoreLimits;
+use crate::collections::shares::EvictionOrder;
 use crate::collections::work_budget::EntryBudget;
 use crate::command::{Closure, GrantHints, Policy};
 use crate::deadlock::wait_changes::WaitChanges;
@@ -23,8 +24,8 @@ use crate::durable::pending_consent::PendingConsent;
 use crate::fleet::hash_slot::HashSlot;
 use crate::fleet::placement::{Fleet, JointClaim, Placement, Slot, SlotPair};
 use crate::id::{
-    ClaimId, ClaimRef, DURABLE_SEQS, DelayNumber, Generation, LockName, OwnerId, RenewalNumber,
-    Revision, Seq, SessionId, SessionKey, Token,
+    ClaimRef, DURABLE_SEQS, DelayNumber, Generation, LockName, OwnerId, RenewalNumber, Revision,
+    Seq, SessionId, SessionKey, Token,
 };
 use crate::lock_class::{LockClass, LockOrderEdge};
 use crate::reply::OperationReply;
@@ -32,6 +33,7 @@ use crate::rules::Rules;
 use crate::state::delegation_state::DelegationState;
 use crate::state::record_details::RecordDetails;
 use crate::state::usage_counts::Usage;
+use crate::team::{Team, TeamClaimId};
 
 /// The replicated lock table. Equal logs give equal tables, byte for byte.
 ///
@@ -56,7 +58,7 @@ pub struct Table {
     /// Locks with waiters. Derived from `locks`.
     pub(crate) contended_locks: BTreeSet<LockName>,
     /// Free locks that are kept for their newest tokens, ordered by their last change. Derived from `locks`.
-    pub(crate) free_locks: BTreeSet<(Revision, LockName)>,
+    pub(crate) free_locks: EvictionOrder<(Revision, LockName)>,
     pub(crate) policies: BTreeMap<Arc<str>, Policy>,
     pub(crate) closures: BTreeMap<Arc<str>, Closure>,
     pub(crate) pending_consents: BTreeMap<ClaimRef, PendingConsent>,
@@ -70,10 +72,16 @@ pub struct Table {
     pub(crate) claim_counts: BTreeMap<QuotaKey, u32>,
     pub(crate) usage: Usage,
     pub(crate) history: BTreeMap<Revision, HistoryRecord>,
+    /// Weighted by their bytes. Derived from `history`.
+    pub(crate) history_by_team: EvictionOrder<Revision>,
+    /// The newest record of each team that was dropped to make room.
+    pub(crate) history_gaps: BTreeMap<Team, Revision>,
     /// The records of `history` that report a deadlock. Derived from `history`.
     pub(crate) deadlock_records: BTreeSet<Revision>,
     /// The observed orders of two lock classes: the class that was held, then the class that was taken.
     pub(crate) lock_order: BTreeMap<(LockClass, LockClass), LockOrderEdge>,
+    /// In the order of their first observations. Derived from `lock_order`.
+    pub(crate) order_edges_by_team: EvictionOrder<(Revision, (LockClass, LockClass))>,
     /// Derived from `claims`.
     pub(crate) waiting_claims: BTreeSet<ClaimRef>,
     /// How many claims are delegations. Derived from `delegation_states`.
@@ -102,6 +110,8 @@ pub struct Table {
     pub(crate) reported_revision: Revision,
     /// Not replicated: history records up to this revision are dropped.
     pub(crate) history_dropped: Revision,
+    /// Not replicated: the stored records that were dropped since [`Table::take_changes`], while older ones stay.
+    pub(crate) evicted_records: Vec<Revision>,
 }
 
 /// The number of objects in the table.
@@ -159,6 +169,8 @@ pub struct Counters {
     /// The newest token of all forgotten locks. For this token and all smaller ones, the table does not know whether
     /// later grants followed.
     pub newest_forgotten_token: u64,
+    /// The last change of all free locks that were forgotten while several teams had some. Older ones may still be kept.
+    pub newest_forgotten_revision: Revision,
     /// The time that [`crate::command::Command::AdvanceClock`] has logged, in milliseconds. Never more than has really
     /// passed.
     pub clock_ms: u64,
@@ -219,6 +231,7 @@ pub struct ClaimRecord {
     /// The identity whose share of the table's quota the claim uses. Empty if the claim is older than
     /// [`crate::version::Feature::Quota`].
     pub identity: Arc<str>,
+    pub team: Team,
     /// The limits of claims for which this claim counts. Usually there are none.
     pub quotas: Vec<QuotaKey>,
     /// Unused arrival numbers for the claims that wait at the sidecar. `0..0` unless a delegation was requested.
@@ -274,6 +287,8 @@ pub struct Lock {
     pub revision: Revision,
     /// Checksums of the values of the last two Redis clients that held the lock, the newest first. 0: there was none.
     pub value_checksums: [u32; 2],
+    /// The team of the last claim that has ended. The lock counts for it while it is free.
+    pub(crate) team: Team,
     /// The limits that live semaphore claims state. Derived from `claims`.
     pub(crate) limits: SemaphoreLimits,
 }
@@ -314,6 +329,7 @@ pub struct HistoryRecord {
     pub info: ClaimInfo,
     /// The identity of its sidecar: a host or pod name.
     pub identity: Arc<str>,
+    pub team: Team,
 }
 
 /// The change that a history record reports.
@@ -377,7 +393,7 @@ pub enum StoredKey {
     LockOrder(LockClass, LockClass),
     /// The lease of a live durable claim.
     Lease(ClaimRef),
-    EndedId(ClaimId),
+    EndedId(TeamClaimId),
     /// An incomplete review of a policy, by prefix.
     PolicyReview(Arc<str>),
     /// A closed prefix.
@@ -390,6 +406,7 @@ pub enum StoredKey {
     /// A hash slot that was closed or has moved.
     Slot(HashSlot),
     JointClaim(SlotPair),
+    HistoryGap(Team),
 }
 
 /// The value of a [`StoredKey`].
@@ -407,6 +424,7 @@ pub enum StoredObject {
         revision: Revision,
         /// See [`Lock::value_checksums`].
         value_checksums: [u32; 2],
+        team: Team,
         /// Set if the queue of the lock is deferred.
         deferred: Option<DeferredQueue>,
     },
@@ -423,6 +441,8 @@ pub enum StoredObject {
     Fleet(Fleet),
     Slot(Slot),
     JointClaim(JointClaim),
+    /// The newest record of a team that was dropped to make room.
+    HistoryGap(Revision),
 }
 
 impl PartialEq for Table {
@@ -450,8 +470,11 @@ impl PartialEq for Table {
             claim_counts,
             usage,
             history,
+            history_by_team,
+            history_gaps,
             deadlock_records,
             lock_order,
+            order_edges_by_team,
             waiting_claims,
             delegation_count,
             deferred_queues,
@@ -468,6 +491,7 @@ impl PartialEq for Table {
             unstored_large_bytes: _,
             reported_revision: _,
             history_dropped: _,
+            evicted_records: _,
         } = self;
         *counters == other.counters
             && *sessions == other.sessions
@@ -490,6 +514,9 @@ impl PartialEq for Table {
             && *claim_counts == other.claim_counts
             && *usage == other.usage
             && *history == other.history
+            && *history_by_team == other.history_by_team
+            && *history_gaps == other.history_gaps
+            && *order_edges_by_team == other.order_edges_by_team
             && *deadlock_records == other.deadlock_records
             && *lock_order == other.lock_order
             && *waiting_claims == other.waiting_claims

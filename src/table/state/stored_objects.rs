@@ -147,6 +147,10 @@ impl Table {
                 let joint = self.placement.joint_claim(*pair).cloned();
                 joint.map(StoredObject::JointClaim)
             }
+            StoredKey::HistoryGap(team) => {
+                let newest = self.history_gaps.get(team).copied();
+                newest.map(StoredObject::HistoryGap)
+            }
             StoredKey::PolicyReview(prefix) => {
                 let next = self.policy_reviews.get(prefix).cloned();
                 next.map(StoredObject::PolicyReview)
@@ -241,6 +245,12 @@ impl Table {
                 StoredObject::JointClaim(it.clone()),
             )
         });
+        let gaps = self.history_gaps.iter().map(|(team, newest)| {
+            (
+                StoredKey::HistoryGap(team.clone()),
+                StoredObject::HistoryGap(*newest),
+            )
+        });
         counters
             .into_iter()
             .chain(sessions)
@@ -260,6 +270,7 @@ impl Table {
             .chain(fleet)
             .chain(slots)
             .chain(joint_claims)
+            .chain(gaps)
     }
 
     /// Builds a table from stored objects in any order. [`Table::take_changes`] does not return them again.
@@ -307,6 +318,7 @@ impl Table {
                     newest_tokens,
                     revision,
                     value_checksums,
+                    team,
                     deferred,
                 },
             ) => {
@@ -318,6 +330,7 @@ impl Table {
                     newest_tokens,
                     revision,
                     value_checksums,
+                    team,
                     ..Lock::default()
                 };
                 self.locks.insert(name, Box::new(lock)).is_some()
@@ -325,12 +338,13 @@ impl Table {
             (StoredKey::Policy(prefix), StoredObject::Policy(it)) => {
                 self.policies.insert(prefix, it).is_some()
             }
-            (StoredKey::History(at), StoredObject::History(it)) => {
-                self.usage.history_bytes += it.footprint();
+            (StoredKey::History(at), StoredObject::History(mut it)) => {
+                self.history_by_team.weights().share_text(&mut it.team);
+                self.history_by_team.insert(&it.team, at, it.footprint());
                 self.history.insert(at, it).is_some()
             }
             (StoredKey::LockOrder(before, after), StoredObject::LockOrder(it)) => {
-                self.lock_order.insert((before, after), it).is_some()
+                self.insert_order_edge((before, after), it)
             }
             (StoredKey::Lease(claim), StoredObject::Lease(it)) => self.leases.insert(claim, it),
             (StoredKey::EndedId(id), StoredObject::EndedId(it)) => {
@@ -358,6 +372,9 @@ impl Table {
                 self.placement.insert_joint_claim(pair, it);
                 is_duplicate
             }
+            (StoredKey::HistoryGap(team), StoredObject::HistoryGap(newest)) => {
+                self.history_gaps.insert(team, newest).is_some()
+            }
             (StoredKey::Closure(prefix), StoredObject::Closure(it)) => {
                 self.closures.insert(prefix, it).is_some()
             }
@@ -382,7 +399,8 @@ impl Table {
                 | StoredKey::Origin
                 | StoredKey::Fleet
                 | StoredKey::Slot(_)
-                | StoredKey::JointClaim(_),
+                | StoredKey::JointClaim(_)
+                | StoredKey::HistoryGap(_),
                 _mismatch,
             ) => return Err(LoadError::WrongObjectKind(key)),
         };
@@ -492,8 +510,9 @@ impl Table {
     }
 
     fn index_locks(&mut self) -> Result<(), LoadError> {
-        for (name, lock) in &self.locks {
+        for (name, lock) in &mut self.locks {
             self.placement.index_lock(name);
+            self.free_locks.weights().share_text(&mut lock.team);
             if !lock.queue.is_empty() {
                 self.contended_locks.insert(name.clone());
             }
@@ -503,7 +522,8 @@ impl Table {
             if lock.newest_tokens.any.is_none() {
                 return Err(LoadError::UnusedLock(name.clone()));
             }
-            self.free_locks.insert((lock.revision, name.clone()));
+            self.free_locks
+                .insert(&lock.team, (lock.revision, name.clone()), 1);
         }
         Ok(())
     }
@@ -514,6 +534,7 @@ impl Table {
             newest_tokens: lock.newest_tokens,
             revision: lock.revision,
             value_checksums: lock.value_checksums,
+            team: lock.team.clone(),
             deferred: self.deferred_queues.get(name),
         }
     }

@@ -25,8 +25,8 @@ const UNSTORED_REVISIONS_MAX: u64 = 65_536;
 pub struct StateChanges {
     /// The changed objects. If [`Table::object`] returns `None` for a key, the storage deletes the object.
     pub keys: Vec<StoredKey>,
-    /// The storage deletes the history up to this revision. Records are added and dropped in order, so this number
-    /// replaces a key for each record.
+    /// The storage deletes the history up to this revision. Most records are dropped in order, so this number
+    /// replaces their keys.
     pub history_dropped: Revision,
 }
 
@@ -52,6 +52,8 @@ impl Table {
     pub fn take_changes(&mut self) -> StateChanges {
         let mut keys = self.dirty_keys.take();
         keys.extend(self.new_history_keys());
+        let evicted = std::mem::take(&mut self.evicted_records);
+        keys.extend(evicted.into_iter().map(StoredKey::History));
         self.reported_revision = self.counters.revision;
         self.unstored_large_bytes = 0;
         StateChanges {

@@ -28,7 +28,7 @@ impl Usage {
         let own = self.by_identity.entry(claim.identity.clone()).or_default();
         own.claims += 1;
         own.bytes += bytes;
-        self.claim_bytes += bytes;
+        self.bytes_by_team.add(&claim.team, bytes);
         bytes
     }
 
@@ -40,14 +40,15 @@ impl Usage {
         let bytes = claim.footprint(claim_ref.is_durable());
         own.claims -= 1;
         own.bytes -= bytes;
-        self.claim_bytes -= bytes;
+        self.bytes_by_team.remove(&claim.team, bytes);
         if own.claims == 0 {
             self.by_identity.remove(&claim.identity);
         }
     }
 
-    /// Lets all loaded claims of an identity share one copy of its text.
+    /// Lets all loaded claims share one copy of the texts of their identity and team.
     pub(crate) fn share_identity(&self, claim: &mut ClaimRecord) {
+        self.bytes_by_team.share_text(&mut claim.team);
         if let Some((known, _)) = self.by_identity.get_key_value(&claim.identity) {
             claim.identity = known.clone();
         }
@@ -62,8 +63,8 @@ impl Table {
         let largest = identities.into_iter().take(identities_max);
         UsageView {
             quota_bytes: self.quota_bytes(),
-            claim_bytes: self.usage.claim_bytes,
-            history_bytes: self.usage.history_bytes,
+            claim_bytes: self.usage.bytes_by_team.total(),
+            history_bytes: self.history_by_team.weights().total(),
             ended_id_bytes: self.ended_ids.bytes(),
             identities: largest.map(|(name, own)| (name.clone(), *own)).collect(),
         }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::collections::shares::Shares;
+
 /// The live claims of one identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct IdentityUsage {
@@ -10,11 +12,10 @@ pub struct IdentityUsage {
     pub bytes: u64,
 }
 
-/// Derived from the claims and the history.
+/// Derived from the claims.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Usage {
     /// Only identities that have claims.
     pub(crate) by_identity: BTreeMap<Arc<str>, IdentityUsage>,
-    pub(crate) claim_bytes: u64,
-    pub(crate) history_bytes: u64,
+    pub(crate) bytes_by_team: Shares,
 }

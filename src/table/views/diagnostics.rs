@@ -83,7 +83,8 @@ pub struct DeclaredOrder {
 pub struct LockOrderView {
     /// Sorted by the class that was held, then by the class that was taken.
     pub edges: Vec<(LockClass, LockClass, LockOrderEdge)>,
-    /// How many orders were observed but not recorded, because there were too many edges.
+    /// How many orders were observed but not recorded, because there were too many edges. 0 if the reader sees no
+    /// team that can have missed one.
     pub missed_edges: u64,
     /// Sorted by `after`.
     pub declared: Vec<DeclaredOrder>,
@@ -219,9 +220,15 @@ impl Table {
         });
         let declared =
             declared.filter(|it| visible.overlaps(&it.before) && visible.overlaps(&it.after));
+        let mut teams = self.order_edges_by_team.teams().map(|(team, _)| team);
+        let is_affected = teams.any(|it| visible.overlaps(&it.0) && self.has_most_order_edges(it));
         LockOrderView {
             edges: edges.collect(),
-            missed_edges: self.counters.missed_order_edges,
+            missed_edges: if is_affected {
+                self.counters.missed_order_edges
+            } else {
+                0
+            },
             declared: declared.collect(),
             violated_policies: violations.collect(),
         }

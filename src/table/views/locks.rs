@@ -173,17 +173,33 @@ pub struct HistoryQuery {
     pub source: HistorySource,
     /// Selects records with a lock whose name starts with this text, which may be empty.
     pub prefix: String,
+    /// The same for the locks that a sidecar shares with other teams.
+    pub shared_prefixes: Vec<String>,
     /// Selects newer records.
     pub after: Revision,
     pub limit: usize,
+}
+
+impl HistoryQuery {
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        let prefixes = std::iter::once(&self.prefix).chain(&self.shared_prefixes);
+        prefixes.map(String::as_str)
+    }
+
+    pub fn selects(&self, record: &HistoryRecord) -> bool {
+        let mut names = record.locks.iter().map(|request| request.name.as_str());
+        names.any(|name| self.prefixes().any(|prefix| name.starts_with(prefix)))
+    }
 }
 
 /// A page of history records, oldest first or newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryPage {
     pub records: Vec<HistoryView>,
-    /// No record from the start of the page to this revision is missing.
+    /// The page has all kept records from its start to this revision.
     pub up_to: Revision,
+    /// Records up to this revision that the query selects may have been dropped to make room. 0 if none was.
+    pub dropped_up_to: Revision,
     /// Whether the next page may have more records.
     pub has_more: bool,
 }
@@ -228,10 +244,11 @@ impl Table {
     pub fn has_changed_since(&self, name: &LockName, after: Revision) -> bool {
         match self.lock(name) {
             Some(lock) => lock.revision > after,
-            None => self
-                .free_locks
-                .first()
-                .is_some_and(|(oldest, _)| *oldest > after),
+            None => {
+                let oldest = self.free_locks.teams().filter_map(|(_, it)| it.first());
+                oldest.min().is_some_and(|(oldest, _)| *oldest > after)
+                    || self.counters.newest_forgotten_revision > after
+            }
         }
     }
 
@@ -292,22 +309,30 @@ impl Table {
         (found, None)
     }
 
+    /// [`HistoryPage::dropped_up_to`] for the history of one lock.
+    pub fn lock_history_gap(&self, name: &LockName) -> Revision {
+        self.newest_evicted_record(|team| team.covers(name.as_str()))
+    }
+
     /// Records of all locks, oldest first.
     pub fn history_after(&self, query: &HistoryQuery) -> HistoryPage {
-        let prefix = query.prefix.as_str();
         let mut page = HistoryPage {
             records: Vec::new(),
             up_to: query.after.max(self.counters().revision),
+            dropped_up_to: Revision(0),
             has_more: false,
         };
         if query.source != HistorySource::Table {
             return page;
         }
+        let gap = self.newest_evicted_record(|team| query.prefixes().any(|it| team.overlaps(it)));
+        if gap > query.after {
+            page.dropped_up_to = gap;
+        }
         let mut compared = 0; // a record can name 64 locks
         let newer = (Bound::Excluded(query.after), Bound::Unbounded);
         for (walked, (revision, record)) in self.history.range(newer).enumerate() {
-            let mut names = record.locks.iter().map(|request| request.name.as_str());
-            if names.any(|name| name.starts_with(prefix)) {
+            if query.selects(record) {
                 page.records
                     .push(HistoryView::new(*revision, record.clone()));
             }

@@ -25,12 +25,15 @@ impl NameFilter {
         Self { prefixes }
     }
 
+    /// The names that pass both filters.
+    pub fn intersection(&self, other: &Self) -> Self {
+        let own = self.prefixes().filter(|it| other.covers(it));
+        Self::new(own.chain(other.prefixes().filter(|it| self.covers(it))))
+    }
+
     /// The names of this filter that also start with `prefix`.
     pub fn under(&self, prefix: &str) -> Self {
-        match self.covers(prefix) {
-            true => Self::new([prefix]),
-            false => Self::new(self.prefixes().filter(|own| own.starts_with(prefix))),
-        }
+        self.intersection(&Self::new([prefix]))
     }
 
     pub fn contains(&self, name: &LockName) -> bool {
@@ -72,7 +75,7 @@ impl NameFilter {
         })
     }
 
-    fn prefixes(&self) -> impl Iterator<Item = &str> {
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         self.prefixes.iter().map(String::as_str)
     }
 }

@@ -20,6 +20,7 @@ convert_enum!(VoteReply <=> v1::VoteOutcome, else Range {
 convert_struct!(PendingConsent <=> v1::PendingConsent {
     claim: session + seq,
     take,
+    team,
     claimant,
     rule,
     given,

@@ -6,6 +6,7 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_claim_id,
     parse_lock_name, require,
 };
+use super::field::decode_team;
 use crate::{convert_struct, v1};
 use sidelock_table::claim::ClaimSummary;
 use sidelock_table::duration::millis;
@@ -96,6 +97,7 @@ pub(super) fn encode_order_edge(
         after: after.to_owned(),
         count: edge.count,
         sample: Some((&edge.sample).into()),
+        team: edge.team.0.to_string(),
         closed_cycle: edge.closed_cycle.iter().map(LockClass::to_string).collect(),
     }
 }
@@ -110,6 +112,7 @@ impl TryFrom<v1::LockOrderEdge> for LockOrderEdge {
         Ok(Self {
             count: edge.count,
             sample: sample.try_into()?,
+            team: decode_team(edge.team),
             closed_cycle: closes.collect::<ConvertResult<_>>()?,
         })
     }

@@ -9,7 +9,7 @@ use super::diagnostics;
 use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
 };
-use super::field::{Field, fields, zero_if_none};
+use super::field::{Field, decode_team, fields, zero_if_none};
 use super::fleet::{decode_fleet, encode_fleet};
 use super::policy::{decode_policies, encode_policies};
 use super::read::encode_history_record;
@@ -24,6 +24,7 @@ use sidelock_table::state::lock_table::{
     ClaimRecord, ClaimStage, Counters, LockDelay, NewestTokens, Origin, QuotaKey, Session,
     StoredKey, StoredObject,
 };
+use sidelock_table::team::Team;
 use sidelock_table::version;
 use sidelock_table::views::locks::HistoryView;
 
@@ -84,12 +85,14 @@ pub fn encode_object(key: &StoredKey, object: &StoredObject) -> Vec<u8> {
             newest_tokens,
             revision,
             value_checksums,
+            team,
             deferred,
         } => encode_lock(
             *delay,
             *newest_tokens,
             *revision,
             *value_checksums,
+            team,
             *deferred,
         )
         .encode_to_vec(),
@@ -110,6 +113,10 @@ pub fn encode_object(key: &StoredKey, object: &StoredObject) -> Vec<u8> {
         StoredObject::Fleet(fleet) => encode_fleet(fleet).encode_to_vec(),
         StoredObject::Slot(slot) => disk::Slot::from(slot).encode_to_vec(),
         StoredObject::JointClaim(joint) => disk::JointClaim::from(joint).encode_to_vec(),
+        StoredObject::HistoryGap(newest) => disk::HistoryGap {
+            newest_dropped: newest.0,
+        }
+        .encode_to_vec(),
         StoredObject::PolicyReview(next) => disk::PolicyReview {
             next_after: next.as_ref().map(ToString::to_string).unwrap_or_default(),
         }
@@ -130,7 +137,7 @@ pub fn decode_object(key: &StoredKey, bytes: &[u8]) -> Result<StoredObject, Stor
         StoredKey::Delegation(_) => {
             StoredObject::Delegation(disk::DelegationState::decode(bytes)?.try_into()?)
         }
-        StoredKey::Lock(_) => decode_lock(&disk::Lock::decode(bytes)?)?,
+        StoredKey::Lock(_) => decode_lock(disk::Lock::decode(bytes)?)?,
         StoredKey::Policy(_) => StoredObject::Policy(v1::Policy::decode(bytes)?.try_into()?),
         StoredKey::History(_) => {
             let view = HistoryView::try_from(v1::HistoryRecord::decode(bytes)?)?;
@@ -151,6 +158,9 @@ pub fn decode_object(key: &StoredKey, bytes: &[u8]) -> Result<StoredObject, Stor
         StoredKey::Slot(_) => StoredObject::Slot(disk::Slot::decode(bytes)?.try_into()?),
         StoredKey::JointClaim(_) => {
             StoredObject::JointClaim(disk::JointClaim::decode(bytes)?.try_into()?)
+        }
+        StoredKey::HistoryGap(_) => {
+            StoredObject::HistoryGap(Revision(disk::HistoryGap::decode(bytes)?.newest_dropped))
         }
         StoredKey::PolicyReview(_) => {
             let next = disk::PolicyReview::decode(bytes)?.next_after;
@@ -181,7 +191,8 @@ fn reply_seq(key: &StoredKey) -> Seq {
         | StoredKey::Origin
         | StoredKey::Fleet
         | StoredKey::Slot(_)
-        | StoredKey::JointClaim(_) => Seq(0),
+        | StoredKey::JointClaim(_)
+        | StoredKey::HistoryGap(_) => Seq(0),
     }
 }
 
@@ -205,7 +216,8 @@ fn history_revision(key: &StoredKey) -> Revision {
         | StoredKey::Origin
         | StoredKey::Fleet
         | StoredKey::Slot(_)
-        | StoredKey::JointClaim(_) => Revision(0),
+        | StoredKey::JointClaim(_)
+        | StoredKey::HistoryGap(_) => Revision(0),
     }
 }
 
@@ -229,7 +241,8 @@ fn order_classes(key: &StoredKey) -> (&str, &str) {
         | StoredKey::Origin
         | StoredKey::Fleet
         | StoredKey::Slot(_)
-        | StoredKey::JointClaim(_) => ("", ""),
+        | StoredKey::JointClaim(_)
+        | StoredKey::HistoryGap(_) => ("", ""),
     }
 }
 
@@ -330,6 +343,7 @@ convert_struct!(Counters <=> disk::Counters, before_decode = complete_counters {
     last_arrival,
     missed_order_edges,
     newest_forgotten_token,
+    newest_forgotten_revision,
     clock_ms,
     clock_revision,
     history_limit,
@@ -363,6 +377,7 @@ convert_struct!(ClaimRecord <=> disk::Claim {
     value,
     stage,
     identity,
+    team,
     quotas,
     reserved_arrivals: reserved_arrivals_start + reserved_arrivals_end,
 });
@@ -392,6 +407,7 @@ fn encode_lock(
     newest_tokens: NewestTokens,
     revision: Revision,
     [newest_value, value_before]: [u32; 2],
+    team: &Team,
     deferred: Option<DeferredQueue>,
 ) -> disk::Lock {
     disk::Lock {
@@ -404,11 +420,12 @@ fn encode_lock(
         revision: revision.0,
         newest_value,
         value_before,
+        team: team.encode(),
         deferred: deferred.encode(),
     }
 }
 
-fn decode_lock(lock: &disk::Lock) -> ConvertResult<StoredObject> {
+fn decode_lock(lock: disk::Lock) -> ConvertResult<StoredObject> {
     Ok(StoredObject::Lock {
         delay: lock.delay_number.map(|delay| LockDelay {
             number: DelayNumber(delay),
@@ -422,6 +439,7 @@ fn decode_lock(lock: &disk::Lock) -> ConvertResult<StoredObject> {
         },
         revision: Revision(lock.revision),
         value_checksums: [lock.newest_value, lock.value_before],
+        team: decode_team(lock.team),
         deferred: Field::decode("Lock.deferred", lock.deferred)?,
     })
 }

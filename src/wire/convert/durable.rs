@@ -107,7 +107,7 @@ fn check_times(take: &v1::TakeDurable) -> ConvertResult<()> {
     Ok(())
 }
 
-convert_struct!(DurableRelease <=> v1::ReleaseDurable { id, attempt, cause, is_unused: unused });
+convert_struct!(DurableRelease <=> v1::ReleaseDurable { id, team, attempt, cause, is_unused: unused });
 
 convert_wrapper!(DurableReply <=> v1::DurableReply.reply, else Missing);
 
@@ -183,7 +183,7 @@ impl From<disk::LeaseExpiry> for (ClaimRef, RenewalNumber) {
 
 convert_struct!(Lease <=> disk::Lease {
     state: revoked + min_hold + is_last,
-    id,
+    id: id + team,
     attempt,
     fingerprint,
     identity,

@@ -11,6 +11,7 @@ use sidelock_table::id::{
     ClaimId, ClaimRef, DelayNumber, Generation, LockName, OwnerId, RenewalNumber, Revision, Seq,
     SessionId, SessionKey, Token,
 };
+use sidelock_table::team::{Team, TeamClaimId};
 
 /// A value that a message stores as `Wire`: the type of one field, or a tuple for several.
 pub trait Field<Wire>: Sized {
@@ -46,6 +47,10 @@ fields! {
     u64 as Option<u64>: |number| Some(*number), |field, number| require(field, number);
     String as String: |text| text.clone(), |_, text| Ok(text);
     Arc<str> as String: |text| String::from(&**text), |_, text| Ok(text.into());
+    Team as String: |team| String::from(&*team.0), |_, text| Ok(decode_team(text));
+    TeamClaimId as (String, String):
+        |key| (key.id.encode(), key.team.encode()),
+        |field, (id, team)| Ok(Self { id: Field::decode(field, id)?, team: decode_team(team) });
     BTreeMap<String, String> as Self: |pairs| pairs.clone(), |_, pairs| Ok(pairs);
 
     DelayNumber as u64: |number| number.0, |_, raw| Ok(Self(raw));
@@ -146,5 +151,13 @@ pub mod micros {
 
     pub fn decode(_: &'static str, micros: u64) -> ConvertResult<Duration> {
         Ok(Duration::from_micros(micros))
+    }
+}
+
+/// The empty team needs no allocation.
+pub(super) fn decode_team(text: String) -> Team {
+    match text.is_empty() {
+        true => Team::default(),
+        false => Team(text.into()),
     }
 }

@@ -52,6 +52,7 @@ convert_struct!(Closure <=> disk::Closure {
     operator,
     grace_ms,
     revokes,
+    forces,
     reopens,
     since,
     is_revoking,

@@ -5,6 +5,7 @@ use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
     parse_token, require,
 };
+use super::field::decode_team;
 use super::field::fields;
 use crate::{convert_oneof, convert_struct, v1};
 use sidelock_table::claim::{ClaimSummary, LockRequest, Mode};
@@ -130,6 +131,7 @@ pub(super) fn encode_history_record(
             &record.identity,
         )),
         event: Some((&record.event).into()),
+        team: record.team.0.to_string(),
         hidden_lock_count: 0,
         unix_ms: 0,
         // Without details, the bytes are those of earlier releases.
@@ -158,6 +160,7 @@ impl TryFrom<v1::HistoryRecord> for HistoryView {
                 claim: claim.claim,
                 info: claim.info,
                 identity: claim.identity,
+                team: decode_team(record.team),
             },
         })
     }

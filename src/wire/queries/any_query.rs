@@ -18,7 +18,7 @@ const OWN_OUTPUT: &str = "the query has made or accepted this output";
 /// A query with a place in the protobuf messages. The list of queries implements this.
 pub trait ListedQuery: Query {
     fn erase(self) -> AnyQuery;
-    fn request_field(request: Self::Request, name_prefix: &str) -> v1::query::Query;
+    fn request_field(request: Self::Request, name_prefix: &NamePrefix) -> v1::query::Query;
     fn reply_field(reply: Self::Reply) -> v1::query_reply::Reply;
 }
 
@@ -27,11 +27,11 @@ pub struct AnyQuery(Arc<dyn ErasedQuery>);
 
 impl AnyQuery {
     pub(super) fn new(query: impl ListedQuery) -> Self {
-        Self::under(query, Arc::default())
+        Self::under(query, NamePrefix::default())
     }
 
-    /// A query of a sidecar with this name prefix. Its output shows no other locks.
-    pub(super) fn under(query: impl ListedQuery, name_prefix: Arc<str>) -> Self {
+    /// A query of a sidecar with this name prefix. Its output shows only the locks that the sidecar's apps can use.
+    pub(super) fn under(query: impl ListedQuery, name_prefix: NamePrefix) -> Self {
         Self(Arc::new(Erased { query, name_prefix }))
     }
 
@@ -67,6 +67,7 @@ pub trait ErasedQuery: Any + Debug + Send + Sync {
     fn with_wait(&self, wait: Duration) -> AnyQuery;
     fn items_max(&self) -> Option<usize>;
     fn add_prefix(&self, prefix: &NamePrefix) -> Option<AnyQuery>;
+    fn shared_parts(&self, prefix: &NamePrefix) -> Vec<AnyQuery>;
     fn encode(&self) -> v1::query::Query;
     fn access(&self) -> Access<'_>;
     fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName>;
@@ -87,7 +88,7 @@ pub trait ErasedQuery: Any + Debug + Send + Sync {
 #[derive(Debug)]
 struct Erased<Q> {
     query: Q,
-    name_prefix: Arc<str>,
+    name_prefix: NamePrefix,
 }
 
 impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
@@ -119,7 +120,14 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
 
     fn add_prefix(&self, prefix: &NamePrefix) -> Option<AnyQuery> {
         let query = self.query.clone().add_prefix(prefix)?;
-        Some(AnyQuery::under(query, prefix.0.clone()))
+        Some(AnyQuery::under(query, prefix.clone()))
+    }
+
+    fn shared_parts(&self, prefix: &NamePrefix) -> Vec<AnyQuery> {
+        let parts = self.query.shared_parts(prefix).into_iter();
+        parts
+            .map(|it| AnyQuery::under(it, prefix.clone()))
+            .collect()
     }
 
     fn encode(&self) -> v1::query::Query {
@@ -128,7 +136,7 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
 
     fn access(&self) -> Access<'_> {
         match self.query.access() {
-            Access::Filtered("") => Access::Filtered(&self.name_prefix),
+            Access::Filtered("") => Access::Filtered(self.name_prefix.own()),
             access => access,
         }
     }
@@ -138,7 +146,7 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> AnyOutput {
-        let visible = visible.under(&self.name_prefix);
+        let visible = visible.intersection(&self.name_prefix.reach());
         let mut output = self.query.run(source, &visible);
         self.query.redact(&mut output, &visible);
         AnyOutput::new::<Q>(output)
@@ -253,7 +261,7 @@ macro_rules! list_queries {
                 AnyQuery::new(self)
             }
 
-            fn request_field(request: Self::Request, _name_prefix: &str) -> RequestField {
+            fn request_field(request: Self::Request, _name_prefix: &NamePrefix) -> RequestField {
                 RequestField::$request(request)
             }
 
@@ -267,10 +275,12 @@ macro_rules! list_queries {
                 AnyQuery::new(self)
             }
 
-            fn request_field(request: Self::Request, name_prefix: &str) -> RequestField {
-                let name_prefix = name_prefix.to_owned();
-                let query = Some(DiagnosticField::$field(request));
-                RequestField::Diagnostic($crate::v1::DiagnosticQuery { query, name_prefix })
+            fn request_field(request: Self::Request, name_prefix: &NamePrefix) -> RequestField {
+                RequestField::Diagnostic($crate::v1::DiagnosticQuery {
+                    query: Some(DiagnosticField::$field(request)),
+                    name_prefix: name_prefix.own().to_string(),
+                    shared_prefixes: name_prefix.shared().to_vec(),
+                })
             }
 
             fn reply_field(reply: Self::Reply) -> ReplyField {
@@ -285,7 +295,9 @@ macro_rules! list_queries {
                 $(RequestField::$request(it) => <$plain>::decode(it)?.erase(),)*
                 RequestField::Diagnostic(it) => match require("DiagnosticQuery.query", it.query)? {
                     $(DiagnosticField::$field(request) => {
-                        AnyQuery::under(<$diagnostic>::decode(request)?, it.name_prefix.into())
+                        let prefix = NamePrefix::new(&it.name_prefix).sharing(&it.shared_prefixes);
+                        let prefix = require("DiagnosticQuery.shared_prefixes", prefix.ok())?;
+                        AnyQuery::under(<$diagnostic>::decode(request)?, prefix)
                     })*
                 },
                 RequestField::BreakLock(_) | RequestField::Durable(_) => return Ok(None),

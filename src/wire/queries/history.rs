@@ -65,10 +65,12 @@ impl Query for GetHistory {
     }
 
     fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
-        let (mut records, next) =
-            source.read(|table| table.lock_history(&self.name, self.before, self.limit));
+        let ((mut records, next), dropped_up_to) = source.read(|table| {
+            let page = table.lock_history(&self.name, self.before, self.limit);
+            (page, table.lock_history_gap(&self.name))
+        });
         source.fill_times(&mut records);
-        page_of(records, next)
+        page_of(records, next, dropped_up_to)
     }
 
     fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
@@ -84,12 +86,14 @@ impl Query for GetHistory {
         v1::History {
             records,
             next_before,
+            dropped_up_to: output.dropped_up_to.0,
         }
     }
 
     fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
         let next = (reply.next_before > 0).then_some(Revision(reply.next_before));
-        Ok(page_of(decode_all(reply.records)?, next))
+        let dropped_up_to = Revision(reply.dropped_up_to);
+        Ok(page_of(decode_all(reply.records)?, next, dropped_up_to))
     }
 
     fn shows_local_grants(&self) -> bool {
@@ -102,10 +106,11 @@ impl Query for GetHistory {
 
     /// Revisions of a lock increase across moves, so one cursor fits all clusters.
     fn merge(&self, one: Self::Output, other: Self::Output) -> Self::Output {
+        let dropped_up_to = one.dropped_up_to.max(other.dropped_up_to);
         let pages = [one, other].map(|page| (page.records, page.has_more));
         let (records, has_more) = merge_sorted(pages, self.limit, |view| Reverse(view.revision));
         let next = records.last().filter(|_| has_more).map(|it| it.revision);
-        page_of(records, next)
+        page_of(records, next, dropped_up_to)
     }
 }
 
@@ -150,13 +155,16 @@ impl Query for ListHistory {
     }
 
     fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
-        self.query.prefix.insert_str(0, &prefix.0);
+        let query = &mut self.query;
+        query.shared_prefixes = prefix.shared_under(&query.prefix);
+        query.prefix.insert_str(0, prefix.before(&query.prefix));
         Some(self)
     }
 
     fn encode(&self) -> Self::Request {
         v1::ListHistory {
             prefix: self.query.prefix.clone(),
+            shared_prefixes: self.query.shared_prefixes.clone(),
             limit: u32::try_from(self.query.limit).unwrap_or(u32::MAX),
             after: self.query.after.0,
             attempts: self.query.source == HistorySource::Attempts,
@@ -172,6 +180,7 @@ impl Query for ListHistory {
                 false => HistorySource::Table,
             },
             prefix: request.prefix,
+            shared_prefixes: request.shared_prefixes,
             after: Revision(request.after),
             limit: (request.limit as usize).clamp(1, PAGE_MAX),
         };
@@ -191,8 +200,9 @@ impl Query for ListHistory {
         if self.query.after != Revision(0) || self.query.source != HistorySource::Table {
             return Vec::new();
         }
+        let visible = &visible.intersection(&NameFilter::new(self.query.prefixes()));
         let list = ListQuery {
-            prefix: self.query.prefix.clone(),
+            prefix: String::new(),
             state: None,
             limit: PAGE_MAX,
             after: None,
@@ -218,10 +228,9 @@ impl Query for ListHistory {
     /// Also removes the records without a readable lock under the prefix.
     fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
         redact_records(&mut output.records, visible);
-        output.records.retain(|view| {
-            let mut locks = view.record.locks.iter();
-            locks.any(|lock| lock.name.as_str().starts_with(&self.query.prefix))
-        });
+        output
+            .records
+            .retain(|view| self.query.selects(&view.record));
     }
 
     fn encode_output(output: &Self::Output) -> Self::Reply {
@@ -245,10 +254,15 @@ impl Query for ListHistory {
     }
 }
 
-fn page_of(records: Vec<HistoryView>, next: Option<Revision>) -> HistoryPage {
+fn page_of(
+    records: Vec<HistoryView>,
+    next: Option<Revision>,
+    dropped_up_to: Revision,
+) -> HistoryPage {
     let last = records.last().map(|record| record.revision);
     HistoryPage {
         up_to: next.or(last).unwrap_or_default(),
+        dropped_up_to,
         has_more: next.is_some(),
         records,
     }

@@ -142,12 +142,23 @@ impl Query for ListLocks {
     }
 
     fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
-        self.prefix.insert_str(0, &prefix.0);
+        let prefix = prefix.before(&self.prefix);
+        self.prefix.insert_str(0, prefix);
         if let Some(cursor) = &mut self.cursor {
-            cursor.insert_str(0, &prefix.0);
+            cursor.insert_str(0, prefix);
             LockName::parse(cursor).ok()?;
         }
         Some(self)
+    }
+
+    fn shared_parts(&self, prefix: &NamePrefix) -> Vec<Self> {
+        let shared = prefix.shared_under(&self.prefix).into_iter();
+        shared
+            .map(|prefix| Self {
+                prefix,
+                ..self.clone()
+            })
+            .collect()
     }
 
     fn encode(&self) -> Self::Request {
@@ -236,7 +247,7 @@ impl Query for ListLocks {
             GetLock::strip_prefix(lock, prefix);
         }
         if let Some(cursor) = &mut output.next_cursor
-            && let Some(rest) = cursor.strip_prefix(&*prefix.0)
+            && let Some(rest) = cursor.strip_prefix(&**prefix.own())
         {
             *cursor = rest.to_owned();
         }

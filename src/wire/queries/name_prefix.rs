@@ -1,4 +1,5 @@
-//! Adds the sidecar's prefix to the lock names that its apps use, and removes it from what the cluster returns.
+//! Adds the sidecar's prefix to the lock names that its apps use, and removes it from what the cluster returns. Names
+//! under a shared prefix stay as they are, so they are the same lock for all teams.
 
 use std::sync::Arc;
 
@@ -7,27 +8,87 @@ use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
 use sidelock_table::views::name_filter::NameFilter;
 
-/// The prefix; empty by default.
-#[derive(Debug, Clone)]
-pub struct NamePrefix(pub Arc<str>);
+/// By default, names stay as they are.
+#[derive(Debug, Clone, Default)]
+pub struct NamePrefix {
+    own: Arc<str>,
+    /// Sorted. None starts with another.
+    shared: Arc<[String]>,
+}
 
 impl NamePrefix {
+    pub fn new(own: &str) -> Self {
+        Self {
+            own: own.into(),
+            shared: Arc::default(),
+        }
+    }
+
+    /// Without a prefix of its own, a sidecar shares all locks anyway.
+    ///
+    /// # Errors
+    /// A text for the operator, if a lock could have two names.
+    pub fn sharing(self, shared: &[String]) -> Result<Self, String> {
+        if self.own.is_empty() {
+            return Ok(self);
+        }
+        let own = NameFilter::new([&*self.own]);
+        if let Some(prefix) = shared.iter().find(|it| own.overlaps(it)) {
+            return Err(format!(
+                "the shared prefix {prefix:?} overlaps the name prefix {:?}: share a prefix that is no team's",
+                self.own
+            ));
+        }
+        let shared = NameFilter::new(shared.iter().map(String::as_str));
+        let shared = shared.prefixes().map(str::to_owned).collect();
+        Ok(Self { shared, ..self })
+    }
+
+    pub fn own(&self) -> &Arc<str> {
+        &self.own
+    }
+
+    pub fn shared(&self) -> &[String] {
+        &self.shared
+    }
+
+    /// The cluster's names of all locks that the apps can use.
+    pub fn reach(&self) -> NameFilter {
+        NameFilter::new(self.shared.iter().map(String::as_str).chain([&*self.own]))
+    }
+
+    /// What the cluster has before the names that start with an app's text.
+    pub(super) fn before(&self, text: &str) -> &str {
+        match self.shared.iter().any(|it| text.starts_with(it)) {
+            true => "",
+            false => &self.own,
+        }
+    }
+
+    /// The shared prefixes that an app's shorter prefix selects.
+    pub(super) fn shared_under(&self, text: &str) -> Vec<String> {
+        let shared = self.shared.iter();
+        let longer = shared.filter(|it| it.len() > text.len() && it.starts_with(text));
+        longer.cloned().collect()
+    }
+
     /// The name of an app's lock in the cluster.
     ///
     /// # Errors
     /// A text for the app, if the name becomes too long.
     pub fn add(&self, name: &LockName) -> Result<LockName, String> {
-        if self.0.is_empty() {
+        let prefix = self.before(name.as_str());
+        if prefix.is_empty() {
             return Ok(name.clone());
         }
-        LockName::parse(&format!("{}{name}", self.0))
+        LockName::parse(&format!("{prefix}{name}"))
             .map_err(|error| format!("the lock name with this sidecar's prefix {error}"))
     }
 
     /// The app's name for a lock. Names without the prefix stay as they are.
     pub fn strip(&self, name: &LockName) -> LockName {
-        let rest = name.as_str().strip_prefix(&*self.0);
-        rest.filter(|_| !self.0.is_empty())
+        let rest = name.as_str().strip_prefix(&*self.own);
+        rest.filter(|_| !self.own.is_empty())
             .and_then(|rest| LockName::parse(rest).ok())
             .unwrap_or_else(|| name.clone())
     }
@@ -48,7 +109,7 @@ impl NamePrefix {
 
     /// The policies that can apply to the locks of this sidecar.
     pub fn own_policies(&self, policies: &PolicySet) -> PolicySet {
-        let own = NameFilter::new([&*self.0]);
+        let own = self.reach();
         let mut policies = policies.clone();
         policies.retain(|prefix, _| own.overlaps(prefix));
         policies

@@ -12,11 +12,17 @@ pub struct Page<T> {
 impl<T> Page<T> {
     /// Merges two pages that are sorted by `key`, whose text is the cursor.
     pub fn merge<K: Ord + ToString>(self, other: Self, limit: usize, key: fn(&T) -> K) -> Self {
-        let parts = [self, other].map(|page| (page.items, page.next_cursor.is_some()));
-        let (items, has_more) = merge_sorted(parts, limit, key);
-        let last = items.last().filter(|_| has_more);
+        // A page can end after its last item, or have none: a node looks at only so many locks.
+        let end = self.next_cursor.into_iter().chain(other.next_cursor).min();
+        let mut items = self.items;
+        items.extend(other.items);
+        items.sort_by_key(key);
+        items.retain(|item| end.as_ref().is_none_or(|end| key(item).to_string() <= *end));
+        let is_cut = items.len() > limit;
+        items.truncate(limit);
+        let last = items.last().filter(|_| is_cut);
         Self {
-            next_cursor: last.map(|item| key(item).to_string()),
+            next_cursor: last.map(|item| key(item).to_string()).or(end),
             items,
         }
     }
@@ -40,4 +46,19 @@ pub(super) fn merge_sorted<T, K: Ord>(
     let has_more = end.is_some() || items.len() > limit;
     items.truncate(limit);
     (items, has_more)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_page_with_a_cursor_does_not_end_the_list() {
+        let page = |items: &[&'static str], next: Option<&str>| Page {
+            items: items.to_vec(),
+            next_cursor: next.map(str::to_owned),
+        };
+        let merged = page(&[], Some("m")).merge(page(&["a", "z"], None), 10, |it| *it);
+        assert_eq!(merged, page(&["a"], Some("m")));
+    }
 }

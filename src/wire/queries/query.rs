@@ -52,6 +52,12 @@ pub trait Query: Debug + Clone + Eq + Send + Sync + 'static {
         Some(self)
     }
 
+    /// For a list that is sorted by the app's names: one more query for each shared prefix that it covers. The sidecar
+    /// [merges](Self::merge) the outputs.
+    fn shared_parts(&self, _prefix: &NamePrefix) -> Vec<Self> {
+        Vec::new()
+    }
+
     fn encode(&self) -> Self::Request;
 
     fn decode(request: Self::Request) -> Result<Self, ConvertError>;

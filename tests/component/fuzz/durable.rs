@@ -12,6 +12,7 @@ use sidelock::table::command::Change;
 use sidelock::table::command::{Command, LeaseRenewal, Take};
 use sidelock::table::effect::Effect;
 use sidelock::table::id::{ClaimRef, LockName, RenewalNumber, Revision, SessionId};
+use sidelock::table::team::TeamClaimId;
 use sidelock::wire::convert::durable::DurableRequest;
 use sidelock::wire::{disk, v1};
 
@@ -33,6 +34,7 @@ pub fn request(dice: &mut Dice, table: &Table, session: SessionId) -> Option<Com
             value: dice.once_in(8).then(|| dice.text(&["v"])),
         }),
         _ => Wire::Release(v1::ReleaseDurable {
+            team: String::new(),
             id: dice.text(&IDS),
             attempt: dice.once_in(2).then(|| dice.usual_or_any(&[1, 2])),
             cause: dice.usual_or_any32(&[1, 2]).cast_signed(),
@@ -53,7 +55,7 @@ pub fn request(dice: &mut Dice, table: &Table, session: SessionId) -> Option<Com
     Some(match request {
         DurableRequest::Take(take) => Command::Take(Box::new(Take { session, ..*take })),
         DurableRequest::Renew { id, ttl_ms, value } => Command::RenewLeases(vec![LeaseRenewal {
-            claim: table.durable_claim(&id)?,
+            claim: table.durable_claim(&TeamClaimId::without_team(&id))?,
             ttl_ms,
             based_on: RenewalNumber(dice.usual_or_any(&[0, 1, 2])),
             value,
@@ -180,6 +182,7 @@ pub fn stored_command(dice: &mut Dice) -> disk::command::Command {
             }],
         }),
         2 => Stored::ReleaseDurable(v1::ReleaseDurable {
+            team: String::new(),
             id: dice.text(&IDS),
             attempt: dice.once_in(2).then(|| dice.number()),
             cause: dice.usual_or_any32(&[1, 2]).cast_signed(),

@@ -23,6 +23,7 @@ use sidelock::table::id::{
 use sidelock::table::invariants::checker;
 use sidelock::table::reply::{DurableReply, OperationReply, Reply, SequencedReply};
 use sidelock::table::state::lock_table::ClaimStage;
+use sidelock::table::team::TeamClaimId;
 use sidelock::wire::{convert, disk, v1};
 
 use crate::dice::Dice;
@@ -358,7 +359,10 @@ impl Leader {
                 let session = self.table.session(operate.session);
                 session.is_some_and(|it| operate.seq <= it.last_seq)
             }
-            Command::Take(take) => self.table.durable_claim(take.id()).is_some(),
+            Command::Take(take) => self
+                .table
+                .durable_claim(&TeamClaimId::without_team(take.id()))
+                .is_some(),
             _without_grant => true,
         };
         let (reply, effects) = self.table.apply(self.index, command);

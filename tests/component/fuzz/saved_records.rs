@@ -92,7 +92,7 @@ pub fn config() -> LockManagerConfig {
             reserve: Duration::from_millis(100),
         },
         no_quorum_after: Duration::from_secs(3),
-        name_prefix: Arc::from(""),
+        name_prefix: Default::default(),
         delegations_enabled: true,
         persist_claims: true,
         memory: Default::default(),

@@ -385,7 +385,7 @@ fn a_prefix_is_added_to_names_and_removed_from_responses() {
             reserve: ms(100),
         },
         no_quorum_after: ms(NO_QUORUM_AFTER),
-        name_prefix: Arc::from("team/"),
+        name_prefix: sidelock_wire::queries::NamePrefix::new("team/"),
         delegations_enabled: false,
         persist_claims: false,
         rng_seed: [1; 32],

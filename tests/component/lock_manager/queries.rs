@@ -31,6 +31,7 @@ fn list(prefix: &str, cursor: &str) -> ListLocks {
 #[test]
 fn queries_are_decoded_as_encoded() {
     let query = HistoryQuery {
+        shared_prefixes: Vec::new(),
         source: HistorySource::Attempts,
         prefix: "p".into(),
         after: Revision(3),
@@ -74,7 +75,7 @@ fn queries_are_decoded_as_encoded() {
 
 #[test]
 fn the_cursor_of_a_list_has_the_prefix_only_in_the_cluster() {
-    let prefix = NamePrefix("team/".into());
+    let prefix = NamePrefix::new("team/");
     assert_eq!(
         list("p", "p1").add_prefix(&prefix),
         Some(list("team/p", "team/p1"))

@@ -2,6 +2,7 @@
 
 use sidelock_table::deadlock::background_search::BackgroundSearch;
 use sidelock_table::id::*;
+use sidelock_table::team::Team;
 use sidelock_table::{claim::*, command::*, effect::*};
 
 use crate::large_table::*;
@@ -66,6 +67,7 @@ fn each_way_out_of_a_deadlock_saves_its_victim() {
         }),
         ("a minimum hold", |ring| {
             ring.test.apply(&Command::ReleaseDurable(DurableRelease {
+                team: Team::default(),
                 id: ClaimId::parse("durable").unwrap(),
                 attempt: None,
                 cause: EndCause::Released,

@@ -17,6 +17,7 @@ fn closure(revokes: bool) -> Closure {
         operator: "ann".into(),
         grace_ms: 2_000,
         revokes,
+        forces: false,
         since: Revision(0),
         is_revoking: false,
     }
@@ -98,4 +99,62 @@ fn after_the_grace_a_closure_revokes_only_if_it_says_so_and_is_still_the_same() 
     assert!(revoke(&mut test, second));
     let loaded = sidelock_table::Table::load(test.table.objects()).expect("valid objects");
     assert_eq!(loaded, test.table);
+}
+
+impl TestTable {
+    /// Closes a prefix, and lets its grace pass.
+    fn close_and_wait(&mut self, prefix: &str, closure: Closure) -> Vec<Effect> {
+        let (prefix, closure): (std::sync::Arc<str>, _) = (prefix.into(), Some(closure));
+        self.apply(Command::SetClosure {
+            prefix: prefix.clone(),
+            closure,
+        });
+        let closed = self.table.closures().find(|(it, _)| **it == prefix);
+        let since = closed.expect("it is closed").1.since;
+        self.apply(Command::EndClosureGrace { prefix, since }).1
+    }
+}
+
+#[test]
+fn a_wider_closure_revokes_under_a_narrower_one() {
+    for (version, is_revoked) in [(3, false), (4, true)] {
+        let (mut test, session) = TestTable::of_version(version);
+        let (holder, _) = test.granted(session, &[("shop/db/ü/1", X)], TRY);
+        for prefix in ["shop/db/ü", "shop/db/"] {
+            test.close_and_wait(prefix, closure(false));
+        }
+        let effects = test.close_and_wait("shop/", closure(true));
+        let is_break =
+            |it: &Effect| matches!(it, Effect::BreakRequested { claim, .. } if *claim == holder);
+        assert_eq!(effects.iter().any(is_break), is_revoked, "{effects:?}");
+    }
+}
+
+#[test]
+fn a_forced_closure_frees_every_kind_of_holder_in_steps() {
+    let (mut test, session) = TestTable::of_version(4);
+    test.granted(session, &[("jobs/one", X), ("other/joint", X)], TRY);
+    test.delegate(session, "jobs/delegated");
+    assert!(test.set_key(session, "key", "jobs/key", "value"));
+    test.granted(session, &[("other/kept", X)], TRY);
+    for number in 0..3_000 {
+        let lock = format!("jobs/{}", number % 1_500 * usize::from(number < 1_500));
+        let mut take = request(session, &format!("leak-{number}"), &lock, 1);
+        take.acquire.locks[0].mode = S;
+        take.min_hold_ms = 60_000;
+        test.table.apply(1, &Command::Take(Box::new(take)));
+    }
+    let forced = Closure {
+        forces: true,
+        ..closure(true)
+    };
+    test.close_and_wait("jobs/", forced);
+    assert!(test.table.sizes().claims > 1, "one command does a part");
+    while test.table.has_deferred_queues() {
+        // As after a restart.
+        test.table = sidelock_table::Table::load(test.table.objects()).unwrap();
+        test.apply(Command::ServeQueues);
+    }
+    assert_eq!(test.table.sizes().claims, 1);
+    assert!(test.is_held("other/kept"));
 }

@@ -10,6 +10,8 @@ use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::effect::Effect;
 use sidelock_table::id::*;
 use sidelock_table::reply::*;
+use sidelock_table::team::Team;
+use sidelock_table::team::TeamClaimId;
 
 use super::test_table::*;
 
@@ -17,6 +19,11 @@ pub const ID: &str = "0123456789abcdef";
 
 pub fn id(text: &str) -> ClaimId {
     ClaimId::parse(text).expect("a claim id")
+}
+
+/// The key of a claim that a sidecar without a name prefix has taken.
+pub fn key(text: &str) -> TeamClaimId {
+    TeamClaimId::without_team(&id(text))
 }
 
 pub fn request(session: SessionId, claim_id: &str, lock: &str, attempt: u64) -> Take {
@@ -61,6 +68,7 @@ impl TestTable {
 
     pub fn release_durable(&mut self, claim_id: &str, attempt: Option<u64>) -> DurableReply {
         self.durable_reply(Command::ReleaseDurable(DurableRelease {
+            team: Team::default(),
             id: id(claim_id),
             attempt,
             cause: EndCause::Released,
@@ -76,7 +84,7 @@ impl TestTable {
     }
 
     pub fn renew_durable(&mut self, claim_id: &str, ttl_ms: u32) -> Option<RenewedLease> {
-        let claim = self.table.durable_claim(&id(claim_id))?;
+        let claim = self.table.durable_claim(&key(claim_id))?;
         let renewal = LeaseRenewal {
             claim,
             ttl_ms,
@@ -95,7 +103,7 @@ impl TestTable {
     }
 
     pub fn durable(&self, claim_id: &str) -> DurableView {
-        let view = self.table.durable_view(&id(claim_id));
+        let view = self.table.durable_view(&key(claim_id));
         view.expect("the id is known")
     }
 
@@ -141,7 +149,11 @@ fn others_see_only_the_beginning_of_a_durable_claims_id() {
     };
     assert!(shown.claim_id.as_str().starts_with("01234567~"));
     assert!(!format!("{shown:?}").contains(ID));
-    assert!(test.table.durable_view(&shown.claim_id).is_none());
+    assert!(
+        test.table
+            .durable_view(&key(shown.claim_id.as_str()))
+            .is_none()
+    );
     let history: Vec<_> = test.table.history().collect();
     assert!(!format!("{history:?}").contains(ID));
 }
@@ -187,7 +199,7 @@ fn an_id_is_used_up_after_its_claim_has_ended() {
 fn a_lease_expires_only_without_a_later_renewal() {
     let (mut test, sessions) = TestTable::with_sessions(1);
     found(test.take_durable(request(sessions[0], ID, "a", 1)));
-    let claim = test.table.durable_claim(&id(ID)).expect("it holds");
+    let claim = test.table.durable_claim(&key(ID)).expect("it holds");
     let renewed = test.renew_durable(ID, 60_000).expect("it can be renewed");
     assert_eq!(renewed.number, RenewalNumber(2));
     test.expire_lease(claim, 1);
@@ -295,7 +307,7 @@ fn a_table_can_be_loaded_while_the_id_of_a_claim_in_its_minimum_hold_is_in_use_a
 fn a_revoked_claim_keeps_its_promised_time_and_gets_no_more() {
     let (mut test, sessions) = TestTable::with_sessions(1);
     found(test.take_durable(request(sessions[0], ID, "a", 1)));
-    let claim = test.table.durable_claim(&id(ID)).expect("it holds");
+    let claim = test.table.durable_claim(&key(ID)).expect("it holds");
     let request_break = |force| {
         Command::Break(BreakLock {
             lock: name("a"),
@@ -328,7 +340,7 @@ fn a_minimum_hold_outlives_the_claim_and_its_sidecar() {
         ..request(sessions[0], ID, "a", 1)
     };
     found(test.take_durable(take));
-    let claim = test.table.durable_claim(&id(ID)).expect("it holds");
+    let claim = test.table.durable_claim(&key(ID)).expect("it holds");
     let released = found(test.release_durable(ID, None));
     assert!(has_ended(&released, EndCause::Released));
     assert!(test.expire(sessions[0], 0).0);
@@ -345,7 +357,7 @@ fn a_minimum_hold_outlives_the_claim_and_its_sidecar() {
 fn the_logged_clock_gives_a_least_age_of_leases() {
     let (mut test, sessions) = TestTable::with_sessions(1);
     found(test.take_durable(request(sessions[0], ID, "a", 1)));
-    let claim = test.table.durable_claim(&id(ID)).expect("it holds");
+    let claim = test.table.durable_claim(&key(ID)).expect("it holds");
     let age = |test: &TestTable| {
         let timer = test.table.lease_timer(claim);
         timer.expect("it holds").logged_age_ms
@@ -484,6 +496,7 @@ fn an_unused_claim_ends_without_its_minimum_hold_from_table_version_3_on() {
         test.apply(Command::SetTableVersion(version));
         let give_up = |test: &mut TestTable, claim_id, attempt| {
             test.apply(Command::ReleaseDurable(DurableRelease {
+                team: Team::default(),
                 id: id(claim_id),
                 attempt,
                 cause: EndCause::Released,

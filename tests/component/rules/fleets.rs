@@ -405,6 +405,7 @@ fn closed_locks_do_not_move() {
         operator: "ops".into(),
         grace_ms: 0,
         revokes: false,
+        forces: false,
         reopens: false,
         since: Revision(0),
         is_revoking: false,

@@ -413,6 +413,7 @@ fn the_history_of_all_locks_is_read_in_pages_from_the_oldest() {
         test.granted(s[0], &[(lock, X)], TRY);
     }
     let mut query = HistoryQuery {
+        shared_prefixes: Vec::new(),
         prefix: "shop/".to_owned(),
         after: Revision(0),
         limit: 2,

@@ -5,6 +5,7 @@ use sidelock_table::command::*;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::*;
 use sidelock_table::reply::*;
+use sidelock_table::team::TeamClaimId;
 
 use super::durable_claims::{ID, id, request};
 use super::test_table::*;
@@ -117,8 +118,13 @@ fn only_a_ready_sidecar_gets_a_confirmed_grant() {
             ..GrantHints::default()
         });
         test.release(holder, EndCause::Released);
-        assert_eq!(test.table.durable_view(&id(ID)).unwrap().number.0, number);
+        assert_eq!(test.durable(ID).number.0, number);
         test.expire(session, 0);
-        assert_eq!(test.table.durable_claim(&id(ID)).is_some(), number == 1);
+        assert_eq!(
+            test.table
+                .durable_claim(&TeamClaimId::without_team(&id(ID)))
+                .is_some(),
+            number == 1
+        );
     }
 }

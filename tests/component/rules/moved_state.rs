@@ -46,6 +46,8 @@ fn treatment(key: &StoredKey, object: &StoredObject, next: &Table) -> Treatment 
             clock_ms: _,
             clock_revision: _,
             missed_order_edges: _,
+            // It is below `revision`.
+            newest_forgotten_revision: _,
             history_limit: _,
             table_version: _,
             quota_bytes: _,
@@ -61,6 +63,8 @@ fn treatment(key: &StoredKey, object: &StoredObject, next: &Table) -> Treatment 
         StoredObject::Lock {
             delay: None,
             deferred: None,
+            // The lock has no share in the next cluster until it is used.
+            team: _,
             newest_tokens:
                 NewestTokens {
                     any,
@@ -102,6 +106,7 @@ fn treatment(key: &StoredKey, object: &StoredObject, next: &Table) -> Treatment 
         | StoredObject::PolicyReview(_)
         | StoredObject::Closure(_) => Treatment::Awaited,
         StoredObject::History(_)
+        | StoredObject::HistoryGap(_)
         | StoredObject::EndedId(_)
         | StoredObject::LockOrder(_)
         | StoredObject::JointClaim(_) => Treatment::Stays,

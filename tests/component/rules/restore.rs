@@ -8,6 +8,7 @@ use sidelock_table::id::*;
 use sidelock_table::invariants::checker;
 use sidelock_table::reply::*;
 use sidelock_table::state::lock_table::{HistoryEvent, HistoryRecord};
+use sidelock_table::team::TeamClaimId;
 
 use super::delegations::delegate;
 use super::durable_claims::{ID, found, id, request};
@@ -132,7 +133,11 @@ fn a_durable_claim_survives_a_restore_with_a_new_token() {
     assert!(new > FLOOR);
     assert_eq!(test.verify("a", new), (true, true));
     // Its sidecar had not confirmed the wait, so it ended with the session.
-    assert!(test.table.durable_claim(&id("waits-for-a")).is_none());
+    assert!(
+        test.table
+            .durable_claim(&TeamClaimId::without_team(&id("waits-for-a")))
+            .is_none()
+    );
 }
 
 fn token_of(test: &TestTable) -> u64 {

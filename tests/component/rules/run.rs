@@ -25,6 +25,8 @@ mod policy_sets;
 mod quota;
 mod reserved_places;
 mod restore;
+mod team_isolation;
+mod teams;
 mod test_table;
 mod token_floors;
 mod tokens_and_leases;

@@ -71,13 +71,17 @@ impl TestTable {
     }
 
     pub fn open(&mut self, key: u128) -> SessionId {
+        self.open_under(key, "")
+    }
+
+    pub fn open_under(&mut self, key: u128, name_prefix: &str) -> SessionId {
         let open = OpenSession {
             key: SessionKey(key),
             ttl_ms: 10_000,
             identity: format!("pod-{key}").into(),
             generation: Generation(1),
             principal: None,
-            name_prefix: "".into(),
+            name_prefix: name_prefix.into(),
         };
         match self.apply(Command::OpenSession(open)).0 {
             Reply::SessionOpened { session, .. } => session,

@@ -9,6 +9,7 @@ use prost::Message;
 use sidelock::table::id::*;
 use sidelock::table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock::table::state::lock_table::{HistoryEvent, HistoryRecord};
+use sidelock::table::team::Team;
 use sidelock::table::views::diagnostics::{
     DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView, SessionSummary,
     SessionsView, WaitGraphView, WaiterDetails,
@@ -499,6 +500,7 @@ fn history_view() -> impl Strategy<Value = HistoryView> {
                 hidden_lock_count: hidden,
                 unix_ms: Some(unix_ms).filter(|at| *at > 0),
                 record: HistoryRecord {
+                    team: Team("shop/".into()),
                     log_index: index,
                     event,
                     locks: locks.into(),
@@ -517,6 +519,7 @@ fn order_edge() -> impl Strategy<Value = (LockClass, LockClass, LockOrderEdge)> 
         |((held, taken, closes), summary, (count, revision))| {
             let classes = [LockClass::of(&held), LockClass::of(&taken)];
             let edge = LockOrderEdge {
+                team: Team("shop/".into()),
                 count,
                 sample: LockOrderSample {
                     held,

@@ -14,6 +14,7 @@ use sidelock::table::id::{
 };
 use sidelock::table::reply::Reply;
 use sidelock::table::state::lock_table::Table;
+use sidelock::table::team::TeamClaimId;
 
 const TERM: Option<u64> = Some(7);
 const TTL_MS: u64 = 60_000;
@@ -57,7 +58,10 @@ impl Node {
             panic!("no session");
         };
         node.apply(now_ms, &take(session));
-        let claim = node.table.durable_claim(&claim_id()).expect("it holds");
+        let claim = node
+            .table
+            .durable_claim(&TeamClaimId::without_team(&claim_id()))
+            .expect("it holds");
         (node, claim)
     }
 

@@ -159,6 +159,7 @@ async fn every_read_of_large_claims_fits_into_a_message_and_reports_if_there_is_
         let query = v1::DiagnosticQuery {
             query: Some(diagnostic),
             name_prefix: String::new(),
+            shared_prefixes: Vec::new(),
         };
         run_query(&mut one, Query::Diagnostic(query)).await;
     }

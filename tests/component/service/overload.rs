@@ -17,6 +17,7 @@ use sidelock::table::command::{
 use sidelock::table::id::{
     ClaimId, ClaimRef, Generation, LockName, RenewalNumber, Seq, SessionId, SessionKey,
 };
+use sidelock::table::team::Team;
 use sidelock::wire::convert::durable::DurableRequest;
 use sidelock::wire::query_class::QueryClass;
 use sidelock::wire::v1;
@@ -160,6 +161,7 @@ fn take(name: &str) -> Box<Take> {
 
 fn release(name: &str) -> DurableRelease {
     DurableRelease {
+        team: Team::default(),
         id: id(name),
         attempt: None,
         cause: EndCause::Released,

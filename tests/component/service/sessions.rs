@@ -354,6 +354,7 @@ async fn operations_that_were_sent_before_a_stream_closed_are_applied() {
 
 fn history_after(prefix: &str, after: u64, wait_ms: u32) -> Query {
     Query::ListHistory(v1::ListHistory {
+        shared_prefixes: Vec::new(),
         prefix: prefix.into(),
         limit: 10,
         after,

@@ -22,4 +22,5 @@ mod rollback;
 mod rolling;
 mod routes;
 mod snapshot;
+mod teams;
 mod thin_link;

@@ -56,7 +56,7 @@ OUTLIVES_DRAIN = Difference(
     "A sidecar that stops does not wait for the release. The claim keeps its lock.")
 ID_CROSSES_PREFIXES = Difference(
     ["durable"], ["own team only"],
-    "Whoever knows the id finds the claim also from under another name prefix, unless access rules forbid it.")
+    "Whoever knows a random id finds the claim also from under another name prefix, unless access rules forbid it.")
 PUBLIC_VALUE = Difference(
     ["Redis"], ["lists"],
     "The value of a key is the published `value` of its holder: readers of the lock see it, as with `GET`.")

@@ -302,6 +302,53 @@ async fn used_ids_stay_used_and_free_ids_stay_free_after_a_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_used_id_stays_used_if_its_slot_moves_during_the_look_up() {
+    let fleet = TestFleet::start().await;
+    let new = |identity| patient_sidecar(&fleet.main, identity, 10 * OUTAGE_TIMEOUT);
+    let (first, late) = (new("first"), new("late"));
+    let trace = TraceContext::default;
+    in_time(first.claim(id(ID), durable("{a}/1"), trace()))
+        .await
+        .unwrap();
+    in_time(first.release(&id(ID))).await.unwrap();
+    let read = || late.read(GetLock::now(name("{a}/1")), Consistency::Linearizable);
+    in_time(read()).await.unwrap();
+    // The request stops while it asks the second cluster for the id.
+    let mut repeated = late.claim(id(ID), durable("{a}/1"), trace());
+    assert!(futures::poll!(&mut repeated).is_pending());
+    fleet
+        .run(&["move", "{a}", "--to", "second", "--max-closed", "20s"])
+        .await;
+    in_time(read()).await.unwrap();
+    let repeated = in_time(repeated).await;
+    assert!(
+        matches!(repeated, Err(ClaimError::Ended(_))),
+        "{repeated:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn teams_with_the_same_id_have_different_claims_in_a_fleet() {
+    let fleet = TestFleet::start().await;
+    fleet.run(&["move", "{a}", "--to", "second"]).await;
+    let pod = |prefix| fleet.main.pod().name_prefix(prefix).start();
+    let (prod, staging) = (pod("prod/").await, pod("staging/").await);
+    for (pod, lock) in [(&prod, "{a}/1"), (&staging, "{b}/1")] {
+        let answer = pod
+            .put(
+                ID,
+                json!({ "lock": lock, "durable": true, "ttl_ms": 600_000 }),
+            )
+            .await;
+        assert_eq!(answer.status, 201, "{}", answer.body);
+    }
+    pod("staging/").await.release(ID).await;
+    let path = format!("/v1/claims/{ID}");
+    assert_eq!(staging.get(&path).await.body["state"], "released");
+    assert_eq!(pod("prod/").await.get(&path).await.body["state"], "granted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unused_lifts_the_minimum_hold_at_another_cluster() {
     let fleet = TestFleet::start().await;
     fleet.run(&["move", "{a}", "--to", "second"]).await;

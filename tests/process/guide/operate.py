@@ -16,6 +16,7 @@ HELD = "orders/42"  # the lock that it looks at and takes away
 PAGES = {
     "operators": [f"operate/{page}" for page in ("cluster", "backup", "monitoring", "history", "maintenance")],
     "tls": ["operate/tls"],
+    "teams": ["operate/teams"],
     "policies": ["reference/policies"],
     "coming-from": ["guide/migrating"],
 }
@@ -24,7 +25,7 @@ PAGES = {
 def play(binary, work, document):
     directory = f"{work}/{document}"
     os.mkdir(directory)
-    {"operators": operators, "tls": own_certificates, "policies": policies, "coming-from": coming_from}[document](binary, directory)
+    {"operators": operators, "tls": own_certificates, "teams": teams, "policies": policies, "coming-from": coming_from}[document](binary, directory)
 
 
 def paste(document, directory, prepare):
@@ -66,6 +67,21 @@ def own_certificates(binary, directory):
             return {"SIDELOCK_CORE_URL": cluster.nodes[1].url, "SIDELOCK_URL": sidecar.url}
 
         paste("tls", directory, prepare)
+
+
+def teams(binary, directory):
+    """Two namespaces with the rule of docs/operate/teams.md. In the end, `shop` holds only the shared lock."""
+    rules = pages.only_block(f"{pages.ROOT}/docs/operate/teams.md", "yaml")
+    with ProductionCluster(binary, directory, Credentials(binary, f"{directory}/tls"), rules=rules) as cluster:
+        living.add(cluster)
+        shop, bank = (cluster.add_pod(team, "--shared-prefix", "shared/", team=team) for team in ("shop", "bank"))
+        cluster.start()
+        node = cluster.wait_for_leader()
+        wait_for("the newest table version", lambda: cluster.status().get("table_version", 0) >= 4)
+        paste("teams", directory, lambda _: {**variables(node, shop), "SHOP": shop.url, "BANK": bank.url})
+        held = [lock["name"] for lock in node.get("/v1/locks?state=held&consistency=linearizable")["items"]]
+        if held != ["shared/db"]:
+            raise Wrong(f"in the end these locks are held: {held}")
 
 
 def coming_from(binary, directory):

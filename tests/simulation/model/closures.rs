@@ -21,6 +21,16 @@ impl ReferenceModel {
         matching.max_by_key(|(prefix, _)| prefix.len())
     }
 
+    /// The closure that holders follow. From table version 4 on, a narrower one does not hide a wider one.
+    fn strictest_closure(&self, lock: &LockName) -> Option<&(Arc<str>, Closure)> {
+        if self.table_version < 4 {
+            return self.closure(lock);
+        }
+        let closures = self.closures.iter();
+        let matching = closures.filter(|(prefix, _)| lock.as_str().starts_with(&**prefix));
+        matching.max_by_key(|(_, it)| (it.is_revoking, it.is_revoking && it.forces, it.since))
+    }
+
     /// Names the first of these locks that is closed.
     pub fn closed_refusal(&self, locks: &[LockRequest]) -> Option<Refusal> {
         locks.iter().find_map(|request| {
@@ -35,7 +45,9 @@ impl ReferenceModel {
 
     /// What the holder of these locks hears of the newest closure.
     pub fn leave_request(&self, locks: &[LockRequest]) -> Option<LeaveRequest> {
-        let closures = locks.iter().filter_map(|it| self.closure(&it.name));
+        let closures = locks
+            .iter()
+            .filter_map(|it| self.strictest_closure(&it.name));
         let (_, closure) = closures.max_by_key(|(_, closure)| closure.since)?;
         Some(LeaveRequest {
             reason: closure.reason.clone(),
@@ -50,6 +62,7 @@ impl ReferenceModel {
         let closure = closure.map(|closure| Closure {
             since,
             is_revoking: false,
+            forces: closure.forces && self.table_version >= 4,
             ..closure.clone()
         });
         self.closures
@@ -80,7 +93,7 @@ impl ReferenceModel {
         let names = names.filter(|name| name.as_str().starts_with(prefix));
         let mut asked: Vec<ClaimRef> = Vec::new();
         for lock in names.collect::<BTreeSet<LockName>>() {
-            let Some((_, closure)) = self.closure(&lock).cloned() else {
+            let Some((_, closure)) = self.strictest_closure(&lock).cloned() else {
                 continue;
             };
             let claims = self.claims.iter();
@@ -95,6 +108,10 @@ impl ReferenceModel {
             for claim in claims {
                 if claim.waits() {
                     self.refuse_waiter(&claim);
+                } else if closure.is_revoking && closure.forces {
+                    self.end_claim(claim.name, EndCause::Broken);
+                    self.effects
+                        .push(ComparedEffect::ClaimEnded(claim.name, EndCause::Broken));
                 } else if closure.is_revoking {
                     self.request_release(claim.name);
                 } else if !asked.contains(&claim.name) {

@@ -7,6 +7,7 @@ use sidelock_table::durable::view::DurableStage;
 use sidelock_table::id::{ClaimRef, Revision};
 use sidelock_table::reply::{DurableReply, Refusal, RenewedLease, Reply};
 use sidelock_table::state::lock_table::StoredKey;
+use sidelock_table::team::TeamClaimId;
 
 use super::comparison::{Run, durable_reply_name};
 use super::durable_schedule::IDENTITIES;
@@ -20,7 +21,11 @@ impl Run {
         };
         let mut pending = self.model.pending.iter();
         let voted = pending.find(|pending| pending.summary().info.claim_id == vote.claim_id)?;
-        match self.table.durable_view(voted.take.id())?.stage {
+        match self
+            .table
+            .durable_view(&TeamClaimId::without_team(voted.take.id()))?
+            .stage
+        {
             DurableStage::Ended { refusal, .. } => refusal,
             _ => None,
         }
@@ -29,7 +34,10 @@ impl Run {
     pub fn compare_durable_claims(&mut self, command: &Command, reply: &Reply) {
         self.learn_revisions();
         for take in self.model.takes() {
-            let view = self.table.durable_view(take.id()).map(plain_view);
+            let view = self
+                .table
+                .durable_view(&TeamClaimId::without_team(take.id()))
+                .map(plain_view);
             assert_eq!(
                 view,
                 self.model.view(take.id()),
@@ -74,7 +82,9 @@ impl Run {
         let Some(lease) = leased.and_then(|claim| claim.lease.as_ref()) else {
             return;
         };
-        let reply = self.table.renewal_reply(lease.take.id(), renewed);
+        let reply = self
+            .table
+            .renewal_reply(&TeamClaimId::without_team(lease.take.id()), renewed);
         let numbers = match &reply {
             DurableReply::Renewed(view) => Some(RenewedLease {
                 number: view.number,
@@ -92,7 +102,9 @@ impl Run {
         let command = self.model.revisions.len() - 1;
         let mut ended = std::mem::take(&mut self.model.ended);
         for ended in ended.iter_mut().filter(|ended| ended.revision.is_none()) {
-            let view = self.table.durable_view(ended.take.id());
+            let view = self
+                .table
+                .durable_view(&TeamClaimId::without_team(ended.take.id()));
             let revision = view.expect("the id of an ended claim is known").revision;
             assert!(
                 self.is_of_command(revision, command),

@@ -9,6 +9,7 @@ use sidelock_table::command::{
 use sidelock_table::id::{
     ClaimId, ClaimRef, DURABLE_SEQS, OwnerId, RenewalNumber, Revision, Seq, SessionId,
 };
+use sidelock_table::team::Team;
 
 use super::reference_model::{ReferenceModel, Session};
 use super::schedule::{self, PREFIXES, Profile, RandomNumbers};
@@ -177,6 +178,7 @@ fn release(model: &ReferenceModel, random: &mut RandomNumbers) -> DurableRelease
         EndCause::StreamClosed,
     ];
     DurableRelease {
+        team: Team::default(),
         id,
         attempt: random.percent(40).then_some(attempt),
         cause: causes[usize::try_from(random.below(3)).unwrap_or(0)],
@@ -226,17 +228,19 @@ fn closure(model: &ReferenceModel, random: &mut RandomNumbers) -> Command {
             prefix: prefix.clone(),
             closure: None,
         },
-        _ => Command::SetClosure {
-            prefix: prefix(random),
-            closure: Some(Closure {
+        _ => {
+            let (prefix, grace_ms) = (prefix(random), 1_000 * below(random, 5));
+            let closure = Some(Closure {
                 reason: "index rebuild".into(),
                 operator: "ann".into(),
-                grace_ms: 1_000 * below(random, 5),
+                grace_ms,
                 revokes: random.percent(60),
+                forces: grace_ms < 2_000,
                 reopens: random.percent(20),
                 since: Revision(0),
                 is_revoking: false,
-            }),
-        },
+            });
+            Command::SetClosure { prefix, closure }
+        }
     }
 }

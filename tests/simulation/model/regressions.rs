@@ -11,6 +11,8 @@ use sidelock_table::id::{
     SessionKey,
 };
 use sidelock_table::reply::{DurableReply, OperationReply, Refusal, Reply, SequencedReply};
+use sidelock_table::team::Team;
+use sidelock_table::team::TeamClaimId;
 
 use super::comparison::Run;
 use super::outcome;
@@ -131,12 +133,17 @@ impl DurableTest {
     }
 
     fn claim(&self) -> ClaimRef {
-        let claim = self.0.run.table.durable_claim(&Self::id());
+        let claim = self
+            .0
+            .run
+            .table
+            .durable_claim(&TeamClaimId::without_team(&Self::id()));
         claim.expect("the claim is live")
     }
 
     fn release(&mut self) {
         let release = DurableRelease {
+            team: Team::default(),
             id: Self::id(),
             attempt: None,
             cause: EndCause::Released,
@@ -160,6 +167,7 @@ impl DurableTest {
             operator: "ann".into(),
             grace_ms: 2_000,
             revokes: false,
+            forces: false,
             reopens: false,
             since: Revision(0),
             is_revoking: false,

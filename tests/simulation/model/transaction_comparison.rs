@@ -6,6 +6,7 @@ use sidelock_table::command::{Change, Command};
 use sidelock_table::durable::key_view::KeyView;
 use sidelock_table::id::{ClaimId, ClaimRef, LockName, Revision};
 use sidelock_table::reply::{DurableReply, Reply};
+use sidelock_table::team::TeamClaimId;
 
 use super::comparison::Run;
 use super::schedule::LOCKS;
@@ -18,8 +19,16 @@ impl Run {
             return BTreeMap::new();
         };
         let ids = transaction.takes().map(|take| take.id());
-        ids.filter_map(|id| Some((id.clone(), self.table.durable_view(id)?.claim.claim)))
-            .collect()
+        ids.filter_map(|id| {
+            Some((
+                id.clone(),
+                self.table
+                    .durable_view(&TeamClaimId::without_team(id))?
+                    .claim
+                    .claim,
+            ))
+        })
+        .collect()
     }
 
     pub fn compare_keys(&mut self) {

@@ -18,6 +18,7 @@ use sidelock::table::command::{Acquire, DurableRelease, Take};
 use sidelock::table::durable::view::{DurableStage, DurableView};
 use sidelock::table::id::{ClaimId, LockName, RenewalNumber, SessionId};
 use sidelock::table::reply::DurableReply;
+use sidelock::table::team::Team;
 use sidelock::wire::convert::durable::DurableRequest;
 
 use crate::random_claims::random_claim;
@@ -154,6 +155,7 @@ fn take(rng: &mut StdRng, id: &ClaimId) -> Take {
 
 fn release(id: ClaimId, attempt: Option<u64>) -> DurableRequest {
     DurableRequest::Release(DurableRelease {
+        team: Team::default(),
         id,
         attempt,
         cause: EndCause::Released,

@@ -18,6 +18,7 @@ use sidelock_table::claim::{ClaimInfo, Mode};
 use sidelock_table::command::{Acquire, Change, Compare, Take, Transaction};
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::id::{ClaimId, Revision, SessionId};
+use sidelock_table::team::TeamClaimId;
 
 use crate::random_claims::random_claim;
 use crate::world::{PODS, World};
@@ -180,10 +181,13 @@ impl World {
             .lease_timers()
             .filter_map(|(claim, _)| self.table.lease(claim));
         // A give-back has no effect after a second renewal (rule D5).
-        let leases = leases.filter(|it| self.durable.known.contains(&it.id) || it.number.0 > 1);
-        let leftovers = leases.filter(|it| !self.durable.claims.contains_key(&it.id));
+        let leases = leases.filter(|it| self.durable.known.contains(&it.id.id) || it.number.0 > 1);
+        let leftovers = leases.filter(|it| !self.durable.claims.contains_key(&it.id.id));
         let now = self.clock(pod);
-        for id in leftovers.map(|lease| lease.id.clone()).collect::<Vec<_>>() {
+        for id in leftovers
+            .map(|lease| lease.id.id.clone())
+            .collect::<Vec<_>>()
+        {
             self.pods[pod].manager.release_by_id(now, &id, false);
         }
     }
@@ -256,7 +260,11 @@ impl World {
                     let ttl = Duration::from_millis(holder.left_ms.into());
                     let until = safe_deadline(sent, ttl, self.pods[pod].config.clock_margin);
                     self.durable.keys += 1;
-                    if let Some(view) = self.table.durable_view(&id).filter(|it| it.number.0 == 1) {
+                    if let Some(view) = self
+                        .table
+                        .durable_view(&TeamClaimId::without_team(&id))
+                        .filter(|it| it.number.0 == 1)
+                    {
                         assert_eq!(shown_key_id(&id, &reply.keys[0]), view.claim.info.claim_id);
                     }
                     self.rely(pod, id, until);
@@ -290,12 +298,16 @@ impl World {
             .promised
             .iter()
             .filter(|((_, pod), until)| self.clock(*pod) < **until);
-        let views = safe.map(|((id, pod), _)| match self.table.durable_view(id) {
-            Some(view) if matches!(view.stage, DurableStage::Holding { .. }) => (id.clone(), view),
-            other => panic!(
-                "at {}: pod {pod} has promised {id}, which is {other:?}",
-                self.now
-            ),
+        let views = safe.map(|((id, pod), _)| {
+            match self.table.durable_view(&TeamClaimId::without_team(id)) {
+                Some(view) if matches!(view.stage, DurableStage::Holding { .. }) => {
+                    (id.clone(), view)
+                }
+                other => panic!(
+                    "at {}: pod {pod} has promised {id}, which is {other:?}",
+                    self.now
+                ),
+            }
         });
         views.collect()
     }

@@ -3,6 +3,7 @@
 use sidelock_table::command::{Change, Command, LeaseRenewal};
 use sidelock_table::id::{ClaimId, SessionId};
 use sidelock_table::reply::{DurableReply, Reply};
+use sidelock_table::team::TeamClaimId;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::v1;
 
@@ -61,10 +62,13 @@ impl World {
             return false;
         };
         self.now < query.received_at + u64::from(*wait_ms)
-            && self.table.durable_claim(id).is_some()
             && self
                 .table
-                .durable_view(id)
+                .durable_claim(&TeamClaimId::without_team(id))
+                .is_some()
+            && self
+                .table
+                .durable_view(&TeamClaimId::without_team(id))
                 .is_some_and(|it| it.revision <= *after_revision)
     }
 
@@ -72,7 +76,8 @@ impl World {
         let session = || session.expect("locks are requested on an attached stream");
         let command = match request {
             DurableRequest::Get { id, .. } => {
-                let Some(mut view) = self.table.durable_view(&id) else {
+                let Some(mut view) = self.table.durable_view(&TeamClaimId::without_team(&id))
+                else {
                     return DurableReply::Unknown;
                 };
                 view.left_ms = self.lease_left_ms(&id);
@@ -85,7 +90,10 @@ impl World {
                 Command::Take(take)
             }
             DurableRequest::Release(release) => {
-                let is_live = self.table.durable_claim(&release.id).is_some();
+                let is_live = self
+                    .table
+                    .durable_claim(&TeamClaimId::without_team(&release.id))
+                    .is_some();
                 self.durable.give_backs += u64::from(is_live && release.attempt.is_some());
                 Command::ReleaseDurable(release)
             }
@@ -107,8 +115,10 @@ impl World {
     }
 
     fn renew_lease(&mut self, id: &ClaimId, ttl_ms: u32) -> DurableReply {
-        let Some(claim) = self.table.durable_claim(id) else {
-            return self.table.renewal_reply(id, None);
+        let Some(claim) = self.table.durable_claim(&TeamClaimId::without_team(id)) else {
+            return self
+                .table
+                .renewal_reply(&TeamClaimId::without_team(id), None);
         };
         let lease = self.table.lease(claim).expect("it is live");
         let ttl_ms = if ttl_ms == 0 { lease.ttl_ms } else { ttl_ms };
@@ -120,7 +130,9 @@ impl World {
             is_last: false,
         };
         match self.apply(&Command::RenewLeases(vec![renewal])) {
-            Reply::LeasesRenewed(mut renewed) => self.table.renewal_reply(id, renewed.remove(0)),
+            Reply::LeasesRenewed(mut renewed) => self
+                .table
+                .renewal_reply(&TeamClaimId::without_team(id), renewed.remove(0)),
             other => panic!("unexpected reply to a renewal: {other:?}"),
         }
     }
@@ -128,7 +140,7 @@ impl World {
     fn lease_left_ms(&self, id: &ClaimId) -> u32 {
         let timer = self
             .table
-            .durable_claim(id)
+            .durable_claim(&TeamClaimId::without_team(id))
             .and_then(|claim| self.table.lease_timer(claim));
         timer.map_or(0, |timer| {
             let age = self.applied.min_age(at(self.now), timer.renewed_at);

@@ -204,6 +204,7 @@ impl Sidecar for Refuser {
     fn status(&self) -> StatusView {
         StatusView {
             name_prefix: String::new(),
+            shared_prefixes: Vec::new(),
             delegations: 0,
             operations_sent: 0,
             mode: self.mode_view(),

@@ -20,7 +20,7 @@ pub fn lock_manager_config(pod: usize, nodes: usize, seed: [u8; 32]) -> LockMana
             reserve: Duration::from_millis(20),
         },
         no_quorum_after: Duration::from_millis(1_000),
-        name_prefix: Arc::from(""),
+        name_prefix: Default::default(),
         delegations_enabled: true,
         persist_claims: true,
         memory: Default::default(),

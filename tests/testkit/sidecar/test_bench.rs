@@ -109,7 +109,7 @@ pub fn config() -> LockManagerConfig {
             reserve: ms(100),
         },
         no_quorum_after: ms(NO_QUORUM_AFTER),
-        name_prefix: Arc::from(""),
+        name_prefix: Default::default(),
         delegations_enabled: false,
         persist_claims: false,
         memory: Default::default(),

@@ -6,6 +6,7 @@ use sidelock_table::Table;
 use sidelock_table::deadlock::background_search::BackgroundSearch;
 use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::*;
+use sidelock_table::team::TeamClaimId;
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
 /// The greatest number of claims that wait for one lock.
@@ -229,7 +230,9 @@ impl LargeTable {
         let take = durable_request(session, id, request);
         let id = take.id().clone();
         self.apply(&Command::Take(take));
-        self.table.durable_claim(&id).expect("it holds or waits")
+        self.table
+            .durable_claim(&TeamClaimId::without_team(&id))
+            .expect("it holds or waits")
     }
 
     /// Panics if any command took more than `limit` steps.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use sidelock_table::apply::policy_set::{self, POLICIES_MAX};
 use sidelock_table::collections::work_budget::VALUE_RENEWALS_MAX;
 use sidelock_table::id::*;
+use sidelock_table::team::Team;
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
 use super::large_table::*;
@@ -297,6 +298,7 @@ fn closure_of_all_locks() -> Command {
         operator: "ops".into(),
         grace_ms: 1_000,
         revokes: true,
+        forces: false,
         reopens: false,
         since: Revision(0),
         is_revoking: false,
@@ -389,6 +391,7 @@ fn release_durable() -> LargestCommand {
     let many = locks("many", LOCKS, Mode::Shared);
     (0..WAITERS).for_each(|_| _ = test.queued(readers, waits(&many)));
     let release = DurableRelease {
+        team: Team::default(),
         id: ClaimId::parse("writer").expect("a claim id"),
         attempt: None,
         cause: EndCause::Released,

@@ -35,6 +35,11 @@ struct OrderSample {
 
 pub async fn run(args: Args) -> CommandResult {
     let report = Report::fetch(&args.request.client().await?, "/v1/lock-order").await?;
+    if let Some(missed) = report.0["missed"].as_u64() {
+        print::note(&format!(
+            "the list is incomplete: the cluster had no room for {missed} observed orders"
+        ));
+    }
     match args.request.prints_json() {
         true => print::json(&report.0),
         false => report.print_table(order_row, "no owner has held locks of two classes"),

@@ -25,6 +25,7 @@ export function createSidecarPanel() {
         ['Reason', status.detail],
         ['Last contact with a quorum', ago(status.quorum_seen_ms_ago)],
         ['Name prefix', status.name_prefix],
+        ['Shared prefixes', (status.shared_prefixes ?? []).join(', ')],
         ['Session', integerElement(session?.session)],
         ['Session safe for', durationElement(session?.safe_for_ms)],
         ['Claims held', integerElement(status.claims_granted)],

@@ -330,6 +330,8 @@ mutants! {
     SmallestTeamEvicted by "rules a_busy_team_drops_only_its_own_history",
     /// A team finds the durable claims of other teams by any id.
     TeamsShareIds by "rules a_team_sees_the_same_outcomes_beside_a_reckless_team",
+    /// The denial of a waiter ends a claim that was granted meanwhile.
+    DenialEndsHolder by "rules a_denial_ends_a_waiter_and_never_a_holder",
     /// A narrower closure keeps a wider one from revoking.
     InnerClosureHidesOuter by "rules a_wider_closure_revokes_under_a_narrower_one",
     /// A node that crashed between the writes of a large snapshot starts with the part that it has.

@@ -356,7 +356,9 @@ impl RaftGroup {
             Ok(Ok(response)) => response,
             Ok(Err(RaftError::Fatal(fatal))) => {
                 // The entry may have reached the log before the group stopped.
-                tracing::error!(%fatal, "Raft group stopped during a proposal");
+                if !matches!(fatal, Fatal::Stopped) {
+                    tracing::error!(%fatal, "Raft group failed during a proposal");
+                }
                 return Err(ProposeError::UnknownOutcome);
             }
             Ok(Err(RaftError::APIError(error))) => return Err(propose_error(error)),

@@ -9,6 +9,7 @@ use crate::id::{ClaimRef, LockName};
 use crate::reply::Refusal;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::Table;
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// A claim through which a session can get a lock without a further request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +47,9 @@ impl Table {
         lock: &LockName,
     ) {
         let refusal = Refusal::Denied { lock: lock.clone() };
-        match self.waiting_claims.contains(&claim) {
+        let ends_holder =
+            mutants::is_active(Mutant::DenialEndsHolder) && self.claim(claim).is_some();
+        match self.waiting_claims.contains(&claim) || ends_holder {
             true => self.end_refused_waiter(context, claim, refusal),
             false => self.end_consent(context, claim, Some(refusal)),
         }

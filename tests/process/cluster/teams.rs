@@ -4,6 +4,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::pod::Pod;
+use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::redis::redis_call;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 use super::operator::{run, succeed};
@@ -101,6 +103,31 @@ async fn a_shared_lock_excludes_both_teams_and_shows_in_their_lists() {
         names.sort_unstable();
         assert_eq!(names, expected, "{route}");
     }
+}
+
+#[tokio::test]
+async fn redis_clients_of_two_teams_meet_only_on_shared_keys() {
+    let cluster = cluster(&[]).await;
+    let [prod, staging] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let start = |prefix, redis: &str| {
+        let flags = ["--shared-prefix", "shared/", "--redis", redis];
+        cluster.pod().name_prefix(prefix).flags(&flags).start()
+    };
+    let _pods = (
+        start("prod/", &prod).await,
+        start("staging/", &staging).await,
+    );
+    for (key, second) in [("own", "+OK"), ("shared/db", "$-1")] {
+        let take = |value| ["SET", key, value, "NX", "PX", "600000"];
+        assert_eq!(redis_call(&prod, &take("prod")).await, "+OK");
+        assert_eq!(redis_call(&staging, &take("staging")).await, second);
+    }
+    assert_eq!(redis_call(&staging, &["KEYS", "*"]).await, "*2");
+    assert_eq!(
+        redis_call(&staging, &["DELIFEQ", "shared/db", "prod"]).await,
+        ":1"
+    );
+    assert_eq!(redis_call(&prod, &["KEYS", "*"]).await, "*1");
 }
 
 #[tokio::test]

@@ -16,10 +16,9 @@ use sidelock::wire::queries::locks::{GetLock, ListLocks};
 use sidelock_testkit::cluster::claims::{claim_granted, exclusive, id, name, until};
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::ports::free_port;
+use sidelock_testkit::cluster::redis::redis_call;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::in_time;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 
 use super::{TestFleet, patient_sidecar, until_asked};
 
@@ -365,24 +364,6 @@ async fn unused_lifts_the_minimum_hold_at_another_cluster() {
     in_time(other.claim(id("next"), exclusive("{a}/1"), TraceContext::default()))
         .await
         .unwrap();
-}
-
-/// Sends a Redis command, and returns the first line of the reply.
-async fn redis_call(address: &str, words: &[&str]) -> String {
-    let mut connection = BufReader::new(TcpStream::connect(address).await.expect("connects"));
-    let parts = words
-        .iter()
-        .map(|word| format!("${}\r\n{word}\r\n", word.len()));
-    let command = format!("*{}\r\n{}", words.len(), parts.collect::<Vec<_>>().concat());
-    connection
-        .write_all(command.as_bytes())
-        .await
-        .expect("is sent");
-    let mut reply = String::new();
-    in_time(connection.read_line(&mut reply))
-        .await
-        .expect("a reply");
-    reply.trim_end().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,6 +14,7 @@ pub mod ports;
 mod process;
 pub mod processor;
 pub mod proxy;
+pub mod redis;
 pub mod sidecars;
 pub mod storage;
 pub mod test_cluster;

@@ -47,6 +47,7 @@ export function createLockPanel() {
       showState(state, tables);
       records = history.items;
       tables.history.update(records);
+      setText(byId('lock-history-gap'), history.dropped_up_to ? '(it was full, so older records may be missing)' : '');
     } catch (error) {
       if (request === current) statusLine.showError(error);
     } finally {
@@ -96,7 +97,7 @@ export function createLockPanel() {
 
 function clear(lock, tables) {
   setText(byId('lock-title'), `Lock ${lock}`);
-  for (const part of ['state', 'summary', 'queue-length', 'break-result']) setText(byId(`lock-${part}`), '');
+  for (const part of ['state', 'summary', 'queue-length', 'history-gap', 'break-result']) setText(byId(`lock-${part}`), '');
   for (const table of Object.values(tables)) table.update([]);
 }
 

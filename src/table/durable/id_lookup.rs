@@ -70,18 +70,29 @@ impl Table {
 }
 
 impl ClaimId {
-    /// Whether the id contains a random UUID (version 4 or 7), or exactly 32 hexadecimal digits as our own ids do. Commit hashes
-    /// and name-based UUIDs, which two teams would both choose, do not count. An MD5 sum cannot be told from a random number.
+    /// Whether the id contains a ULID, a random UUID (version 4 or 7), or exactly 32 hexadecimal digits as our own ids do. Commit
+    /// hashes and name-based UUIDs, which two teams would both choose, do not count. An MD5 sum cannot be told from a random number.
     fn looks_random(&self) -> bool {
         let runs: Vec<&str> = self
             .as_str()
             .split(|it: char| !it.is_ascii_hexdigit())
             .collect();
+        let mut words = self.as_str().split(|it: char| !it.is_ascii_alphanumeric());
         let is_random_uuid = |parts: &[&str]| {
             parts.iter().map(|it| it.len()).eq([8, 4, 4, 4, 12]) && parts[2].starts_with(['4', '7'])
         };
-        runs.iter().any(|run| run.len() == 32) || runs.windows(5).any(is_random_uuid)
+        runs.iter().any(|run| run.len() == 32)
+            || runs.windows(5).any(is_random_uuid)
+            || words.any(is_ulid)
     }
+}
+
+/// 26 digits of Crockford's Base32. They begin with a time, whose first digit is 0 for the next thousand years.
+fn is_ulid(word: &str) -> bool {
+    let is_digit =
+        |it: u8| it.is_ascii_digit() || it.is_ascii_uppercase() && !b"ILOU".contains(&it);
+    let has_letter = word.bytes().any(|it| it.is_ascii_uppercase());
+    word.len() == 26 && word.starts_with('0') && word.bytes().all(is_digit) && has_letter
 }
 
 #[cfg(test)]
@@ -95,6 +106,8 @@ mod tests {
             ("run-0123456789abcdef0123456789abcdef.511", true),
             ("job-9B1DEB4D-3B7D-4BAD-9BDD-2B0D7B3DCB6D", true),
             ("017f22e2-79b0-7cc3-98c4-dc0c0c07398f", true),
+            ("job_01ARZ3NDEKTSV4RRFFQ69G5FAV", true),
+            ("invoice-00000000000000000000004711", false),
             ("2ed6657d-e927-568b-95e1-2665a8aea6a2", false),
             ("deploy-2fd4e1c67a2d28fced849ee1bb76e7391b93eb12", false),
             ("nightly-report-0412", false),

@@ -4,10 +4,12 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::name_prefix::NamePrefix;
+use super::name_prefix::{NamePrefix, SHARED_PREFIXES_MAX};
 use super::page::merge_sorted;
 use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
-use crate::convert::error::{ConvertResult, decode_all, encode_all, parse_lock_name};
+use crate::convert::error::{
+    ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
+};
 use crate::{truncate_to_bytes, v1};
 use sidelock_table::duration::{millis, millis_u32};
 use sidelock_table::id::{LockName, Revision};
@@ -174,6 +176,9 @@ impl Query for ListHistory {
     }
 
     fn decode(request: Self::Request) -> ConvertResult<Self> {
+        if request.shared_prefixes.len() > SHARED_PREFIXES_MAX {
+            return invalid("ListHistory.shared_prefixes", FieldProblem::Length);
+        }
         let query = HistoryQuery {
             source: match request.attempts {
                 true => HistorySource::Attempts,

@@ -8,6 +8,9 @@ use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
 use sidelock_table::views::name_filter::NameFilter;
 
+/// A node compares each name that it reads for a sidecar with all of them.
+pub(super) const SHARED_PREFIXES_MAX: usize = 32;
+
 /// By default, names stay as they are.
 #[derive(Debug, Clone, Default)]
 pub struct NamePrefix {
@@ -27,10 +30,16 @@ impl NamePrefix {
     /// Without a prefix of its own, a sidecar shares all locks anyway.
     ///
     /// # Errors
-    /// A text for the operator, if a lock could have two names.
+    /// A text for the operator, if the prefixes are too many, or if a lock could have two names.
     pub fn sharing(self, shared: &[String]) -> Result<Self, String> {
         if self.own.is_empty() {
             return Ok(self);
+        }
+        if shared.len() > SHARED_PREFIXES_MAX {
+            let count = shared.len();
+            return Err(format!(
+                "at most {SHARED_PREFIXES_MAX} prefixes can be shared, not {count}"
+            ));
         }
         let own = NameFilter::new([&*self.own]);
         if let Some(prefix) = shared.iter().find(|it| own.overlaps(it)) {

@@ -89,6 +89,7 @@ impl Apps {
                 let mut take = request(self.session, claim_id, &lock, attempt.into());
                 (take.acquire.locks[0].mode, take.acquire.wait) = (mode, wait);
                 take.acquire.info.owner = OwnerId::parse(owner).expect("an owner");
+                take.fingerprint = u64::from(attempt % 2);
                 Command::Take(Box::new(take))
             }
             6 => return format!("{:?}", test.release_as(self.prefix, claim_id)),
@@ -168,7 +169,23 @@ fn flood(test: &mut TestTable, apps: &Apps, kind: usize) {
     }
 }
 
-/// What the apps of `prod/` learn, without numbers: tokens, revisions and sessions are counted for the whole cluster.
+/// Removes the numbers that the cluster counts for all teams. Those of durable claims and shown ids are revisions.
+fn without_counters(text: &str) -> String {
+    let mut kept = String::new();
+    for character in text.chars() {
+        let is_counter = || {
+            ["Token(", "Revision(", "Seq(", "~", "log_index: "]
+                .iter()
+                .any(|it| kept.ends_with(it))
+        };
+        if !(character.is_ascii_digit() && is_counter()) {
+            kept.push(character);
+        }
+    }
+    kept
+}
+
+/// What the apps of `prod/` learn.
 fn outcomes(seed: u64, has_neighbour: bool) -> Vec<String> {
     let (mut test, prod, staging) = two_teams(4);
     test.apply(Command::SetQuota { bytes: 4 << 20 });
@@ -185,10 +202,7 @@ fn outcomes(seed: u64, has_neighbour: bool) -> Vec<String> {
                 flood(&mut test, &neighbour, step / 20);
             }
         }
-        outcomes.push(
-            own.step(&mut test)
-                .replace(|it: char| it.is_ascii_digit(), ""),
-        );
+        outcomes.push(without_counters(&own.step(&mut test)));
     }
     test.check_whole();
     outcomes

@@ -156,18 +156,22 @@ async fn a_deadlock_of_two_teams_on_shared_locks_is_found() {
 }
 
 #[tokio::test]
-async fn a_shared_prefix_that_overlaps_the_name_prefix_is_refused() {
+async fn shared_prefixes_that_cannot_work_are_refused() {
     let cluster = TestCluster::of(1).prepare();
-    let pod = cluster
-        .pod()
-        .name_prefix("shop/")
-        .flags(&["--shared-prefix", "shop/public/"]);
-    let output = pod.command().output_in_time().unwrap();
-    let text = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        !output.status.success() && text.contains("overlaps the name prefix"),
-        "{text}"
-    );
+    let many = Vec::from_iter((0..33).map(|it| format!("{it}/"))).join(",");
+    for (shared, words) in [
+        ("shop/public/", "overlaps"),
+        ("sh", "overlaps"),
+        (&many, "at most 32"),
+    ] {
+        let pod = cluster
+            .pod()
+            .name_prefix("shop/")
+            .flags(&["--shared-prefix", shared]);
+        let output = pod.command().output_in_time().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && text.contains(words), "{text}");
+    }
 }
 
 #[tokio::test]

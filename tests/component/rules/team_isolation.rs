@@ -174,9 +174,16 @@ fn without_counters(text: &str) -> String {
     let mut kept = String::new();
     for character in text.chars() {
         let is_counter = || {
-            ["Token(", "Revision(", "Seq(", "~", "log_index: "]
-                .iter()
-                .any(|it| kept.ends_with(it))
+            [
+                "Token(",
+                "Revision(",
+                "Seq(",
+                "~",
+                "log_index: ",
+                "newest_token: ",
+            ]
+            .iter()
+            .any(|it| kept.ends_with(it))
         };
         if !(character.is_ascii_digit() && is_counter()) {
             kept.push(character);

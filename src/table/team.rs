@@ -1,13 +1,30 @@
 //! The teams of a cluster. A team is all sidecars with the same name prefix.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::id::ClaimId;
 
 /// The name prefix of a team's sidecars. The default is the team without a prefix, which also has all objects that are older
 /// than [`crate::version::Feature::Teams`].
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Team(pub Arc<str>);
+
+/// The order of the texts. Each claim causes dozens of comparisons, and prefixes are too short to be worth a call of `memcmp`.
+impl Ord for Team {
+    fn cmp(&self, other: &Self) -> Ordering {
+        match Arc::ptr_eq(&self.0, &other.0) {
+            true => Ordering::Equal,
+            false => self.0.bytes().cmp(other.0.bytes()),
+        }
+    }
+}
+
+impl PartialOrd for Team {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl Team {
     pub fn has_prefix(&self) -> bool {

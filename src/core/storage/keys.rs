@@ -184,7 +184,10 @@ pub fn parse_object(key: &[u8]) -> Option<StoredKey> {
             (StoredKey::Lease(ClaimRef { session, seq }), 16)
         }
         11 => {
-            let (id, team) = text()?.split_once('\0').unwrap_or((text()?, ""));
+            let parts = text()?.split_once('\0');
+            // Without a team, the key has no zero byte.
+            let parts = parts.filter(|(_, team)| !team.is_empty());
+            let (id, team) = parts.unwrap_or((text()?, ""));
             let id = TeamClaimId::new(&Team(team.into()), &ClaimId::parse(id).ok()?);
             (StoredKey::EndedId(id), rest.len())
         }

@@ -58,13 +58,29 @@ fn stored_objects_stay_the_same_and_damaged_ones_never_panic() {
 #[test]
 fn keys_stay_the_same_when_they_are_read_and_written() {
     fuzz!(|mut dice: Dice| {
-        let mut key = vec![0, 0, 0, 0, dice.byte() % 12];
+        let mut key = vec![0, 0, 0, 0, dice.byte() % 21];
         key.extend_from_slice(&dice.rest()[..dice.rest().len().min(dice.below(24))]);
         if let Some(parsed) = keys::parse_object(&key) {
             assert_eq!(keys::object(&parsed), key, "{parsed:?}");
         }
         assert_eq!(keys::entry_index(&key).is_some(), key.len() == 12);
     });
+}
+
+/// Random bytes rarely form the texts with zero bytes that some kinds of keys have.
+#[test]
+fn no_two_short_keys_name_the_same_object() {
+    let mut texts = vec![Vec::new()];
+    for at in 0..121 {
+        let longer = b"\0a/".map(|byte| [&texts[at][..], &[byte]].concat());
+        texts.extend(longer);
+    }
+    for (kind, text) in (0..=u8::MAX).flat_map(|kind| texts.iter().map(move |it| (kind, it))) {
+        let key = [&[0, 0, 0, 0, kind][..], text].concat();
+        if let Some(parsed) = keys::parse_object(&key) {
+            assert_eq!(keys::object(&parsed), key, "{parsed:?}");
+        }
+    }
 }
 
 #[test]

@@ -50,6 +50,10 @@ LIBRARIES = [
     Library("aioredlock", "python", "aioredlock", {"aioredlock": POLLS}),
     Library("sherlock", "python", "sherlock", {"sherlock": POLLS}),
     Library("redlock-py", "python", "redlock-py", {"redlock-py": POLLS}),
+    Library("tooz", "python", "tooz", {"tooz": POLLS}),
+    Library("Dramatiq", "python", "dramatiq", {"dramatiq": POLLS}),
+    Library("prefect-redis", "python", "prefect-redis", {"prefect": POLLS}),
+    Library("celery-singleton", "python", "celery-singleton", {"celery-singleton": POLLS}),
     Library("ioredis", "node", "ioredis", {"ioredis": POLLS}),
     Library("node-redis", "node", "redis", {"node-redis": POLLS}),
     Library("redlock", "node", "redlock", {"redlock": POLLS}),
@@ -63,12 +67,12 @@ LIBRARIES = [
 
 def pinned_version(library, age):
     """None if that environment does not have the library, which then has only one version."""
-    def read(name):
-        return (HERE / "workers" / age / name).read_text()
+    def read(pattern):
+        return "".join(it.read_text() for it in (HERE / "workers" / age).glob(pattern))
 
     pins = {
         "java": re.findall(r"<artifactId>(.+)</artifactId>\s*<version>(.+)</version>", read("pom.xml")),
-        "python": re.findall(r"^(\S+)==(\S+)", read("requirements.txt"), re.MULTILINE),
+        "python": re.findall(r"^(\S+)==(\S+)", read("*.txt"), re.MULTILINE),
         "node": json.loads(read("package.json"))["dependencies"],
         "go": re.findall(r"^\t(\S+) v(\S+)", read("go.mod"), re.MULTILINE),
         "php": {"symfony/lock": SYMFONY} if age == "oldest" else {},

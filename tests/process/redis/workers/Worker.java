@@ -16,6 +16,7 @@ import net.javacrumbs.shedlock.provider.redis.spring.RedisLockProvider;
 import org.redisson.Redisson;
 import org.redisson.api.RFencedLock;
 import org.redisson.api.RLock;
+import org.redisson.api.RSemaphore;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
@@ -34,16 +35,24 @@ public class Worker {
         while (input.hasNext()) {
             try {
                 System.out.println(run(input.next(), input.next(), input.next(), input.next()));
-            } catch (RuntimeException error) {
+            } catch (RuntimeException | InterruptedException error) {
                 System.out.println(("error " + error + " " + error.getCause()).replace('\n', ' '));
             }
         }
         System.exit(0);
     }
 
-    static Object run(String kind, String address, String action, String name) {
+    static Object run(String kind, String address, String action, String name) throws InterruptedException {
         if (kind.equals("RSemaphore")) {
-            return redisson(address).getSemaphore(name).trySetPermits(3);
+            RSemaphore semaphore = redisson(address).getSemaphore(name);
+            return switch (action) {
+                case "try" -> semaphore.tryAcquire();
+                case "acquire" -> {
+                    semaphore.acquire();
+                    yield true;
+                }
+                default -> semaphore.trySetPermits(3);
+            };
         }
         if (kind.startsWith("shedlock")) {
             return action.equals("unlock") ? done(JOBS.remove(name)::unlock) : startJob(kind, address, action, name);

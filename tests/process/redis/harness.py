@@ -7,7 +7,7 @@ import signal
 import sys
 
 import pykit
-from pykit import Cluster, Report, call, expect, lock_path
+from pykit import Cluster, Process, Report, call, expect, lock_path, reserve_address
 from resp import Client
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -23,6 +23,22 @@ def start_cluster(stack, binary, directory):
         cluster.add_sidecar(name, "--drain-timeout", "1s", serves_redis=True)
     cluster.start()
     return cluster
+
+
+def start_redis(stack, directory):
+    """Returns the address of a real Redis server."""
+    address = reserve_address()
+    options = ["--bind", "127.0.0.1", "--port", address.split(":")[1], "--save", "", "--dir", directory]
+    server = Process("Redis", ["redis-server", *options], f"{directory}/redis.log")
+    server.start()
+    stack.callback(server.kill)
+
+    def listens():
+        with contextlib.suppress(ConnectionError), contextlib.closing(Client(address)) as client:
+            return client.call("PING") == ("+", "PONG")
+
+    eventually(listens)
+    return address
 
 
 def command(address, *words):

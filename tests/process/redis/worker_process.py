@@ -1,7 +1,7 @@
 """Starts the programs in workers/, with the library versions that workers/oldest or workers/newest pins.
 
 A worker reads lines `KIND ADDRESS ACTION NAME`, calls its library, and prints the result or `error TEXT`.
-Every kind has the actions `lock`, which waits, `try` and `unlock`.
+Every kind has the actions `lock`, which waits, `try` and `unlock`. For a Redlock library, ADDRESS can be a list with commas.
 """
 
 import os
@@ -17,6 +17,7 @@ from harness import HERE, PATIENCE
 CACHE = os.environ.get("SIDELOCK_CACHE") or f"{os.environ.get('XDG_CACHE_HOME') or pathlib.Path.home() / '.cache'}/sidelock"
 # On a busy machine, an election can take longer than a client waits.
 OUTAGE = re.compile("NOQUORUM|Timeout|RedisConnectionException")
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable"]
 
 
 def install_workers():
@@ -27,12 +28,11 @@ def worker_commands(age):
     """The command of each language that is installed."""
     built = f"{CACHE}/redis-workers/{age}"
     commands = {
-        "python": [f"{built}/venv/bin/python", HERE / "workers/worker.py"],
+        "python": ["env", f"PYTHONPATH={built}/python", f"{built}/venv/bin/python", HERE / "workers/worker.py"],
         "php": ["php", HERE / "workers/worker.php"],
     }
     if shutil.which("mvn"):
-        commands["java"] = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable",
-                            "-cp", f"{built}/java/*:{built}/java", "Worker"]
+        commands["java"] = [*JAVA, "-cp", f"{built}/java/*:{built}/java", "Worker"]
     if shutil.which("npm"):
         commands["node"] = ["env", f"NODE_PATH={built}/npm/node_modules", "node", HERE / "workers/worker.cjs"]
     if shutil.which("go"):

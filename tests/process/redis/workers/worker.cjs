@@ -44,7 +44,7 @@ const KINDS = {
   async redlock(url, name, wait) {
     const { default: Version5 } = require("redlock");
     const Redlock = Version5 ?? require("redlock");
-    const manager = new Redlock([ioredis(url)], { retryCount: wait ? RETRIES : 0 });
+    const manager = new Redlock(url.split(",").map((it) => ioredis(it)), { retryCount: wait ? RETRIES : 0 });
     const lock = await manager.acquire([name], TTL_MS).catch(falseIf(Version5 ? "ExecutionError" : "LockError"));
     return lock && (() => manager.release(lock));
   },
@@ -69,7 +69,8 @@ async function run(kind, address, action, name) {
     await releases.get(name)();
     return true;
   }
-  releases.set(name, await KINDS[kind](`redis://${address}`, name, action === "lock"));
+  const url = address.split(",").map((it) => `redis://${it}`).join(",");
+  releases.set(name, await KINDS[kind](url, name, action === "lock"));
   return Boolean(releases.get(name));
 }
 

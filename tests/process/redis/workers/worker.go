@@ -12,6 +12,7 @@ import (
 
 	"github.com/bsm/redislock"
 	"github.com/go-redsync/redsync/v4"
+	redsyncredis "github.com/go-redsync/redsync/v4/redis"
 	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
 	"github.com/redis/go-redis/v9"
 )
@@ -19,7 +20,7 @@ import (
 const ttl = 10 * time.Minute
 
 // A take returns the function that releases the lock, or nil if the lock is held.
-type take func(client *redis.Client, name string, wait bool) (release func() error, err error)
+type take func(addresses string, name string, wait bool) (release func() error, err error)
 
 var (
 	kinds    = map[string]take{"redsync": withRedsync, "redislock": withRedislock}
@@ -27,14 +28,26 @@ var (
 	releases = map[string]func() error{}
 )
 
-func withRedsync(client *redis.Client, name string, wait bool) (func() error, error) {
+func client(address string) *redis.Client {
+	if clients[address] == nil {
+		// A take that is repeated after a timeout would wait for its own key.
+		clients[address] = redis.NewClient(&redis.Options{Addr: address, ReadTimeout: time.Minute})
+	}
+	return clients[address]
+}
+
+func withRedsync(addresses string, name string, wait bool) (func() error, error) {
 	tries := 1
 	if wait {
 		tries = 10_000
 	}
-	mutex := redsync.New(goredis.NewPool(client)).NewMutex(name, redsync.WithExpiry(ttl), redsync.WithTries(tries))
+	var pools []redsyncredis.Pool
+	for _, address := range strings.Split(addresses, ",") {
+		pools = append(pools, goredis.NewPool(client(address)))
+	}
+	mutex := redsync.New(pools...).NewMutex(name, redsync.WithExpiry(ttl), redsync.WithTries(tries))
 	err := mutex.Lock()
-	if taken := new(redsync.ErrTaken); errors.As(err, &taken) {
+	if errors.As(err, new(*redsync.ErrTaken)) || errors.As(err, new(*redsync.ErrNodeTaken)) {
 		return nil, nil
 	}
 	return func() error {
@@ -46,12 +59,12 @@ func withRedsync(client *redis.Client, name string, wait bool) (func() error, er
 	}, err
 }
 
-func withRedislock(client *redis.Client, name string, wait bool) (func() error, error) {
+func withRedislock(address string, name string, wait bool) (func() error, error) {
 	retries := redislock.NoRetry()
 	if wait {
 		retries = redislock.LinearBackoff(50 * time.Millisecond)
 	}
-	lock, err := redislock.Obtain(context.Background(), client, name, ttl, &redislock.Options{RetryStrategy: retries})
+	lock, err := redislock.Obtain(context.Background(), client(address), name, ttl, &redislock.Options{RetryStrategy: retries})
 	if errors.Is(err, redislock.ErrNotObtained) {
 		return nil, nil
 	}
@@ -62,11 +75,7 @@ func run(kind, address, action, name string) (bool, error) {
 	if action == "unlock" {
 		return true, releases[name]()
 	}
-	if clients[address] == nil {
-		// A take that is repeated after a timeout would wait for its own key.
-		clients[address] = redis.NewClient(&redis.Options{Addr: address, ReadTimeout: time.Minute})
-	}
-	release, err := kinds[kind](clients[address], name, action == "lock")
+	release, err := kinds[kind](address, name, action == "lock")
 	releases[name] = release
 	return release != nil, err
 }

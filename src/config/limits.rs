@@ -112,6 +112,9 @@ pub const REASON_BYTES_MAX: usize = 512;
 pub const REDIS_REQUEST_BYTES_MAX: usize = BODY_BYTES_MAX;
 /// Arguments of a request of a Redis client, or of all requests between `MULTI` and `EXEC`.
 pub const REDIS_ARGUMENTS_MAX: usize = 1_024;
+/// Memory of the commands that one Redis connection runs at once, and at most a quarter of the budget. Further commands wait in
+/// the socket.
+pub const REDIS_PIPELINE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Databases for Redis clients, as in Redis.
 pub const REDIS_DATABASES: i64 = 16;
 /// Channels and patterns to which one Redis connection subscribes.

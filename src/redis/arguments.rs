@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::refusals::TTL_TOO_LONG;
 use super::reply::Reply;
 use sidelock_config::limits::{REDIS_DATABASES, TTL_MS_MAX};
 
@@ -19,9 +20,7 @@ pub fn parse_expiry(text: &[u8], unit: &[u8], unix_ms: i64) -> Result<i64, Reply
 /// `None` if the time is not positive.
 pub fn checked_ttl(ttl_ms: i64) -> Result<Option<u32>, Reply> {
     if ttl_ms > TTL_MS_MAX.cast_signed() {
-        return Err(Reply::error(format_args!(
-            "the longest time for which a lock can be held without a renewal is {TTL_MS_MAX} ms"
-        )));
+        return Err(Reply::error(format_args!("{TTL_TOO_LONG} {TTL_MS_MAX} ms")));
     }
     Ok(u32::try_from(ttl_ms).ok().filter(|ttl_ms| *ttl_ms > 0))
 }

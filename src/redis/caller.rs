@@ -1,10 +1,12 @@
 //! What commands need to know about the connection that has sent them.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::command_span::CommandSpan;
 use super::recent::Recent;
+use super::refusals::{ClientLabel, INVALID_NAME};
 use super::reply::Reply;
 use sidelock_table::claim::{AppInfo, ClaimInfo};
 use sidelock_table::id::{ClaimId, LockName, OwnerId};
@@ -22,6 +24,11 @@ pub struct Caller {
     pub prefix: Arc<str>,
     /// The name that the client has given to its connection. Empty: none.
     pub name: Arc<str>,
+    /// The client library, from `CLIENT SETINFO`.
+    pub library: Option<Arc<str>>,
+    pub address: Option<SocketAddr>,
+    /// In a transaction: the watched keys whose values the client has read. It can replace them, as after a comparison.
+    pub compared: Option<Arc<BTreeSet<LockName>>>,
     /// The span of the command, if it is sampled.
     pub span: Option<Arc<CommandSpan>>,
     pub own_claims: OwnClaims,
@@ -68,6 +75,14 @@ impl Caller {
         }
     }
 
+    pub(super) fn label(&self) -> ClientLabel<'_> {
+        ClientLabel {
+            address: self.address,
+            name: &self.name,
+            library: self.library.as_deref(),
+        }
+    }
+
     pub(super) fn new_claim_info(&self) -> ClaimInfo {
         let random: u128 = rand::random();
         let info = ClaimInfo::new(claim_id(random));
@@ -103,9 +118,7 @@ impl Caller {
     pub fn lock_name(&self, key: &[u8]) -> Result<LockName, Reply> {
         let invalid = |error: &dyn std::fmt::Display| {
             let key = String::from_utf8_lossy(key);
-            Reply::error(format_args!(
-                "{key:?} is no name for a lock: the name {error}"
-            ))
+            Reply::error(format_args!("{key:?} {INVALID_NAME}: the name {error}"))
         };
         let text = std::str::from_utf8(key).map_err(|_| invalid(&"must be UTF-8"))?;
         let name = match self.prefix.is_empty() {

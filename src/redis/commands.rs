@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::arguments::{checked_ttl, parse_expiry};
 pub use super::arguments::{parse_database, parse_integer, syntax_error};
 use super::keyspace::{Condition, Keyspace};
 use super::libraries::{python_redis_lock, redisson, symfony};
 use super::reply::Reply;
 use super::request::Request;
+use super::strings;
 use super::value::Value;
 use sidelock_table::durable::key_view::LONGEST_TTL_MS;
 
@@ -31,21 +31,72 @@ pub enum Action {
     Exec,
     Discard,
     Quit,
-    Eval,
-    EvalSha,
+    Eval(ScriptCall),
+}
+
+/// How a command calls a script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ScriptCall {
+    pub is_by_checksum: bool,
+    pub is_read_only: bool,
 }
 
 impl Action {
     /// Whether clients send the command to keep a connection alive, to poll, or before a renewal. It changes no key.
     pub fn is_routine(self) -> bool {
-        use OnKeys::{Echo, Exists, Get, Hash, MGet, PTtl, Ping, Time, Ttl};
+        use OnKeys::{Echo, Exists, Get, Hash, MGet, Ping, Time, Ttl};
         matches!(
             self,
-            Self::OnKeys(Ping | Echo | Time | Get | MGet | Exists | Ttl | PTtl | Hash)
+            Self::OnKeys(Ping | Echo | Time | Get | MGet | Exists | Ttl(_) | Hash)
                 | Self::Keyless(Keyless::Info | Keyless::Unwatch)
                 | Self::Watch
                 | Self::Multi
         )
+    }
+
+    /// Whether the reply has the whole values of the command's keys.
+    pub fn returns_values(self) -> bool {
+        matches!(self, Self::OnKeys(OnKeys::Get | OnKeys::MGet))
+    }
+}
+
+impl Command {
+    /// The arguments from the first key to the last, and the distance between two keys.
+    pub fn keys<'a>(&self, arguments: &'a [Bytes]) -> (&'a [Bytes], usize) {
+        use OnKeys::{Del, Echo, Exists, MGet, MSet, MSetNx, Ping, Time};
+        match self.action {
+            Action::OnKeys(MSet | MSetNx) => (arguments, 2),
+            Action::OnKeys(Del | MGet | Exists) => (arguments, 1),
+            Action::OnKeys(Ping | Echo | Time) => (&[], 1),
+            _ => (&arguments[..1], 1),
+        }
+    }
+
+    /// Whether Redis counts it as a write, which a read-only script must not call.
+    fn is_write(&self) -> bool {
+        use OnKeys::{
+            CounterOrList, Del, DelEx, DelIfEq, Expire, GetDel, GetEx, GetSet, MSet, MSetNx,
+            Persist, Set, SetEx, SetNx,
+        };
+        let writes_string = matches!(
+            self.action,
+            Action::OnKeys(
+                Set | SetNx
+                    | SetEx(_)
+                    | GetSet
+                    | MSet
+                    | MSetNx
+                    | Expire(_)
+                    | GetEx
+                    | Persist
+                    | Del
+                    | GetDel
+                    | DelIfEq
+                    | DelEx
+                    | CounterOrList
+            )
+        );
+        writes_string || ["HINCRBY", "ZADD", "ZREM", "ZREMRANGEBYSCORE"].contains(&self.name)
     }
 }
 
@@ -54,20 +105,25 @@ impl Action {
 pub enum OnKeys {
     Set,
     SetNx,
+    /// With the option of `SET` that has the same unit, as have `Expire` and `Ttl`.
+    SetEx(&'static [u8]),
+    GetSet,
     MSet,
     MSetNx,
-    /// With the option of `SET` that has the same unit.
     Expire(&'static [u8]),
+    GetEx,
+    Persist,
     Del,
+    GetDel,
     DelIfEq,
     DelEx,
     Get,
     MGet,
     GetRange,
+    StrLen,
     Exists,
     Type,
-    Ttl,
-    PTtl,
+    Ttl(&'static [u8]),
     Token,
     Ping,
     Echo,
@@ -140,26 +196,45 @@ const fn scripted(name: &'static str, min: usize, max: usize, action: OnKeys) ->
     command(name, min, max, Place::Scripts, Action::OnKeys(action))
 }
 
+const fn eval(name: &'static str, is_by_checksum: bool, is_read_only: bool) -> Command {
+    let call = ScriptCall {
+        is_by_checksum,
+        is_read_only,
+    };
+    other(name, 2, MANY, Action::Eval(call))
+}
+
 const COMMANDS: &[Command] = &[
     key("SET", 2, MANY, OnKeys::Set),
     key("SETNX", 2, 2, OnKeys::SetNx),
+    key("SETEX", 3, 3, OnKeys::SetEx(b"EX")),
+    key("PSETEX", 3, 3, OnKeys::SetEx(b"PX")),
+    key("GETSET", 2, 2, OnKeys::GetSet),
     key("MSET", 2, MANY, OnKeys::MSet),
     key("MSETNX", 2, MANY, OnKeys::MSetNx),
     key("EXPIRE", 2, MANY, OnKeys::Expire(b"EX")),
     key("PEXPIRE", 2, MANY, OnKeys::Expire(b"PX")),
     key("EXPIREAT", 2, MANY, OnKeys::Expire(b"EXAT")),
     key("PEXPIREAT", 2, MANY, OnKeys::Expire(b"PXAT")),
+    key("GETEX", 1, MANY, OnKeys::GetEx),
+    key("PERSIST", 1, 1, OnKeys::Persist),
     key("DEL", 1, MANY, OnKeys::Del),
     key("UNLINK", 1, MANY, OnKeys::Del),
+    key("GETDEL", 1, 1, OnKeys::GetDel),
     key("DELIFEQ", 2, 2, OnKeys::DelIfEq),
     key("DELEX", 1, 3, OnKeys::DelEx),
     key("GET", 1, 1, OnKeys::Get),
     key("MGET", 1, MANY, OnKeys::MGet),
     key("GETRANGE", 3, 3, OnKeys::GetRange),
+    key("SUBSTR", 3, 3, OnKeys::GetRange),
+    key("STRLEN", 1, 1, OnKeys::StrLen),
     key("EXISTS", 1, MANY, OnKeys::Exists),
+    key("TOUCH", 1, MANY, OnKeys::Exists),
     key("TYPE", 1, 1, OnKeys::Type),
-    key("TTL", 1, 1, OnKeys::Ttl),
-    key("PTTL", 1, 1, OnKeys::PTtl),
+    key("TTL", 1, 1, OnKeys::Ttl(b"EX")),
+    key("PTTL", 1, 1, OnKeys::Ttl(b"PX")),
+    key("EXPIRETIME", 1, 1, OnKeys::Ttl(b"EXAT")),
+    key("PEXPIRETIME", 1, 1, OnKeys::Ttl(b"PXAT")),
     key("SIDELOCK.TOKEN", 2, 2, OnKeys::Token),
     key("PING", 0, 1, OnKeys::Ping),
     key("ECHO", 1, 1, OnKeys::Echo),
@@ -177,8 +252,10 @@ const COMMANDS: &[Command] = &[
     scripted("ZREMRANGEBYSCORE", 3, 3, OnKeys::SortedSet),
     scripted("PUBLISH", 2, 2, OnKeys::Publish),
     scripted("SELECT", 1, 1, OnKeys::Select),
-    other("EVAL", 2, MANY, Action::Eval),
-    other("EVALSHA", 2, MANY, Action::EvalSha),
+    eval("EVAL", false, false),
+    eval("EVALSHA", true, false),
+    eval("EVAL_RO", false, true),
+    eval("EVALSHA_RO", true, true),
     other("SCRIPT", 1, MANY, Action::Keyless(Keyless::Script)),
     other("WATCH", 1, MANY, Action::Watch),
     other("UNWATCH", 0, 0, Action::Keyless(Keyless::Unwatch)),
@@ -239,6 +316,9 @@ pub fn run(keyspace: &mut Keyspace, command: &Command, request: &Request) -> Rep
         unreachable!("{} needs a connection", command.name);
     };
     let arguments = &request[1..];
+    if keyspace.is_read_only && command.is_write() {
+        return Reply::error("Write commands are not allowed from read-only scripts.");
+    }
     // Libraries have keys beside their locks, which must not become locks.
     let emulated = redisson::emulate(keyspace, command.name, arguments)
         .or_else(|| python_redis_lock::emulate(keyspace, command.name, arguments).map(Ok))
@@ -263,13 +343,28 @@ fn run_checked(
 ) -> Result<Reply, Reply> {
     let first = arguments.first().cloned().unwrap_or_default();
     Ok(match action {
-        OnKeys::Set => set(keyspace, arguments)?,
+        OnKeys::Set => strings::set(keyspace, arguments)?,
         OnKeys::SetNx => {
             let is_set = keyspace.set(&first, &arguments[1], &Condition::Absent, LONGEST_TTL_MS)?;
             Reply::Integer(is_set.into())
         }
-        OnKeys::MSet | OnKeys::MSetNx => set_many(keyspace, action == OnKeys::MSetNx, arguments)?,
-        OnKeys::Expire(unit) => expire(keyspace, unit, arguments)?,
+        OnKeys::SetEx(unit) => strings::set_with_ttl(keyspace, unit, arguments)?,
+        OnKeys::GetSet => strings::get_and_set(keyspace, &first, &arguments[1])?,
+        OnKeys::MSet | OnKeys::MSetNx => {
+            strings::set_many(keyspace, action == OnKeys::MSetNx, arguments)?
+        }
+        OnKeys::Expire(unit) => strings::expire(keyspace, unit, arguments)?,
+        OnKeys::GetEx => strings::get_and_expire(keyspace, arguments)?,
+        OnKeys::Persist => {
+            let has_changed =
+                keyspace.ttl_ms(&first)? >= 0 && keyspace.renew(&first, LONGEST_TTL_MS)?;
+            Reply::Integer(has_changed.into())
+        }
+        OnKeys::GetDel => {
+            let value = keyspace.get(&first)?;
+            keyspace.delete(&first)?;
+            value.map_or(Reply::Null, Reply::Bulk)
+        }
         OnKeys::Del => count(arguments, |key| keyspace.delete(key))?,
         OnKeys::DelIfEq => delete_if_equal(keyspace, &first, &arguments[1])?,
         OnKeys::DelEx => match arguments {
@@ -293,6 +388,7 @@ fn run_checked(
             let (start, end) = (parse_integer(&arguments[1])?, parse_integer(&arguments[2])?);
             Reply::Bulk(range(&value, start, end))
         }
+        OnKeys::StrLen => Reply::count(keyspace.peek(&first)?.map_or(0, |value| value.len())),
         OnKeys::Exists => count(arguments, |key| keyspace.exists(key))?,
         OnKeys::Type => Reply::status(
             keyspace
@@ -301,12 +397,7 @@ fn run_checked(
                 .as_ref()
                 .map_or("none", Value::type_name),
         ),
-        OnKeys::PTtl => Reply::Integer(keyspace.ttl_ms(&first)?),
-        OnKeys::Ttl => match keyspace.ttl_ms(&first)? {
-            ms @ ..0 => Reply::Integer(ms),
-            // Rounded, as in Redis.
-            ms => Reply::Integer((ms + 500) / 1_000),
-        },
+        OnKeys::Ttl(unit) => strings::time_left(keyspace, &first, unit)?,
         OnKeys::Token => {
             let token = keyspace.token(&first, &arguments[1])?;
             Reply::count(token)
@@ -331,97 +422,6 @@ fn run_checked(
         // Subscribers get their messages from the state of the lock.
         OnKeys::Publish => Reply::Integer(0),
     })
-}
-
-fn set(keyspace: &mut Keyspace, arguments: &[Bytes]) -> Result<Reply, Reply> {
-    let mut condition = Condition::None;
-    let mut expiry: Option<(Vec<u8>, &Bytes)> = None;
-    let mut options = arguments[2..].iter();
-    while let Some(option) = options.next() {
-        let name = option.to_ascii_uppercase();
-        match (name.as_slice(), &condition) {
-            (b"NX", Condition::None | Condition::Absent) => condition = Condition::Absent,
-            (b"XX", Condition::None | Condition::Present) => condition = Condition::Present,
-            (b"IFEQ", Condition::None) => {
-                let value = options.next().ok_or_else(syntax_error)?;
-                condition = Condition::Equals(value.clone());
-            }
-            (b"EX" | b"PX" | b"EXAT" | b"PXAT", _)
-                if expiry.as_ref().is_none_or(|(unit, _)| *unit == name) =>
-            {
-                expiry = Some((name.clone(), options.next().ok_or_else(syntax_error)?));
-            }
-            (b"GET" | b"KEEPTTL", _) => {
-                return Err(Reply::unsupported("SET has no option GET or KEEPTTL"));
-            }
-            _ => return Err(syntax_error()),
-        }
-    }
-    let ttl_ms = match expiry {
-        Some((unit, time)) => checked_ttl(parse_expiry(time, &unit, keyspace.unix_ms())?)?
-            .ok_or_else(|| Reply::error("invalid expire time in 'set' command"))?,
-        None => LONGEST_TTL_MS,
-    };
-    let is_set = keyspace.set(&arguments[0], &arguments[1], &condition, ttl_ms)?;
-    Ok(if is_set { Reply::OK } else { Reply::Null })
-}
-
-/// Sets all keys. With `if_absent`, sets none if one of them exists.
-fn set_many(keyspace: &mut Keyspace, if_absent: bool, arguments: &[Bytes]) -> Result<Reply, Reply> {
-    let (pairs, rest) = arguments.as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(syntax_error());
-    }
-    for [key, _] in pairs.iter().filter(|_| if_absent) {
-        if keyspace.exists(key)? {
-            return Ok(Reply::Integer(0));
-        }
-    }
-    for [key, value] in pairs {
-        if !keyspace.set(key, value, &Condition::None, LONGEST_TTL_MS)? {
-            let key = String::from_utf8_lossy(key);
-            return Err(Reply::error(format_args!(
-                "{key} cannot be renewed any more"
-            )));
-        }
-    }
-    Ok(if if_absent {
-        Reply::Integer(1)
-    } else {
-        Reply::OK
-    })
-}
-
-/// If the time is over, the key ends now.
-fn expire(keyspace: &mut Keyspace, unit: &[u8], arguments: &[Bytes]) -> Result<Reply, Reply> {
-    let (key, options) = (&arguments[0], &arguments[2..]);
-    let counts = [b"NX", b"XX", b"GT", b"LT"].map(|name| {
-        options
-            .iter()
-            .filter(|it| it.eq_ignore_ascii_case(name))
-            .count()
-    });
-    let [nx, xx, gt, lt] = counts.map(|count| count > 0);
-    if counts.iter().sum::<usize>() < options.len() || (nx && (xx || gt || lt)) || (gt && lt) {
-        return Err(Reply::error(
-            "the options are NX alone, or XX and one of GT and LT",
-        ));
-    }
-    let ttl_ms = parse_expiry(&arguments[1], unit, keyspace.unix_ms())?;
-    if !options.is_empty() {
-        let is_skipped = match keyspace.ttl_ms(key)? {
-            ..0 => xx || gt,
-            left_ms => nx || (gt && ttl_ms <= left_ms) || (lt && ttl_ms >= left_ms),
-        };
-        if is_skipped {
-            return Ok(Reply::Integer(0));
-        }
-    }
-    let has_changed = match checked_ttl(ttl_ms)? {
-        Some(ttl_ms) => keyspace.renew(key, ttl_ms)?,
-        None => keyspace.delete(key)?,
-    };
-    Ok(Reply::Integer(has_changed.into()))
 }
 
 fn delete_if_equal(keyspace: &mut Keyspace, key: &[u8], value: &Bytes) -> Result<Reply, Reply> {

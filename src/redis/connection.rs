@@ -1,30 +1,38 @@
 //! The state of a connection, and the commands that need it.
+//!
+//! A command changes this state when it arrives. Its work on keys runs beside that of the commands before and after it.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 
 use super::arguments::unknown_subcommand;
 use super::command_span::CommandSpan;
-use super::commands::{
-    self, Action, Alone, Command, Keyless, OnKeys, Place, parse_integer, syntax_error,
-};
-use super::executor::{Abort, Executor, KnownKeys, Step};
-use super::interpreter;
+use super::commands::{self, Action, Alone, Command, Keyless, OnKeys, Place, syntax_error};
+use super::executor::{Abort, Executor};
 use super::keyspace::Caller;
 use super::listing::Listing;
+use super::multi::{Queue, Watched};
+use super::pipeline::replies::ReplyQueue;
+use super::pipeline::turn::CommandOrder;
 use super::reply::{Reply, Version};
 use super::request::{Request, request_bytes};
-use super::script_cache::Script;
 use super::server_info::{self, REDIS_VERSION};
+use super::step::{Step, named_locks};
 use super::waiting::blocking;
 use super::waiting::subscriptions::Subscriptions;
+use super::{refusals, reply_recorder, script_call};
 use sidelock_config::api_token::ApiToken;
-use sidelock_config::limits::REDIS_ARGUMENTS_MAX;
+use sidelock_config::limits::VALUE_BYTES_MAX;
 use sidelock_config::watched_file::WatchedFile;
-use sidelock_table::durable::key_view::KEYS_MAX;
+
+/// More of the name of a client library is not kept.
+const LIBRARY_BYTES_MAX: usize = 64;
+/// The estimate for a page of `SCAN`. `KEYS` reserves its own memory.
+const LISTING_BYTES: usize = 600 * 1_024;
 
 static LAST_ID: AtomicI64 = AtomicI64::new(0);
 
@@ -32,46 +40,37 @@ pub struct Connection {
     executor: Arc<Executor>,
     listing: Arc<Listing>,
     subscriptions: Subscriptions,
-    /// The coming reply to `BLPOP`. Later commands wait for it.
-    blocked: Option<BoxFuture<'static, Reply>>,
+    order: CommandOrder,
+    barrier: Option<Barrier>,
     /// The client must send this token, if there is one.
     token: Option<Arc<WatchedFile<ApiToken>>>,
     id: i64,
     is_authenticated: bool,
-    pub version: Version,
+    version: Version,
     caller: Caller,
-    watched: KnownKeys,
-    /// The steps since `MULTI`.
+    watched: Watched,
     queued: Option<Queue>,
-    /// The client has said goodbye.
-    pub is_closing: bool,
+    is_closing: bool,
 }
 
-#[derive(Debug, Default)]
-struct Queue {
-    steps: Vec<Step>,
-    /// Arguments of all steps.
-    size: usize,
-    /// Their memory, with that of their scripts.
-    bytes: usize,
-    /// One of the commands was invalid, so none will run.
-    has_failed: bool,
+/// A command before whose end no later one starts.
+enum Barrier {
+    BlPop(BoxFuture<'static, Reply>),
+    /// A transaction with commands such as `SELECT`. Its outcome decides what the later commands mean.
+    Exec {
+        steps: Arc<[Step]>,
+        bytes: usize,
+        outcome: BoxFuture<'static, Result<Vec<Reply>, Abort>>,
+    },
 }
 
-impl Queue {
-    /// A script that an earlier command of the transaction will load.
-    fn loaded_script(&self, sha1: &[u8]) -> Option<Arc<Script>> {
-        self.steps.iter().find_map(|step| match step {
-            Step::Deferred(Keyless::Script, request)
-                if request[1].eq_ignore_ascii_case(b"LOAD") =>
-            {
-                let script = Script::new(request.get(2)?.clone());
-                sha1.eq_ignore_ascii_case(script.sha1.as_bytes())
-                    .then_some(script)
-            }
-            _ => None,
-        })
-    }
+/// Where the reply to a command comes from.
+enum Started {
+    Reply(Reply),
+    /// With the memory of its arguments and values.
+    Running(BoxFuture<'static, Reply>, usize),
+    /// From [`Barrier::Exec`], which keeps the command's span.
+    Barrier,
 }
 
 impl Connection {
@@ -79,96 +78,123 @@ impl Connection {
         executor: Arc<Executor>,
         listing: Arc<Listing>,
         token: Option<Arc<WatchedFile<ApiToken>>>,
+        address: Option<SocketAddr>,
     ) -> Self {
         Self {
             subscriptions: Subscriptions::new(executor.watchers.clone()),
             caller: Caller {
+                address,
                 finished_unlocks: executor.finished_unlocks.clone(),
                 ..Caller::default()
             },
             executor,
             listing,
-            blocked: None,
+            order: CommandOrder::default(),
+            barrier: None,
             is_authenticated: token.is_none(),
             token,
             id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
             version: Version::default(),
-
-            watched: KnownKeys::new(),
+            watched: Watched::default(),
             queued: None,
             is_closing: false,
         }
     }
 
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
     /// An estimate of what the connection keeps between commands, without its subscriptions.
     pub fn memory_bytes(&self) -> usize {
-        let watched = self
-            .watched
-            .iter()
-            .map(|(lock, key)| key.memory_bytes(lock));
-        let queued = self.queued.as_ref().map_or(0, |queue| queue.bytes);
-        queued + watched.sum::<usize>() + self.caller.name.len()
+        let queued = match (&self.barrier, &self.queued) {
+            (Some(Barrier::Exec { bytes, .. }), _) | (_, Some(Queue { bytes, .. })) => *bytes,
+            _ => 0,
+        };
+        queued + self.watched.memory_bytes() + self.caller.name.len()
     }
 
+    pub fn accepts_commands(&self) -> bool {
+        !self.is_closing && self.barrier.is_none()
+    }
+
+    /// Whether the client waits in `BLPOP`.
     pub fn is_blocked(&self) -> bool {
-        self.blocked.is_some()
+        matches!(self.barrier, Some(Barrier::BlPop(_)))
     }
 
-    /// Waits for a message, or for the reply to `BLPOP`. Dropping the future loses nothing.
-    pub async fn next_wake_up(&mut self) -> Reply {
-        let Some(blocked) = &mut self.blocked else {
-            return self.subscriptions.next_message().await;
+    /// Accepts no more commands, and ends a wait in `BLPOP`.
+    pub fn close(&mut self) {
+        self.is_closing = true;
+        self.barrier.take_if(|it| matches!(it, Barrier::BlPop(_)));
+    }
+
+    /// Whether [`Self::next_wake_up`] owes no reply, and no command will follow.
+    pub fn is_closed(&self) -> bool {
+        self.is_closing && self.barrier.is_none()
+    }
+
+    /// Waits for a message, or for the reply to a command that holds back the later ones. Dropping the future loses nothing.
+    pub async fn next_wake_up(&mut self, has_room_for_message: bool) -> Reply {
+        let wants_message = has_room_for_message && !self.is_closing;
+        let reply = match &mut self.barrier {
+            None if wants_message => return self.subscriptions.next_message().await,
+            None => std::future::pending().await,
+            Some(Barrier::BlPop(reply)) => tokio::select! {
+                reply = reply => reply,
+                message = self.subscriptions.next_message(), if wants_message => return message,
+            },
+            Some(Barrier::Exec { steps, outcome, .. }) => {
+                let (steps, outcome) = (steps.clone(), outcome.await);
+                self.finish_barrier_exec(&steps, outcome)
+            }
         };
-        let reply = tokio::select! {
-            reply = blocked => reply,
-            message = self.subscriptions.next_message() => return message,
-        };
-        self.blocked = None;
+        self.barrier = None;
         reply
     }
 
-    /// Runs a request.
-    pub async fn answer(&mut self, request: Request) -> Reply {
+    /// Starts a request. Its reply gets the next place in the queue.
+    pub fn start(&mut self, request: Request, replies: &mut ReplyQueue) {
         let command = match commands::find(&request, Place::Connections) {
             Ok(command) => command,
-            Err(_) if request[0].eq_ignore_ascii_case(b"EXEC") => {
-                self.queued = None;
-                self.watched.clear();
-                let error = Reply::Error("EXECABORT EXEC takes no arguments".to_owned());
-                self.count("EXEC", &error);
-                return error;
-            }
-            Err(error) => {
-                if let Some(queue) = &mut self.queued {
-                    queue.has_failed = true;
-                }
-                self.count("unknown", &error);
-                return error;
-            }
+            Err(error) => return replies.push_reply(&self.refuse(&request, error), self.version),
         };
         let is_queued = self.queued.is_some() && command.action != Action::Exec;
         self.caller.span =
             CommandSpan::begin(command.name, is_queued || command.action.is_routine());
-        let reply = self.run(command, request).await;
-        let reply = reply.unwrap_or_else(|error| error);
-        if let (Some(span), Reply::Error(text)) = (self.caller.span.take(), &reply) {
-            span.set_error(error_code(text));
+        match self
+            .dispatch(command, request)
+            .unwrap_or_else(Started::Reply)
+        {
+            Started::Reply(reply) => {
+                reply_recorder::record(&self.executor, &self.caller, command.name, &reply);
+                replies.push_reply(&reply, self.version);
+            }
+            Started::Running(reply, bytes) => replies.push_command(reply, self.version, bytes),
+            Started::Barrier => return,
         }
-        self.count(command.name, &reply);
-        reply
+        self.caller.span = None;
     }
 
-    fn count(&self, command: &'static str, reply: &Reply) {
-        let outcome = match reply {
-            Reply::Error(_) => "error",
-            Reply::Null | Reply::NullArray => "null",
-            _ => "ok",
-        };
-        let metrics = self.executor.sidecar.metrics();
-        metrics.record_redis_command(command, outcome);
+    /// The request is not a command that Sidelock has, or has the wrong number of arguments.
+    fn refuse(&mut self, request: &Request, error: Reply) -> Reply {
+        if request[0].eq_ignore_ascii_case(b"EXEC") {
+            (self.queued, self.watched) = (None, Watched::default());
+            let error = Reply::Error("EXECABORT EXEC takes no arguments".to_owned());
+            reply_recorder::count(&self.executor, "EXEC", &error);
+            return error;
+        }
+        if let Some(queue) = &mut self.queued {
+            queue.has_failed = true;
+        }
+        reply_recorder::count(&self.executor, "unknown", &error);
+        let name = refusals::unsupported_name(&request[0]);
+        let reports = &self.executor.refusals;
+        reports.inspect(name, self.caller.label(), &error);
+        error
     }
 
-    async fn run(&mut self, command: &'static Command, request: Request) -> Result<Reply, Reply> {
+    fn dispatch(&mut self, command: &'static Command, request: Request) -> Result<Started, Reply> {
         let arguments = &request[1..];
         if !self.is_authenticated
             && !matches!(
@@ -182,67 +208,95 @@ impl Connection {
         let is_subscriber = self.version == Version::Resp2 && !self.subscriptions.is_empty();
         let name = command.name;
         match command.action {
-            Action::Quit => self.is_closing = true,
+            Action::Quit => self.close(),
             Action::Alone(action @ (Alone::Subscribe | Alone::Unsubscribe)) => {
-                return self.run_alone(action, name, arguments).await;
+                return self.start_alone(action, name, request);
             }
             Action::OnKeys(OnKeys::Ping) if is_subscriber => {
                 let text = arguments.first().cloned().unwrap_or_default();
-                return Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text)]));
+                let pong = Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text)]);
+                return Ok(Started::Reply(pong));
             }
             _ if is_subscriber => {
                 return Err(Reply::error(format_args!(
                     "Can't execute '{name}': a subscriber can only send (P)SUBSCRIBE, (P)UNSUBSCRIBE, PING and QUIT"
                 )));
             }
-            Action::Alone(action) => return self.run_alone(action, name, arguments).await,
-            Action::Watch => self.watch(arguments).await?,
+            Action::Alone(action) => return self.start_alone(action, name, request),
+            Action::Watch => return self.start_watch(arguments),
             Action::Multi if self.queued.is_some() => {
                 return Err(Reply::error("MULTI calls can not be nested"));
             }
             Action::Multi => self.queued = Some(Queue::default()),
-            Action::Discard => {
-                self.take_queue("DISCARD")?;
-                self.watched.clear();
-            }
-            Action::Exec => return self.execute_queue().await,
-            Action::OnKeys(_) | Action::Keyless(_) | Action::Eval | Action::EvalSha => {
-                return self.run_step(command, request).await;
+            Action::Discard => drop(self.take_transaction("DISCARD")?),
+            Action::Exec => return self.start_exec(),
+            Action::OnKeys(_) | Action::Keyless(_) | Action::Eval(_) => {
+                return self.start_step(command, request);
             }
         }
-        Ok(Reply::OK)
+        Ok(Started::Reply(Reply::OK))
     }
 
-    /// Runs a command that cannot be part of a transaction.
-    async fn run_alone(
+    /// Lets `work` run beside other commands, with the state that the connection has now.
+    fn spawn(
+        &self,
+        name: &'static str,
+        bytes: usize,
+        work: impl FnOnce(Arc<Executor>, Caller) -> BoxFuture<'static, Result<Reply, Reply>>,
+    ) -> Started {
+        let (executor, caller) = (self.executor.clone(), self.caller.clone());
+        let work = work(executor.clone(), caller.clone());
+        let bytes = bytes + size_of_val(&*work);
+        let reply = work.map(move |result| {
+            let reply = result.unwrap_or_else(|error| error);
+            reply_recorder::record(&executor, &caller, name, &reply);
+            reply
+        });
+        Started::Running(reply.boxed(), bytes)
+    }
+
+    /// Starts a command that cannot be part of a transaction.
+    fn start_alone(
         &mut self,
         action: Alone,
-        name: &str,
-        arguments: &[Bytes],
-    ) -> Result<Reply, Reply> {
+        name: &'static str,
+        request: Request,
+    ) -> Result<Started, Reply> {
         if let Some(queue) = &mut self.queued {
             queue.has_failed = true;
             return Err(Reply::unsupported(format_args!(
                 "{name} inside MULTI is not allowed"
             )));
         }
-        let (caller, executor) = (&self.caller, &self.executor);
-        match action {
-            Alone::Scan => self.listing.scan(&caller.prefix, arguments).await,
-            Alone::Keys => self.listing.keys(&caller.prefix, &arguments[0]).await,
+        let (caller, executor, arguments) = (&self.caller, &self.executor, &request[1..]);
+        Ok(Started::Reply(match action {
+            Alone::Scan | Alone::Keys => return Ok(self.start_listing(action, name, request)),
             Alone::BlPop => {
-                let places = &executor.blocked_clients;
-                self.blocked = Some(blocking::block(
-                    &executor.watchers,
-                    places,
-                    caller,
-                    arguments,
-                )?);
-                Ok(Reply::Several(Vec::new()))
+                let (places, turn) = (&executor.blocked_clients, self.order.push(&[]));
+                let reply = blocking::block(&executor.watchers, places, caller, turn, arguments)?;
+                self.barrier = Some(Barrier::BlPop(reply));
+                Reply::Several(Vec::new())
             }
-            Alone::Subscribe => self.subscriptions.subscribe(caller, name, arguments),
-            Alone::Unsubscribe => Ok(self.subscriptions.unsubscribe(name, arguments)),
-        }
+            Alone::Subscribe => self.subscriptions.subscribe(caller, name, arguments)?,
+            Alone::Unsubscribe => self.subscriptions.unsubscribe(name, arguments),
+        }))
+    }
+
+    fn start_listing(&self, action: Alone, name: &'static str, request: Request) -> Started {
+        let (listing, turn) = (self.listing.clone(), self.order.push_listing());
+        self.spawn(
+            name,
+            request_bytes(&request) + LISTING_BYTES,
+            |_, caller| {
+                Box::pin(async move {
+                    turn.await_all().await;
+                    match action {
+                        Alone::Scan => listing.scan(&caller.prefix, &request[1..]).await,
+                        _ => listing.keys(&caller.prefix, &request[1]).await,
+                    }
+                })
+            },
+        )
     }
 
     /// Runs a command without keys.
@@ -254,18 +308,18 @@ impl Connection {
             Keyless::Client => return self.describe_client(arguments),
             Keyless::Command => return Ok(server_info::describe_commands(arguments)),
             Keyless::Info => return Ok(server_info::info(arguments)),
-            Keyless::Script => return self.manage_scripts(arguments),
-            Keyless::Unwatch => self.watched.clear(),
+            Keyless::Script => return script_call::manage(&self.executor, arguments),
+            Keyless::Unwatch => self.watched = Watched::default(),
         }
         Ok(Reply::OK)
     }
 
-    /// Runs a command, now or with `EXEC`.
-    async fn run_step(
+    /// Starts a command, now or with `EXEC`.
+    fn start_step(
         &mut self,
         command: &'static Command,
         mut request: Request,
-    ) -> Result<Reply, Reply> {
+    ) -> Result<Started, Reply> {
         if self.queued.is_some() {
             // Otherwise each argument would keep a whole buffer of the connection alive.
             request = request
@@ -274,127 +328,107 @@ impl Connection {
                 .collect();
         }
         let (size, bytes) = (request.len(), request_bytes(&request));
-        let step = self.step(command, request);
+        let step = match command.action {
+            Action::Eval(call) => {
+                script_call::step(&self.executor, self.queued.as_ref(), call, &request[1..])
+            }
+            Action::Keyless(action) => Ok(Step::Deferred(action, request)),
+            _ => Ok(Step::Command(command, request)),
+        };
         if let Some(queue) = &mut self.queued {
-            queue.bytes += match &step {
-                Ok(Step::Script { script, .. }) => bytes + script.text.len(),
-                Ok(_) | Err(_) => bytes,
-            };
-            queue.size += size;
-            queue.has_failed |= queue.size > REDIS_ARGUMENTS_MAX;
-            queue.steps.push(step.unwrap_or_else(Step::Failed));
-            return match queue.size > REDIS_ARGUMENTS_MAX {
-                true => {
-                    (queue.steps, queue.bytes) = (Vec::new(), 0);
-                    Err(Reply::error("the transaction has too many arguments"))
-                }
-                false => Ok(Reply::status("QUEUED")),
-            };
+            let queued = queue.push(step.unwrap_or_else(Step::Failed), size, bytes);
+            return queued.map(Started::Reply);
         }
         let step = step?;
         if let Step::Deferred(command, request) = &step {
-            return self.run_keyless(*command, &request[1..]);
+            return self
+                .run_keyless(*command, &request[1..])
+                .map(Started::Reply);
         }
-        if let Some(span) = &self.caller.span
-            && let Some(key) = step.first_key()
-        {
+        if let (Some(span), Some(key)) = (&self.caller.span, step.keys().next()) {
             span.set_key(key);
         }
-        self.executor.run_one(&self.caller, step).await
-    }
-
-    fn load_script(&self, text: &Bytes) -> Result<Arc<Script>, Reply> {
-        let script = Script::new(text.clone());
-        let is_known = self
-            .executor
-            .scripts()
-            .get(script.sha1.as_bytes())
-            .is_some();
-        if !is_known {
-            interpreter::check(&script)?;
-            let own_copy = Script::new(Bytes::copy_from_slice(text));
-            self.executor.scripts().insert(own_copy);
+        let locks = named_locks(&self.caller, std::slice::from_ref(&step));
+        if command.action.returns_values() {
+            self.watched.record_read(&locks);
         }
-        Ok(script)
+        let (turn, bytes) = (self.order.push(&locks), running_bytes(bytes, locks.len()));
+        Ok(self.spawn(command.name, bytes, |executor, caller| {
+            Box::pin(async move { executor.run_one(&caller, &turn, step).await })
+        }))
     }
 
-    fn step(&self, command: &'static Command, request: Request) -> Result<Step, Reply> {
-        let script = match command.action {
-            Action::Eval => self.load_script(&request[1])?,
-            Action::EvalSha => {
-                let script = self.executor.scripts().get(&request[1]);
-                let script = script.or_else(|| self.queued.as_ref()?.loaded_script(&request[1]));
-                script.ok_or_else(|| {
-                    Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned())
-                })?
-            }
-            Action::Keyless(action) => return Ok(Step::Deferred(action, request)),
-            Action::OnKeys(_) => return Ok(Step::Command(command, request)),
-            Action::Alone(_)
-            | Action::Watch
-            | Action::Multi
-            | Action::Exec
-            | Action::Discard
-            | Action::Quit => unreachable!("{} runs at once", command.name),
-        };
-        let count = usize::try_from(parse_integer(&request[2])?);
-        let count = count.map_err(|_| Reply::error("Number of keys can't be negative"))?;
-        let rest = &request[3..];
-        if count > rest.len() {
-            let text = "Number of keys can't be greater than number of args";
-            return Err(Reply::error(text));
-        }
-        Ok(Step::Script {
-            script,
-            keys: rest[..count].to_vec(),
-            arguments: rest[count..].to_vec(),
-        })
-    }
-
-    async fn execute_queue(&mut self) -> Result<Reply, Reply> {
-        let queue = self.take_queue("EXEC")?;
-        let watched = std::mem::take(&mut self.watched);
+    fn start_exec(&mut self) -> Result<Started, Reply> {
+        let (queue, watched) = self.take_transaction("EXEC")?;
         if queue.has_failed {
             let text = "EXECABORT Transaction discarded because of previous errors.";
             return Err(Reply::Error(text.to_owned()));
         }
-        let steps: Arc<[Step]> = queue.steps.into();
-        match self.executor.run(&self.caller, &steps, &watched).await {
-            Ok(mut replies) => {
-                for (step, reply) in steps.iter().zip(&mut replies) {
-                    if let Step::Deferred(command, request) = step {
-                        let result = self.run_keyless(*command, &request[1..]);
-                        *reply = result.unwrap_or_else(|error| error);
-                    }
-                }
-                Ok(Reply::Array(replies))
-            }
-            Err(Abort::WatchedChanged) => Ok(Reply::NullArray),
-            Err(Abort::Failed(error)) => Err(error),
+        let (steps, bytes): (Arc<[Step]>, _) = (queue.steps.into(), queue.bytes);
+        let mut locks = named_locks(&self.caller, &steps);
+        locks.extend(watched.locks().cloned());
+        let (turn, to_run) = (self.order.push(&locks), steps.clone());
+        let execute = |executor: Arc<Executor>, caller: Caller| async move {
+            watched.execute(&executor, &caller, &turn, &to_run).await
+        };
+        if steps.iter().any(|step| matches!(step, Step::Deferred(..))) {
+            let outcome = execute(self.executor.clone(), self.caller.clone()).boxed();
+            self.barrier = Some(Barrier::Exec {
+                steps,
+                bytes,
+                outcome,
+            });
+            return Ok(Started::Barrier);
         }
+        Ok(self.spawn(
+            "EXEC",
+            running_bytes(bytes, locks.len()),
+            |executor, caller| {
+                execute(executor, caller)
+                    .map(|outcome| Ok(exec_reply(outcome)))
+                    .boxed()
+            },
+        ))
     }
 
-    fn take_queue(&mut self, command: &str) -> Result<Queue, Reply> {
+    fn finish_barrier_exec(
+        &mut self,
+        steps: &[Step],
+        mut outcome: Result<Vec<Reply>, Abort>,
+    ) -> Reply {
+        for (step, reply) in steps.iter().zip(outcome.iter_mut().flatten()) {
+            if let Step::Deferred(command, request) = step {
+                let result = self.run_keyless(*command, &request[1..]);
+                *reply = result.unwrap_or_else(|error| error);
+            }
+        }
+        let reply = exec_reply(outcome);
+        reply_recorder::record(&self.executor, &self.caller, "EXEC", &reply);
+        self.caller.span = None;
+        reply
+    }
+
+    fn take_transaction(&mut self, command: &str) -> Result<(Queue, Watched), Reply> {
         let queue = self.queued.take();
-        queue.ok_or_else(|| Reply::error(format_args!("{command} without MULTI")))
+        let queue = queue.ok_or_else(|| Reply::error(format_args!("{command} without MULTI")))?;
+        Ok((queue, std::mem::take(&mut self.watched)))
     }
 
-    async fn watch(&mut self, keys: &[Bytes]) -> Result<(), Reply> {
+    fn start_watch(&mut self, keys: &[Bytes]) -> Result<Started, Reply> {
         if self.queued.is_some() {
             return Err(Reply::error("WATCH inside MULTI is not allowed"));
         }
-        let names = keys.iter().map(|key| self.caller.lock_name(key));
-        let names: Vec<_> = names.collect::<Result<_, _>>()?;
-        let new = names.iter();
-        let new = new.filter(|name| !self.watched.contains_key(*name)).count();
-        if self.watched.len() + new > KEYS_MAX {
-            let text = format_args!("a client can watch at most {KEYS_MAX} keys");
-            return Err(Reply::error(text));
-        }
-        for (name, key) in self.executor.read(names).await? {
-            self.watched.entry(name).or_insert(key);
-        }
-        Ok(())
+        let locks = keys.iter().map(|key| self.caller.lock_name(key));
+        let locks: Vec<_> = locks.collect::<Result<_, _>>()?;
+        let states = self.watched.add(&locks)?;
+        let turn = self.order.push(&locks);
+        let bytes = running_bytes(request_bytes(keys), locks.len());
+        Ok(self.spawn("WATCH", bytes, |executor, _| {
+            Box::pin(async move {
+                states.record(executor.read(&turn, locks).await?);
+                Ok(Reply::OK)
+            })
+        }))
     }
 
     /// If no token is needed, any password is accepted, so that clients of a Redis server with a password can stay as they
@@ -474,64 +508,29 @@ impl Connection {
                 self.caller.name = parse_client_name(name)?;
                 Reply::OK
             }
-            (b"SETINFO", [_, _]) => Reply::OK,
+            (b"SETINFO", [attribute, text]) => {
+                if attribute.eq_ignore_ascii_case(b"LIB-NAME") {
+                    let name = &text[..text.len().min(LIBRARY_BYTES_MAX)];
+                    self.caller.library = Some(String::from_utf8_lossy(name).into());
+                }
+                Reply::OK
+            }
             _ => return Err(unknown_subcommand("CLIENT", &arguments[0])),
         })
     }
-
-    fn manage_scripts(&self, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        let subcommand = arguments[0].to_ascii_uppercase();
-        Ok(match (subcommand.as_slice(), &arguments[1..]) {
-            (b"LOAD", [text]) => Reply::text(&self.load_script(text)?.sha1),
-            (b"EXISTS", names @ [_, ..]) => {
-                let exists = |sha1: &Bytes| self.executor.scripts().get(sha1).is_some();
-                let found = names.iter().map(|sha1| Reply::Integer(exists(sha1).into()));
-                Reply::Array(found.collect())
-            }
-            (b"FLUSH", [mode]) if !matches!(&mode.to_ascii_uppercase()[..], b"SYNC" | b"ASYNC") => {
-                return Err(syntax_error());
-            }
-            (b"FLUSH", [] | [_]) => {
-                self.executor.scripts().clear();
-                Reply::OK
-            }
-            _ => return Err(unknown_subcommand("SCRIPT", &arguments[0])),
-        })
-    }
 }
 
-impl Step {
-    fn first_key(&self) -> Option<&Bytes> {
-        match self {
-            Self::Command(command, _)
-                if matches!(command.action, Action::OnKeys(OnKeys::Ping | OnKeys::Echo)) =>
-            {
-                None
-            }
-            Self::Command(_, request) => request.get(1),
-            Self::Deferred(..) | Self::Failed(_) => None,
-            Self::Script { keys, .. } => keys.first(),
-        }
-    }
+/// A running command keeps its arguments, and copies of them in its transaction. Each further key can add a value.
+fn running_bytes(argument_bytes: usize, key_count: usize) -> usize {
+    3 * argument_bytes + key_count.saturating_sub(1) * VALUE_BYTES_MAX
 }
 
-/// The first word of an error, for traces. The rest can quote values, and scripts can choose the first word too.
-fn error_code(text: &str) -> &'static str {
-    let codes = [
-        "CROSSSLOT",
-        "EXECABORT",
-        "NOAUTH",
-        "NOPERM",
-        "NOPROTO",
-        "NOQUORUM",
-        "NOSCRIPT",
-        "OOM",
-        "TRYAGAIN",
-        "WRONGPASS",
-        "WRONGTYPE",
-    ];
-    let code = codes.into_iter().find(|code| text.starts_with(code));
-    code.unwrap_or("ERR")
+fn exec_reply(outcome: Result<Vec<Reply>, Abort>) -> Reply {
+    match outcome {
+        Ok(replies) => Reply::Array(replies),
+        Err(Abort::WatchedChanged) => Reply::NullArray,
+        Err(Abort::Failed(error)) => error,
+    }
 }
 
 fn parse_client_name(name: &[u8]) -> Result<Arc<str>, Reply> {

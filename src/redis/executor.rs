@@ -4,24 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::caller::FinishedUnlocks;
-use super::commands::{self, Command, Keyless};
-use super::interpreter::{self, Budget, BudgetExceeded};
+use super::interpreter::Budget;
 use super::keyspace::{Caller, Keyspace, KnownKey, claim_id};
-use super::libraries::redisson;
+use super::known_key::KnownKeys;
+use super::libraries::{redisson, redlock};
+use super::pipeline::turn::{KeyReport, SendMark, Turn};
+use super::refusals::{Refusal, RefusalReports};
 use super::remembered_keys::RememberedKeys;
 use super::reply::Reply;
-use super::request::Request;
-use super::script_cache::{Script, ScriptCache};
+use super::script_cache::ScriptCache;
 use super::spans::{self, TakeSpan};
+use super::step::{Step, named_locks, run_steps};
 use super::waiting::watchers::Watchers;
 use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
-use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_sidecar::outage::OutageKind;
 use sidelock_sidecar::service::{
     ClaimError, ClaimRequest, LockContention, Sidecar, TraceContext, Unavailable,
@@ -47,21 +48,8 @@ const SLOW_CLUSTER_EXTENSION: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// When to look again whether a key was given back.
 const GIVE_BACK_PAUSE: Duration = Duration::from_millis(20);
-
-/// A part of a transaction.
-#[derive(Debug, Clone)]
-pub enum Step {
-    Command(&'static Command, Request),
-    /// A command without keys. The connection runs it after the transaction, and fills in its reply.
-    Deferred(Keyless, Request),
-    /// A script that cannot run, with its error.
-    Failed(Reply),
-    Script {
-        script: Arc<Script>,
-        keys: Vec<Bytes>,
-        arguments: Vec<Bytes>,
-    },
-}
+/// When a command of a pipeline looks again whether the sidecar has room for it.
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why nothing was done.
 #[derive(Debug)]
@@ -75,16 +63,13 @@ pub enum Abort {
 enum Sent {
     /// With the tokens of the keys that it has taken or renewed.
     Applied(BTreeMap<LockName, u64>),
-    /// Nothing has changed. These are the keys now.
-    Keys(Vec<KeyView>),
+    /// Nothing has changed. These were the keys at that time.
+    Keys(Vec<KeyView>, Instant),
     /// Others wait for the lock, or it is closed. So it counts as held.
     LockUnavailable(LockName),
     /// The changes break a rule, such as the `max_hold_ms` of a policy.
     Invalid(Reply),
 }
-
-/// Keys and their state, as the cluster has reported it.
-pub type KnownKeys = BTreeMap<LockName, KnownKey>;
 
 /// What all connections share.
 pub struct Executor {
@@ -92,6 +77,7 @@ pub struct Executor {
     pub watchers: Arc<Watchers>,
     pub blocked_clients: Arc<Semaphore>,
     pub finished_unlocks: Arc<FinishedUnlocks>,
+    pub refusals: RefusalReports,
     scripts: Mutex<ScriptCache>,
     known: Mutex<RememberedKeys>,
     /// One long script runs at a time, so that the others cannot use up the processors.
@@ -104,6 +90,7 @@ impl Executor {
             watchers: Arc::new(Watchers::new(sidecar.clone())),
             blocked_clients: Arc::new(Semaphore::new(REDIS_BLOCKED_CLIENTS_MAX)),
             finished_unlocks: Arc::default(),
+            refusals: RefusalReports::new(sidecar.clone()),
             known: Mutex::new(RememberedKeys::new(sidecar.memory_budget())),
             sidecar,
             scripts: Mutex::default(),
@@ -112,29 +99,13 @@ impl Executor {
     }
 
     /// Runs a step outside of `MULTI`.
-    pub async fn run_one(&self, caller: &Caller, step: Step) -> Result<Reply, Reply> {
-        let Step::Script {
-            script,
-            keys,
-            arguments,
-        } = &step
-        else {
-            return self.run_whole(caller, step).await;
+    pub async fn run_one(&self, caller: &Caller, turn: &Turn, step: Step) -> Result<Reply, Reply> {
+        let Some(renewals) = redisson::split_renewals(&step) else {
+            return self.run_whole(caller, turn, step).await;
         };
-        let Some(calls) = redisson::split_renewals(script, keys, arguments) else {
-            return self.run_whole(caller, step).await;
-        };
-        let mut runs = Vec::new();
-        for (key, arguments) in calls {
-            runs.push(self.run_whole(
-                caller,
-                Step::Script {
-                    script: script.clone(),
-                    keys: vec![key],
-                    arguments,
-                },
-            ));
-        }
+        let runs = renewals
+            .into_iter()
+            .map(|step| self.run_whole(caller, turn, step));
         let mut results = Vec::new();
         for reply in join_all(runs).await {
             match reply? {
@@ -145,9 +116,9 @@ impl Executor {
         Ok(Reply::Array(results))
     }
 
-    async fn run_whole(&self, caller: &Caller, step: Step) -> Result<Reply, Reply> {
+    async fn run_whole(&self, caller: &Caller, turn: &Turn, step: Step) -> Result<Reply, Reply> {
         match self
-            .run(caller, &Arc::from([step]), &KnownKeys::new())
+            .run(caller, turn, &Arc::from([step]), &KnownKeys::new())
             .await
         {
             Ok(mut replies) => Ok(replies.remove(0)),
@@ -163,14 +134,19 @@ impl Executor {
     pub async fn run(
         &self,
         caller: &Caller,
+        turn: &Turn,
         steps: &Arc<[Step]>,
         watched: &KnownKeys,
     ) -> Result<Vec<Reply>, Abort> {
-        let mut known = self.recall(caller, steps);
+        let locks = named_locks(caller, steps);
+        for lock in &locks {
+            turn.await_key(lock).await;
+        }
+        let mut known = self.recall(locks);
         known.extend(watched.clone());
         // Whether the watched keys have certainly not changed before the last run.
         let mut are_watched_current = watched.is_empty();
-        let has_script = steps.iter().any(|step| matches!(step, Step::Script { .. }));
+        let has_script = steps.iter().any(Step::is_script);
         let (mut refusals, mut must_read) = (0, false);
         for _ in 0..ATTEMPTS_MAX {
             let copy = Keyspace::new(Arc::new(known.clone()), caller.clone(), BootClock.now());
@@ -191,7 +167,11 @@ impl Executor {
                 return Ok(replies);
             }
             compare_watched(&mut transaction, watched);
-            match self.send(caller, transaction).await? {
+            let sent = match shared_outcome(turn, &transaction) {
+                Some(sent) => sent,
+                None => self.send(caller, turn, transaction).await?,
+            };
+            match sent {
                 Sent::Applied(tokens) if keyspace.awaited_tokens().count() > 0 => {
                     return self
                         .reply_with_tokens(&keyspace, tokens, caller, steps, watched)
@@ -213,7 +193,7 @@ impl Executor {
                     must_read = true;
                 }
                 Sent::Invalid(error) => return Err(Abort::Failed(error)),
-                Sent::Keys(keys) => {
+                Sent::Keys(keys, since) => {
                     for key in keys {
                         let before = watched.get(&key.lock);
                         if before.is_some_and(|before| {
@@ -221,7 +201,7 @@ impl Executor {
                         }) {
                             return Err(Abort::WatchedChanged);
                         }
-                        let (lock, key) = self.without_delegation(key).await?;
+                        let (lock, key) = self.without_delegation(key, since).await?;
                         known.insert(lock, key);
                     }
                     are_watched_current = true;
@@ -255,6 +235,13 @@ impl Executor {
         if was_refused {
             self.record(DecisionOutcome::Refused);
         }
+        if let [step] = steps
+            && let Some(lock) = redlock::competes_with_itself(keyspace, step)
+        {
+            let command = if step.is_script() { "EVAL" } else { "SET" };
+            self.refusals
+                .report(Refusal::OwnValue, command, caller.label(), lock.as_str());
+        }
     }
 
     /// A token is known only after the commit. So the steps run once more on the old copy, for their replies.
@@ -285,19 +272,28 @@ impl Executor {
     }
 
     /// Sends what one run of the commands has read and changed.
-    async fn send(&self, caller: &Caller, transaction: Transaction) -> Result<Sent, Abort> {
+    async fn send(
+        &self,
+        caller: &Caller,
+        turn: &Turn,
+        transaction: Transaction,
+    ) -> Result<Sent, Abort> {
         let is_read = transaction.changes.is_empty();
         let takes_keys = transaction.takes().next().is_some();
         let is_renewal = spans::is_renewal(&transaction);
         let leases = transaction.leases();
         let span = TakeSpan::begin(caller, &transaction);
         let trace = span.as_ref().map(|span| span.context.clone());
-        let result = self.transact(transaction, trace.unwrap_or_default()).await;
+        let result = self
+            .transact(turn, transaction, trace.unwrap_or_default())
+            .await;
         if let Some(span) = span {
             span.finish(&result);
         }
         match result {
-            Ok(reply) if !reply.is_applied || is_read => Ok(Sent::Keys(reply.keys)),
+            Ok(reply) if !reply.is_applied || is_read => {
+                Ok(Sent::Keys(reply.keys, BootClock.now()))
+            }
             Ok(reply) => {
                 let tokens = reply.keys.iter().filter_map(|key| {
                     let holder = key.holder.as_ref()?;
@@ -332,7 +328,7 @@ impl Executor {
     }
 
     /// Reads keys, for `WATCH`.
-    pub async fn read(&self, names: Vec<LockName>) -> Result<KnownKeys, Reply> {
+    pub async fn read(&self, turn: &Turn, names: Vec<LockName>) -> Result<KnownKeys, Reply> {
         let version = Revision(0);
         let compares = names.into_iter().map(|lock| Compare::new(lock, version));
         let transaction = Transaction {
@@ -342,7 +338,7 @@ impl Executor {
             changes: Vec::new(),
         };
         let reply = self
-            .transact(transaction, TraceContext::default())
+            .transact(turn, transaction, TraceContext::default())
             .await
             .map_err(error_reply)?;
         let now = BootClock.now();
@@ -351,13 +347,15 @@ impl Executor {
         Ok(keys.collect())
     }
 
-    /// After a timeout, the sidecar gives back the keys that the transaction may have taken.
+    /// Sends a transaction in its turn. After a timeout, the sidecar gives back the keys that it may have taken.
     async fn transact(
         &self,
+        turn: &Turn,
         transaction: Transaction,
         trace: TraceContext,
     ) -> Result<KeysReply, ClaimError> {
         let is_read = transaction.changes.is_empty();
+        let mark = turn.await_send(&transaction).await;
         let send = async {
             loop {
                 match self
@@ -367,7 +365,16 @@ impl Executor {
                 {
                     // Nothing has changed, and the sidecar is about to give one of the keys back.
                     Err(ClaimError::Conflict(_)) => sleep(GIVE_BACK_PAUSE).await,
-                    result => return result,
+                    // Nothing was sent. The connection's own commands may have used up the sidecar's limit.
+                    Err(ClaimError::Unavailable(Unavailable::Overloaded { .. }))
+                        if turn.is_pipelined() =>
+                    {
+                        sleep(OVERLOAD_PAUSE).await;
+                    }
+                    result => {
+                        share_outcome(turn, mark, &transaction, &result);
+                        return result;
+                    }
                 }
             }
         };
@@ -418,11 +425,15 @@ impl Executor {
 
     /// A sidecar may have the lock without using it. Nodes find that out, except those of earlier releases. With them, a
     /// claim gets the lock back from that sidecar.
-    async fn without_delegation(&self, key: KeyView) -> Result<(LockName, KnownKey), Abort> {
+    async fn without_delegation(
+        &self,
+        key: KeyView,
+        since: Instant,
+    ) -> Result<(LockName, KnownKey), Abort> {
         let lock = key.lock.clone();
         let holder = key.holder.as_ref();
         if !holder.is_some_and(|holder| holder.is_delegated) {
-            return Ok((lock, KnownKey::new(key, BootClock.now())));
+            return Ok((lock, KnownKey::new(key, since)));
         }
         let id = claim_id(rand::random());
         let request = ClaimRequest {
@@ -460,16 +471,12 @@ impl Executor {
         }
     }
 
-    /// What is known about the keys that the steps name.
-    fn recall(&self, caller: &Caller, steps: &[Step]) -> KnownKeys {
+    fn recall(&self, locks: Vec<LockName>) -> KnownKeys {
         let all = self.known();
-        let names = steps.iter().flat_map(|step| match step {
-            Step::Command(_, request) => request.get(1..2).unwrap_or_default(),
-            Step::Deferred(..) | Step::Failed(_) => &[],
-            Step::Script { keys, .. } => keys,
+        let known = locks.into_iter().filter_map(|lock| {
+            let key = all.get(&lock)?.clone();
+            Some((lock, key))
         });
-        let names = names.filter_map(|key| caller.lock_name(key).ok());
-        let known = names.filter_map(|name| Some((name.clone(), all.get(&name)?.clone())));
         known.collect()
     }
 
@@ -487,6 +494,49 @@ impl Executor {
 
     fn known(&self) -> MutexGuard<'_, RememberedKeys> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Passes the cluster's reply on to the later commands of the connection.
+fn share_outcome(
+    turn: &Turn,
+    mark: SendMark,
+    transaction: &Transaction,
+    result: &Result<KeysReply, ClaimError>,
+) {
+    match (result, &transaction.compares[..]) {
+        (Ok(reply), _) => {
+            for key in &reply.keys {
+                let report = || KeyReport::State(key.clone(), BootClock.now());
+                turn.share_report(mark, &key.lock, report);
+            }
+        }
+        (
+            Err(ClaimError::Held(_) | ClaimError::LockDelay { .. } | ClaimError::Closed { .. }),
+            [compare],
+        ) => turn.share_report(mark, &compare.lock, || {
+            KeyReport::TakeRefused(compare.version)
+        }),
+        (Err(_), _) => {}
+    }
+}
+
+/// What the cluster would make of a transaction, if its reply to an earlier command shows that nothing would change. Only for
+/// one key: the replies about several are from different times.
+fn shared_outcome(turn: &Turn, transaction: &Transaction) -> Option<Sent> {
+    let [compare] = &transaction.compares[..] else {
+        return None;
+    };
+    match turn.shared_report(&compare.lock)? {
+        KeyReport::State(key, since) => {
+            let is_unchanged = transaction.changes.is_empty() || key.version != compare.version;
+            is_unchanged.then(|| Sent::Keys(vec![key], since))
+        }
+        KeyReport::TakeRefused(version) => {
+            let is_same = version == compare.version && transaction.takes().next().is_some();
+            let is_watched = compare.newest_token.is_some();
+            (is_same && !is_watched).then(|| Sent::LockUnavailable(compare.lock.clone()))
+        }
     }
 }
 
@@ -513,36 +563,6 @@ fn compare_watched(transaction: &mut Transaction, watched: &KnownKeys) {
             }),
         }
     }
-}
-
-fn run_steps(
-    mut keyspace: Keyspace,
-    steps: &[Step],
-    watched: &KnownKeys,
-    budget: Budget,
-) -> Result<(Keyspace, Vec<Reply>), BudgetExceeded> {
-    let mut replies = Vec::with_capacity(steps.len());
-    for step in steps {
-        keyspace.start_command(watched, matches!(step, Step::Script { .. }));
-        replies.push(match step {
-            Step::Failed(error) => error.clone(),
-            Step::Command(command, request) => commands::run(&mut keyspace, command, request),
-            Step::Deferred(command, request) => {
-                if *command == Keyless::Select
-                    && let Ok(prefix) = commands::parse_database(&request[1])
-                {
-                    keyspace.select(prefix);
-                }
-                Reply::Null
-            }
-            Step::Script {
-                script,
-                keys,
-                arguments,
-            } => interpreter::run(&mut keyspace, script, keys, arguments, budget)?,
-        });
-    }
-    Ok((keyspace, replies))
 }
 
 /// Most clients give up at once on a word that they do not know.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 pub use super::caller::{Caller, OwnClaims, claim_id};
 pub use super::known_key::KnownKey;
 use super::known_key::Restriction;
+use super::refusals::{OVERWRITE, VALUE_TOO_LARGE};
 use super::reply::Reply;
 use super::script_cache::sha1_hex;
 use super::used_key::{UsedKey, value_of};
@@ -29,6 +30,8 @@ pub struct Keyspace {
     now: Instant,
     was_refused: bool,
     is_in_script: bool,
+    /// Whether the running script may only read.
+    pub(super) is_read_only: bool,
     /// Whether a command has read the TTL of a key that may be outdated.
     needs_refresh: bool,
     /// The time of day at `now`, for commands that state when a key ends.
@@ -163,9 +166,13 @@ impl Keyspace {
     }
 
     pub fn get(&mut self, key: &[u8]) -> KeyResult<Option<Bytes>> {
-        let key = self.key(key)?;
-        key.is_compared = true;
-        match &key.value {
+        self.key(key)?.is_compared = true;
+        self.peek(key)
+    }
+
+    /// As [`Self::get`], but gives no right to replace the value.
+    pub(super) fn peek(&mut self, key: &[u8]) -> KeyResult<Option<Bytes>> {
+        match &self.key(key)?.value {
             None => Ok(None),
             Some(Value::String(value)) => Ok(Some(value.clone())),
             Some(_) => Err(Reply::wrong_type()),
@@ -295,8 +302,7 @@ impl Keyspace {
             key.check_owned(name)?;
             if key.value.as_ref() != Some(value) && !key.is_compared && !key.is_own {
                 return Err(Reply::error(format_args!(
-                    "{} is held with another value, and SET would steal it: use NX to take it only if it is free, or IFEQ to \
-                     replace a value that you know",
+                    "{} {OVERWRITE}: use NX to take it only if it is free, or IFEQ to replace a value that you know",
                     String::from_utf8_lossy(name)
                 )));
             }
@@ -469,7 +475,9 @@ impl Keyspace {
             let known = known.filter(|it| it.is_fresh || !it.has_expired(self.now));
             let before = known.cloned();
             let before = before.unwrap_or_else(|| KnownKey::absent(self.now));
-            let used = UsedKey::new(before, &self.caller);
+            let mut used = UsedKey::new(before, &self.caller);
+            let compared = self.caller.compared.as_ref();
+            used.is_compared = compared.is_some_and(|locks| locks.contains(&name));
             self.used.insert(name.clone(), used);
         }
         Ok(self.used.get_mut(&name).expect("it was just inserted"))
@@ -479,7 +487,7 @@ impl Keyspace {
 fn check_size(value: &Value) -> KeyResult<()> {
     match value.encode().len() > VALUE_BYTES_MAX {
         true => Err(Reply::error(format_args!(
-            "a value has at most {VALUE_BYTES_MAX} bytes, in Base64 if it is not UTF-8"
+            "{VALUE_TOO_LARGE} {VALUE_BYTES_MAX} bytes, in Base64 if it is not UTF-8"
         ))),
         false => Ok(()),
     }

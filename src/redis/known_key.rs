@@ -1,11 +1,16 @@
 //! The state of a key as the cluster has reported it, and what refusals have shown since.
 
+use std::collections::BTreeMap;
+
 use sidelock_platform::clock::Instant;
 use sidelock_table::durable::key_view::{KeyHolder, KeyView, LONGEST_TTL_MS};
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{LockName, Revision};
 
 const ENTRY_BYTES: usize = 320;
+
+/// Keys and their state, as the cluster has reported it.
+pub type KnownKeys = BTreeMap<LockName, KnownKey>;
 
 /// What this sidecar knows about a key.
 #[derive(Debug, Clone, PartialEq, Eq)]

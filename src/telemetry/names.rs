@@ -57,6 +57,7 @@ pub const METRICS: &[Metric] = &[
     metric(Both, "sidelock_log_lines_dropped", Counter, &[], "Log lines that were lost because stderr was full or closed"),
     metric(Sidecar, "sidelock_http_requests", Counter, &["route", "method", "status"], "Requests that the local API answered"),
     metric(Sidecar, "sidelock_redis_commands", Counter, &["command", "outcome"], "Commands of Redis clients, by what they returned: ok, null or error"),
+    metric(Sidecar, "sidelock_redis_refusals", Counter, &["command", "reason"], "Commands of Redis clients that Sidelock does not support: unsupported, overwrite, value_too_large, ttl_too_long, invalid_name, own_value, or a harmless probe"),
     metric(Sidecar, "sidelock_decisions", Counter, &["outcome"], "Decided claims: granted; refused; failed, because no decision was possible; late, more than 1 s after the end of the wait"),
     metric(Sidecar, "sidelock_grants", Counter, &[], "Claims granted in the response to their request; claims that were queued with `queue` are not counted"),
     metric(Sidecar, "sidelock_local_grants", Counter, &[], "Claims that the sidecar granted under a delegation, without calling the cluster"),

@@ -18,6 +18,7 @@ pub struct SidecarMetrics {
     registry: Registry,
     requests: Family<RequestLabels, Counter>,
     redis_commands: Family<CommandLabels, Counter>,
+    redis_refusals: Family<RefusalLabels, Counter>,
     decisions: Family<OutcomeLabels, Counter>,
     grants: Counter,
     claims_ended: Family<ClaimStateLabels, Counter>,
@@ -96,6 +97,12 @@ struct CommandLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct RefusalLabels {
+    command: &'static str,
+    reason: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OutcomeLabels {
     outcome: &'static str,
 }
@@ -133,6 +140,7 @@ impl Default for SidecarMetrics {
             claims_ended,
             requests: registry.register("sidelock_http_requests", Family::default()),
             redis_commands: registry.register("sidelock_redis_commands", Family::default()),
+            redis_refusals: registry.register("sidelock_redis_refusals", Family::default()),
             grants: registry.register("sidelock_grants", Counter::default()),
             wait: registry.traced_histogram("sidelock_wait_seconds"),
             wait_budget_exceeded: registry
@@ -188,6 +196,12 @@ impl SidecarMetrics {
     pub fn record_redis_command(&self, command: &'static str, outcome: &'static str) {
         let labels = CommandLabels { command, outcome };
         self.redis_commands.get_or_create(&labels).inc();
+    }
+
+    /// Counts a use of the Redis port that Sidelock does not support.
+    pub fn record_redis_refusal(&self, command: &'static str, reason: &'static str) {
+        let labels = RefusalLabels { command, reason };
+        self.redis_refusals.get_or_create(&labels).inc();
     }
 
     pub fn record_decision(&self, outcome: DecisionOutcome) {

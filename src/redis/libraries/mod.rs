@@ -2,5 +2,6 @@
 
 pub mod python_redis_lock;
 pub mod redisson;
+pub mod redlock;
 pub mod spring;
 pub mod symfony;

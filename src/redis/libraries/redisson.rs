@@ -7,6 +7,7 @@ use crate::arguments::parse_integer;
 use crate::keyspace::Keyspace;
 use crate::reply::Reply;
 use crate::script_cache::Script;
+use crate::step::Step;
 use crate::value::{HashField, Value};
 
 pub const UNLOCK_MESSAGE: &str = "0";
@@ -20,6 +21,8 @@ const UNLOCK_ID_BYTES_MAX: usize = 64;
 const UNKNOWN_TTL_MS: i64 = 30_000;
 /// The script that renews many locks. Its arguments are the TTL and a field for each key.
 const WATCHDOG_SHA1: &str = "6a3d31570dc6f4b0bd32bcdc8e75667747c6f635";
+const SEMAPHORE_PARTS: [&[u8]; 2] = [b"tonumber(value) >= tonumber(ARGV[1])", b"'decrby'"];
+const LOCKS_ONLY: &str = "of Redisson's objects, only exclusive locks work";
 
 pub fn channel_of(key: &str) -> String {
     match key.contains('{') {
@@ -38,19 +41,35 @@ fn without_braces(name: &[u8]) -> &[u8] {
     inner.filter(|it| !it.contains(&b'{')).unwrap_or(name)
 }
 
-/// If this is a call of the watchdog, the key and the arguments of one call for each lock. Together, the locks could be in
-/// several clusters, and one that changes all the time would keep the others from being renewed.
-pub fn split_renewals(
-    script: &Script,
-    keys: &[Bytes],
-    arguments: &[Bytes],
-) -> Option<Vec<(Bytes, Vec<Bytes>)>> {
+/// If this is a call of the watchdog, one call for each lock. Together, the locks could be in several clusters, and one that
+/// changes all the time would keep the others from being renewed.
+pub fn split_renewals(step: &Step) -> Option<Vec<Step>> {
+    let Step::Script {
+        script,
+        keys,
+        arguments,
+        is_read_only: false,
+    } = step
+    else {
+        return None;
+    };
     let (ttl, fields) = arguments.split_first()?;
-    let calls = keys
-        .iter()
-        .zip(fields)
-        .map(|(key, field)| (key.clone(), vec![ttl.clone(), field.clone()]));
+    let calls = keys.iter().zip(fields).map(|(key, field)| Step::Script {
+        script: script.clone(),
+        keys: vec![key.clone()],
+        arguments: vec![ttl.clone(), field.clone()],
+        is_read_only: false,
+    });
     (script.sha1 == WATCHDOG_SHA1 && keys.len() == fields.len()).then(|| calls.collect())
+}
+
+/// Refuses the script of `RSemaphore.tryAcquire`. It would find no permits, and report that without an error.
+pub fn check_script(script: &Script) -> Result<(), Reply> {
+    let contains = |part: &[u8]| script.text.windows(part.len()).any(|it| it == part);
+    match SEMAPHORE_PARTS.into_iter().all(contains) {
+        true => Err(Reply::unsupported(LOCKS_ONLY)),
+        false => Ok(()),
+    }
 }
 
 pub fn run_on_hash(
@@ -126,9 +145,7 @@ pub fn emulate(
         ("DEL", _) if arguments.len() == 1 && key.starts_with(LATCH) => Ok(Reply::Integer(1)),
         // A semaphore or a latch would first set its counter as if it were a lock.
         ("PUBLISH", _) if key.starts_with(b"redisson_") && !key.starts_with(CHANNEL.as_bytes()) => {
-            Err(Reply::unsupported(
-                "of Redisson's objects, only exclusive locks work",
-            ))
+            Err(Reply::unsupported(LOCKS_ONLY))
         }
         _ => return None,
     })

@@ -13,6 +13,7 @@ use super::watchers::Watchers;
 use crate::arguments::parse_float;
 use crate::caller::Caller;
 use crate::libraries::python_redis_lock::{SIGNAL, key_of_list};
+use crate::pipeline::turn::Turn;
 use crate::reply::Reply;
 use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
 
@@ -24,6 +25,7 @@ pub fn block(
     watchers: &Arc<Watchers>,
     places: &Arc<Semaphore>,
     caller: &Caller,
+    turn: Turn,
     arguments: &[Bytes],
 ) -> Result<BoxFuture<'static, Reply>, Reply> {
     let list = arguments[0].clone();
@@ -42,9 +44,11 @@ pub fn block(
             "at most {REDIS_BLOCKED_CLIENTS_MAX} clients can wait in BLPOP"
         )));
     };
-    let mut free = watchers.when_free(caller.lock_name(&key)?);
+    let (watchers, lock) = (watchers.clone(), caller.lock_name(&key)?);
     Ok(Box::pin(async move {
         let _place = place;
+        turn.await_all().await;
+        let mut free = watchers.when_free(lock);
         match timeout(wait, free.next()).await {
             Ok(_) => Reply::Array(vec![Reply::Bulk(list), Reply::text(SIGNAL)]),
             Err(_elapsed) => Reply::NullArray,

@@ -111,12 +111,28 @@ impl CallQueue {
         role: StreamRole,
         limit: usize,
     ) -> Vec<OutgoingCall> {
-        let ids: Vec<u64> = self.calls_for(stream, role).take(limit).collect();
+        let mut ids: Vec<u64> = self.calls_for(stream, role).take(limit).collect();
+        self.order_key_changes(&mut ids);
         let calls = ids.into_iter().filter_map(|id| {
             let request = self.requests.mark_sent(id, stream)?.request.clone();
             Some(OutgoingCall { id, request })
         });
         calls.collect()
+    }
+
+    /// Within a frame, the changes of Redis clients keep the order of their arrival, whatever their class. Otherwise a release
+    /// would pass the take that its connection has sent before it.
+    fn order_key_changes(&self, ids: &mut [u64]) {
+        let changes_keys = |id: u64| {
+            let request = self.requests.get(id).map(|call| &call.request);
+            matches!(request, Some(CallRequest::Durable(DurableRequest::Transact(it))) if !it.changes.is_empty())
+        };
+        let places: Vec<&mut u64> = ids.iter_mut().filter(|id| changes_keys(**id)).collect();
+        let mut sorted: Vec<u64> = places.iter().map(|id| **id).collect();
+        sorted.sort_unstable();
+        for (place, id) in places.into_iter().zip(sorted) {
+            *place = id;
+        }
     }
 
     /// A node has answered. `None` if the call continues at another node.

@@ -50,7 +50,14 @@ fn any_bytes_are_requests_or_errors() {
 
 #[test]
 fn commands_and_scripts_accept_any_arguments() {
-    const NAMES: [&str; 30] = [
+    const NAMES: [&str; 37] = [
+        "SETEX",
+        "GETSET",
+        "GETEX",
+        "GETDEL",
+        "PERSIST",
+        "STRLEN",
+        "PEXPIRETIME",
         "PEXPIREAT",
         "EXPIREAT",
         "TIME",
@@ -82,7 +89,10 @@ fn commands_and_scripts_accept_any_arguments() {
         "SIDELOCK.TOKEN",
         "PING",
     ];
-    const ARGUMENTS: [&str; 22] = [
+    const ARGUMENTS: [&str; 25] = [
+        "GET",
+        "KEEPTTL",
+        "PERSIST",
         "PXAT",
         "GT",
         "-inf",

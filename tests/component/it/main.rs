@@ -16,5 +16,6 @@ mod protocol;
 mod redis;
 mod redis_answers;
 mod redis_libraries;
+mod redis_pipelines;
 use sidelock_testkit::sidecar::refuser;
 mod support;

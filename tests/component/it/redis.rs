@@ -52,22 +52,31 @@ impl Redis {
     }
 }
 
+pub fn encode(arguments: &[&str]) -> String {
+    let mut request = format!("*{}\r\n", arguments.len());
+    for argument in arguments {
+        request += &format!("${}\r\n{argument}\r\n", argument.len());
+    }
+    request
+}
+
 pub struct Client(BufReader<TcpStream>);
 
 impl Client {
     /// Sends a command, and returns the reply: errors as `{"error": …}`, a missing value as null.
     pub async fn call(&mut self, arguments: &[&str]) -> Value {
-        let mut request = format!("*{}\r\n", arguments.len());
-        for argument in arguments {
-            request += &format!("${}\r\n{argument}\r\n", argument.len());
-        }
-        self.send(request.as_bytes()).await;
+        self.send(encode(arguments).as_bytes()).await;
         self.reply().await
     }
 
     pub async fn send(&mut self, bytes: &[u8]) {
         let sent = in_call_time(self.0.get_mut().write_all(bytes)).await;
         sent.expect("the server reads");
+    }
+
+    /// Closes the direction to the server.
+    pub async fn finish_sending(&mut self) {
+        self.0.get_mut().shutdown().await.expect("a connection");
     }
 
     pub async fn reply(&mut self) -> Value {
@@ -183,6 +192,10 @@ async fn nobody_can_steal_a_lock() {
         let error = two.error(&[&["SET", "a", "2"], options].concat()).await;
         assert!(error.contains("would steal it"), "{error}");
     }
+    for command in ["PSETEX a 60000 2", "GETSET a 2", "SET a 2 GET KEEPTTL"] {
+        let reply = two.run(command).await;
+        assert!(reply.to_string().contains("would steal it"), "{reply}");
+    }
     let with_old = ["SET", "a", "2", "IFEQ", "1", "PX", "60000"];
     assert_eq!(two.call(&with_old).await, "OK");
     assert_eq!(two.call(&with_old).await, Value::Null);
@@ -252,6 +265,25 @@ async fn a_transaction_runs_only_if_no_watched_key_has_changed() {
     one.call(&["MULTI"]).await;
     one.error(&["LPUSH", "a", "1"]).await;
     assert!(one.error(&["EXEC"]).await.starts_with("EXECABORT"));
+}
+
+#[tokio::test]
+async fn reading_a_watched_key_is_a_comparison() {
+    let setup = Setup::start().await;
+    let (mut one, mut two) = (setup.one.client().await, setup.two.client().await);
+    one.run("SET a 0 PX 60000; SET b 0 PX 60000").await;
+    for unread in [
+        "WATCH a",
+        "GET a; WATCH a",
+        "WATCH a b; GET b",
+        "WATCH a; GET a; UNWATCH; WATCH a",
+    ] {
+        let reply = two.run(&format!("{unread}; MULTI; SET a 1; EXEC")).await;
+        assert!(reply.to_string().contains("would steal it"), "{reply}");
+    }
+    let exchange = "WATCH a; GET a; MULTI; SET a 1 PX 60000; EXEC";
+    assert_eq!(two.run(exchange).await, json!(["OK"]));
+    assert_eq!(one.run("GET a").await, "1");
 }
 
 #[tokio::test]

@@ -13,10 +13,15 @@ class Client:
         self.stream.close()
 
     def call(self, *words):
-        parts = [str(word).encode("latin-1") for word in words]
-        self.stream.write(b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(it), it) for it in parts))
+        return self.pipeline([words])[0]
+
+    def pipeline(self, commands):
+        """Sends all commands before it reads a reply."""
+        for words in commands:
+            parts = [str(word).encode("latin-1") for word in words]
+            self.stream.write(b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(it), it) for it in parts))
         self.stream.flush()
-        return self.reply()
+        return [self.reply() for _ in commands]
 
     def reply(self):
         """Returns the character of the type, and the content."""

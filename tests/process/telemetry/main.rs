@@ -6,6 +6,7 @@ mod logs;
 mod metrics;
 mod processes;
 mod propagation;
+mod redis_refusals;
 mod secrets;
 mod tls;
 mod traces;

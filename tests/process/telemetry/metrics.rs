@@ -15,6 +15,7 @@ use crate::processes::{Processes, waiting};
 const NOT_REPORTED: &[&str] = &[
     "sidelock_wait_budget_exceeded",
     "sidelock_redis_commands",
+    "sidelock_redis_refusals",
     "sidelock_raft_replica_lag_entries",
     "sidelock_certificate_valid_seconds",
 ];

@@ -1,8 +1,8 @@
 //! Fuzz tests: random bytes and damaged valid messages go to everything that parses input from outside.
 //!
 //! `cargo test --test fuzz` runs each test for a second, or for `SIDELOCK_FUZZ_SECONDS`. A failure prints the
-//! `BOLERO_RANDOM_SEED` that repeats it. `cargo bolero test -T fuzz NAME` runs one test with a coverage-guided
-//! fuzzer.
+//! `BOLERO_RANDOM_SEED` that repeats it. With `SIDELOCK_FUZZ_SEED`, each run begins with the same inputs.
+//! `cargo bolero test -T fuzz NAME` runs one test with a coverage-guided fuzzer.
 
 mod cluster_frames;
 mod dice;
@@ -19,7 +19,12 @@ mod sidecar_frames;
 mod state_dir;
 mod stored_data;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use sidelock::platform::clock::{BootClock, Clock};
 
 /// The size of an input. One frame uses about 20 bytes of it.
 const INPUT_BYTES_MAX: usize = 1_024;
@@ -31,18 +36,33 @@ fn budget() -> Duration {
     seconds.map_or(Duration::from_millis(1_000), Duration::from_secs_f64)
 }
 
+/// Runs inputs that depend only on the seed. Bolero's own seed repeats one input, not a run.
+fn run_seeded(seed: u64, mut target: impl FnMut(&Vec<u8>)) {
+    let (mut random, started) = (StdRng::seed_from_u64(seed), BootClock.now());
+    while BootClock.now().since(started) < budget() {
+        let mut input = vec![0; random.random_range(0..INPUT_BYTES_MAX)];
+        random.fill(&mut input[..]);
+        let result = catch_unwind(AssertUnwindSafe(|| target(&input)));
+        assert!(result.is_ok(), "SIDELOCK_FUZZ_SEED={seed}: {input:?}");
+    }
+}
+
 /// Runs a closure with random inputs.
 macro_rules! fuzz {
-    ($target:expr) => {
-        bolero::check!()
-            .with_test_time($crate::budget())
-            .with_max_len(2 * $crate::INPUT_BYTES_MAX)
-            .with_generator(
-                bolero::generator::produce::<Vec<u8>>()
-                    .with()
-                    .len(0..$crate::INPUT_BYTES_MAX),
-            )
-            .for_each(|input: &Vec<u8>| $target($crate::dice::Dice::new(input)))
-    };
+    ($target:expr) => {{
+        let target = |input: &Vec<u8>| $target($crate::dice::Dice::new(input));
+        match std::env::var("SIDELOCK_FUZZ_SEED") {
+            Ok(seed) => $crate::run_seeded(seed.parse().expect("the seed is a number"), target),
+            Err(_) => bolero::check!()
+                .with_test_time($crate::budget())
+                .with_max_len(2 * $crate::INPUT_BYTES_MAX)
+                .with_generator(
+                    bolero::generator::produce::<Vec<u8>>()
+                        .with()
+                        .len(0..$crate::INPUT_BYTES_MAX),
+                )
+                .for_each(target),
+        }
+    }};
 }
 pub(crate) use fuzz;

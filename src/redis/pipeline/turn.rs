@@ -1,7 +1,7 @@
 //! Decides when a command of a connection may go to the cluster (rule R10).
 //!
 //! A command waits until all earlier commands on its keys have finished. Across keys, a change waits only until the earlier
-//! ones are sent, because the leader applies the transactions of a sidecar in order. A read does not pass through the log, so
+//! ones are sent, because a leader that keeps up applies the transactions of a sidecar in order. A read does not pass through the log, so
 //! it waits until earlier changes have finished. A renewal waits for no other key.
 
 use std::collections::BTreeMap;

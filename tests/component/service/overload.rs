@@ -229,6 +229,21 @@ fn renewals_and_releases_pass_claims() {
 }
 
 #[test]
+fn within_an_entry_the_transactions_of_a_sidecar_keep_their_order() {
+    let set_key = Command::Transact(transaction(vec![Change::Take(take("a"))]));
+    let delete_key = Command::Transact(transaction(vec![Change::Release { id: id("b") }]));
+    let mut leader = Leader::default();
+    leader.push(BUSY, "set", set_key.clone());
+    leader.push(BUSY, "delete", delete_key);
+    leader.push(QUIET, "other", session_release());
+    assert_eq!(leader.next_entry(), ["other", "set", "delete"]);
+    // A renewal still passes the takes that do not fit.
+    leader.flood(BUSY, 2 * ROOM, &set_key);
+    leader.push(BUSY, "renew", renew_key());
+    assert!(leader.next_entry().contains(&"renew"));
+}
+
+#[test]
 fn a_session_keeps_its_order_and_a_new_stream_follows_the_older_ones() {
     let mut leader = Leader::default();
     leader.flood(BUSY, 100, &session_claim());

@@ -271,15 +271,25 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
         }
     }
 
+    /// Urgency decides which commands get into the entry.
     fn take_commands(&mut self, entry: &mut EntryContents<R>, end: usize) {
-        while entry.has_room(end, ENTRY_BYTES_MAX)
+        let mut taken = Vec::new();
+        while entry.has_room(end - taken.len(), ENTRY_BYTES_MAX)
             && let Some(((sidecar, lane), queued)) = self.commands.pop()
         {
             self.renewal_arrivals.remove(&queued.arrival);
             if lane == Lane::Ordered {
                 self.forget_ordered_ids(sidecar, &queued.request);
             }
-            entry.push(queued);
+            if queued.receiver.is_waiting() {
+                entry.bytes += estimate_bytes(&queued.request);
+                taken.push((sidecar, queued));
+            }
+        }
+        order_transactions(&mut taken);
+        for (_, queued) in taken {
+            entry.commands.push(queued.request);
+            entry.receivers.push(queued.receiver);
         }
     }
 
@@ -335,6 +345,20 @@ impl<R: ReplyReceiver> EntryContents<R> {
             self.receivers.push(queued.receiver);
         }
     }
+}
+
+/// If a sidecar takes keys in this entry, its commands are applied in the order of their arrival. A Redis client may have
+/// sent a take and then a release on one connection (rule R10).
+fn order_transactions<R>(taken: &mut [(SidecarKey, Queued<Command, R>)]) {
+    let takes_keys =
+        |it: &Command| matches!(it, Command::Transact(it) if it.takes().next().is_some());
+    let taking = taken.iter().filter(|(_, it)| takes_keys(&it.request));
+    let taking: BTreeSet<SidecarKey> = taking.map(|(sidecar, _)| *sidecar).collect();
+    if taking.is_empty() {
+        return;
+    }
+    // Such sidecars follow the others, whose order stays.
+    taken.sort_by_key(|(sidecar, queued)| taking.contains(sidecar).then_some(queued.arrival));
 }
 
 /// Commands that keep or end a claim are urgent. So is the request for a session, because renewals wait for it.

@@ -15,11 +15,10 @@ const ALWAYS: [Need; 5] = [
     ("token-jwks", &["token-issuer"]),
 ];
 /// The first option has no effect without the second. A config file may keep it for the runs that have both.
-const IF_GIVEN: [Need; 6] = [
+const IF_GIVEN: [Need; 5] = [
     ("restore", &["peers"]),
     ("await-restore", &["peers"]),
     ("quarantine", &["restore", "await-restore"]),
-    ("token-floor", &["restore", "await-restore"]),
     ("socket-mode", &["socket"]),
     ("socket-owner", &["socket"]),
 ];

@@ -186,6 +186,7 @@ impl NodeLifecycle {
         let group = table.group();
         tokio::join!(
             bootstrap::initialize_group(&self.local_node, group),
+            bootstrap::check_token_floor(group, self.config.token_floor),
             finalize::finalize_new_cluster(&self.local_node, group),
             table_age::track(group, table.reader(), network, &self.clock),
             age_exchange::learn_ages(table, network, &self.clock),

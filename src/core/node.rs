@@ -241,7 +241,8 @@ async fn open_storage(dir: PathBuf, runtime: &Handle) -> Result<Storage, StartEr
 /// Checks the backup from which a new cluster is to start.
 async fn open_backup(config: &Config, storage: &Storage) -> Result<FirstState, StartError> {
     let Some(options) = config.restore.clone() else {
-        return Ok(FirstState::Empty);
+        // Also with a disk that belongs to a cluster: its formation may have been interrupted, and continues only with this floor.
+        return Ok(FirstState::without_backup(config.token_floor));
     };
     if storage.identity().cluster_id.is_some() {
         tracing::warn!(

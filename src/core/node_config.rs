@@ -50,6 +50,8 @@ pub struct Config {
     pub restore: Option<RestoreOptions>,
     /// Whether the file of `restore` has yet to be sent to this node.
     pub awaits_restore: bool,
+    /// A cluster that `peers` form without `restore` grants only greater tokens. Any other cluster is compared with it.
+    pub token_floor: Option<u64>,
     pub timings: RaftTimings,
     pub log_retention: LogRetention,
     pub history: HistoryRetention,
@@ -79,6 +81,7 @@ impl Config {
             allow_remote_admin: false,
             restore: None,
             awaits_restore: false,
+            token_floor: None,
             timings: RaftTimings::default(),
             log_retention: LogRetention::default(),
             history: HistoryRetention::default(),

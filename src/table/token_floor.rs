@@ -1,4 +1,4 @@
-//! The number from which a restored cluster counts its tokens, revisions and log indexes.
+//! The number from which a restored cluster counts its tokens, revisions and log indexes, or a new one its tokens.
 //!
 //! A backup does not know the clusters that were restored before, from itself or from other backups. All that they share is
 //! the time. So the floor is a *token clock*: a number that rises with the wall clock, faster than a cluster uses tokens.
@@ -79,6 +79,15 @@ impl UsedNumbers {
             true => self.greatest.saturating_add(NUMBERS_SKIPPED) - token_clock(self.unix_ms),
             false => self.clock_lead,
         }
+    }
+}
+
+/// The floor of a cluster that is created at the Unix time `now_ms`, without a backup. A wrong clock does no harm: if it is
+/// behind, the lead is greater than needed, and if it is ahead, a restore finds that the numbers have outrun the clock.
+pub fn creation_floor(operator_floor: u64, now_ms: u64) -> TokenFloor {
+    TokenFloor {
+        floor: operator_floor,
+        clock_lead: operator_floor.saturating_sub(token_clock(now_ms)),
     }
 }
 

@@ -78,8 +78,9 @@ pub struct Args {
     #[arg(long, value_name = "TIME", env = "SIDELOCK_QUARANTINE",
           value_parser = duration::parse_min_hold)]
     quarantine: Option<Duration>,
-    /// All tokens of the restored cluster are greater than this number. Without it, they depend on the clock. Pass the same
-    /// number to all nodes
+    /// All tokens of a new or restored cluster are greater than this number, up to 8000000000000000. Without it, they start at
+    /// 1, or after a restore depend on the clock. Pass the same number to all nodes. A node of an existing cluster with smaller
+    /// tokens logs an error
     #[arg(long, value_name = "TOKEN", env = "SIDELOCK_TOKEN_FLOOR",
           value_parser = clap::value_parser!(u64).range(..=OPERATOR_FLOOR_MAX))]
     token_floor: Option<u64>,
@@ -195,6 +196,7 @@ pub async fn run(args: Args) -> CommandResult {
         allow_plaintext: args.insecure_plaintext,
         allow_remote_admin: args.insecure_admin,
         awaits_restore,
+        token_floor: args.token_floor,
         restore: args.restore.or(sent_backup).map(|path| RestoreOptions {
             path,
             quarantine: args.quarantine,

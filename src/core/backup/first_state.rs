@@ -1,4 +1,5 @@
-//! The first state of a new cluster: an empty table, a backup at a path, or a backup that is sent to each node.
+//! The first state of a new cluster: an empty table, with or without a token floor, a backup at a path, or a backup that is
+//! sent to each node.
 
 use std::io;
 use std::sync::OnceLock;
@@ -10,13 +11,22 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::Mutex;
 
 use super::error::BackupError;
-use super::restore::{RestoreOptions, RestoreSource};
+use super::restore::{RestoreOptions, RestoreSource, with_floor};
+use crate::storage::state_machine::InitialState;
+use sidelock_platform::clock;
+use sidelock_table::Table;
+use sidelock_table::token_floor::creation_floor;
 
 /// Stands for the checksum of a backup that has not arrived. No cluster forms with it.
 pub const AWAITED_CHECKSUM: &str = "awaited";
 
 pub enum FirstState {
     Empty,
+    /// An empty table whose tokens are greater than `floor`.
+    AboveFloor {
+        floor: u64,
+        checksum: String,
+    },
     Backup(RestoreSource),
     SentBackup(SentBackup),
 }
@@ -43,6 +53,17 @@ pub enum ReceiveError {
 }
 
 impl FirstState {
+    /// All tokens are above 0, so that floor needs no state.
+    pub fn without_backup(token_floor: Option<u64>) -> Self {
+        match token_floor {
+            None | Some(0) => Self::Empty,
+            Some(floor) => Self::AboveFloor {
+                floor,
+                checksum: with_floor("", token_floor),
+            },
+        }
+    }
+
     /// The backup is written to the path of `options`.
     pub fn awaited(options: RestoreOptions) -> Self {
         Self::SentBackup(SentBackup {
@@ -52,9 +73,29 @@ impl FirstState {
         })
     }
 
-    pub fn backup(&self) -> Option<&RestoreSource> {
+    /// The state that the node with the lowest id stores together with the cluster's id, and sends to the others as a snapshot.
+    /// They cannot elect a leader before, so no crash leaves a cluster that lacks it. `None`: the cluster starts with an empty log.
+    ///
+    /// # Errors
+    /// See [`RestoreSource::initial_state`].
+    pub async fn build(&self) -> Result<Option<InitialState>, BackupError> {
+        if let Self::AboveFloor { floor, .. } = self {
+            tracing::info!(floor, "creating a cluster whose tokens are above the floor");
+            let table = Table::above(creation_floor(*floor, clock::unix_nanos() / 1_000_000));
+            // The index 0 stands for an empty log.
+            return Ok(Some(InitialState { table, index: 1 }));
+        }
+        let Some(source) = self.backup().cloned() else {
+            return Ok(None);
+        };
+        // Loading a backup can take seconds.
+        let loaded = tokio::task::spawn_blocking(move || source.initial_state()).await;
+        loaded.expect("loading a backup does not panic").map(Some)
+    }
+
+    fn backup(&self) -> Option<&RestoreSource> {
         match self {
-            Self::Empty => None,
+            Self::Empty | Self::AboveFloor { .. } => None,
             Self::Backup(source) => Some(source),
             Self::SentBackup(sent) => sent.received.get(),
         }
@@ -64,10 +105,11 @@ impl FirstState {
         matches!(self, Self::SentBackup(sent) if sent.received.get().is_none())
     }
 
-    /// Identifies the backup; empty if the cluster starts without one.
+    /// Identifies the backup and the token floor; empty if the cluster starts with neither.
     pub fn checksum(&self) -> &str {
         match (self, self.backup()) {
             (_, Some(source)) => &source.checksum,
+            (Self::AboveFloor { checksum, .. }, None) => checksum,
             (Self::SentBackup(_), None) => AWAITED_CHECKSUM,
             (Self::Empty | Self::Backup(_), None) => "",
         }

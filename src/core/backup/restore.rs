@@ -54,12 +54,7 @@ impl RestoreSource {
                 "other users can read the backup, which contains the ids of durable claims: run chmod 600 on it"
             );
         }
-        let checksum = reader::checksum(&options.path)?;
-        // Only one node loads the backup. It must not miss a floor that was passed to another.
-        let checksum = match options.token_floor {
-            Some(floor) => format!("{checksum}+{floor}"),
-            None => checksum,
-        };
+        let checksum = with_floor(&reader::checksum(&options.path)?, options.token_floor);
         Ok(Self { options, checksum })
     }
 
@@ -69,6 +64,23 @@ impl RestoreSource {
     /// If the backup cannot be used, or if the clock of this machine is wrong.
     pub fn initial_state(&self) -> Result<InitialState, BackupError> {
         initial_state(&self.options)
+    }
+}
+
+/// Adds the token floor to the checksum of a backup, which is empty if there is none. Only one node builds the first state.
+/// It must not miss a floor that was passed to another.
+pub fn with_floor(checksum: &str, token_floor: Option<u64>) -> String {
+    match token_floor {
+        Some(floor) => format!("{checksum}+{floor}"),
+        None => checksum.to_owned(),
+    }
+}
+
+/// The two parts of [`with_floor`].
+pub fn split_floor(checksum: &str) -> (&str, Option<&str>) {
+    match checksum.split_once('+') {
+        Some((backup, floor)) => (backup, Some(floor)),
+        None => (checksum, None),
     }
 }
 
@@ -84,7 +96,8 @@ fn initial_state(options: &RestoreOptions) -> Result<InitialState, BackupError> 
         clock_lead: table.origin().clock_lead,
         unix_ms: summary.unix_ms.unwrap_or(now_ms),
     };
-    let TokenFloor { floor, clock_lead } = restore_floor(used, now_ms, options.token_floor)?;
+    let given = table.origin().floor_for_restore(options.token_floor);
+    let TokenFloor { floor, clock_lead } = restore_floor(used, now_ms, given)?;
     if clock_lead > used.clock_lead {
         tracing::warn!(
             floor,

@@ -10,12 +10,10 @@ use tokio::time::sleep;
 use super::bootstrap_plan::{BootstrapPlan, address_conflict, plan_bootstrap};
 use super::local_node::LocalNode;
 use super::peer_client::PeerCallError;
-use crate::backup::error::BackupError;
-use crate::backup::restore::RestoreSource;
 use crate::raft::group::RaftGroup;
+use crate::raft::status::LogProgress;
 use crate::raft_types::{Member, Membership, raft_id};
 use crate::storage::disk_identity::ClusterBinding;
-use crate::storage::state_machine::InitialState;
 
 /// How often the peers are asked while the cluster forms.
 const PEER_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -69,6 +67,31 @@ pub async fn initialize_group(node: &LocalNode, group: &RaftGroup) {
             request_join(node).await;
         }
         sleep(PEER_POLL_INTERVAL).await;
+    }
+}
+
+/// Logs an error if the cluster's tokens are below this node's `--token-floor`, and then ends. The node goes on: if it stopped,
+/// a changed flag would take down one node after the other. Raising the counter would not help either, because sidecars grant
+/// from blocks of tokens that they have already.
+pub async fn check_token_floor(group: &RaftGroup, floor: Option<u64>) {
+    let Some(floor) = floor else {
+        return;
+    };
+    let has_caught_up = |log: LogProgress| log.committed > 0 && log.applied >= log.committed;
+    while !has_caught_up(LogProgress::of(group)) {
+        sleep(PEER_POLL_INTERVAL).await;
+    }
+    let counters = group.applied_table().read(|table, _| table.counters());
+    let last_token = counters.last_token;
+    if last_token < floor {
+        tracing::error!(
+            floor,
+            last_token,
+            "this cluster grants tokens below --token-floor, which applies only when a cluster is created or restored: to raise \
+             them, take a backup and restore it with this flag"
+        );
+    } else {
+        tracing::info!(floor, last_token, "tokens are above --token-floor");
     }
 }
 
@@ -164,24 +187,13 @@ async fn form_cluster(
     };
     let own_error =
         |error: &dyn Display| PeerCallError::new(&config.grpc_address, &error.to_string());
-    let initial = match config.first_state.backup() {
-        Some(source) => {
-            let state = load_initial_state(source.clone()).await;
-            let state = state.map_err(|error| own_error(&error))?;
-            Some((state, initial_membership(members)))
-        }
-        None => None,
-    };
+    let state = config.first_state.build().await;
+    let state = state.map_err(|error| own_error(&error))?;
+    let initial = state.map(|state| (state, initial_membership(members)));
     let bound = node.bind_to_cluster(binding, initial).await;
     bound.map_err(|error| own_error(&error))?;
     node.mark_founder();
     Ok(())
-}
-
-/// Loads the backup in a thread of its own, because that can take seconds.
-async fn load_initial_state(source: RestoreSource) -> Result<InitialState, BackupError> {
-    let loaded = tokio::task::spawn_blocking(move || source.initial_state()).await;
-    loaded.expect("loading a backup does not panic")
 }
 
 /// All members of a new cluster vote.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::backup::first_state::AWAITED_CHECKSUM;
+use crate::backup::restore::split_floor;
 use crate::raft_types::{DiskId, Member};
 
 /// One entry of `--peers`.
@@ -28,7 +29,7 @@ pub struct NodeInfo {
     pub peers: Vec<ConfiguredPeer>,
     /// `HOST:PORT` of the node's operator HTTP server.
     pub http_address: String,
-    /// Identifies the backup from which the node was told to restore a cluster; empty if there is none.
+    /// Identifies the backup and the token floor with which the node was told to form a cluster; empty if there are none.
     pub backup_checksum: String,
 }
 
@@ -162,10 +163,10 @@ fn find_misconfiguration(
             ));
         }
         if let Some((other, first)) = first
-            && first.backup_checksum != answer.backup_checksum
+            && let Some(difference) = first_state_difference(first, answer)
         {
             return Some(format!(
-                "nodes {other} and {node_id} were not started with the same backup: pass --restore with the same file to all nodes, or to none, and the same --token-floor"
+                "nodes {other} and {node_id} were not started with {difference}"
             ));
         }
         if let Some(other) = disks.insert(answer.disk_id, node_id) {
@@ -177,8 +178,22 @@ fn find_misconfiguration(
     None
 }
 
+/// Names what two nodes would start a cluster with, if that differs, and the remedy.
+fn first_state_difference(one: &NodeInfo, other: &NodeInfo) -> Option<String> {
+    let (backup, floor) = split_floor(&one.backup_checksum);
+    let (other_backup, other_floor) = split_floor(&other.backup_checksum);
+    if backup != other_backup {
+        let text = "the same backup: pass --restore with the same file to all nodes, or to none, and the same --token-floor";
+        return Some(text.to_owned());
+    }
+    (floor != other_floor).then(|| {
+        let [floor, other_floor] = [floor, other_floor].map(|it| it.unwrap_or("none"));
+        format!("the same --token-floor, but with {floor} and {other_floor}: pass the same number to all nodes")
+    })
+}
+
 /// The id of the cluster that these members form: the FNV-1a hash of node ids, disk ids, addresses, and the checksum of the
-/// restored backup if there is one, as 32 hex digits. The random disk ids make it unique. The hash does not have to be secure.
+/// backup and token floor, as 32 hex digits. The random disk ids make it unique. The hash does not have to be secure.
 pub fn compute_cluster_id(members: &[Member], backup_checksum: &str) -> String {
     const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
@@ -318,6 +333,26 @@ mod tests {
             &answers,
             "nodes 1 and 2 were not started with the same backup",
         );
+    }
+
+    #[test]
+    fn nodes_with_different_token_floors_form_no_cluster() {
+        let mut answers = node_infos();
+        answers.get_mut(&2).expect("node 2 answers").backup_checksum = "+9".into();
+        assert_misconfigured(1, &answers, "the same --token-floor, but with none and 9");
+    }
+
+    #[test]
+    fn a_formation_that_began_without_a_token_floor_does_not_continue_with_one() {
+        let mut answers = node_infos();
+        for answer in answers.values_mut() {
+            answer.backup_checksum = "+9".into();
+        }
+        answers.get_mut(&2).expect("node 2 answers").cluster_id = Some(planned_cluster_id());
+        assert!(matches!(
+            plan_bootstrap(&answers[&1], &peers(), &answers),
+            BootstrapPlan::Join(_)
+        ));
     }
 
     #[test]

@@ -135,7 +135,7 @@ impl Membership for MembershipService {
         let backup_checksum = config.first_state.checksum();
         if compute_cluster_id(&members, backup_checksum) != request.cluster_id {
             return Err(Status::invalid_argument(
-                "the cluster id does not match the members and the backup of this node",
+                "the cluster id does not match the members, the backup and the token floor of this node",
             ));
         }
         self.bind(request.cluster_id, own).await?;

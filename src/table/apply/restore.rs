@@ -1,4 +1,4 @@
-//! Turns the table of a backup into the first table of a new cluster.
+//! Builds the first table of a new cluster: from a backup, or from nothing but a token floor.
 //!
 //! The old cluster may have gone on after the backup, and its sidecars may still rely on what it granted them. So all
 //! sessions end, every later token is greater than all that the old cluster can have granted, and nobody is granted a
@@ -12,6 +12,7 @@ use crate::command::{Closure, Command};
 use crate::durable::lease::Lease;
 use crate::id::{ClaimRef, RenewalNumber, Revision, Token};
 use crate::state::lock_table::{ClaimStage, Origin, Table};
+use crate::token_floor::TokenFloor;
 use crate::version;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -34,6 +35,19 @@ pub struct RestorePoint {
 }
 
 impl Table {
+    /// The first table of a cluster that has no backup, but must grant only tokens above a floor.
+    pub fn above(start: TokenFloor) -> Self {
+        let mut table = Self::default();
+        // The first nodes have this version, and earlier ones would drop an origin without predecessors.
+        table.raise_version(version::NEWEST);
+        table.counters.last_token = start.floor;
+        // Another lock service may have granted any smaller token for any lock.
+        table.counters.newest_forgotten_token = start.floor;
+        table.origin.clock_lead = start.clock_lead;
+        table.origin.creation_floor = start.floor;
+        table
+    }
+
     /// Makes this the first table of a new cluster, with `point.floor` as its log index.
     pub fn restore(&mut self, point: &RestorePoint) {
         self.raise_counters(point.floor);
@@ -158,6 +172,12 @@ impl Table {
 }
 
 impl Origin {
+    /// The operator's floor for a restore of this cluster. A flag that has stayed since the creation is none: it says nothing
+    /// about the tokens since then, so it must not switch off the checks of the clock.
+    pub fn floor_for_restore(&self, given: Option<u64>) -> Option<u64> {
+        given.filter(|floor| self.creation_floor == 0 || *floor != self.creation_floor)
+    }
+
     /// Whether a durable claim was last renewed before the cluster was restored.
     pub(crate) fn is_before_restore(&self, lease: &Lease) -> bool {
         lease.renewed_at < self.restored_at

@@ -119,7 +119,7 @@ pub enum FleetError {
     #[error("this cluster has the name {0:?} in its fleet")]
     OtherName(Arc<str>),
     #[error(
-        "this cluster has granted locks before, so its tokens could contradict those of the fleet: start a cluster with empty data directories"
+        "this cluster has granted locks before or was created with --token-floor, so its tokens could contradict those of the fleet: start a cluster with empty data directories and without that flag"
     )]
     HasGranted,
     #[error(

@@ -182,15 +182,17 @@ pub struct Counters {
     pub quota_bytes: u64,
 }
 
-/// The clusters from whose backups this one was restored.
+/// How the cluster began: the clusters from whose backups it was restored, and where its tokens started.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Origin {
     /// Their cluster ids, oldest first. Empty if the cluster was not restored.
     pub predecessors: Vec<Arc<str>>,
     /// The revision of the last restore. Durable claims that were not renewed since are in jeopardy.
     pub restored_at: Revision,
-    /// How far the last restore was ahead of the [token clock](crate::token_floor).
+    /// How far the creation or the last restore was ahead of the [token clock](crate::token_floor).
     pub clock_lead: u64,
+    /// The operator's floor with which this cluster, or its first predecessor, was created. 0 if there was none.
+    pub creation_floor: u64,
 }
 
 /// The session of a sidecar, and its lease.

@@ -131,12 +131,8 @@ impl Table {
                 closure.map(StoredObject::Closure)
             }
             StoredKey::Origin => {
-                let origin = self
-                    .origin
-                    .predecessors
-                    .first()
-                    .map(|_| self.origin.clone());
-                origin.map(StoredObject::Origin)
+                let is_set = self.origin != Origin::default();
+                is_set.then(|| StoredObject::Origin(self.origin.clone()))
             }
             StoredKey::Fleet => self.placement.fleet().cloned().map(StoredObject::Fleet),
             StoredKey::Slot(number) => {

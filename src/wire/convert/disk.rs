@@ -333,7 +333,7 @@ convert_oneof!(Command <=> disk::command::Command, in Command {
 
 convert_struct!(BreakLock <=> disk::BreakLock { lock, reason, force, operator });
 
-convert_struct!(Origin <=> disk::Origin { predecessors, restored_at, clock_lead });
+convert_struct!(Origin <=> disk::Origin { predecessors, restored_at, clock_lead, creation_floor });
 
 convert_struct!(Counters <=> disk::Counters, before_decode = complete_counters {
     table_version,

@@ -121,6 +121,33 @@ fn tokens_rise_across_any_sequence_of_restores() {
     }
 }
 
+/// The cluster idles, so that a lead that is derived from each backup would shrink from one restore to the next.
+#[test]
+fn tokens_rise_across_restores_of_a_cluster_that_was_created_above_a_floor() {
+    for given in [1, 1 << 40, 3_000_000_000_000_000, OPERATOR_FLOOR_MAX] {
+        for created_at in [0, NOW] {
+            let start = creation_floor(given, created_at);
+            assert_eq!(start.floor, given);
+            let mut newest = given + 5;
+            for (step, day) in (1..).zip([1, 9, 1]) {
+                let from = backup(given + 5, start.clock_lead, NOW + day * DAY_MS);
+                let restored = restore_floor(from, NOW + 10 * DAY_MS + step, None).unwrap();
+                assert!(restored.floor > newest, "{given}, restore {step}");
+                newest = restored.floor;
+            }
+        }
+    }
+}
+
+#[test]
+fn the_floor_of_the_creation_is_not_an_operators_floor_for_a_restore() {
+    let table = Table::above(creation_floor(500, NOW));
+    assert_eq!(table.origin().floor_for_restore(Some(500)), None);
+    assert_eq!(table.origin().floor_for_restore(Some(501)), Some(501));
+    let plain = Table::default();
+    assert_eq!(plain.origin().floor_for_restore(Some(0)), Some(0));
+}
+
 #[test]
 fn a_wrong_clock_is_refused_unless_an_operator_gives_a_floor() {
     let never_restored = backup(5, 0, NOW);

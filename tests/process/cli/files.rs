@@ -156,7 +156,7 @@ fn options_that_need_each_other_can_come_from_different_places() {
             "--restore",
         ),
         (
-            core("--token-floor 1 --peers 1=a:1"),
+            core("--quarantine 1s --peers 1=a:1"),
             "await-restore: true",
             "--restore",
         ),
@@ -191,7 +191,7 @@ fn options_that_need_each_other_can_come_from_different_places() {
     check(&format!("{injector} --tls-cert a --tls-key b"), "{}").unwrap();
     check(injector, "tls-cert: a\ntls-key: b").unwrap();
     check(
-        &core("--token-floor 1 --peers 1=a:1"),
+        &core("--quarantine 1s --peers 1=a:1"),
         "await-restore: false",
     )
     .unwrap_err();

@@ -24,3 +24,4 @@ mod routes;
 mod snapshot;
 mod teams;
 mod thin_link;
+mod token_floor;

@@ -21,7 +21,7 @@ pub fn backup(cluster: &TestCluster) -> NamedTempFile {
     file
 }
 
-async fn restore(cluster: &mut TestCluster, backup: &NamedTempFile, more: &[&str]) {
+pub async fn restore(cluster: &mut TestCluster, backup: &NamedTempFile, more: &[&str]) {
     cluster.kill(1);
     cluster.wipe(1);
     let (peers, file) = (
@@ -33,7 +33,7 @@ async fn restore(cluster: &mut TestCluster, backup: &NamedTempFile, more: &[&str
     cluster.leader().await;
 }
 
-async fn assert_token_rises(pod: &Pod, newest: &mut u64) {
+pub async fn assert_token_rises(pod: &Pod, newest: &mut u64) {
     let token = pod
         .until("a grant", async || {
             let path = format!("/v1/claims/{}", rand::random::<u64>());

@@ -43,6 +43,8 @@ core:
       memory: 1Gi
   # -- Memory for live claims in the lock table, such as 256Mi, or `none`. Default: a quarter of the nodes' memory limit
   tableQuota: ""
+  # -- All tokens of a new cluster are greater than this number. It does not change a cluster that exists
+  tokenFloor: ""
   persistence:
     # -- Store the data on a volume. Required with more than one node
     enabled: true

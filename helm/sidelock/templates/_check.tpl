@@ -40,6 +40,7 @@
 {{- fail "tls.source=keeper needs keeper.enabled" -}}
 {{- end -}}
 {{- include "sidelock.checkRestore" . -}}
+{{- include "sidelock.checkTokenFloor" . -}}
 {{- if eq .Values.tls.source "secret" -}}
 {{- if .Values.tls.enabled -}}
 {{- $_ := required "tls.secret.core is required with tls.source=secret" .Values.tls.secret.core -}}
@@ -75,6 +76,17 @@
 {{- fail (printf "restore.from names the volume claim %s, which does not exist in the namespace %s. Correct it, or set it to an empty text" (first $parts) .Release.Namespace) -}}
 {{- end -}}
 {{- else if or $restore.quarantine $restore.tokenFloor -}}
-{{- fail "restore.quarantine and restore.tokenFloor need restore.from: without it, empty nodes form a new cluster" -}}
+{{- fail "restore.quarantine and restore.tokenFloor need restore.from: without it, empty nodes form a new cluster, whose tokens start above core.tokenFloor" -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "sidelock.checkTokenFloor" -}}
+{{- if .Values.core.tokenFloor -}}
+{{- if regexMatch "^v?0\\.[0-3]($|[^0-9])" (.Values.image.tag | default "") -}}
+{{- fail (printf "core.tokenFloor needs nodes of 0.4.0 or newer, but image.tag is %s" .Values.image.tag) -}}
+{{- end -}}
+{{- if (.Values.fleet).join -}}
+{{- fail "core.tokenFloor and fleet.join exclude each other: set the floor for the first cluster, and the others get it with their slots" -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}

@@ -38,9 +38,9 @@ data:
     {{- with $.Values.restore.quarantine }}
     quarantine: {{ quote . }}
     {{- end }}
-    {{- with $.Values.restore.tokenFloor }}
-    token-floor: {{ int64 . }}
     {{- end }}
+    {{- with max (int64 $.Values.core.tokenFloor) (int64 ($.Values.restore).tokenFloor) }}
+    token-floor: {{ . }}
     {{- end }}
     {{- else }}
     join: {{ include "sidelock.core" $ }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}:5626

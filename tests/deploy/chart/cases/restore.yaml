@@ -26,3 +26,11 @@
 - {name: a token floor that is too high, values: {restore: {from: mine, tokenFloor: 8000000000000001}}, refused: restore/tokenFloor}
 - {name: a token floor as a text that is too high, values: {restore: {from: mine, tokenFloor: "8000000000000001"}}, refused: restore/tokenFloor}
 - {name: unknown key in restore, values: {restore: {claim: mine}}, refused: claim}
+- {name: no token floor by default, of: ConfigMap/sidelock-nodes, at: *first, lacks: token-floor}
+- {name: the token floor of a new cluster, values: &floor {core: {tokenFloor: 7999999999999999}}, of: ConfigMap/sidelock-nodes, at: *first, matches: ':5626\ntoken-floor: 7999999999999999\n\Z'}
+- {name: the notes say that an existing cluster keeps its tokens, values: *floor, notes: Tokens start above 7999999999999999 only if}
+- {name: a restore keeps the floor of the new cluster, values: {core: {tokenFloor: "9"}, restore: {from: mine, tokenFloor: 5}}, of: ConfigMap/sidelock-nodes, at: *first, has: "\ntoken-floor: 9\n"}
+- {name: a restore raises the floor of the new cluster, values: {core: {tokenFloor: 5}, restore: {from: mine, tokenFloor: 9}}, of: ConfigMap/sidelock-nodes, at: *first, has: "\ntoken-floor: 9\n"}
+- {name: a floor of a new cluster that is too high, values: {core: {tokenFloor: 8000000000000001}}, refused: core/tokenFloor}
+- {name: old nodes would ignore the floor of a new cluster, values: {core: {tokenFloor: 5}, image: {tag: 0.3.0}}, refused: needs nodes of 0.4.0 or newer}
+- {name: a cluster with a floor cannot join a fleet, values: {core: {tokenFloor: 5}, fleet: {name: eu-1, join: 'a:5627'}}, refused: core.tokenFloor and fleet.join exclude each other}

@@ -1,5 +1,5 @@
 //! Healthy apps with light traffic. At each sidecar and for each kind of claim, one holds a lock and renews it, and one takes
-//! free locks. Rivals try the held locks, and compete for one more.
+//! free locks. Rivals try the held locks, and compete for one more. Further holders share one Redis connection.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client::{Claim, Client, KINDS, Kind, LEASE_MS, Refusal, now_ms, unique};
+use crate::shared_connection::{HOLDERS, Holder, SharedConnection};
 
 /// Between two attempts to take a lock, and so the shortest pause that a run can report.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(250);
@@ -36,6 +37,12 @@ pub struct Record {
     pub held: Vec<String>,
     /// When and why a holder has lost its lock, for the first time.
     pub lost: BTreeMap<String, (u64, String)>,
+    /// How many holders share one Redis connection.
+    pub sharing: usize,
+    /// How many of them have got their locks.
+    pub shared_held: usize,
+    /// The locks that they have lost, with the time and the cause, oldest first.
+    pub shared_lost: Vec<(String, u64, String)>,
     /// The longest time for which the machine did not run the apps.
     pub stall_ms: u64,
 }
@@ -64,6 +71,17 @@ impl Apps {
         apps
     }
 
+    /// Adds the holders that share one Redis connection to this sidecar.
+    pub fn share_connection(&self, client: &Client) {
+        self.record().sharing = HOLDERS;
+        let connection = SharedConnection::open(client.redis);
+        for number in 0..HOLDERS {
+            let hold = self.clone().hold_shared(connection.clone(), number);
+            self.tasks
+                .spawn(self.stop.clone().run_until_cancelled_owned(hold));
+        }
+    }
+
     pub fn record(&self) -> MutexGuard<'_, Record> {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -76,7 +94,7 @@ impl Apps {
 
     pub fn all_hold(&self) -> bool {
         let record = self.record();
-        record.held.len() == record.grants.len()
+        record.held.len() == record.grants.len() && record.shared_held == record.sharing
     }
 
     pub async fn finish(self) -> Record {
@@ -139,6 +157,14 @@ impl Apps {
             }
             return self.release(&client, &claim, token).await;
         }
+    }
+
+    async fn hold_shared(self, connection: SharedConnection, number: usize) {
+        let refused = |why| *self.record().refusals.entry(why).or_default() += 1;
+        let mut holder = Holder::take(connection, number, refused).await;
+        self.record().shared_held += 1;
+        let why = holder.keep().await;
+        self.record().shared_lost.push((holder.lock, now_ms(), why));
     }
 
     /// Renews until the apps stop. The error says how the lock was lost.

@@ -34,7 +34,7 @@ pub const KINDS: [Kind; 4] = [Kind::Session, Kind::Delegated, Kind::Durable, Kin
 pub struct Client {
     pub sidecar: String,
     http: reqwest::Client,
-    redis: SocketAddr,
+    pub redis: SocketAddr,
 }
 
 /// A granted claim. The times are those of [`now_ms`].
@@ -187,8 +187,7 @@ impl Client {
 
     /// The first line of the reply to a Redis command. For an array of strings, the first string.
     async fn command(&self, words: &[&str]) -> Result<String, String> {
-        let parts = words.iter().map(|it| format!("${}\r\n{it}\r\n", it.len()));
-        let request = format!("*{}\r\n{}", words.len(), parts.collect::<String>());
+        let request = encode(words);
         let exchange = async {
             let mut stream = TcpStream::connect(self.redis).await.ok()?;
             stream.write_all(request.as_bytes()).await.ok()?;
@@ -205,7 +204,13 @@ impl Client {
     }
 }
 
+/// A command in the Redis protocol.
+pub fn encode(words: &[&str]) -> String {
+    let parts = words.iter().map(|it| format!("${}\r\n{it}\r\n", it.len()));
+    format!("*{}\r\n{}", words.len(), parts.collect::<String>())
+}
+
 /// Clocks may differ by 1 % in rate.
-fn redis_safe_ms(ttl_ms: u64) -> u64 {
+pub fn redis_safe_ms(ttl_ms: u64) -> u64 {
     ttl_ms * 99 / 100
 }

@@ -6,6 +6,7 @@ mod client;
 mod deployment;
 mod premise;
 mod run;
+mod shared_connection;
 mod verdict;
 
 use std::error::Error;

@@ -40,7 +40,7 @@ pub fn run(args: &Args, rows: &[&'static Row], dir: &Path) -> Fallible<Verdict> 
     let site = Site::create(dir, &causes)?;
     let observation = tokio::runtime::Runtime::new()?.block_on(async {
         let run = Run::start(args, site, causes, dir).await?;
-        run.observe(Duration::from_secs(args.seconds)).await
+        run.observe(args).await
     })?;
     Ok(Verdict::new(args, rows, &observation))
 }
@@ -61,8 +61,13 @@ impl Run {
         })
     }
 
-    async fn observe(mut self, span: Duration) -> Fallible<Observation> {
+    async fn observe(mut self, args: &Args) -> Fallible<Observation> {
+        let span = Duration::from_secs(args.seconds);
         let apps = Apps::start(&self.clients);
+        // Sidecars of earlier releases commit the commands of a connection one after the other.
+        if args.old_sidecars.is_none() {
+            apps.share_connection(&self.clients[0]);
+        }
         let is_busy = async || apps.all_hold() && apps.all_granted_since(0);
         let started = until("first grants", is_busy).await;
         started.map_err(|why| format!("{why}: {:?}", apps.record().refusals))?;

@@ -52,6 +52,7 @@ impl Verdict {
         failures.extend(seen.missed_causes(rows.len() == 1));
         if must_keep_locks {
             failures.extend(seen.lost_locks());
+            failures.extend(seen.lost_shared_locks());
         }
         if let ([row], true) = (rows, has_new_nodes) {
             failures.extend(seen.wrong_leadership(row.leadership));
@@ -86,10 +87,12 @@ impl Observation {
         let leaders = self.later_leaders.iter();
         let leaders = leaders.map(|(node, at)| format!(", {} at {}", node + 1, self.time(*at)));
         let mut summary = format!(
-            "pause {:>6}  lost {} of {}  leader {}{}",
+            "pause {:>6}  lost {} of {}  on one connection {} of {}  leader {}{}",
             seconds(self.longest_pause().0),
             record.lost.len(),
             record.held.len(),
+            record.shared_lost.len(),
+            record.shared_held,
             self.first_leader + 1,
             leaders.collect::<String>(),
         );
@@ -133,6 +136,16 @@ impl Observation {
     fn lost_locks(&self) -> impl Iterator<Item = String> {
         let lost = self.record.lost.iter();
         lost.map(|(lock, (at, why))| format!("{lock} was lost at {}: {why}", self.time(*at)))
+    }
+
+    fn lost_shared_locks(&self) -> Option<String> {
+        let lost = &self.record.shared_lost;
+        let (lock, at, why) = lost.first()?;
+        Some(format!(
+            "{} holders on one Redis connection lost their locks, first {lock} at {}: {why}",
+            lost.len(),
+            self.time(*at)
+        ))
     }
 
     fn wrong_leadership(&self, expected: Leadership) -> Option<String> {

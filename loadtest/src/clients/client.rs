@@ -28,6 +28,8 @@ pub enum Protocol {
     EtcdGrpcLeaseless,
     /// `SET NX PX`, and a script that compares and deletes.
     Redis,
+    /// The same, but all workers share one connection, as with ioredis or Lettuce.
+    RedisShared,
     /// The lock recipe with ephemeral sequential nodes.
     Zookeeper,
     /// A session, and KV acquire and release.
@@ -101,7 +103,7 @@ impl<E: Into<anyhow::Error>> From<E> for Failure {
     }
 }
 
-/// A client that takes one lock at a time over its own connection.
+/// A client that takes one lock at a time. Except with [`Protocol::RedisShared`], it has a connection of its own.
 #[async_trait]
 pub trait Client: Send {
     /// Takes a lock and waits for it if necessary.

@@ -1,13 +1,17 @@
 //! Uses Redis as a lock: `SET NX PX`, and a script that deletes only the holder's own key.
 
 use async_trait::async_trait;
+use redis::IntoConnectionInfo;
 use redis::aio::MultiplexedConnection;
+use redis::io::tcp::TcpSettings;
 
 use super::client::{AcquireRequest, Client, Failure, HeldLock, LEASE, unique};
 use super::retry_delay::RetryDelay;
 
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 
+/// Clones share the connection, and do not wait for each other's replies.
+#[derive(Clone)]
 pub struct Redis {
     connection: MultiplexedConnection,
     release: redis::Script,
@@ -15,7 +19,9 @@ pub struct Redis {
 
 impl Redis {
     pub async fn connect(url: &str) -> anyhow::Result<Self> {
-        let client = redis::Client::open(url)?;
+        // As in ioredis and Lettuce. Nagle's algorithm would hold a command back while an earlier one is not acknowledged.
+        let tcp = TcpSettings::default().set_nodelay(true);
+        let client = redis::Client::open(url.into_connection_info()?.set_tcp_settings(tcp))?;
         // A `SET` whose response comes too late would block the lock for its whole lease.
         let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
         Ok(Self {

@@ -12,7 +12,14 @@ use crate::report::raw::{Facts, Line, Writer};
 use crate::scenarios::{Bench, Form, SCENARIOS, Scenario, ScenarioOptions};
 
 /// Peers that need no installation.
-const SMOKE: [&str; 4] = ["sidelock-kept", "sidelock", "echo", "fdatasync"];
+const SMOKE: [&str; 6] = [
+    "sidelock-kept",
+    "sidelock",
+    "sidelock-redis",
+    "sidelock-redis-shared",
+    "echo",
+    "fdatasync",
+];
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

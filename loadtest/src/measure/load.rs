@@ -3,16 +3,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use futures::StreamExt;
 use sidelock::platform::clock::{BootClock, Clock};
 
 use super::outcome::Outcome;
 use super::plan::{Plan, Window};
 use super::worker::{self, Recorder};
-use crate::clients::{self, Client, Protocol};
+use crate::clients::{self, Protocol};
 
-/// The number of connections that are opened at the same time.
-const CONNECTING_MAX: usize = 64;
 /// The number of recorders. With several, threads seldom wait for each other.
 const SHARDS: usize = 8;
 
@@ -36,7 +33,7 @@ pub async fn run_watched<W: Future>(
     plan: &Plan,
     watch: W,
 ) -> anyhow::Result<(Outcome, W::Output)> {
-    let clients = connect(target, plan.workers).await?;
+    let clients = clients::connect_workers(target.protocol, &target.urls, plan.workers).await?;
     let start = BootClock.now();
     let from = start + plan.warm_up;
     let window = Window {
@@ -71,16 +68,4 @@ pub async fn run_watched<W: Future>(
         outcome.merge(shard.into_inner().expect("nobody panics while it records"));
     }
     Ok((outcome, watched))
-}
-
-async fn connect(target: &Target, workers: usize) -> anyhow::Result<Vec<Box<dyn Client>>> {
-    let dials = (0..workers).map(|number| {
-        let url = &target.urls[number % target.urls.len()];
-        clients::connect(target.protocol, url)
-    });
-    let dialled: Vec<_> = futures::stream::iter(dials)
-        .buffered(CONNECTING_MAX)
-        .collect()
-        .await;
-    dialled.into_iter().collect()
 }

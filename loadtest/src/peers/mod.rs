@@ -162,6 +162,12 @@ pub const CONTESTANTS: &[Contestant] = &[
         Access::Redis,
     ),
     contestant(
+        "sidelock-redis-shared",
+        System::Sidelock,
+        Protocol::RedisShared,
+        Access::Redis,
+    ),
+    contestant(
         "etcd-gateway",
         System::Etcd,
         Protocol::EtcdGateway,
@@ -182,6 +188,12 @@ pub const CONTESTANTS: &[Contestant] = &[
     ),
     contestant("redis", System::Redis, Protocol::Redis, Access::Only),
     contestant(
+        "redis-shared",
+        System::Redis,
+        Protocol::RedisShared,
+        Access::Only,
+    ),
+    contestant(
         "redis-always",
         System::RedisAlways,
         Protocol::Redis,
@@ -199,6 +211,10 @@ pub const CONTESTANTS: &[Contestant] = &[
 ];
 
 impl Contestant {
+    pub fn shares_connection(&self) -> bool {
+        self.protocol == Protocol::RedisShared
+    }
+
     /// For a row of the baseline, the name of the same row for the measured binary.
     pub fn baseline_of(&self) -> Option<String> {
         let is_baseline = matches!(self.system, System::Baseline | System::BaselineTls);

@@ -66,6 +66,14 @@ const RATIOS: &[Ratio] = &[
         divisor: ("etcd-grpc-tls", RATE),
     },
     Ratio {
+        name: "pairs of 64 workers on one Redis connection, times those with a connection each",
+        target: "≥ 0.8",
+        scenario: "pairs",
+        case: "64 workers",
+        dividend: ("*-redis-shared", RATE),
+        divisor: ("*-redis", RATE),
+    },
+    Ratio {
         name: "hand-overs, 16 waiters at four sidecars, times etcd's",
         target: "≥ 3",
         scenario: "queue",

@@ -7,7 +7,7 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let measured = bench.options.measured_or(bench.by_form(500, 1_000, 2_000));
     let mut workers = bench.options.workers.clone();
     if workers.is_empty() {
-        workers = bench.by_form(vec![16], vec![1, 64], vec![1, 16, 64, 256, 512]);
+        workers = bench.by_form(vec![64], vec![1, 64], vec![1, 16, 64, 256, 512]);
     }
     let contestants = bench.contestants(&[]).await?;
     for workers in workers {

@@ -8,7 +8,9 @@ const PER_SECOND: f64 = 40.0;
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let measured = bench.options.measured_or(bench.by_form(500, 900, 4_000));
-    let contestants = bench.contestants(&[]).await?;
+    let mut contestants = bench.contestants(&[]).await?;
+    // One worker has nobody to share with.
+    contestants.retain(|one| !one.shares_connection());
     let case = Case::workers("single", 1);
     for round in 0..bench.rounds {
         bench.disk(&case, round, measured).await?;

@@ -31,8 +31,8 @@ use sidelock_config::watched_file::WatchedFile;
 
 /// More of the name of a client library is not kept.
 const LIBRARY_BYTES_MAX: usize = 64;
-/// The estimate for a page of `SCAN`. `KEYS` reserves its own memory.
-const LISTING_BYTES: usize = 600 * 1_024;
+/// A usual page of `SCAN`. `KEYS` reserves its own memory.
+const LISTING_BYTES: usize = 64 * 1_024;
 
 static LAST_ID: AtomicI64 = AtomicI64::new(0);
 

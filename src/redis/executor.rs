@@ -23,6 +23,7 @@ use super::step::{Step, named_locks, run_steps};
 use super::waiting::watchers::Watchers;
 use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
 use sidelock_platform::clock::{BootClock, Clock, Instant};
+use sidelock_platform::memory_budget::{MemoryUse, Reservation};
 use sidelock_sidecar::outage::OutageKind;
 use sidelock_sidecar::service::{
     ClaimError, ClaimRequest, LockContention, Sidecar, TraceContext, Unavailable,
@@ -44,6 +45,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A cluster that reports itself as slow gets this much more time, which makes two fsyncs of 2 s and a reserve. An early error would
 /// fail also the clients that wait longer.
 const SLOW_CLUSTER_EXTENSION: Duration = Duration::from_secs(3);
+/// Only larger replies need room in the memory budget. Those of renewals and releases are smaller.
+const SMALL_REPLY_BYTES: usize = 8 * 1_024;
 /// When to try again if the cluster has not answered.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// When to look again whether a key was given back.
@@ -151,6 +154,7 @@ impl Executor {
         for _ in 0..ATTEMPTS_MAX {
             let copy = Keyspace::new(Arc::new(known.clone()), caller.clone(), BootClock.now());
             let (keyspace, replies) = self.run_on_copy(copy, steps, watched).await?;
+            let _memory = self.reserve_large(&replies)?;
             let mut transaction = keyspace.transaction(rand::random());
             let lost = keyspace.lost_keys();
             must_read |= keyspace.needs_refresh() || contradicts_watched(&transaction, watched);
@@ -211,6 +215,15 @@ impl Executor {
         }
         let text = "other clients change these keys all the time: try again";
         Err(Abort::Failed(Reply::Error(format!("TRYAGAIN {text}"))))
+    }
+
+    /// Replies wait for the commit, and a short script can return megabytes. A refusal comes before any effect.
+    fn reserve_large(&self, replies: &[Reply]) -> Result<Option<Reservation>, Abort> {
+        let bytes: usize = replies.iter().map(Reply::memory_bytes).sum();
+        let budget = self.sidecar.memory_budget();
+        let reserved = (bytes > SMALL_REPLY_BYTES).then(|| budget.reserve(MemoryUse::Redis, bytes));
+        let refusal = |full| Abort::Failed(error_reply(Unavailable::MemoryFull(full).into()));
+        reserved.transpose().map_err(refusal)
     }
 
     /// For a run that has changed nothing. A script counts as refused if it has found a holder that its arguments do not name.

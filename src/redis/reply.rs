@@ -68,6 +68,24 @@ impl Reply {
         Self::Bulk(Bytes::from(text.into()))
     }
 
+    /// An estimate.
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Status(text) => text.len(),
+                Self::Error(text) | Self::Verbatim(text) => text.len(),
+                Self::Bulk(bytes) => bytes.len(),
+                Self::Array(items) | Self::Push(items) | Self::Several(items) => {
+                    items.iter().map(Self::memory_bytes).sum()
+                }
+                Self::Map(items) => items
+                    .iter()
+                    .map(|(key, value)| key.memory_bytes() + value.memory_bytes())
+                    .sum(),
+                Self::Integer(_) | Self::Double(_) | Self::Null | Self::NullArray => 0,
+            }
+    }
+
     pub fn write(&self, version: Version, out: &mut BytesMut) {
         let mut line = |kind: char, text: &dyn std::fmt::Display| {
             out.put_slice(format!("{kind}{text}\r\n").as_bytes());

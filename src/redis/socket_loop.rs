@@ -167,10 +167,9 @@ impl<'a> SocketLoop<'a> {
                 *buffer = BytesMut::new();
             }
         }
-        // Replies take the place of their commands. Only the results of scripts can be larger than those were estimated.
-        let replies = self.replies.memory_bytes() + self.replies.output.len();
-        let expected = self.pipeline_memory.bytes().max(OUTPUT_BYTES_MAX);
-        match replies > 2 * expected {
+        // Replies take the place of their commands, which were admitted. Only a large one can need more memory than its command.
+        let replies = self.replies.memory_bytes();
+        match replies > self.pipeline_memory.bytes() + FREE_BYTES {
             true => self.pipeline_memory.try_resize(replies, Priority::Upkeep)?,
             false => self.pipeline_memory.resize(replies),
         }

@@ -42,9 +42,9 @@ impl ReplyQueue {
         self.slots.is_empty()
     }
 
-    /// An estimate of the memory of running commands, and of the replies behind them.
+    /// An estimate of the memory of running commands, and of the replies that are not sent yet.
     pub fn memory_bytes(&self) -> usize {
-        self.slot_bytes
+        self.slot_bytes + self.output.len()
     }
 
     pub fn push_reply(&mut self, reply: &Reply, version: Version) {

@@ -190,15 +190,46 @@ async fn the_commands_of_a_client_that_has_left_still_run() {
     assert_eq!(client.rest().await, "+OK\r\n");
 }
 
-#[tokio::test]
-async fn a_long_pipeline_stays_within_its_part_of_the_memory_budget() {
-    const BUDGET: usize = 1 << 20;
-    let cluster = Cluster::start().await;
+const BUDGET: usize = 1 << 20;
+
+async fn small_sidecar(cluster: &Cluster) -> (Redis, MemoryBudget) {
     let mut config = cluster.core.sidecar_config("small");
     let memory = MemoryBudget::new(Some(BUDGET));
     config.lock_manager.memory = memory.clone();
     let sidecar: Arc<dyn Sidecar> = Driver::start(config, Arc::new(BootClock));
-    let redis = Redis::start(sidecar, None).await;
+    (Redis::start(sidecar, None).await, memory)
+}
+
+#[tokio::test]
+async fn large_results_that_wait_for_commits_are_refused_without_an_effect() {
+    let cluster = Cluster::start().await;
+    let (redis, _) = small_sidecar(&cluster).await;
+    let mut client = redis.client().await;
+    client.take("first").await;
+    let script = "redis.call('set', KEYS[1], 'v') local s = 'x' for _ = 1, 15 do s = s .. s end return {s, s, s, s}";
+    let requests = (0..20).map(|it| encode(&["EVAL", script, "1", &format!("k{it}")]));
+    client.send(requests.collect::<String>().as_bytes()).await;
+    let mut replies = Vec::new();
+    for _ in 0..20 {
+        replies.push(client.reply().await);
+    }
+    let is_refused = |reply: &Value| {
+        reply["error"]
+            .as_str()
+            .is_some_and(|it| it.starts_with("OOM"))
+    };
+    assert!(replies[0].is_array() && replies.iter().any(is_refused));
+    let expected: Vec<_> = replies
+        .iter()
+        .map(|it| json!(u8::from(it.is_array())))
+        .collect();
+    assert_eq!(client.pipeline(&repeated(20, "EXISTS k#;")).await, expected);
+}
+
+#[tokio::test]
+async fn a_long_pipeline_stays_within_its_part_of_the_memory_budget() {
+    let cluster = Cluster::start().await;
+    let (redis, memory) = small_sidecar(&cluster).await;
     let mut client = redis.client().await;
     client.take("first").await;
 

@@ -12,7 +12,7 @@ import (
 const lostReleaseMax = time.Second
 
 // claim is the client's state of one claim, from its request to its release. The keeper's mutex guards it: callers hold
-// the mutex, except those of start, renew, release and forget.
+// the mutex, except those of start, renew, acceptRenewal, release and forget.
 type claim struct {
 	keeper  *keeper
 	id      string
@@ -166,6 +166,13 @@ func (c *claim) renew(ctx context.Context, ttl time.Duration) error {
 	c.renewal.Lock()
 	defer c.renewal.Unlock()
 	now, err := c.keeper.sidecar.renew(ctx, c.id, ttl)
+	if err = c.acceptRenewal(now, err); err != nil || !now.isEarly() {
+		return err
+	}
+	return c.acceptRenewal(c.keeper.sidecar.refresh(ctx, now), nil)
+}
+
+func (c *claim) acceptRenewal(now claimState, err error) error {
 	c.keeper.mutex.Lock()
 	defer c.keeper.mutex.Unlock()
 	switch {

@@ -109,6 +109,9 @@ func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (
 	if err != nil {
 		return nil, err
 	}
+	if granted.isEarly() {
+		granted = keeper.sidecar.refresh(ctx, granted)
+	}
 	return (&claim{keeper: keeper, id: claimID, durable: true}).start(ctx, granted, nil)
 }
 

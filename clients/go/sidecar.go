@@ -176,6 +176,10 @@ func (c claimState) safeFor() time.Duration { return time.Duration(c.SafeForMs) 
 
 func (c claimState) deadline() time.Time { return c.sent.Add(c.safeFor()) }
 
+// isEarly reports whether the answer took more than a tenth of the safe time. The deadline lacks that time, because the sidecar
+// counts from its answer.
+func (c claimState) isEarly() bool { return time.Since(c.sent) > c.safeFor()/10 }
+
 // loss is nil unless the claim has ended.
 func (c claimState) loss() error {
 	switch c.State {
@@ -208,6 +212,15 @@ func (s *sidecar) renew(ctx context.Context, id string, ttl time.Duration) (clai
 		body = fmt.Sprintf(`{"ttl_ms": %d}`, millis(ttl))
 	}
 	return s.askGranted(ctx, "POST", claimPath(id)+"/renew", []byte(body))
+}
+
+// refresh reads a claim again, which waits for no disk. Without that, a slow renewal leaves too little time for the next one.
+// After a failure, the renewal stands.
+func (s *sidecar) refresh(ctx context.Context, renewed claimState) claimState {
+	if now, err := s.show(ctx, renewed.ClaimID); err == nil && now.deadline().After(renewed.deadline()) {
+		return now
+	}
+	return renewed
 }
 
 func (s *sidecar) release(path string, async bool) error {

@@ -83,7 +83,7 @@ export class Acquisition {
     if (!clientId && !claim.durable) await renewer.openForClaim(claim.id);
     // The safe time counts from the grant, and after a wait nobody knows when that was.
     const now = monotonic();
-    if (now - asked > (claim.deadline - asked) / 3) claim.accept(now, await sidecar.request("GET", path, { signal }));
+    if (claim.isEarly(asked, now)) claim.accept(now, await sidecar.request("GET", path, { signal }));
     signal?.throwIfAborted();
     claim.asyncRelease = this.#asyncRelease;
     this.#keeper.keep(claim);

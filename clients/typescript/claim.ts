@@ -12,6 +12,12 @@ export interface ClaimAnswer {
   locks: { name: string; token?: number }[];
 }
 
+/**
+ * The sidecar counts the safe time from its answer, and the client from its request, so the time between them is missing. If that
+ * is more than this share of the safe time of a durable claim, the client asks again.
+ */
+const DURABLE_EARLY_MAX = 0.1;
+
 export const newId = (): string => randomUUID().replaceAll("-", "");
 
 /** Why a claim has ended, if it has. */
@@ -55,6 +61,11 @@ export class Claim {
     const deadline = asked + (answer.safe_for_ms ?? 0); // counted from before the request: early is safe
     // A renewal may have overtaken this answer. Only the lease of a durable claim can get shorter.
     this.deadline = this.durable ? deadline : Math.max(this.deadline, deadline);
+  }
+
+  /** Whether the answer to the request of `asked` took so long that a GET would give a much later deadline. */
+  isEarly(asked: number, now: number): boolean {
+    return now - asked > (this.deadline - asked) * (this.durable ? DURABLE_EARLY_MAX : 1 / 3);
   }
 
   extend(asked: number, safeForMs = 0): void {

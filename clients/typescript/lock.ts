@@ -2,10 +2,10 @@
 import { AsyncResource } from "node:async_hooks";
 import type { Block } from "./blocks.js";
 import { isInCallback } from "./caller.js";
-import type { Claim } from "./claim.js";
+import type { Claim, ClaimAnswer } from "./claim.js";
 import { cleanUp } from "./cleanup.js";
 import { clearTimeout, monotonic, setTimeout } from "./clock.js";
-import { LockLost } from "./errors.js";
+import { LockError, LockLost } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import { milliseconds } from "./options.js";
 import { claimPath } from "./sidecar.js";
@@ -119,6 +119,19 @@ export class Lock {
       throw error;
     }
     this.#keeper.keep(claim);
+    if (claim.isEarly(asked, monotonic())) await this.#refreshDeadline();
+  }
+
+  /** A read waits for no disk. Without it, a slow renewal leaves too little time for the next one. */
+  async #refreshDeadline(): Promise<void> {
+    const [claim, renewed, asked] = [this.#claim, this.#claim.deadline, monotonic()];
+    try {
+      const answer = await this.#keeper.sidecar.request<ClaimAnswer>("GET", claimPath(claim.id));
+      if (claim.deadline === renewed) claim.extend(asked, answer.safe_for_ms); // else another renewal may have shortened the lease
+    } catch (error) {
+      if (!(error instanceof LockError)) throw error; // else the deadline of the renewal stands
+    }
+    if (claim.lost) throw claim.lost;
   }
 
   /**

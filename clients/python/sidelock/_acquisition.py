@@ -72,7 +72,7 @@ class Acquisition:
         if not client_id and not claim.durable and not keeper.streams.is_open(claim.id):
             await keeper.streams.open_for_claim(io, claim.id, ANSWER_MAX)
         # The safe time counts from the grant, and after a wait nobody knows when that was.
-        if (now := monotonic()) - asked > (claim.deadline - asked) / 3:
+        if claim.is_early(asked, now := monotonic()):
             claim.accept(now, await pool.request(io, "GET", path))
         if claim.lost:
             raise claim.lost

@@ -8,6 +8,10 @@ from ._connection import Json
 from ._durations import RETRY
 from ._errors import LockError, LockLost, end_reason
 
+# The sidecar counts the safe time from its answer, and the client from its request, so the time between them is missing. If that
+# is more than this share of the safe time of a durable claim, the client asks again.
+DURABLE_EARLY_MAX = 0.1
+
 
 class Claim:
     """Several lock objects share a claim if they are reentrant. Times are those of `time.monotonic()`."""
@@ -34,6 +38,10 @@ class Claim:
         self.tokens = {lock["name"]: lock["token"] for lock in answer["locks"]}
         self.lease = answer.get("expires_in_ms", 0) / 1000
         self.deadline = asked + answer["safe_for_ms"] / 1000  # counted from before the request: early is safe
+
+    def is_early(self, asked: float, now: float) -> bool:
+        """Whether the answer to the request of `asked` took so long that a GET would give a much later deadline."""
+        return now - asked > (self.deadline - asked) * (DURABLE_EARLY_MAX if self.durable else 1 / 3)
 
     def extend(self, asked: float, safe_for_ms: int) -> None:
         if safe_for_ms and not self.lost:

@@ -256,10 +256,20 @@ class BaseLock:
             if claim.tokens:
                 self._link.keeper.lose(claim, lost.reason, lost.trace_id)
             raise
+        if claim.is_early(asked, monotonic()):
+            await self._refresh_deadline()
         if claim.lost:
             raise claim.lost
         self._watch()
         return self
+
+    async def _refresh_deadline(self) -> None:
+        """A read waits for no disk. Without it, a slow renewal leaves too little time for the next one."""
+        claim, renewed, asked = self._claim, self._claim.deadline, monotonic()
+        with contextlib.suppress(LockError):  # the deadline of the renewal stands
+            answer = await self._link.pool.request(self._io, "GET", claim_path(claim.id))
+            if claim.deadline == renewed:  # else another renewal may have shortened the lease
+                claim.extend(asked, answer.get("safe_for_ms", 0))
 
     async def _give_up(self, reason: Literal["released", "resigned"]) -> None:
         """A release that the app asks for. Unless it comes from the holder, the work is stopped first."""

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
 
-use crate::hold::{duration, Hold};
+use crate::hold::{duration, is_old, Hold};
 use crate::real_time::{sleep, timeout};
 use crate::request::millis;
 use crate::session::{random_id, Session};
@@ -45,7 +45,7 @@ struct Grant {
 impl Grant {
     /// The safe time counts from the grant. After a wait, or if the app's runtime was blocked, nobody knows when that was.
     fn is_old(&self) -> bool {
-        self.asked.elapsed() > duration(&self.claim["safe_for_ms"]) / 10
+        is_old(self.asked, &self.claim)
     }
 }
 

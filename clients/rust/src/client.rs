@@ -11,7 +11,7 @@ use serde_json::{json, Value};
 
 use crate::acquire::Acquisition;
 use crate::hold::Hold;
-use crate::lock::renew_claim;
+use crate::lock::{accept_renewal, renew_claim};
 use crate::session::Session;
 use crate::sidecar::{header_line, segment, Sidecar};
 use crate::{block, Election, Lock, LockError, LockState, Request};
@@ -133,7 +133,7 @@ impl Client {
         let (session, asked) = (self.session()?, Instant::now());
         let claim = renew_claim(&session, claim_id, ttl).await?;
         let hold = Arc::new(Hold::new(claim_id));
-        hold.extend(asked, &claim["safe_for_ms"]);
+        accept_renewal(&session, &hold, asked, &claim).await;
         Ok(Lock::new(session, hold, &claim, true))
     }
 

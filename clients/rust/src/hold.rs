@@ -202,6 +202,12 @@ impl Drop for BlockGuard<'_> {
     }
 }
 
+/// Whether the answer took more than a tenth of its safe time. The deadline lacks that time, because the sidecar counts from its
+/// answer.
+pub(crate) fn is_old(asked: Instant, claim: &Value) -> bool {
+    asked.elapsed() > duration(&claim["safe_for_ms"]) / 10
+}
+
 /// Zero if the field is absent.
 pub(crate) fn duration(ms: &Value) -> Duration {
     Duration::from_millis(ms.as_u64().unwrap_or_default())

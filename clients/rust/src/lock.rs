@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
 
-use crate::hold::Hold;
+use crate::hold::{is_old, Hold};
 use crate::request::millis;
 use crate::session::Session;
 use crate::sidecar::segment;
@@ -125,7 +125,7 @@ impl Lock {
         if answered.by_name > known.by_name {
             known.newer.get_or_init(|| Box::new(answered));
         }
-        self.hold.extend(asked, &claim["safe_for_ms"]);
+        accept_renewal(&self.session, &self.hold, asked, &claim).await;
         self.check()
     }
 
@@ -165,6 +165,18 @@ impl Drop for Lock {
         // A block that is dropped owes the release that has stopped it.
         if (!self.is_durable || self.hold.is_stopped()) && !self.hold.is_released() {
             self.session.discard(&self.claim_id, false);
+        }
+    }
+}
+
+/// Extends the deadline. After a slow renewal, that would leave too little time for the next one. So this reads the claim again
+/// then, which waits for no disk. If the read fails, the renewal stands.
+pub(crate) async fn accept_renewal(session: &Session, hold: &Hold, asked: Instant, claim: &Value) {
+    hold.extend(asked, &claim["safe_for_ms"]);
+    if is_old(asked, claim) {
+        let (target, asked) = (format!("GET /v1/claims/{}", segment(&hold.claim_id())), Instant::now());
+        if let Ok(claim) = session.pool.request(&target, None).await {
+            hold.extend(asked, &claim["safe_for_ms"]);
         }
     }
 }

@@ -29,5 +29,11 @@ record Claim(String id, String state, String why, long sent, long safeForNanos, 
 
     long deadline() { return sent + safeForNanos; }
 
+    /** Whether the answer took more than a tenth of the safe time. The deadline lacks that time: the sidecar counts from its answer. */
+    boolean isEarly() { return System.nanoTime() - sent > safeForNanos / 10; }
+
+    /** Keeps {@code sent}, which orders renewals. */
+    Claim extendedTo(long deadline) { return new Claim(id, state, why, sent, Math.max(safeForNanos, deadline - sent), leaseNanos, tokens); }
+
     boolean isGranted() { return state.equals("granted"); }
 }

@@ -197,7 +197,8 @@ public final class Client implements AutoCloseable {
      */
     public Lock renew(String claimId, Duration ttl) throws InterruptedException {
         var claim = new KeptClaim(keeper, claimId, Request.DEFAULTS.durable(), null);
-        return claim.start(keeper.sidecar.renew(claimId, ttl), null, Thread.currentThread());
+        var renewed = keeper.sidecar.renew(claimId, ttl);
+        return claim.start(renewed.isEarly() ? keeper.sidecar.refresh(renewed) : renewed, null, Thread.currentThread());
     }
 
     /**

@@ -144,15 +144,20 @@ final class KeptClaim {
     void renew(Duration ttl) throws InterruptedException {
         try {
             var answer = keeper.sidecar.renew(id, ttl);
-            synchronized (keeper) {
-                throwIfLost();
-                if (locks.isEmpty() || answer.sent() - granted.sent() < 0) return; // overtaken by another thread
-                granted = answer;
-                setDeadline(answer.deadline());
-            }
+            acceptRenewal(answer);
+            if (answer.isEarly()) acceptRenewal(keeper.sidecar.refresh(answer));
         } catch (LockException error) {
             if (error.isLoss()) lose(error);
             throw error;
+        }
+    }
+
+    private void acceptRenewal(Claim answer) {
+        synchronized (keeper) {
+            throwIfLost();
+            if (locks.isEmpty() || answer.sent() - granted.sent() < 0) return; // overtaken by another thread
+            granted = answer;
+            setDeadline(answer.deadline());
         }
     }
 

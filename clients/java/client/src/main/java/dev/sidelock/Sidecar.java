@@ -66,6 +66,18 @@ final class Sidecar {
         return holding("POST", claimPath(id) + "/renew", body);
     }
 
+    /**
+     * Reads a claim again, which waits for no disk. Without that, a slow renewal leaves too little time for the next one. After a
+     * failure, the renewal stands.
+     */
+    Claim refresh(Claim renewed) throws InterruptedException {
+        try {
+            return renewed.extendedTo(show(renewed.id()).deadline());
+        } catch (LockException error) {
+            return renewed;
+        }
+    }
+
     private Claim holding(String method, String path, String body) throws InterruptedException {
         long sent = System.nanoTime();
         var claim = Claim.of(ask(method, path, body), sent);

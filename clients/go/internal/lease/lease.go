@@ -35,6 +35,7 @@ func Take(ctx context.Context, client *sidelock.Client, request sidelock.Request
 	request.Durable = true
 	request.TTL = cmp.Or(request.TTL, max(fallback, time.Duration(rule.Default)*time.Millisecond))
 	request.TTL = min(max(request.TTL, ttlMin), cmp.Or(time.Duration(rule.Max)*time.Millisecond, ttlMax))
+	asked := time.Now()
 	lock, err := client.Lock(ctx, request)
 	if sidelock.CodeOf(err) == sidelock.CodeInvalidRequest { // a bound that readRule has missed
 		request.TTL = 0
@@ -48,7 +49,7 @@ func Take(ctx context.Context, client *sidelock.Client, request sidelock.Request
 	}
 	renewing, stop := context.WithCancel(context.Background())
 	if request.Durable {
-		go renew(renewing, lock)
+		go renew(renewing, lock, asked)
 	}
 	return Lease{lock, request.Durable, stop}, nil
 }
@@ -71,16 +72,22 @@ func mayBeHeld(release error) bool {
 	return release != nil && sidelock.CodeOf(release) != sidelock.CodeClaimLost
 }
 
-// renew keeps a durable lock until ctx ends or the lock is lost.
-func renew(ctx context.Context, lock *sidelock.Lock) {
+// renew keeps a durable lock, which was requested at asked, until ctx ends or the lock is lost.
+func renew(ctx context.Context, lock *sidelock.Lock, asked time.Time) {
 	for lock.Check() == nil {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(min(max(time.Until(lock.Deadline())/3, renewEveryMin), renewEveryMax)):
+		case <-time.After(pause(asked, time.Now(), lock.Deadline())):
+			asked = time.Now()
 			lock.Renew(ctx, 0) // after a failure, the deadline stands
 		}
 	}
+}
+
+// pause is the time until the next renewal. It counts from the last request: a slow commit has used up a part of the lease.
+func pause(asked, now, deadline time.Time) time.Duration {
+	return min(max(deadline.Sub(asked)/3-now.Sub(asked), renewEveryMin), renewEveryMax)
 }
 
 // ttlRule is the field ttl_ms of a policy; 0 means not set.

@@ -32,15 +32,18 @@ public final class Lease {
     private long ttlMsMax;
     /** When the lock ends by itself, as {@link System#nanoTime} has it; only without {@link #renewedMs}. */
     private long end;
+    /** When the last request was sent. */
+    private long asked;
     /** Whether the claim needs no renewal before the end. */
     private volatile boolean isCovered;
     private volatile boolean isOver;
     private volatile Future<?> timer;
 
-    private Lease(Lock lock, long renewedMs, long ttlMsMax) {
+    private Lease(Lock lock, long renewedMs, long ttlMsMax, long asked) {
         this.lock = lock;
         this.renewedMs = renewedMs;
         this.ttlMsMax = ttlMsMax;
+        this.asked = asked;
     }
 
     /** Like {@link Client#tryLock}. The lock ends with its release or after this time, whether or not this process lives. */
@@ -54,7 +57,7 @@ public final class Lease {
     }
 
     private static Optional<Lease> take(Client client, Request request, Duration time, boolean isRenewed) throws InterruptedException {
-        long wantedMs = Math.max(Request.millis(time), FIRST_TTL_MS_MIN), ttlMsMax = TTL_MS_MAX;
+        long wantedMs = Math.max(Request.millis(time), FIRST_TTL_MS_MIN), ttlMsMax = TTL_MS_MAX, asked = System.nanoTime();
         Optional<Lock> lock;
         while (true) {
             long ttlMs = Math.min(wantedMs, ttlMsMax);
@@ -70,7 +73,7 @@ public final class Lease {
             }
         }
         if (lock.isEmpty()) return Optional.empty();
-        var lease = new Lease(lock.get(), isRenewed ? wantedMs : 0, ttlMsMax);
+        var lease = new Lease(lock.get(), isRenewed ? wantedMs : 0, ttlMsMax, asked);
         lease.begin(time, wantedMs);
         return Optional.of(lease);
     }
@@ -141,6 +144,7 @@ public final class Lease {
         lock.check();
         while (lock.isDurable()) {
             long ttlMs = Math.min(Math.max(wantedMs, TTL_MS_MIN), ttlMsMax);
+            asked = System.nanoTime();
             try {
                 Threads.uninterruptibly(() -> {
                     lock.renew(Duration.ofMillis(ttlMs));
@@ -159,8 +163,13 @@ public final class Lease {
     private void plan() {
         if (timer != null) timer.cancel(false);
         long now = System.nanoTime(), pause = renewedMs == 0 ? end - now : Long.MAX_VALUE;
-        if (needsRenewal()) pause = Math.min(pause, Math.max((lock.deadline() - now) / 3, Sidecar.RETRY.toNanos()));
+        if (needsRenewal()) pause = Math.min(pause, nanosUntilRenewal(asked, now, lock.deadline()));
         if (pause != Long.MAX_VALUE && !isOver) timer = Threads.after(pause, this::onTimer);
+    }
+
+    /** Counts from the last request, because a slow commit has used up a part of the lease. */
+    static long nanosUntilRenewal(long asked, long now, long deadline) {
+        return Math.max((deadline - asked) / 3 - (now - asked), Sidecar.RETRY.toNanos());
     }
 
     private void onTimer() {

@@ -67,6 +67,13 @@ class LeaseTest {
         lease.release();
     }
 
+    @Test void a_slow_commit_shortens_the_pause_before_the_next_renewal() {
+        long second = Duration.ofSeconds(1).toNanos();
+        assertEquals(3 * second, Lease.nanosUntilRenewal(0, 0, 9 * second));
+        assertEquals(second, Lease.nanosUntilRenewal(0, 2 * second, 9 * second));
+        assertEquals(Sidecar.RETRY.toNanos(), Lease.nanosUntilRenewal(0, 4 * second, 9 * second));
+    }
+
     @Test void a_sidecar_without_durable_claims_gives_an_ordinary_one() throws Exception {
         try (var relay = new Relay(sent -> sent.replace("\"durable\":", "\"xurable\":"), answer -> answer)) {
             var lease = Lease.tryFor(relay.client(), request, HOUR).orElseThrow();

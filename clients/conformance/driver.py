@@ -18,6 +18,10 @@ says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}
                answers with its token. After `go-on` it runs a block for `inner`, and `join` answers with that token. With
                `parallel`, a child runs the inner block, and the outer one ends at a second `go-on`.
     many       takes `count` locks below `lock`; `release-many` releases them
+    keep       takes `count` durable locks below `lock` at once, with one client, and answers when it has all. Each is renewed
+               after a third of `ttl_ms`: by the package if it can do that, and else by a thread or task of its own. A call
+               that fails with a retryable error is repeated.
+    kept       {"ok": true, "lost": 0}: how many of these locks fail `check`.
     read       {"ok": true, "state": "held", "token": 7, "value": "a", "queue_length": 0}
     verify     checks `fencing_token`: {"ok": true, "valid": true}
     campaign   as `begin`, with `value`; `resign` ends the term; `leader` answers {"ok": true, "value": "a"}
@@ -53,7 +57,7 @@ STEP_MAX = 30  # seconds
 
 class Driver:
     def __init__(self, language: str, command: str) -> None:
-        self.language = language
+        self.language, self.command = language, command
         self.tokens: dict[str, int] = {}  # the last one of each lock object
         self.late_ms: list[float] = []
         self.process = subprocess.Popen(shlex.split(command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)

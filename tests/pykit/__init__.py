@@ -13,11 +13,12 @@ from .cluster import Cluster
 from .processes import Process, clean_environment, reserve_address, reserve_port, run, stop_all
 from .report import Report
 from .servers import DevServer, Sidecar
+from .slow_disks import SlowDisks
 from .waiting import WAIT_SECONDS, Failed, eventually, join_all, read_line, wait_for
 
 __all__ = [
-    "ROOT", "WAIT_SECONDS", "Certificates", "Cluster", "DevServer", "Failed", "Process", "Report", "Sidecar", "call",
-    "clean_environment", "eventually", "exchange", "expect", "get", "join_all", "lock_path", "read", "read_line",
+    "ROOT", "WAIT_SECONDS", "Certificates", "Cluster", "DevServer", "Failed", "Process", "Report", "Sidecar", "SlowDisks",
+    "call", "clean_environment", "eventually", "exchange", "expect", "get", "join_all", "lock_path", "read", "read_line",
     "reserve_address", "reserve_port", "run", "stop_all", "wait_for", "watch",
 ]
 

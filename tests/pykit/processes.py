@@ -49,13 +49,15 @@ class Process:
     def __init__(self, name, command, log, env=None):
         self.name, self.command, self.env, self.process = name, command, env, None
         self.log = self.output = log
+        self.launcher: list[str] = []  # a program and its arguments, which becomes the command
 
     def start(self, binary=None):
         """`binary` replaces the program from now on."""
         self.command[0] = binary or self.command[0]
         with open(self.output, "ab") as output, open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                self.command, env=self.env, stdin=subprocess.DEVNULL, stdout=output, stderr=log, start_new_session=True)
+                [*self.launcher, *self.command], env=self.env, stdin=subprocess.DEVNULL, stdout=output, stderr=log,
+                start_new_session=True)
 
     def wait_for(self, what, observe):
         """Fails at once if the process ends meanwhile."""

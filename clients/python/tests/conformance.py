@@ -18,7 +18,7 @@ from opentelemetry import trace
 ASYNC = sys.argv[1:] == ["async"]
 Client = sidelock.AsyncClient if ASYNC else sidelock.Client
 locks, begun, losses, gates, elections, observers, many = {}, {}, {}, {}, {}, {}, []
-works = {}
+works, kept = {}, {}
 TIMEOUT = 0.05  # seconds until the app gives up
 
 
@@ -326,6 +326,53 @@ class GivenUpWork(Work):
         return {"gave_up": self.task.cancelled() or isinstance(self.task.exception(), TimeoutError)}
 
 
+class KeptLocks:
+    """Durable locks, each with a thread or task that renews it."""
+
+    PAUSE = 0.05  # seconds between two attempts, at least
+
+    def __init__(self, step: dict) -> None:
+        self.client, self.ttl = client(step), step["ttl_ms"] / 1000
+        self.taken = {f"{step['lock']}/{number}": concurrent.futures.Future() for number in range(step["count"])}
+        if ASYNC:
+            self.tasks = [asyncio.create_task(self.in_task(name)) for name in self.taken]
+        else:
+            for name in self.taken:
+                threading.Thread(target=self.in_thread, args=[name], daemon=True).start()
+
+    def pause(self, held: sidelock.Lock | sidelock.AsyncLock | None) -> float:
+        return max(held.deadline - self.ttl * 2 / 3 - time.monotonic() if held else 0, self.PAUSE)
+
+    def in_thread(self, name: str) -> None:
+        held = None
+        while True:
+            try:
+                if held:
+                    held.renew()
+                else:
+                    self.taken[name].set_result(held := self.client.lock(name, ttl=self.ttl, durable=True).acquire())
+            except sidelock.LockError as error:
+                if not error.retryable:
+                    return None if held else self.taken[name].set_exception(error)
+            time.sleep(self.pause(held))
+
+    async def in_task(self, name: str) -> None:
+        held = None
+        while True:
+            try:
+                if held:
+                    await held.renew()
+                else:
+                    self.taken[name].set_result(held := await self.client.lock(name, ttl=self.ttl, durable=True).acquire())
+            except sidelock.LockError as error:
+                if not error.retryable:
+                    return None if held else self.taken[name].set_exception(error)
+            await asyncio.sleep(self.pause(held))
+
+    def count_lost(self) -> int:
+        return sum(taken.result().lost is not None for taken in self.taken.values())
+
+
 def submit(function):
     """The pool of `to_thread` is too small for all work, and could give a release to the holder's thread."""
     return concurrent.futures.ThreadPoolExecutor(1).submit(function)
@@ -373,6 +420,11 @@ async def play(step):
         case "release-many":
             while many:
                 await done(many.pop().release)
+        case "keep":
+            kept[name] = KeptLocks(step)
+            await asyncio.gather(*map(asyncio.wrap_future, kept[name].taken.values()))
+        case "kept":
+            return {"ok": True, "lost": kept[name].count_lost()}
         case "read":
             now = await done(lambda: client(step).read(step["lock"]))
             return shown(next(iter(now.holders), None)) | {"state": now.state, "queue_length": now.queue_length}

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_millis(50);
+const RETRY: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct Driver {
@@ -24,6 +25,7 @@ struct Driver {
     losses: HashMap<String, JoinHandle<(LockError, Instant)>>,
     nests: HashMap<String, Nest>,
     many: HashMap<String, Vec<Lock>>,
+    kept: Vec<Arc<Lock>>,
     elections: HashMap<String, Arc<Election>>,
     observers: HashMap<String, Observer>,
     works: HashMap<String, Work>,
@@ -243,6 +245,25 @@ fn with_options(mut request: Request, step: &Value) -> Request {
     })
 }
 
+/// Takes a durable lock, and starts a task that renews it.
+async fn keep(client: Client, name: String, ttl: Duration) -> Result<Arc<Lock>, LockError> {
+    let lock = loop {
+        match client.lock(Request::new(&name).ttl(ttl).field("durable", true)).await {
+            Err(error) if error.retryable => tokio::time::sleep(RETRY).await,
+            taken => break Arc::new(taken?),
+        }
+    };
+    let held = lock.clone();
+    tokio::spawn(async move {
+        while held.check().is_ok() {
+            let left = held.deadline().saturating_duration_since(Instant::now());
+            tokio::time::sleep(left.saturating_sub(ttl * 2 / 3).max(RETRY)).await;
+            held.renew(None).await.ok(); // after a failure, the deadline stands
+        }
+    });
+    Ok(lock)
+}
+
 /// Blocks this thread and every worker, so that no task, socket or timer of the runtime makes progress.
 fn block_runtime(time: Duration) {
     let workers = tokio::runtime::Handle::current().metrics().num_workers();
@@ -346,6 +367,17 @@ impl Driver {
                 for held in self.many.remove(name).expect("taken before") {
                     held.release().await?;
                 }
+            }
+            Some("keep") => {
+                let names = (0..step["count"].as_u64().unwrap_or_default()).map(|n| format!("{}/{n}", text("lock")));
+                let start = |name| tokio::spawn(keep(client.clone(), name, ttl.expect("a lease")));
+                for task in names.map(start).collect::<Vec<_>>() {
+                    self.kept.push(task.await.expect("no panic")?);
+                }
+            }
+            Some("kept") => {
+                let lost = self.kept.iter().filter(|lock| lock.check().is_err()).count();
+                return Ok(json!({"ok": true, "lost": lost}));
             }
             Some("read") => {
                 let lock = client.read(&text("lock")).await?;

@@ -46,7 +46,9 @@ const endedWork = new Set<string>();
 const stops = new Map<string, Promise<unknown>>();
 const givenUp = new Map<string, Record<"give-up" | "finish", AbortController>>();
 const TIMEOUT_MS = 50;
+const RETRY_MS = 50;
 const many: Lock[] = [];
+const kept: Lock[] = [];
 const goOn = new EventEmitter();
 
 // As an SDK of OpenTelemetry does.
@@ -72,6 +74,21 @@ async function take(step: Step, signal?: AbortSignal): Promise<unknown> {
   const active = traceId ? trace.setSpanContext(ROOT_CONTEXT, { traceId, spanId, traceFlags: 1 }) : ROOT_CONTEXT;
   const lock = await context.with(active, () => client(step)[step.do === "try" ? "tryLock" : "lock"](step.locks ?? step.lock, options));
   return lock ? hold(step, lock) : { ok: true, none: true };
+}
+
+/** Takes a durable lock, and renews it until it is lost. */
+async function keep(from: Client, name: string, ttlMs: number): Promise<void> {
+  const unlessRetryable = (error: LockError) => (error.retryable ? sleep(RETRY_MS) : Promise.reject(error));
+  const lock = await from.lock(name, { ttlMs, durable: true }).catch(unlessRetryable);
+  if (!lock) return keep(from, name, ttlMs);
+  kept.push(lock);
+  const renewAll = async () => {
+    for (;;) {
+      await sleep(Math.max(lock.deadline - (ttlMs * 2) / 3 - performance.now(), 0));
+      await lock.renew().catch(unlessRetryable);
+    }
+  };
+  renewAll().catch(() => {}); // `kept` reports the loss
 }
 
 function begin(step: Step, work: Promise<unknown>): void {
@@ -221,6 +238,13 @@ async function play(step: Step): Promise<unknown> {
     case "release-many":
       for (const lock of many.splice(0)) await lock.release();
       break;
+    case "keep": {
+      const from = client(step);
+      await Promise.all(Array.from({ length: step.count }, (_, number) => keep(from, `${step.lock}/${number}`, step.ttl_ms!)));
+      break;
+    }
+    case "kept":
+      return { ok: true, lost: kept.filter((lock) => !isSafe(lock)).length };
     case "read": {
       const { state, holders, queueLength } = await client(step).read(step.lock);
       return { ok: true, state, token: holders[0]?.token, value: holders[0]?.value, queue_length: queueLength };

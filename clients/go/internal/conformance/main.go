@@ -148,6 +148,10 @@ func play(s step) (answer, error) {
 				return nil, err
 			}
 		}
+	case "keep":
+		return ok, keep(s)
+	case "kept":
+		return answer{"ok": true, "lost": countLost()}, nil
 	case "join":
 		return (<-begun[s.As])()
 	case "busy":

@@ -28,6 +28,7 @@ final class Conformance {
     private static final Map<String, Task> BEGUN = new HashMap<>();
     private static final Map<String, Semaphore> PAUSED = new HashMap<>();
     private static final Map<String, List<Lock>> MANY = new HashMap<>();
+    private static final List<Lock> KEPT = new ArrayList<>();
     private static final Map<String, Election> ELECTIONS = new HashMap<>();
     private static final Map<String, BlockingQueue<Optional<Holder>>> OBSERVED = new HashMap<>();
     private static final Map<String, CompletableFuture<Map<String, Object>>> LOSSES = new HashMap<>();
@@ -199,13 +200,17 @@ final class Conformance {
     }
 
     private static Map<String, Object> progressOf(Lock lock, boolean hasEnded) {
-        boolean isSafe = true;
+        boolean isSafe = isSafe(lock);
+        return Map.of("told", lock.lost().isDone(), "safe", isSafe, "ended", hasEnded);
+    }
+
+    private static boolean isSafe(Lock lock) {
         try {
             lock.check();
+            return true;
         } catch (LockException lost) {
-            isSafe = false;
+            return false;
         }
-        return Map.of("told", lock.lost().isDone(), "safe", isSafe, "ended", hasEnded);
     }
 
     private static Map<String, Object> playWay(String name, Map<String, Object> step) throws Exception {
@@ -321,6 +326,28 @@ final class Conformance {
         return Map.of("ok", true, "token", lock.tokens().values().iterator().next(), "names", List.copyOf(lock.tokens().keySet()));
     }
 
+    /** The package renews these locks, as it does for Spring Integration. */
+    private static void keep(Map<String, Object> step) {
+        var client = client(step);
+        var tasks = new ArrayList<Task>();
+        for (int number = 0; number < (Long) step.get("count"); number++) {
+            var request = Request.of(step.get("lock") + "/" + number);
+            tasks.add(Task.start(() -> takeLease(client, request, ttl(step)).lock()));
+        }
+        tasks.forEach(task -> KEPT.add(task.result().join()));
+    }
+
+    private static Lease takeLease(Client client, Request request, Duration ttl) throws InterruptedException {
+        for (;; Thread.sleep(50)) {
+            try {
+                var lease = Lease.tryRenewed(client, request, ttl);
+                if (lease.isPresent()) return lease.get();
+            } catch (LockException error) {
+                if (!error.retryable) throw error;
+            }
+        }
+    }
+
     private static Map<String, Object> play(Map<String, Object> step) throws Exception {
         var name = (String) step.get("as");
         if (step.containsKey("way")) return playWay(name, step);
@@ -349,6 +376,8 @@ final class Conformance {
                     MANY.get(name).add(client(step).lock(request(step).with("lock", step.get("lock") + "/" + number)));
             }
             case "release-many" -> MANY.get(name).forEach(Lock::release);
+            case "keep" -> keep(step);
+            case "kept" -> { return Map.of("ok", true, "lost", KEPT.stream().filter(lock -> !isSafe(lock)).count()); }
             case "busy" -> {
                 Thread.sleep((Long) step.get("ms"));
                 LOCKS.get(name).check();

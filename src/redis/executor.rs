@@ -12,8 +12,9 @@ use super::caller::FinishedUnlocks;
 use super::interpreter::Budget;
 use super::keyspace::{Caller, Keyspace, KnownKey, claim_id};
 use super::known_key::KnownKeys;
-use super::libraries::{redisson, redlock};
-use super::pipeline::turn::{KeyReport, SendMark, Turn};
+use super::libraries::redlock;
+use super::outcome::{Sent, share_outcome, shared_outcome};
+use super::pipeline::turn::Turn;
 use super::refusals::{Refusal, RefusalReports};
 use super::remembered_keys::RememberedKeys;
 use super::reply::Reply;
@@ -62,18 +63,6 @@ pub enum Abort {
     Failed(Reply),
 }
 
-/// What the cluster has made of a transaction.
-enum Sent {
-    /// With the tokens of the keys that it has taken or renewed.
-    Applied(BTreeMap<LockName, u64>),
-    /// Nothing has changed. These were the keys at that time.
-    Keys(Vec<KeyView>, Instant),
-    /// Others wait for the lock, or it is closed. So it counts as held.
-    LockUnavailable(LockName),
-    /// The changes break a rule, such as the `max_hold_ms` of a policy.
-    Invalid(Reply),
-}
-
 /// What all connections share.
 pub struct Executor {
     pub sidecar: Arc<dyn Sidecar>,
@@ -103,7 +92,7 @@ impl Executor {
 
     /// Runs a step outside of `MULTI`.
     pub async fn run_one(&self, caller: &Caller, turn: &Turn, step: Step) -> Result<Reply, Reply> {
-        let Some(renewals) = redisson::split_renewals(&step) else {
+        let Some(renewals) = step.split_renewals() else {
             return self.run_whole(caller, turn, step).await;
         };
         let runs = renewals
@@ -145,7 +134,7 @@ impl Executor {
         for lock in &locks {
             turn.await_key(lock).await;
         }
-        let mut known = self.recall(locks);
+        let mut known = self.recall(turn, locks);
         known.extend(watched.clone());
         // Whether the watched keys have certainly not changed before the last run.
         let mut are_watched_current = watched.is_empty();
@@ -484,10 +473,13 @@ impl Executor {
         }
     }
 
-    fn recall(&self, locks: Vec<LockName>) -> KnownKeys {
-        let all = self.known();
+    /// A guess at the keys. If an earlier command has just found a holder, a try begins with a read, which waits for no disk.
+    fn recall(&self, turn: &Turn, locks: Vec<LockName>) -> KnownKeys {
         let known = locks.into_iter().filter_map(|lock| {
-            let key = all.get(&lock)?.clone();
+            let key = match turn.last_state(&lock) {
+                Some((view, since)) => KnownKey::remembered(view, since),
+                None => self.known().get(&lock)?.clone(),
+            };
             Some((lock, key))
         });
         known.collect()
@@ -507,49 +499,6 @@ impl Executor {
 
     fn known(&self) -> MutexGuard<'_, RememberedKeys> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Passes the cluster's reply on to the later commands of the connection.
-fn share_outcome(
-    turn: &Turn,
-    mark: SendMark,
-    transaction: &Transaction,
-    result: &Result<KeysReply, ClaimError>,
-) {
-    match (result, &transaction.compares[..]) {
-        (Ok(reply), _) => {
-            for key in &reply.keys {
-                let report = || KeyReport::State(key.clone(), BootClock.now());
-                turn.share_report(mark, &key.lock, report);
-            }
-        }
-        (
-            Err(ClaimError::Held(_) | ClaimError::LockDelay { .. } | ClaimError::Closed { .. }),
-            [compare],
-        ) => turn.share_report(mark, &compare.lock, || {
-            KeyReport::TakeRefused(compare.version)
-        }),
-        (Err(_), _) => {}
-    }
-}
-
-/// What the cluster would make of a transaction, if its reply to an earlier command shows that nothing would change. Only for
-/// one key: the replies about several are from different times.
-fn shared_outcome(turn: &Turn, transaction: &Transaction) -> Option<Sent> {
-    let [compare] = &transaction.compares[..] else {
-        return None;
-    };
-    match turn.shared_report(&compare.lock)? {
-        KeyReport::State(key, since) => {
-            let is_unchanged = transaction.changes.is_empty() || key.version != compare.version;
-            is_unchanged.then(|| Sent::Keys(vec![key], since))
-        }
-        KeyReport::TakeRefused(version) => {
-            let is_same = version == compare.version && transaction.takes().next().is_some();
-            let is_watched = compare.newest_token.is_some();
-            (is_same && !is_watched).then(|| Sent::LockUnavailable(compare.lock.clone()))
-        }
     }
 }
 

@@ -17,6 +17,7 @@ mod libraries;
 mod listing;
 mod lua_values;
 mod multi;
+mod outcome;
 mod pipeline;
 mod recent;
 mod refusals;

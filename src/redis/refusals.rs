@@ -23,7 +23,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const LOGGED_BYTES_MAX: usize = 256;
 
 /// Commands with which libraries explore a server when they connect.
-const PROBES: &str = "CLIENT CLUSTER CONFIG DBSIZE MODULE READONLY READWRITE ROLE SENTINEL";
+const PROBES: &str = "CLIENT CLUSTER COMMAND CONFIG DBSIZE MODULE READONLY READWRITE ROLE SENTINEL";
+/// The channel to which StackExchange.Redis subscribes when it connects.
+const PROBED_CHANNEL: &str = "__Booksleeve_MasterChanged";
 /// The usual other commands of Redis that connections cannot use. Any further name is `unknown`, so that labels are bounded.
 const OTHER_COMMANDS: &str = "ACL APPEND BGSAVE BITCOUNT BITFIELD BITOP BITPOS BLMOVE BLMPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX \
     BZPOPMIN COPY DEBUG DECR DECRBY DUMP FCALL FCALL_RO FLUSHALL FLUSHDB FUNCTION GEOADD GEOSEARCH GETBIT HDEL HEXPIRE HGETALL \
@@ -54,7 +56,8 @@ impl Refusal {
             return None;
         };
         if reply.is_unsupported() {
-            return Some(match PROBES.split(' ').any(|probe| probe == command) {
+            let is_probe = PROBES.split(' ').any(|probe| probe == command);
+            return Some(match is_probe || text.contains(PROBED_CHANNEL) {
                 true => Self::Probe,
                 false => Self::Unsupported,
             });

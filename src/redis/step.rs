@@ -8,6 +8,7 @@ use super::commands::{self, Command, Keyless};
 use super::interpreter::{self, Budget, BudgetExceeded};
 use super::keyspace::{Caller, Keyspace};
 use super::known_key::KnownKeys;
+use super::libraries::redisson;
 use super::reply::Reply;
 use super::request::Request;
 use super::script_cache::Script;
@@ -50,6 +51,27 @@ impl Step {
 
     pub fn is_script(&self) -> bool {
         matches!(self, Self::Script { .. })
+    }
+
+    /// The steps into which a call of Redisson's watchdog is split. `None` for all other steps.
+    pub fn split_renewals(&self) -> Option<Vec<Self>> {
+        let Self::Script {
+            script,
+            keys,
+            arguments,
+            is_read_only,
+        } = self
+        else {
+            return None;
+        };
+        let calls = redisson::split_renewals(script, keys, arguments)?;
+        let steps = calls.into_iter().map(|(key, arguments)| Self::Script {
+            script: script.clone(),
+            keys: vec![key],
+            arguments,
+            is_read_only: *is_read_only,
+        });
+        Some(steps.collect())
     }
 
     fn run(&self, keyspace: &mut Keyspace, budget: Budget) -> Result<Reply, BudgetExceeded> {

@@ -7,7 +7,6 @@ use crate::arguments::parse_integer;
 use crate::keyspace::Keyspace;
 use crate::reply::Reply;
 use crate::script_cache::Script;
-use crate::step::Step;
 use crate::value::{HashField, Value};
 
 pub const UNLOCK_MESSAGE: &str = "0";
@@ -41,25 +40,18 @@ fn without_braces(name: &[u8]) -> &[u8] {
     inner.filter(|it| !it.contains(&b'{')).unwrap_or(name)
 }
 
-/// If this is a call of the watchdog, one call for each lock. Together, the locks could be in several clusters, and one that
-/// changes all the time would keep the others from being renewed.
-pub fn split_renewals(step: &Step) -> Option<Vec<Step>> {
-    let Step::Script {
-        script,
-        keys,
-        arguments,
-        is_read_only: false,
-    } = step
-    else {
-        return None;
-    };
+/// If this is a call of the watchdog, the key and the arguments of one call for each lock. Together, the locks could be in
+/// several clusters, and one that changes all the time would keep the others from being renewed.
+pub fn split_renewals(
+    script: &Script,
+    keys: &[Bytes],
+    arguments: &[Bytes],
+) -> Option<Vec<(Bytes, Vec<Bytes>)>> {
     let (ttl, fields) = arguments.split_first()?;
-    let calls = keys.iter().zip(fields).map(|(key, field)| Step::Script {
-        script: script.clone(),
-        keys: vec![key.clone()],
-        arguments: vec![ttl.clone(), field.clone()],
-        is_read_only: false,
-    });
+    let calls = keys
+        .iter()
+        .zip(fields)
+        .map(|(key, field)| (key.clone(), vec![ttl.clone(), field.clone()]));
     (script.sha1 == WATCHDOG_SHA1 && keys.len() == fields.len()).then(|| calls.collect())
 }
 

@@ -219,6 +219,14 @@ impl Turn {
         is_usable.then(|| report.clone())
     }
 
+    /// The key as an earlier command has last seen it, and when. It may have changed since.
+    pub fn last_state(&self, key: &LockName) -> Option<(KeyView, Instant)> {
+        match &self.order.state().by_key.get(key)?.last_report {
+            Some((_, KeyReport::State(view, since))) => Some((view.clone(), *since)),
+            _ => None,
+        }
+    }
+
     /// Whether the connection has other unfinished commands.
     pub fn is_pipelined(&self) -> bool {
         self.order.state().stage(Stage::Unfinished).len() > 1

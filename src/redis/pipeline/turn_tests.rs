@@ -1,3 +1,5 @@
+//! Which commands of a connection wait for which.
+
 use std::pin::pin;
 
 use futures::{FutureExt, poll};

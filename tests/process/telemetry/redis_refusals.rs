@@ -18,7 +18,7 @@ async fn each_kind_of_refusal_is_counted_by_command_and_logged_with_a_rate_limit
     let first = ["SET", "price", "hush-1"];
     in_time(async { while redis_call(&address, &first).await != "+OK" {} }).await;
     let large = "hush".repeat(2_000);
-    let refused: [(&str, &str, &[&str]); 8] = [
+    let refused: [(&str, &str, &[&str]); 9] = [
         ("SET", "overwrite", &["SET", "price", "hush-2"]),
         ("SETEX", "value_too_large", &["SETEX", "page", "9", &large]),
         ("SET", "ttl_too_long", &["SET", "a", "hush", "EX", "604800"]),
@@ -26,6 +26,11 @@ async fn each_kind_of_refusal_is_counted_by_command_and_logged_with_a_rate_limit
         ("HSET", "unsupported", &["hset", "a", "b", "hush"]),
         ("unknown", "unsupported", &["JSON.SET", "a", "hush"]),
         ("EVAL", "unsupported", &["EVAL", SEMAPHORE, "1", "a", "1"]),
+        (
+            "SUBSCRIBE",
+            "probe",
+            &["SUBSCRIBE", "__Booksleeve_MasterChanged"],
+        ),
         ("CONFIG", "probe", &["CONFIG", "GET", "timeout"]),
     ];
     for (_, _, request) in refused.iter().cycle().take(10 * refused.len()) {

@@ -150,6 +150,13 @@ pub static KINDS: &[Kind] = &[
     )
     .for_redis(),
     kind("redis-scripts", units(1_000, 15), pipelined(256, 1), script).for_redis(),
+    kind(
+        "redis-pipelines",
+        units(200_000, 15),
+        pipelined(32, 2_000),
+        exists,
+    )
+    .for_redis(),
     kind("hour-pairs", Size::Timed, pipelined(8, 32), released),
     kind("durable-pairs", Size::Timed, pipelined(64, 1), durable_pair),
 ];
@@ -220,6 +227,10 @@ fn ended_wide(_: usize, _: usize) -> Requests {
 fn redis_key(number: usize, _: usize) -> Requests {
     let (key, lease) = (format!("key/{number}"), HOUR_MS.to_string());
     Requests::redis(&["SET", &key, &random_text(32), "NX", "PX", &lease], 1)
+}
+
+fn exists(number: usize, _: usize) -> Requests {
+    Requests::redis(&["EXISTS", &format!("key/{number}")], 1)
 }
 
 fn ping(_: usize, _: usize) -> Requests {

@@ -348,7 +348,7 @@ fn run_checked(
             let is_set = keyspace.set(&first, &arguments[1], &Condition::Absent, LONGEST_TTL_MS)?;
             Reply::Integer(is_set.into())
         }
-        OnKeys::SetEx(unit) => strings::set_with_ttl(keyspace, unit, arguments)?,
+        OnKeys::SetEx(unit) => strings::set_with_ttl(keyspace, name, unit, arguments)?,
         OnKeys::GetSet => strings::get_and_set(keyspace, &first, &arguments[1])?,
         OnKeys::MSet | OnKeys::MSetNx => {
             strings::set_many(keyspace, action == OnKeys::MSetNx, arguments)?

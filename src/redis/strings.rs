@@ -51,7 +51,7 @@ pub fn set(keyspace: &mut Keyspace, arguments: &[Bytes]) -> Result<Reply, Reply>
     let (key, value) = (&arguments[0], &arguments[1]);
     let options = Options::parse(&arguments[2..], b"KEEPTTL")?;
     let ttl_ms = match options.expiry {
-        Some((unit, Some(time))) => positive_ttl(keyspace, time, &unit)?,
+        Some((unit, Some(time))) => positive_ttl(keyspace, "SET", time, &unit)?,
         // The rest of the lease starts again with the commit, so the key never ends earlier than in Redis.
         Some((_keep, None)) => u32::try_from(keyspace.ttl_ms(key)?).unwrap_or(LONGEST_TTL_MS),
         None => LONGEST_TTL_MS,
@@ -66,10 +66,14 @@ pub fn set(keyspace: &mut Keyspace, arguments: &[Bytes]) -> Result<Reply, Reply>
 /// `SETEX` and `PSETEX`.
 pub fn set_with_ttl(
     keyspace: &mut Keyspace,
+    command: &str,
     unit: &[u8],
     arguments: &[Bytes],
 ) -> Result<Reply, Reply> {
-    let (key, ttl_ms) = (&arguments[0], positive_ttl(keyspace, &arguments[1], unit)?);
+    let (key, ttl_ms) = (
+        &arguments[0],
+        positive_ttl(keyspace, command, &arguments[1], unit)?,
+    );
     match keyspace.set(key, &arguments[2], &Condition::None, ttl_ms)? {
         true => Ok(Reply::OK),
         false => Err(not_renewable(key)),
@@ -117,7 +121,7 @@ pub fn get_and_expire(keyspace: &mut Keyspace, arguments: &[Bytes]) -> Result<Re
         Some((unit, Some(time))) if parse_expiry(time, &unit, 0)? > 0 => {
             checked_ttl(parse_expiry(time, &unit, keyspace.unix_ms())?)?
         }
-        Some(_) => return Err(invalid_expire_time()),
+        Some(_) => return Err(invalid_expire_time("GETEX")),
     };
     match renew_or_delete(keyspace, key, ttl_ms)? {
         true => Ok(Reply::Bulk(value)),
@@ -206,12 +210,19 @@ fn renew_or_delete(
     }
 }
 
-fn positive_ttl(keyspace: &Keyspace, time: &[u8], unit: &[u8]) -> Result<u32, Reply> {
-    checked_ttl(parse_expiry(time, unit, keyspace.unix_ms())?)?.ok_or_else(invalid_expire_time)
+fn positive_ttl(
+    keyspace: &Keyspace,
+    command: &str,
+    time: &[u8],
+    unit: &[u8],
+) -> Result<u32, Reply> {
+    let ttl_ms = checked_ttl(parse_expiry(time, unit, keyspace.unix_ms())?)?;
+    ttl_ms.ok_or_else(|| invalid_expire_time(command))
 }
 
-fn invalid_expire_time() -> Reply {
-    Reply::error("invalid expire time in 'set' command")
+fn invalid_expire_time(command: &str) -> Reply {
+    let command = command.to_lowercase();
+    Reply::error(format_args!("invalid expire time in '{command}' command"))
 }
 
 fn not_renewable(key: &[u8]) -> Reply {

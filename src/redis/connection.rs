@@ -29,7 +29,7 @@ use sidelock_config::api_token::ApiToken;
 use sidelock_config::limits::VALUE_BYTES_MAX;
 use sidelock_config::watched_file::WatchedFile;
 
-/// More of the name of a client library is not kept.
+/// Longer library names are truncated.
 const LIBRARY_BYTES_MAX: usize = 64;
 /// A usual page of `SCAN`. `KEYS` reserves its own memory.
 const LISTING_BYTES: usize = 64 * 1_024;
@@ -53,7 +53,7 @@ pub struct Connection {
     is_closing: bool,
 }
 
-/// A command before whose end no later one starts.
+/// A command that must finish before any later one starts.
 enum Barrier {
     BlPop(BoxFuture<'static, Reply>),
     /// A transaction with commands such as `SELECT`. Its outcome decides what the later commands mean.

@@ -10,7 +10,7 @@ use sidelock_table::command::Transaction;
 use sidelock_table::durable::key_view::{KeyView, KeysReply};
 use sidelock_table::id::LockName;
 
-/// What the cluster has made of a transaction.
+/// The cluster's response to a transaction.
 pub enum Sent {
     /// With the tokens of the keys that it has taken or renewed.
     Applied(BTreeMap<LockName, u64>),
@@ -46,8 +46,8 @@ pub fn share_outcome(
     }
 }
 
-/// What the cluster would make of a transaction, if its reply to an earlier command shows that nothing would change. Only for
-/// one key: the replies about several are from different times.
+/// Answers a transaction from the reply to an earlier command, if that reply shows that the transaction would change nothing.
+/// The transaction must have one key: the replies for several keys are from different times.
 pub fn shared_outcome(turn: &Turn, transaction: &Transaction) -> Option<Sent> {
     let [compare] = &transaction.compares[..] else {
         return None;

@@ -19,7 +19,7 @@ pub const INVALID_NAME: &str = "is no name for a lock";
 /// The pause between two log lines about one kind of refusal and one command. Without it, a frequent refusal would use up the
 /// log's rate limit, and hide the others.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// More of a client's text is not logged.
+/// Longer text from a client is truncated in the log.
 const LOGGED_BYTES_MAX: usize = 256;
 
 /// Commands with which libraries explore a server when they connect.

@@ -16,8 +16,8 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// `timeless` is the command's option about the TTL that has no time.
-    fn parse(options: &'a [Bytes], timeless: &[u8]) -> Result<Self, Reply> {
+    /// `ttl_flag` is the TTL option without an argument: `KEEPTTL` for `SET`, `PERSIST` for `GETEX`.
+    fn parse(options: &'a [Bytes], ttl_flag: &[u8]) -> Result<Self, Reply> {
         let (mut condition, mut returns_old) = (Condition::None, false);
         let mut expiry: Option<(Vec<u8>, _)> = None;
         let mut options = options.iter();
@@ -35,7 +35,7 @@ impl<'a> Options<'a> {
                     expiry = Some((name, Some(options.next().ok_or_else(syntax_error)?)));
                 }
                 (b"GET", _) => returns_old = true,
-                _ if name == timeless && is_only_expiry => expiry = Some((name, None)),
+                _ if name == ttl_flag && is_only_expiry => expiry = Some((name, None)),
                 _ => return Err(syntax_error()),
             }
         }
@@ -156,7 +156,7 @@ pub fn set_many(
     })
 }
 
-/// If the time is over, the key ends now.
+/// A time in the past deletes the key.
 pub fn expire(keyspace: &mut Keyspace, unit: &[u8], arguments: &[Bytes]) -> Result<Reply, Reply> {
     let (key, options) = (&arguments[0], &arguments[2..]);
     let counts = [b"NX", b"XX", b"GT", b"LT"].map(|name| {
@@ -185,7 +185,7 @@ pub fn expire(keyspace: &mut Keyspace, unit: &[u8], arguments: &[Bytes]) -> Resu
     Ok(Reply::Integer(has_changed.into()))
 }
 
-/// `TTL` and its relatives. `unit` is the option of `SET` that states a time in the same way.
+/// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`, for the units `EX`, `PX`, `EXAT` and `PXAT`.
 pub fn time_left(keyspace: &mut Keyspace, key: &[u8], unit: &[u8]) -> Result<Reply, Reply> {
     let ms = match keyspace.ttl_ms(key)? {
         none @ ..0 => return Ok(Reply::Integer(none)),

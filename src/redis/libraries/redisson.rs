@@ -21,7 +21,7 @@ const UNKNOWN_TTL_MS: i64 = 30_000;
 /// The script that renews many locks. Its arguments are the TTL and a field for each key.
 const WATCHDOG_SHA1: &str = "6a3d31570dc6f4b0bd32bcdc8e75667747c6f635";
 const SEMAPHORE_PARTS: [&[u8]; 2] = [b"tonumber(value) >= tonumber(ARGV[1])", b"'decrby'"];
-const LOCKS_ONLY: &str = "of Redisson's objects, only exclusive locks work";
+const UNSUPPORTED_OBJECT: &str = "of Redisson's objects, only exclusive locks work";
 
 pub fn channel_of(key: &str) -> String {
     match key.contains('{') {
@@ -59,7 +59,7 @@ pub fn split_renewals(
 pub fn check_script(script: &Script) -> Result<(), Reply> {
     let contains = |part: &[u8]| script.text.windows(part.len()).any(|it| it == part);
     match SEMAPHORE_PARTS.into_iter().all(contains) {
-        true => Err(Reply::unsupported(LOCKS_ONLY)),
+        true => Err(Reply::unsupported(UNSUPPORTED_OBJECT)),
         false => Ok(()),
     }
 }
@@ -137,7 +137,7 @@ pub fn emulate(
         ("DEL", _) if arguments.len() == 1 && key.starts_with(LATCH) => Ok(Reply::Integer(1)),
         // A semaphore or a latch would first set its counter as if it were a lock.
         ("PUBLISH", _) if key.starts_with(b"redisson_") && !key.starts_with(CHANNEL.as_bytes()) => {
-            Err(Reply::unsupported(LOCKS_ONLY))
+            Err(Reply::unsupported(UNSUPPORTED_OBJECT))
         }
         _ => return None,
     })

@@ -10,8 +10,8 @@ use tokio::task::coop::unconstrained;
 
 use crate::reply::{Reply, Version};
 
-/// What a running command keeps outside of its future: its copy of a key, its transaction, and the sidecar's call. With
-/// 3 KiB, floods of pipelines took 1.7 times their part of the budget.
+/// What a running command keeps outside of its future: its copy of a key, its transaction, and the sidecar's call. The
+/// footprint benchmark `redis-pipelines` checks this estimate.
 const RUNNING_BYTES: usize = 9 * 1_024;
 /// An idle connection keeps room for so many replies.
 const IDLE_SLOTS_MAX: usize = 64;

@@ -1,8 +1,10 @@
 //! Decides when a command of a connection may go to the cluster (rule R10).
 //!
-//! A command waits until all earlier commands on its keys have finished. Across keys, a change waits only until the earlier
-//! ones are sent, because a leader that keeps up applies the transactions of a sidecar in order. A read does not pass through the log, so
-//! it waits until earlier changes have finished. A renewal waits for no other key.
+//! A command waits until all earlier commands on its keys have finished. Across keys:
+//!
+//! - A take or release waits until the earlier ones are sent. Unless it is overloaded, the leader applies them in that order.
+//! - A read waits until the earlier takes and releases have finished, because it does not pass through the log.
+//! - A renewal does not wait.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -84,7 +86,7 @@ pub enum KeyReport {
     TakeRefused(Revision),
 }
 
-/// Says which commands had arrived when a transaction was sent. Only for those is its reply current.
+/// Records which commands had arrived when a transaction was sent. Only these may reuse its reply.
 #[derive(Debug, Clone, Copy)]
 pub struct SendMark {
     sender: u64,
@@ -170,6 +172,7 @@ impl Turn {
         for compare in &transaction.compares {
             self.await_key(&compare.lock).await;
         }
+        // This is also true for a read, which has no changes.
         if is_renewal(transaction) {
             self.leave(Stage::Unsent);
             self.leave(Stage::Changing);
@@ -215,7 +218,7 @@ impl Turn {
         let is_absent = matches!(report, KeyReport::State(view, _) if view.holder.is_none());
         let is_usable = commands.gate.is_open(self.number)
             && is_current
-            && (!is_absent || self.patience().is_zero());
+            && (!is_absent || self.remaining_wait().is_zero());
         is_usable.then(|| report.clone())
     }
 
@@ -236,15 +239,17 @@ impl Turn {
         self.order.state().stage(stage).leave(self.number);
     }
 
-    fn patience(&self) -> Duration {
+    fn remaining_wait(&self) -> Duration {
         let waited = BootClock.now().since(self.arrived);
         self.order.other_keys_wait_max.saturating_sub(waited)
     }
 
     async fn await_other_keys(&self, stage: Stage) {
         let is_open = self.order.state().stage(stage).is_open(self.number);
-        if !is_open && !self.patience().is_zero() {
-            timeout(self.patience(), self.await_stage(stage)).await.ok();
+        if !is_open && !self.remaining_wait().is_zero() {
+            timeout(self.remaining_wait(), self.await_stage(stage))
+                .await
+                .ok();
         }
     }
 

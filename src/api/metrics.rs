@@ -28,7 +28,7 @@ pub fn collect_metrics(sidecar: &dyn Sidecar) -> &Registry {
         local_grants: status.granted_locally,
         delegations: status.delegations,
         session_safe: sessions
-            .map(|session| session.safe_for)
+            .map(|session| session.resting_ttl.unwrap_or(session.safe_for))
             .min()
             .unwrap_or_default(),
         connected_nodes: direct.len() as u64,

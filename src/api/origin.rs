@@ -33,8 +33,8 @@ fn check_host_header(allowed_hosts: &[String], request: &Request) -> Result<(), 
     if hosts.all(|host| is_allowed(allowed_hosts, host)) {
         return Ok(());
     }
-    let detail = "the header `Host` must be localhost, 127.0.0.1 or [::1], with any port, or a \
-         name that `--allow-host` permits";
+    let detail = "the header `Host` must be localhost, 127.0.0.1 or [::1], with any port, or \
+         exactly a value of `--allow-host`, including its port";
     Err(Problem::new(ProblemCode::Forbidden, detail))
 }
 

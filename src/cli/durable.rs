@@ -29,8 +29,8 @@ Exit codes:
 
 /// Take a lock that outlives this process
 ///
-/// Prints the claim id. The lock is held until `sidelock release ID`, or until TIME has passed since the last `sidelock renew ID`, whatever happens
-/// to this machine. Each sidecar of the cluster can renew and release it. The id is a key to the lock, so keep it secret.
+/// Prints the claim id. The lock is held until `sidelock release ID`, or until TIME has passed since the last `sidelock renew ID`, whatever happens to this machine.
+/// Each sidecar of the cluster can renew and release it. The id is a key to the lock, so keep it secret.
 ///
 ///     id=$(sidelock acquire deploy/prod --ttl 30m --wait 5m)
 ///     sidelock renew "$id" --ttl 30m

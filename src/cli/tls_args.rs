@@ -19,7 +19,7 @@ pub struct TlsArgs {
     /// Private key of the certificate, PEM
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TLS_KEY", global = true)]
     tls_key: Option<PathBuf>,
-    /// Authorities whose certificates this process trusts, PEM. Turns TLS on. To replace an authority, list both for a while
+    /// CA certificates that this process trusts, PEM. Turns TLS on. To replace a CA, list both for a while
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TLS_CA", global = true)]
     tls_ca: Option<PathBuf>,
 }

@@ -26,6 +26,7 @@ pub struct WatchedFile<T> {
     contents: tokio::sync::Mutex<Vec<Vec<u8>>>,
     value: watch::Sender<Arc<T>>,
     reload_error: watch::Sender<Option<String>>,
+    poller: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +62,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
             contents: tokio::sync::Mutex::new(contents),
             value: watch::Sender::new(Arc::new(value)),
             reload_error: watch::Sender::new(None),
+            poller: tokio::sync::Mutex::default(),
         })
     }
 
@@ -91,8 +93,9 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         self.reload_error.borrow().clone()
     }
 
-    /// Reloads the files when they change. Never returns.
+    /// Reloads the files when they change. Never returns. Of several callers, one reads the files at a time.
     pub async fn watch(&self) {
+        let _poller = self.poller.lock().await;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let error = self.reload().await.err().map(|error| error.to_string());

@@ -34,22 +34,29 @@ use sidelock_platform::delay_gauge::DelayGauge;
 use sidelock_platform::file_descriptors;
 use sidelock_platform::listener;
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_platform::memory_limit;
 use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
 use sidelock_tls::connection::Connection;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::dispatcher::{ConnectionDispatcher, Destination};
 use sidelock_tls::listener::{ClientAuth, HANDSHAKE_TIMEOUT, ListenerTls};
 
-/// An idle connection is probed after this time, and closed if the probe gets no answer within the same time.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The idle connection of another node is probed after this time.
+const NODE_PING_INTERVAL: Duration = Duration::from_secs(5);
+/// The same for a sidecar. Its locks do not wait for that: they end with its session.
+const SIDECAR_PING_INTERVAL: Duration = Duration::from_secs(90);
+/// A connection is closed if a probe gets no answer within this time.
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Unacknowledged bytes on one stream, after which its sender waits.
 const WINDOW_BYTES: u32 = 4 << 20;
 /// Concurrent calls on one connection. A sidecar needs one, another node a few.
 const STREAMS_MAX: u32 = 1_024;
 /// Bytes of the header of a gRPC call.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// Connections of sidecars and nodes. Each sidecar has one to each node, and each costs some 40 KiB with TLS.
-const GRPC_CONNECTIONS_MAX: usize = 32_768;
+/// Connections of sidecars and nodes that fit any memory limit. Each sidecar has one to each node.
+const GRPC_CONNECTIONS_BASE: usize = 32_768;
+/// An idle connection with TLS. Most of that is the fixed buffers of HTTP/2 and TLS.
+const CONNECTION_BYTES: u64 = 40 << 10;
 /// Connections of operators, probes and scrapers.
 const HTTP_CONNECTIONS_MAX: usize = 1_024;
 
@@ -153,9 +160,16 @@ impl ListenerLimits {
     pub(super) fn new(single_node: bool) -> Self {
         let all = file_descriptors::client_sockets_max(file_descriptors::RESERVED_FOR_STORAGE);
         let all = if single_node { all / 4 } else { all };
-        let http = HTTP_CONNECTIONS_MAX.min(all / 4);
+        Self::within(all, memory_limit::of_this_process())
+    }
+
+    /// Sidecars get three quarters of the connections, so they leave a quarter of the memory to the table's quota.
+    fn within(sockets: usize, memory_bytes: Option<u64>) -> Self {
+        let http = HTTP_CONNECTIONS_MAX.min(sockets / 4);
+        let fitting = memory_bytes.and_then(|it| usize::try_from(it / CONNECTION_BYTES).ok());
+        let fitting = fitting.map_or(usize::MAX, |it| it.max(GRPC_CONNECTIONS_BASE));
         Self {
-            grpc: GRPC_CONNECTIONS_MAX.min(all - http),
+            grpc: fitting.min(sockets - http),
             http,
         }
     }
@@ -228,10 +242,12 @@ impl GrpcListener {
         let metrics = Arc::clone(&services.metrics);
         let count = move |_: &_| metrics.count_event(CountedEvent::RaftConnection);
         let for_raft = self.for_raft.inspect(count).boxed();
-        let raft = serve_grpc(for_raft, node_routes(&services, &access), shutdown.clone());
+        let routes = node_routes(&services, &access);
+        let raft = serve_grpc(for_raft, routes, NODE_PING_INTERVAL, shutdown.clone());
         let edge = serve_grpc(
             self.for_edge,
             all_routes(services, access, shutdown.clone()),
+            SIDECAR_PING_INTERVAL,
             shutdown.clone(),
         );
         let accept = self
@@ -287,10 +303,15 @@ fn all_routes(
     routes.add_service(sessions).add_service(tunnels)
 }
 
-async fn serve_grpc(incoming: IncomingConnections, routes: Routes, shutdown: CancellationToken) {
+async fn serve_grpc(
+    incoming: IncomingConnections,
+    routes: Routes,
+    ping_interval: Duration,
+    shutdown: CancellationToken,
+) {
     let served = tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE_INTERVAL))
+        .http2_keepalive_interval(Some(ping_interval))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES)
         .max_concurrent_streams(Some(STREAMS_MAX))
@@ -318,4 +339,20 @@ pub(super) async fn serve_http(
         closing: shutdown,
     };
     server.serve(vec![listener.socket]).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_sidecars_follows_the_memory_limit_and_the_open_files() {
+        let sidecars = |sockets, gibibytes: Option<u64>| {
+            ListenerLimits::within(sockets, gibibytes.map(|it| it << 30)).sessions_max()
+        };
+        assert_eq!(sidecars(1 << 20, Some(1)), 24_576);
+        assert_eq!(sidecars(1 << 20, Some(2)), 39_321);
+        assert_eq!(sidecars(1 << 20, Some(3)), 58_980);
+        assert_eq!(sidecars(65_536, None), 48_384);
+    }
 }

@@ -77,6 +77,8 @@ mutants! {
     OldGenerationAccepted by "rules a_restarted_sidecar_shuts_out_its_predecessors",
     /// A restarted sidecar process uses the generation of its predecessor.
     SameGeneration by "lock_manager each_process_opens_the_session_with_a_greater_generation",
+    /// A resting session continues to rest when it gets a claim.
+    HolderRests by "service a_claim_ends_the_rest_even_if_its_renewal_is_lost",
     /// The table applies a resent operation again.
     OperationAppliedTwice by "model",
     /// The table keeps no replies for resent operations.

@@ -99,6 +99,17 @@ pub fn set_ack_timeout(socket: &TcpStream, timeout: Duration) -> io::Result<()> 
     Ok(sockopt::set_tcp_user_timeout(socket, timeout_ms)?)
 }
 
+/// Makes the kernel probe the peer each second once the connection has been idle for this long. It gives up as
+/// [`set_ack_timeout`] says.
+///
+/// # Errors
+/// If the system refuses an option.
+pub fn probe_when_idle(socket: &TcpStream, idle: Duration) -> io::Result<()> {
+    sockopt::set_tcp_keepidle(socket, idle)?;
+    sockopt::set_tcp_keepintvl(socket, Duration::from_secs(1))?;
+    Ok(sockopt::set_socket_keepalive(socket, true)?)
+}
+
 /// Handles a failed accept. Pauses if the system lacks resources, but not if only the client is gone.
 pub async fn pause_after_error(error: &io::Error) {
     let exhausted = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];

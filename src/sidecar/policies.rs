@@ -18,9 +18,9 @@ use sidelock_wire::queries::NamePrefix;
 pub struct Policies(watch::Sender<Option<Arc<PolicySet>>>);
 
 impl Policies {
-    /// A leader has sent all policies.
-    pub fn replace(&self, policies: PolicySet) {
-        self.0.send_replace(Some(Arc::new(policies)));
+    /// A leader has sent the policies that concern this sidecar.
+    pub fn replace(&self, policies: Arc<PolicySet>) {
+        self.0.send_replace(Some(policies));
     }
 
     /// All policies, if they are known.
@@ -193,7 +193,7 @@ mod tests {
             ..Policy::default()
         };
         let policies = Policies::default();
-        policies.replace([("a/".into(), policy)].into());
+        policies.replace(Arc::new([("a/".into(), policy)].into()));
         policies
     }
 

@@ -317,6 +317,8 @@ pub struct Renewal {
     /// The latest renewal whose reply the sidecar had received. This acknowledges all recalls that were sent up to
     /// that reply.
     pub acked: RenewalNumber,
+    /// The sidecar has no claims, and would like to stop renewing. See [`crate::state::lock_table::Session::is_resting`].
+    pub requests_rest: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -36,9 +36,13 @@ impl Command {
                     policy.remove_newer_fields(version);
                 }
             }
+            Self::Renew(renewals) => {
+                for renewal in renewals {
+                    renewal.requests_rest &= version >= Feature::RestingSessions.since();
+                }
+            }
             Self::SetPolicy { policy: None, .. }
             | Self::OpenSession(_)
-            | Self::Renew(_)
             | Self::Expire { .. }
             | Self::EndLockDelay { .. }
             | Self::Break(_)

@@ -102,6 +102,8 @@ pub struct RenewedLease {
 pub enum RenewalReply {
     /// The session is valid for `ttl_ms` from the time when the sidecar sent this renewal.
     Renewed { number: RenewalNumber, ttl_ms: u32 },
+    /// The same, and the session needs no further renewal until the sidecar uses it again.
+    Resting { number: RenewalNumber, ttl_ms: u32 },
     /// The session does not exist or has ended. Its claims are lost.
     UnknownSession,
     /// Another generation uses the session, or a later renewal was applied before.

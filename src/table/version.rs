@@ -93,6 +93,8 @@ pub enum Feature {
     Teams,
     /// Any closure of a lock revokes it, not only that with the longest prefix. The field [`crate::command::Closure::forces`].
     NestedClosures,
+    /// The field [`crate::command::Renewal::requests_rest`].
+    RestingSessions,
 }
 
 impl Feature {
@@ -129,6 +131,7 @@ impl Feature {
             | Self::DatedDelays
             | Self::LastLeases
             | Self::Teams
+            | Self::RestingSessions
             | Self::NestedClosures => 4,
         }
     }

@@ -73,7 +73,7 @@ pub const METRICS: &[Metric] = &[
     metric(Sidecar, "sidelock_delegations", Gauge, &[], "Delegations of this sidecar"),
     metric(Sidecar, "sidelock_jeopardy", Counter, &[], "Times that the session passed its safe deadline without a confirmed renewal"),
     metric(Sidecar, "sidelock_mode", Gauge, &["mode"], "1 for the current mode, 0 for the others: normal, jeopardy, read-only"),
-    metric(Sidecar, "sidelock_session_safe_seconds", Gauge, &[], "Time left until the safe deadline of the session"),
+    metric(Sidecar, "sidelock_session_safe_seconds", Gauge, &[], "Time left until the safe deadline of the session; its whole lease while it rests without claims"),
     metric(Sidecar, "sidelock_core_connected", Gauge, &[], "Nodes to which this sidecar has a stream"),
     metric(Sidecar, "sidelock_core_tunnels", Gauge, &[], "Leaders that this sidecar reaches only through another node"),
     metric(Sidecar, "sidelock_core_operations_sent", Counter, &[], "Operations sent to the cluster, including repeated ones"),

@@ -11,6 +11,8 @@
 //!   but do not restart it. So a leader that stalls again and again still ends dead sessions.
 //! - While the node is overloaded, renewals and new connections wait although the timers tick. The grace period then passes
 //!   slowly. It does pass, so no load keeps a dead session for ever.
+//!
+//! A resting session (rule L10) has no claims and is not renewed. Its timer starts again while its sidecar is attached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,6 +41,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const JITTER_DIVISOR: u64 = 16;
 /// Sidecars renew three times within a TTL.
 const RENEWALS_PER_TTL: u32 = 3;
+/// The timer of a resting session starts again this often without a stream. After an election, that is the time in which all
+/// resting sidecars must attach.
+const DETACHED_REST_TTLS: u8 = 2;
 
 #[derive(Debug, Default)]
 pub struct ExpiryTimers {
@@ -50,6 +55,8 @@ pub struct ExpiryTimers {
     /// When to propose that the table continues with its deferred queues; `None` if there are none.
     backlog_due: Option<Instant>,
     grace: GracePeriod,
+    /// The number of this node's streams that are attached to each session. A replaced stream counts until it has ended.
+    stream_counts: BTreeMap<SessionId, u32>,
 }
 
 #[derive(Debug)]
@@ -59,6 +66,8 @@ struct SessionTimer {
     due: Instant,
     /// The serving time (see [`GracePeriod`]) at which the session may end. Set when the timer expires.
     grace_end: Option<Duration>,
+    /// For a resting session, what is left of [`DETACHED_REST_TTLS`].
+    rest_ttls: Option<u8>,
 }
 
 #[derive(Debug)]
@@ -88,6 +97,16 @@ impl ExpiryTimers {
         &self.grace
     }
 
+    pub fn record_attach(&mut self, session: SessionId) {
+        *self.stream_counts.entry(session).or_default() += 1;
+    }
+
+    pub fn record_detach(&mut self, session: SessionId) {
+        if let Some(count) = self.stream_counts.remove(&session).filter(|it| *it > 1) {
+            self.stream_counts.insert(session, count - 1);
+        }
+    }
+
     /// Starts and stops timers after an entry was applied. `now` must be read after that, so that no timer runs too short.
     /// `table` is the state after the entry.
     pub fn apply_effects(&mut self, now: Instant, table: &Table, effects: &[Effect]) {
@@ -104,7 +123,7 @@ impl ExpiryTimers {
                     session,
                     renewal,
                     ttl_ms,
-                } => self.start_session_timer(now, *session, *renewal, *ttl_ms),
+                } => self.start_session_timer(now, table, *session, *renewal, *ttl_ms),
                 Effect::SessionEnded { session, .. } => self.drop_session_timer(*session),
                 Effect::StartDelayTimer {
                     lock,
@@ -142,13 +161,14 @@ impl ExpiryTimers {
         }
         *self = Self {
             grace: std::mem::take(&mut self.grace),
+            stream_counts: std::mem::take(&mut self.stream_counts),
             backlog_due: table.has_deferred_queues().then_some(now),
             ..Self::default()
         };
         for (id, session) in table.sessions() {
             let has_ended = session.end_cause.is_some();
             let ttl_ms = if has_ended { 0 } else { session.ttl_ms };
-            self.start_session_timer(now, id, session.last_renewal, ttl_ms);
+            self.start_session_timer(now, table, id, session.last_renewal, ttl_ms);
         }
         for (name, lock) in table.locks_after(None) {
             if let Some(delay) = lock.delay {
@@ -232,7 +252,12 @@ impl ExpiryTimers {
         weight: &mut usize,
     ) -> Option<Instant> {
         let timer = self.sessions.get_mut(&session)?;
-        let renewal_interval = Duration::from_millis(timer.ttl_ms.into()) / RENEWALS_PER_TTL;
+        let ttl = Duration::from_millis(timer.ttl_ms.into());
+        if timer.continues_rest(self.stream_counts.contains_key(&session)) {
+            timer.due = now + ttl;
+            return Some(timer.due);
+        }
+        let renewal_interval = ttl / RENEWALS_PER_TTL;
         let grace = self
             .grace
             .remaining(timer.due, renewal_interval, &mut timer.grace_end);
@@ -272,6 +297,7 @@ impl ExpiryTimers {
     fn start_session_timer(
         &mut self,
         now: Instant,
+        table: &Table,
         id: SessionId,
         renewal: RenewalNumber,
         ttl_ms: u32,
@@ -282,11 +308,13 @@ impl ExpiryTimers {
         }
         let due = now + Duration::from_millis(ttl_ms.into()) + jitter(id, renewal, ttl_ms);
         self.queue.insert((due, ExpiryItem::Session(id)));
+        let is_resting = table.session(id).is_some_and(|session| session.is_resting);
         let timer = SessionTimer {
             renewal,
             ttl_ms,
             due,
             grace_end: None,
+            rest_ttls: is_resting.then_some(DETACHED_REST_TTLS),
         };
         self.sessions.insert(id, timer);
     }
@@ -325,6 +353,17 @@ impl ExpiryTimers {
                 .remove(&(timer.due, ExpiryItem::Delay(lock.clone())));
             self.delays.remove(lock);
         }
+    }
+}
+
+impl SessionTimer {
+    /// Called when the timer expires.
+    fn continues_rest(&mut self, is_attached: bool) -> bool {
+        self.rest_ttls = self.rest_ttls.and_then(|left| match is_attached {
+            true => Some(DETACHED_REST_TTLS),
+            false => left.checked_sub(1),
+        });
+        self.rest_ttls.is_some()
     }
 }
 

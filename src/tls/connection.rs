@@ -42,7 +42,7 @@ pub struct Connection {
     unread: Bytes,
     info: ConnectionInfo,
     slot: Arc<ConnectionSlot>,
-    idle_timeout: Option<IdleTimeout>,
+    preface: Preface,
 }
 
 impl Connection {
@@ -56,7 +56,7 @@ impl Connection {
             unread: Bytes::new(),
             info,
             slot: Arc::clone(slot),
-            idle_timeout: None,
+            preface: Preface::NotNeeded,
         }
     }
 
@@ -73,59 +73,31 @@ impl Connection {
         &self.slot
     }
 
-    /// Closes the connection if no bytes arrive for `timeout` to twice as long, or if its slot is needed before the HTTP/2
-    /// preface has arrived. The HTTP/2 server handles its own timeouts only after the preface. Healthy clients send pings.
+    /// Closes the connection if the HTTP/2 preface has not arrived within `timeout`, or if its slot is needed before. The HTTP/2
+    /// server handles its own timeouts only after the preface.
     #[must_use]
-    pub(super) fn with_idle_timeout(mut self, timeout: Duration) -> Self {
-        self.idle_timeout = Some(IdleTimeout {
-            timeout,
+    pub(super) fn with_preface_timeout(mut self, timeout: Duration) -> Self {
+        self.preface = Preface::Awaited {
             timer: Box::pin(sleep(timeout)),
-            received: false,
-            preface_received: 0,
-            busy: None,
-        });
+            received: 0,
+        };
         self
     }
 }
 
-/// See [`Connection::with_idle_timeout`].
+/// See [`Connection::with_preface_timeout`].
 #[derive(Debug)]
-struct IdleTimeout {
-    timeout: Duration,
-    timer: Pin<Box<Sleep>>,
-    /// Whether bytes have arrived since the timer started.
-    received: bool,
-    /// How many bytes of the HTTP/2 preface have arrived.
-    preface_received: usize,
-    /// Set once the preface is complete. The connection then no longer makes room for others.
-    busy: Option<BusySlot>,
-}
-
-impl IdleTimeout {
-    fn record_bytes(&mut self, bytes: usize, slot: &ConnectionSlot) {
-        self.received = true;
-        if self.busy.is_none() {
-            self.preface_received += bytes;
-            self.busy = (self.preface_received >= HTTP2_PREFACE.len()).then(|| slot.mark_busy());
-        }
-    }
-
-    fn poll_expired(
-        &mut self,
-        context: &mut Context<'_>,
-        slot: &ConnectionSlot,
-    ) -> Poll<io::Error> {
-        if slot.poll_close_requested(context).is_ready() {
-            return Poll::Ready(io::ErrorKind::ConnectionAborted.into());
-        }
-        loop {
-            ready!(self.timer.as_mut().poll(context));
-            if !std::mem::take(&mut self.received) {
-                return Poll::Ready(io::ErrorKind::TimedOut.into());
-            }
-            self.timer.set(sleep(self.timeout));
-        }
-    }
+enum Preface {
+    NotNeeded,
+    Awaited {
+        timer: Pin<Box<Sleep>>,
+        /// In bytes.
+        received: usize,
+    },
+    /// The connection no longer makes room for others.
+    Complete {
+        _busy: BusySlot,
+    },
 }
 
 impl Connected for Connection {
@@ -151,14 +123,22 @@ impl AsyncRead for Connection {
             buffer.put_slice(&this.unread.split_to(count));
             Poll::Ready(Ok(()))
         };
-        match &mut this.idle_timeout {
-            None => read,
-            Some(idle_timeout) if read.is_ready() => {
-                idle_timeout.record_bytes(buffer.filled().len() - before, &this.slot);
-                read
+        let Preface::Awaited { timer, received } = &mut this.preface else {
+            return read;
+        };
+        if read.is_ready() {
+            *received += buffer.filled().len() - before;
+            if *received >= HTTP2_PREFACE.len() {
+                let _busy = this.slot.mark_busy();
+                this.preface = Preface::Complete { _busy };
             }
-            Some(idle_timeout) => idle_timeout.poll_expired(context, &this.slot).map(Err),
+            return read;
         }
+        if this.slot.poll_close_requested(context).is_ready() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        ready!(timer.as_mut().poll(context));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 

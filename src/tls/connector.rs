@@ -25,13 +25,15 @@ use super::connection::{HTTP2_PREFACE, PlainOrTls};
 use super::credentials::Credentials;
 use super::node_mark::NODE_PROTOCOL;
 use super::resolver::Resolver;
-use sidelock_platform::accept_loop::set_ack_timeout;
+use sidelock_platform::accept_loop::{probe_when_idle, set_ack_timeout};
 
 /// A node that takes longer to accept a connection counts as unreachable. The look-up of its name has a limit of its own.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A sidecar's connection ends if the node's machine acknowledges nothing for this long. The kernel of a saturated node still
 /// does, so this tells a broken way from a slow node. Nodes have no other way to each other, and wait longer.
 const ACK_TIMEOUT: Duration = Duration::from_secs(1);
+/// A sidecar finds a dead machine behind an idle connection after this time. The node's kernel answers, so no thread wakes.
+const IDLE_BEFORE_PROBE: Duration = Duration::from_secs(15);
 /// The next address of a name is tried beside the earlier ones after this time, as in RFC 8305.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(200);
 /// How long to wait for the name server if an address was learned.
@@ -179,6 +181,9 @@ impl Connector {
             let socket = connect_to_any(candidates).await?;
             if let Some(limit) = self.ack_timeout.or((!self.is_node).then_some(ACK_TIMEOUT)) {
                 set_ack_timeout(&socket, limit)?;
+            }
+            if !self.is_node {
+                probe_when_idle(&socket, IDLE_BEFORE_PROBE)?;
             }
             let address = socket.peer_addr()?;
             used = Some(address);

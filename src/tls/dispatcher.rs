@@ -30,8 +30,8 @@ use sidelock_platform::accept_loop::accept_connections;
 use sidelock_platform::connection_limit::{ConnectionLimit, ConnectionSlot};
 use sidelock_platform::delay_gauge::DelayGauge;
 
-/// An HTTP/2 connection on which nothing arrives for this long is closed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A client that has not begun to speak HTTP/2 by then is disconnected.
+const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Handshakes that wait in the edge's run queue, in front of renewals. Together they take some 20 ms.
 const HANDSHAKES_MAX: usize = 64;
 /// A client that waits longer for its turn is disconnected. Sidecars give up after a second, so with a longer queue the edge
@@ -54,7 +54,10 @@ impl Destination {
         let (connections, receiver) = mpsc::channel::<Connection>(HANDED_OVER_MAX);
         let incoming = stream::unfold(receiver, |mut receiver| async {
             let connection = receiver.recv().await?;
-            Some((Ok(connection.with_idle_timeout(IDLE_TIMEOUT)), receiver))
+            Some((
+                Ok(connection.with_preface_timeout(PREFACE_TIMEOUT)),
+                receiver,
+            ))
         });
         let destination = Self {
             runtime,
@@ -119,7 +122,8 @@ impl ConnectionDispatcher {
                 let Ok(peer) = socket.peer_addr() else {
                     return; // the client has gone
                 };
-                let dispatch = dispatcher.dispatch(socket, &slot);
+                // The slot keeps this task's waker, and so its memory, for as long as the connection lasts.
+                let dispatch = Box::pin(dispatcher.dispatch(socket, &slot));
                 listener::limit_handshake(dispatch, peer, &slot, HANDSHAKE_TIMEOUT).await;
             }
         };

@@ -7,7 +7,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=log.proto");
     println!("cargo:rerun-if-changed=state.proto");
     tonic_prost_build::configure()
+        .codec_path("crate::codec::SmallBufferCodec")
         .btree_map(".")
+        .bytes(".sidelock.v1.PolicyChanges.policies")
         .boxed(".sidelock.v1.ClaimInfo.app")
         .bytes(".sidelock.v1.AppendRequest.entries")
         .bytes(".sidelock.disk.Entry.normal")

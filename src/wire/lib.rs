@@ -1,9 +1,12 @@
 //! Protobuf messages for the network and the disk, and their conversion to the types of the lock table.
 
+mod codec;
 pub mod convert;
 pub mod first_format;
 pub mod queries;
 pub mod query_class;
+
+use std::time::Duration;
 
 use prost::Message;
 
@@ -14,6 +17,9 @@ pub const FRAME_BYTES_MAX: usize = 4 << 20;
 pub const FRAME_FULL_BYTES: usize = 1 << 20;
 /// Maximum size of one item, so that a frame stays below [`FRAME_BYTES_MAX`] even if it was almost full before.
 pub const ITEM_BYTES_MAX: usize = 2 << 20;
+
+/// The longest silence of a node on a stream whose sidecar has asked for heartbeats. Two fit between the renewals of a session.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_200);
 
 /// The header with the key of a sidecar's session, in hexadecimal. With it, an expired token is enough to continue the session.
 pub const SESSION_KEY_HEADER: &str = "sidelock-session-key";

@@ -1,22 +1,25 @@
-//! Simulates idle sidecars. Each process prints the counts as a line of JSON every second.
+//! Runs simulated sidecars, and prints their counts as a line of JSON every second. After SIGUSR1, each of them holds a lock.
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt;
-use serde_json::json;
+use futures::{StreamExt, TryStreamExt};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::OnceCell;
 
 use sidelock::platform::clock::{BootClock, Clock};
-use sidelock::tls::connector::Connector;
+use sidelock::telemetry::sidecar_metrics::SidecarMetrics;
 use sidelock::tls::credentials::{CredentialFiles, Credentials};
 
-use crate::clients::session::{Counts, PING_EVERY, Session, Way};
+use crate::clients::session::SimulatedSidecar;
+use crate::measure::scrape::{JEOPARDIES, parse};
+use crate::scenarios::fleet::Seen;
 
-/// The number of sessions that are opened at the same time.
-const OPENING_MAX: usize = 64;
-/// How often deadlines are checked.
+/// The number of sidecars that start or claim at the same time.
+const STARTING_MAX: usize = 16;
+/// How often the delay of this process is measured.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Runs until the process is stopped.
@@ -33,35 +36,70 @@ pub struct Args {
     tls: Option<Vec<PathBuf>>,
 }
 
+#[derive(Default)]
+struct Sidecars {
+    /// Set when all have started.
+    all: OnceCell<Vec<SimulatedSidecar>>,
+    metrics: Arc<SidecarMetrics>,
+    attached: AtomicU64,
+    holding: AtomicU64,
+}
+
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let counts = Arc::new(Counts::default());
-    let way = Way {
-        ping: PING_EVERY,
-        connector: Connector::new(args.tls.as_deref().map(credentials).transpose()?),
-    };
-    let opening = futures::stream::iter(0..args.count)
-        .map(|number| Session::open(&args.core, number, &way, Arc::clone(&counts)))
-        .buffer_unordered(OPENING_MAX);
-    let opened = async {
-        // The sessions last until the process is stopped.
-        let _sessions: Vec<Session> = opening.collect().await;
-        std::future::pending::<()>().await;
-    };
-    let report = async {
+    let sidecars = Sidecars::default();
+    tokio::try_join!(sidecars.start_and_hold(&args), sidecars.report())?;
+    Ok(())
+}
+
+impl Sidecars {
+    async fn start_and_hold(&self, args: &Args) -> anyhow::Result<()> {
+        let mut hold_signal = signal(SignalKind::user_defined1())?;
+        let tls = args.tls.as_deref().map(credentials).transpose()?;
+        let start = async |number| {
+            let name = format!("idle-{}-{number}", std::process::id());
+            let metrics = Arc::clone(&self.metrics);
+            let sidecar = SimulatedSidecar::start(&args.core, name, tls.clone(), metrics).await;
+            self.attached.fetch_add(1, Ordering::Relaxed);
+            sidecar
+        };
+        let started = futures::stream::iter(0..args.count).map(start);
+        let started = started.buffer_unordered(STARTING_MAX).collect();
+        let all = self.all.get_or_init(|| started).await;
+        hold_signal.recv().await;
+        let hold = async |sidecar: &SimulatedSidecar| {
+            sidecar.hold().await?;
+            self.holding.fetch_add(1, Ordering::Relaxed);
+            Ok(())
+        };
+        let all = futures::stream::iter(all).map(Ok);
+        all.try_for_each_concurrent(STARTING_MAX, hold).await
+    }
+
+    async fn report(&self) -> anyhow::Result<()> {
         let mut delay_max = Duration::ZERO;
         for round in 1_u64.. {
             let due = BootClock.now() + LOOK_EVERY;
-            // A task of its own waits in the same queue as those of the sessions.
-            tokio::spawn(tokio::time::sleep(LOOK_EVERY)).await.ok();
+            // A task of its own waits in the same queue as those of the sidecars.
+            tokio::spawn(tokio::time::sleep(LOOK_EVERY)).await?;
             delay_max = delay_max.max(BootClock.now().since(due));
-            counts.look();
             if round % 4 == 0 {
-                println!("{}", line(&counts, delay_max));
+                println!("{}", serde_json::to_string(&self.seen(delay_max))?);
             }
         }
-    };
-    tokio::join!(opened, report);
-    Ok(())
+        Ok(())
+    }
+
+    fn seen(&self, delay_max: Duration) -> Seen {
+        let metrics = parse(&self.metrics.registry().encode_text());
+        let all = self.all.get().into_iter().flatten();
+        Seen {
+            attached: self.attached.load(Ordering::Relaxed),
+            holding: self.holding.load(Ordering::Relaxed),
+            lost: all.filter(|it| it.has_lost_session()).count(),
+            jeopardies: metrics.get(JEOPARDIES).copied().unwrap_or(0.0),
+            delay_max,
+        }
+    }
 }
 
 fn credentials(paths: &[PathBuf]) -> anyhow::Result<Credentials> {
@@ -74,16 +112,4 @@ fn credentials(paths: &[PathBuf]) -> anyhow::Result<Credentials> {
         certificate_and_key: own,
         authorities,
     })?)
-}
-
-/// `delay_max` is the longest time for which this process was late.
-fn line(counts: &Counts, delay_max: Duration) -> serde_json::Value {
-    json!({
-        "attached": counts.attached.load(Ordering::Relaxed),
-        "acknowledged": counts.acknowledged.load(Ordering::Relaxed),
-        "failed_connects": counts.failed_connects.load(Ordering::Relaxed),
-        "lost": counts.lost.load(Ordering::Relaxed),
-        "delay_max_ms": delay_max.as_millis(),
-        "jeopardies": counts.jeopardies.load(Ordering::Relaxed),
-    })
 }

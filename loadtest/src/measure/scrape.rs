@@ -15,12 +15,14 @@ pub const OPERATIONS_SENT: &str = "sidelock_core_operations_sent_total";
 pub const LAST_INDEX: &str = "sidelock_raft_last_index";
 pub const PURGED_INDEX: &str = "sidelock_raft_purged_index";
 pub const LOG_SYNCS: &str = "sidelock_log_syncs_total";
+pub const SERVING: &str = "sidelock_raft_serving";
 pub const TERM: &str = "sidelock_raft_term";
 /// Metrics of a node: the last entries in its table and in its newest snapshot.
 pub const APPLIED_INDEX: &str = "sidelock_raft_applied_index";
 pub const SNAPSHOT_INDEX: &str = "sidelock_raft_snapshot_index";
 /// Metrics of a node: sessions that it has ended, and times that it fell behind.
 pub const SESSIONS_EXPIRED: &str = "sidelock_sessions_expired_total";
+pub const JEOPARDIES: &str = "sidelock_jeopardy_total";
 pub const STALLS: &str = "sidelock_stalls_total";
 
 pub type Counters = BTreeMap<String, f64>;

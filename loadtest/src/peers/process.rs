@@ -59,7 +59,7 @@ impl Process {
         Ok(())
     }
 
-    fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         // The pid still belongs to this child, because nobody has waited for it.
         if let Some(Err(error)) = pid.map(|pid| kill_process(pid, signal)) {

@@ -6,7 +6,7 @@ mod distance;
 mod expiry;
 mod failover;
 mod fifo;
-mod fleet;
+pub mod fleet;
 mod footprint;
 mod form;
 mod give_up;
@@ -228,7 +228,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "idle",
-        about: "10,000 idle sidecars",
+        about: "the cost of up to 10,000 idle sidecars",
         from: Form::Full,
         run: |bench| Box::pin(idle::run(bench)),
     },

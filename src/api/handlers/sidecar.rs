@@ -1,10 +1,12 @@
 //! The operations about the sidecar itself: index, mode, status, probes, metrics and shutdown.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use tokio::time::{sleep, timeout};
 
 use crate::context::AppState;
 use crate::metrics;
@@ -12,11 +14,16 @@ use crate::requests::action_bodies::parse_empty;
 use crate::requests::query::QueryParams;
 use crate::responses::sidecar::{DrainBody, ModeBody, StatusBody};
 use sidelock_http::json::{ACCEPTED, HealthBody, OK, json_response};
+use sidelock_sidecar::service::Sidecar;
 use sidelock_sidecar::service::{ModeReason, Unavailable};
 use sidelock_telemetry::registry::OPENMETRICS_MEDIA_TYPE;
 use sidelock_ui as ui;
 use sidelock_views::problem::Problem;
 use sidelock_views::request_body::read_optional_body;
+
+/// Half of the time that a Kubernetes probe has by default.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
+const CONFIRM_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Show the index of the API
 ///
@@ -54,8 +61,23 @@ pub(crate) async fn get_mode(
     request: Request,
 ) -> Result<Response, Problem> {
     QueryParams::parse(request.uri(), &[])?;
+    confirm_sessions(&*state.sidecar).await;
     let body = ModeBody::from(&state.sidecar.mode_view());
     Ok(json_response(OK, &body))
+}
+
+/// A resting sidecar has not heard of the quorum for long. This renews its sessions, and waits a moment for the replies.
+async fn confirm_sessions(sidecar: &dyn Sidecar) {
+    let sessions = || sidecar.mode_view().sessions.into_iter();
+    let was_resting = sessions().any(|session| session.resting_ttl.is_some());
+    sidecar.end_rest();
+    let confirmed = async {
+        while was_resting && sessions().any(|session| session.safe_for.is_zero()) {
+            sleep(CONFIRM_POLL_INTERVAL).await;
+        }
+    };
+    // After the timeout, the mode reports that the sidecar waits for the cluster.
+    timeout(CONFIRM_TIMEOUT, confirmed).await.ok();
 }
 
 /// Show the status of the sidecar
@@ -70,6 +92,7 @@ pub(crate) async fn get_status(
     request: Request,
 ) -> Result<Response, Problem> {
     QueryParams::parse(request.uri(), &[])?;
+    confirm_sessions(&*state.sidecar).await;
     let status = state.sidecar.status();
     Ok(json_response(
         OK,

@@ -82,7 +82,7 @@ pub(crate) struct SessionStatusBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     session: Option<u64>,
-    /// The time until the safe deadline of the session; 0 if it has passed.
+    /// The time until the safe deadline of the session. 0 if it has passed, or if an unused session was not renewed in time for this response.
     safe_for_ms: u64,
     /// Deprecated: always 0.
     #[schema(deprecated)]

@@ -59,7 +59,7 @@ enum Command {
         #[command(flatten)]
         size: SizeArgs,
     },
-    /// Make the policies equal to those in a file, as soon as a node leads
+    /// Replace the policies with those in a file, as soon as a node leads
     Policies {
         /// YAML file, as for `sidelock policies apply`
         file: PathBuf,

@@ -27,7 +27,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub struct CloseArgs {
     /// Start of the lock names
     prefix: String,
-    /// Reason, for those who are refused. Up to 512 bytes
+    /// The reason, which refused callers see. Up to 512 bytes
     #[arg(long)]
     reason: String,
     /// How long holders may stay, up to 24h

@@ -12,7 +12,7 @@ use crate::views::consents::{ConsentItem, ConsentList};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the claims about which the identity of this sidecar may decide
+    /// List the claims that this sidecar may approve or deny
     List(ListArgs),
     /// Agree to a claim
     Approve(VoteArgs),

@@ -22,13 +22,13 @@ pub struct Args {
     request: RequestArgs,
     /// Name of a lock, or a prefix that ends with `/`. Default: all locks that you may read
     name: Option<String>,
-    /// Show only the last part, such as 1h. Records of unknown age are shown, too
+    /// Show only records newer than this, such as 1h. Records of unknown age are shown, too
     #[arg(long, value_name = "TIME", value_parser = duration::parse_history_age)]
     since: Option<Duration>,
     /// Show only the history of this cluster, if several share their locks
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Go on with new records until the command is stopped, or its reader has gone. With --json, each record is a line
+    /// Keep printing new records. With --json, each record is a line
     #[arg(short, long)]
     follow: bool,
 }

@@ -55,7 +55,7 @@ enum Command {
         /// Start of the lock names
         prefix: String,
     },
-    /// Make the policies of all clusters equal to those in a YAML file, and print the differences
+    /// Replace the policies of all clusters with those in a YAML file, and print the differences
     ///
     /// The file has the key `policies` with a list. Each item has a `prefix`, and the rules. Policies that the file does not
     /// have are deleted. In each cluster, all policies change at once, or none does.

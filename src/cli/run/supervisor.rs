@@ -76,7 +76,7 @@ async fn run_locked(args: &Args, on_terminal: bool) -> CommandResult {
             Err(error) if matches!(error.code(), "claim-lost" | "not-found") => {
                 Err(lock_lost_failure(
                     &args.claim.name,
-                    &format!("before the command ended with code {code}"),
+                    &format!("its lease had ended when the command exited with code {code}"),
                 ))
             }
             Err(error) => {

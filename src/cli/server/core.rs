@@ -106,7 +106,7 @@ pub struct Args {
     #[arg(long, value_name = "TIME", env = "SIDELOCK_HEARTBEAT_INTERVAL", default_value = "100ms",
           value_parser = duration::parse_heartbeat_interval)]
     heartbeat_interval: Duration,
-    /// A silent leader is replaced after about three times this time, 50ms to 10s. Set at least three heartbeat intervals, and
+    /// A silent leader is replaced after about three such timeouts, 50ms to 10s. Set at least three heartbeat intervals, and
     /// twice the round trip between the most distant nodes. Use the same value on all nodes
     #[arg(long, value_name = "TIME", env = "SIDELOCK_ELECTION_TIMEOUT", default_value = "400ms",
           value_parser = duration::parse_election_timeout)]
@@ -139,7 +139,7 @@ pub struct Args {
     /// the other. With --token-issuer, stay ready while the cluster has no keys of it
     #[arg(long, env = "SIDELOCK_ALLOW_NO_TOKENS", value_parser = BoolishValueParser::new())]
     allow_no_tokens: bool,
-    /// How many history records the cluster keeps, up to 1000000. Use the same value on all nodes: that of the leader counts.
+    /// How many history records the cluster keeps, up to 1000000. Use the same value on all nodes: the leader's value applies.
     /// Each node keeps them in memory
     #[arg(long, value_name = "N", env = "SIDELOCK_HISTORY_RECORDS", default_value_t = HISTORY_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(HISTORY_MAX)))]
@@ -149,7 +149,7 @@ pub struct Args {
           value_parser = duration::parse_history_retention)]
     history_age: Duration,
     /// Memory that live claims may use on each node, such as 256Mi, or `none`. Default: a quarter of the cgroup's memory limit, or else 1Gi.
-    /// Use the same value on all nodes: that of the leader counts
+    /// Use the same value on all nodes: the leader's value applies
     #[arg(long, value_name = "SIZE", env = "SIDELOCK_TABLE_QUOTA", value_parser = byte_size::parse_limit)]
     table_quota: Option<ByteLimit>,
     /// Accept connections from other machines without TLS. Every client that reaches the node can then take and release every lock

@@ -61,7 +61,7 @@ pub struct Args {
     /// share them. Can be repeated
     #[arg(long, value_name = "PREFIX,...", env = "SIDELOCK_SHARED_PREFIXES", value_parser = parse_shared_prefixes)]
     shared_prefix: Vec<List<String>>,
-    /// Authorities that sign the certificates of the nodes, PEM. Each pod gets a copy. Without this option or
+    /// CA certificates for the nodes, PEM. Each pod gets a copy. Without this option or
     /// --ca-config-map, sidecars connect without TLS
     #[arg(
         long,
@@ -116,7 +116,7 @@ pub struct Args {
     /// Secret in the namespace of each pod, whose key `headers` has the headers for the collector
     #[arg(long, value_name = "NAME", env = "SIDELOCK_OTLP_SECRET", value_parser = parse_secret_name)]
     otlp_secret: Option<String>,
-    /// Authorities that sign the certificate of the collector, PEM, read at the start. Each pod gets a copy
+    /// CA certificates for the collector, PEM, read at the start. Each pod gets a copy
     #[arg(long, value_name = "FILE", env = "SIDELOCK_OTLP_CA_FILE")]
     otlp_ca_file: Option<PathBuf>,
     /// The --trace-url of sidecars

@@ -61,7 +61,7 @@ pub struct Args {
     socket: Option<PathBuf>,
     #[command(flatten)]
     socket_permissions: SocketPermissions,
-    /// Address for Redis clients, such as 127.0.0.1:6379. Locks that use Redis then need no other change
+    /// Address for Redis clients, such as 127.0.0.1:6379. Use it for locks only, not for caches or queues
     #[arg(long, value_name = "ADDR", env = "SIDELOCK_REDIS")]
     redis: Option<ListenAddress>,
     /// File with a token that apps must send as `Authorization: Bearer TOKEN`, reloaded when the file changes
@@ -78,7 +78,7 @@ pub struct Args {
     /// memory limit, or else none
     #[arg(long, value_name = "SIZE", env = "SIDELOCK_MEMORY_BUDGET", value_parser = byte_size::parse_limit)]
     memory_budget: Option<ByteLimit>,
-    /// Threads that serve apps, 1 to 256. Default: `TOKIO_WORKER_THREADS`, or else 1, which takes the least processor time
+    /// Threads that serve apps, 1 to 256. Default: `TOKIO_WORKER_THREADS`, or else 1, which uses the least CPU
     #[arg(long, value_name = "N", env = "SIDELOCK_THREADS",
           value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,

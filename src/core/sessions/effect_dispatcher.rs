@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::expiry_timers::ExpiryTimers;
 use super::history_retention::{HistoryRetention, HistoryTrimmer};
 use super::late_revisions::LateRevisions;
 use super::leader_telemetry::LeaderTelemetry;
 use super::lease_timers::LeaseTimers;
+use super::policy_feed::PolicyFeed;
 use super::revision_ages::{AgeSamples, RevisionAges};
 use super::stream_outbox::SessionStreams;
 use super::table_quota::QuotaSetter;
@@ -23,14 +24,12 @@ use sidelock_table::duration::millis_u32;
 use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::SlotState;
-use sidelock_table::id::{ClaimRef, LockName, RenewalNumber, Revision};
+use sidelock_table::id::{ClaimRef, LockName, RenewalNumber, Revision, SessionId};
 use sidelock_table::state::lock_table::{HistoryEvent, Table};
 use sidelock_table::state::record_details::RecordTime;
 use sidelock_table::views::locks::HistoryView;
 use sidelock_timers::hot_locks::HotLocks;
 use sidelock_timers::wait_times::WaitTimes;
-use sidelock_wire::convert::fleet::encode_placement;
-use sidelock_wire::convert::policy::{encode_closed_locks, encode_policies};
 
 /// Readers that can wait for changes of locks and durable claims on this node. Further ones get their answer at once.
 const WATCHERS_MAX: usize = 262_144;
@@ -46,6 +45,8 @@ pub struct EffectDispatcher {
     wall_time: WallTime,
     telemetry: LeaderTelemetry,
     streams: SessionStreams,
+    policy_feed: Mutex<PolicyFeed>,
+    feed_changed: Notify,
     timers: Mutex<ReplicaTimers>,
     watchers: Mutex<Watchers>,
 }
@@ -138,6 +139,8 @@ impl EffectDispatcher {
             wall_time: WallTime::default(),
             telemetry,
             streams: SessionStreams::default(),
+            policy_feed: Mutex::default(),
+            feed_changed: Notify::new(),
             timers: Mutex::default(),
             watchers: Mutex::default(),
         }
@@ -149,6 +152,32 @@ impl EffectDispatcher {
 
     pub fn streams(&self) -> &SessionStreams {
         &self.streams
+    }
+
+    /// Locked after the table, and only with it.
+    pub fn policy_feed(&self) -> MutexGuard<'_, PolicyFeed> {
+        self.policy_feed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Wakes the streams after each change of the feed. Never ends.
+    pub async fn announce_policy_changes(&self) {
+        loop {
+            self.feed_changed.notified().await;
+            self.streams.announce_feed().await;
+        }
+    }
+
+    /// A resting session lives for as long as a stream is attached to it.
+    pub fn record_attach(&self, session: SessionId) {
+        self.timers().expiry.record_attach(session);
+    }
+
+    pub fn record_detach(&self, session: SessionId) {
+        let mut timers = self.timers();
+        timers.expiry.record_detach(session);
+        timers.hot_locks.forget_ready(session);
     }
 
     /// See [`ExpiryTimers::stall_count`].
@@ -410,22 +439,9 @@ impl ApplyListener for EffectDispatcher {
                 effects.iter().for_each(warn_order_inversion);
             }
         }
-        // Before the events, so that no list from before a closure follows the notices of that closure.
-        if effects
-            .iter()
-            .any(|it| matches!(it, Effect::ClosuresChanged | Effect::SlotsChanged))
-        {
-            self.streams.send_closed_locks(&encode_closed_locks(table));
-        }
         self.streams.send_events(effects);
-        if effects.contains(&Effect::PoliciesChanged) {
-            let policies = encode_policies(table.policies());
-            self.streams.send_policies(&policies);
-        }
-        if effects.contains(&Effect::FleetChanged)
-            && let Some(fleet) = encode_placement(table.placement())
-        {
-            self.streams.send_fleet(&fleet);
+        if self.policy_feed().record_effects(effects) {
+            self.feed_changed.notify_one();
         }
         self.notify_watchers(table, effects);
         self.telemetry.record_applied(table, effects, |view| {
@@ -446,6 +462,7 @@ impl ApplyListener for EffectDispatcher {
         timers.record_revision(now, table);
         timers.reload_leases(now, table);
         drop(timers);
+        self.policy_feed().record_reload();
         // This wakes all watchers: the change that they wait for may be part of the snapshot.
         *self.watchers() = Watchers::default();
     }

@@ -1,5 +1,6 @@
 //! Step 6 of a claim: batches commands into log entries. While one entry is being written, the next commands are
-//! collected; they form the next entry. An entry waits only for the release of a hot lock, or if the disks are slow.
+//! collected; they form the next entry. An entry waits only for the release of a hot lock, if the disks are slow, or if
+//! it has nothing but early renewals.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,6 +32,10 @@ use sidelock_timers::hot_locks::HotLocks;
 /// Otherwise they would just miss it, and wait for a whole fsync more.
 const SLOW_DISK_PAUSE: Duration = Duration::from_millis(150);
 
+/// The longest time for which an early renewal of a session waits for company. So idle sidecars cause at most seven entries a
+/// second, however many they are. A sidecar pings a leader that is silent for twice as long.
+pub(super) const RENEWAL_DELAY_MAX: Duration = Duration::from_millis(150);
+
 /// Proposes commands and sends their replies. Clones share the queue.
 #[derive(Clone)]
 pub struct Proposer(Arc<ProposerInner>);
@@ -50,6 +55,8 @@ struct ProposerState {
     last_commit_proposed_at: clock::Instant,
     /// Results of the background search. An entry ends at most one deadlock, with its first command.
     deadlocks: VecDeque<FoundDeadlock>,
+    /// The queued renewals of sessions get an entry even if nothing else waits.
+    are_renewals_due: bool,
     /// The Raft group has stopped, so nothing is accepted any more.
     closed: bool,
 }
@@ -57,9 +64,14 @@ struct ProposerState {
 impl ProposerState {
     /// Returns whether the entry has commands, and room to wait for more.
     fn fill_entry(&mut self, contents: &mut EntryContents<ReplyTo>) -> bool {
+        if contents.commands.is_empty() && !self.are_renewals_due && self.queue.has_only_renewals()
+        {
+            return false;
+        }
         let room = self.entry_limit.commands_max();
         self.queue
             .fill_entry(contents, room.saturating_sub(contents.receivers.len()));
+        self.are_renewals_due = self.queue.has_renewals();
         !contents.commands.is_empty() && contents.is_under_half(room) && self.deadlocks.is_empty()
     }
 }
@@ -93,8 +105,9 @@ impl Proposer {
         &self.0.telemetry
     }
 
-    /// Queues a renewal. Renewals go before all other commands.
-    pub fn enqueue_renewal(&self, renewal: Renewal, outbox: &Arc<StreamOutbox>) {
+    /// Queues the renewal of a session. Renewals go before all other commands. One that is not urgent waits for the next entry or
+    /// the next [`Self::flush_renewals`].
+    pub fn enqueue_renewal(&self, renewal: Renewal, is_urgent: bool, outbox: &Arc<StreamOutbox>) {
         let reply_to = ReplyTo::Renewal(renewal, Arc::clone(outbox));
         let mut state = self.lock();
         if state.closed {
@@ -103,7 +116,18 @@ impl Proposer {
         }
         state.queue.push_renewal(renewal, reply_to);
         drop(state);
-        self.0.wake.notify_one();
+        if is_urgent {
+            self.flush_renewals();
+        }
+    }
+
+    /// Proposes the renewals of sessions that wait for company.
+    pub(super) fn flush_renewals(&self) {
+        let mut state = self.lock();
+        if state.queue.has_renewals() {
+            state.are_renewals_due = true;
+            self.0.wake.notify_one();
+        }
     }
 
     /// Queues an operation of a sidecar. `span` ends with the reply. The sidecar sends a refused operation again after a pause,
@@ -217,7 +241,7 @@ impl Proposer {
         self.lock().last_commit_proposed_at > moment
     }
 
-    /// Proposes the renewals that wait for company.
+    /// Proposes the renewals of durable claims that wait for company.
     pub(super) fn flush_lease_renewals(&self) {
         if self.lock().queue.has_lease_renewals() {
             self.0.wake.notify_one();

@@ -13,7 +13,7 @@ use super::expiry_timers::TICK_INTERVAL;
 use super::history_export::HistoryExport;
 use super::history_retention::HistoryRetention;
 use super::leader_telemetry::LeaderTelemetry;
-use super::proposer::{Proposer, RequestOrigin};
+use super::proposer::{Proposer, RENEWAL_DELAY_MAX, RequestOrigin};
 use super::table_reader::TableReader;
 use crate::raft::group::RaftGroup;
 use sidelock_platform::clock::SharedClock;
@@ -76,6 +76,8 @@ impl ReplicatedTable {
             Box::pin(async move {
                 tokio::join!(
                     timers.run_timers(clock),
+                    timers.flush_renewals(),
+                    timers.0.dispatcher.announce_policy_changes(),
                     timers.save_applied_times(applied_times)
                 );
             }),
@@ -189,6 +191,13 @@ impl ReplicatedTable {
                 self.0.proposer.enqueue(due);
             }
             self.0.proposer.flush_lease_renewals();
+        }
+    }
+
+    async fn flush_renewals(&self) {
+        loop {
+            tokio::time::sleep(RENEWAL_DELAY_MAX).await;
+            self.0.proposer.flush_renewals();
         }
     }
 

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
+use prost::Message;
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 use tonic::Status;
@@ -13,6 +15,7 @@ use super::calls::CallingSidecar;
 use super::claim_reports::ClaimReports;
 use super::leader_telemetry;
 use super::lost_rights::RightsReview;
+use super::policy_sender::PolicySender;
 use super::proposer::{RequestFailure, RequestOrigin};
 use super::queries;
 use super::replicated_table::ReplicatedTable;
@@ -20,6 +23,7 @@ use super::replies::error_reply;
 use super::running_queries::{QueryTurn, RunningQueries};
 use super::stream_outbox::{StreamEnd, StreamOutbox};
 use super::stream_permits::StreamPermit;
+use super::stream_timers::StreamTimers;
 use crate::auth::access::Rights;
 use crate::auth::access_watch::{AccessChange, AccessWatch};
 use crate::auth::holder_rights::sidecar_label;
@@ -43,11 +47,9 @@ use sidelock_telemetry::names;
 use sidelock_telemetry::traces::SpanHandle;
 use sidelock_tls::address_book::KnownAddresses;
 use sidelock_tls::credentials::{CredentialChanges, Credentials};
-use sidelock_wire::convert::fleet::encode_placement;
-use sidelock_wire::convert::policy::{encode_closed_locks, encode_policies};
 use sidelock_wire::convert::{self, ConvertError};
 use sidelock_wire::query_class::QueryClass;
-use sidelock_wire::v1;
+use sidelock_wire::{FRAME_FULL_BYTES, v1};
 
 /// Far below the number of unread messages that ends a stream.
 const REPEATED_EVENTS_MAX: usize = 65_536;
@@ -80,6 +82,10 @@ pub struct SidecarStream {
     sent_members_index: Option<u64>,
     incoming: BoxStream<'static, Result<v1::SidecarFrame, Status>>,
     outbox: Arc<StreamOutbox>,
+    policy_sender: PolicySender,
+    /// The last frame had a part of a long list of policies.
+    has_sent_part: bool,
+    timers: StreamTimers,
     leadership: watch::Receiver<Leadership>,
     /// The leader has changed, and the sidecar does not know it yet.
     leader_due: bool,
@@ -117,6 +123,9 @@ impl SidecarStream {
         Self {
             incoming: incoming.boxed(),
             outbox: Arc::default(),
+            policy_sender: PolicySender::default(),
+            has_sent_part: false,
+            timers: StreamTimers::new(),
             leadership: table.group().leadership(),
             claim_reports: ClaimReports::new(table.telemetry().clone()),
             table,
@@ -142,10 +151,14 @@ impl SidecarStream {
     /// The frames to send. The transport asks for a frame when it has written the last one, so each frame contains all
     /// messages that were queued meanwhile.
     pub fn frames(self) -> BoxStream<'static, Result<v1::CoreFrame, Status>> {
-        let frames = stream::unfold(Some(self), |stream| async {
+        // The box keeps the future small: it would have room for the stream twice.
+        let frames = stream::unfold(Some(Box::new(self)), |stream| async {
             let mut stream = stream?;
             match stream.next_frame().await {
-                Ok(Some(frame)) => Some((Ok(frame), Some(stream))),
+                Ok(Some(frame)) => {
+                    stream.timers.record_sent();
+                    Some((Ok(frame), Some(stream)))
+                }
                 Ok(None) => None,
                 Err(status) => {
                     tracing::info!(identity = %stream.identity, %status, "sidecar stream closed");
@@ -158,6 +171,10 @@ impl SidecarStream {
 
     /// Returns the next frame, or `None` when the sidecar has closed the stream.
     async fn next_frame(&mut self) -> Result<Option<v1::CoreFrame>, Status> {
+        if std::mem::take(&mut self.has_sent_part) {
+            // The connection writes each part before the next one is built.
+            tokio::task::yield_now().await;
+        }
         loop {
             if self.leader_due || self.trust_bundle_due {
                 return Ok(Some(self.leader_frame()));
@@ -179,12 +196,15 @@ impl SidecarStream {
                     self.pending_open = None;
                     self.finish_open(opened)?;
                 }
-                () = self.outbox.ready() => return self.pending_frame().map(Some),
+                () = self.outbox.ready() => if let Some(frame) = self.pending_frame()? {
+                    return Ok(Some(frame));
+                },
                 turn = self.calls.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
                 frame = self.incoming.next(), if self.pending_open.is_none() => match frame {
                     Some(frame) => self.receive_frame(frame?).await?,
                     None => return Ok(None),
                 },
+                () = self.timers.heartbeat_due() => return Ok(Some(self.empty_frame())),
                 turn = self.reads.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
             }
         }
@@ -250,8 +270,9 @@ impl SidecarStream {
     /// A frame can have thousands of requests. Other streams get turns in between.
     async fn receive_frame(&mut self, frame: v1::SidecarFrame) -> Result<(), Status> {
         self.check_route(&frame)?;
-        if let (Some(update), Some(watch)) = (frame.credentials, &mut self.sidecar.access_watch) {
-            watch.offer(update);
+        match (frame.credentials, &mut self.sidecar.access_watch) {
+            (Some(update), Some(watch)) => watch.offer(update),
+            _ => self.timers.set_wants_heartbeats(frame.wants_heartbeats),
         }
         if let Some(seen) = &frame.last_commit {
             self.check_history(log_id_from_proto(seen)).await?;
@@ -271,6 +292,8 @@ impl SidecarStream {
         }
         if let Some(open) = frame.open {
             let open = OpenSession::try_from(open).map_err(malformed_frame)?;
+            self.policy_sender
+                .restart(&open.name_prefix, frame.policy_subscription);
             self.open_session(serving, open)?;
         }
         for operation in frame.operations {
@@ -426,10 +449,17 @@ impl SidecarStream {
         }
     }
 
-    fn renew(&self, serving: bool, renewal: Renewal) {
+    fn renew(&mut self, serving: bool, renewal: Renewal) {
         let is_attached = self.session == Some(renewal.session);
         if serving && is_attached {
-            self.table.proposer().enqueue_renewal(renewal, &self.outbox);
+            let can_wait = self.timers.record_renewal() || renewal.requests_rest;
+            let is_slow = self
+                .leadership
+                .borrow()
+                .slowness
+                .is_some_and(Slowness::delays_commits);
+            let proposer = self.table.proposer();
+            proposer.enqueue_renewal(renewal, !can_wait || is_slow, &self.outbox);
         } else {
             let reply = convert::renewal_not_leader(renewal.session, renewal.number);
             self.outbox.push_renewal(reply);
@@ -519,18 +549,17 @@ impl SidecarStream {
         let attached = self.table.group().applied_table().read(|table, _| {
             let snapshot = table.session_snapshot(session)?;
             let is_attached = streams.attach(key, session, &self.outbox, (&snapshot).into());
-            // Changes before this moment were not sent to this stream.
-            self.outbox.push_policies(encode_policies(table.policies()));
             self.repeat_leave_requests(table, session);
-            self.outbox.push_closed_locks(encode_closed_locks(table));
-            if let Some(fleet) = encode_placement(table.placement()) {
-                self.outbox.push_fleet(fleet);
-            }
-            Some(is_attached)
+            Some(is_attached.then_some(snapshot.ttl_ms))
         });
         match attached {
-            Some(true) => self.session = Some(session),
-            Some(false) => {} // a newer stream has taken over, and the outbox ends this one
+            Some(Some(ttl_ms)) => {
+                self.session = Some(session);
+                self.table.dispatcher().record_attach(session);
+                self.timers
+                    .record_attach(Duration::from_millis(ttl_ms.into()));
+            }
+            Some(None) => {} // a newer stream has taken over, and the outbox ends this one
             None => {
                 return Err(Status::aborted(
                     "the session ended while the stream attached to it",
@@ -589,9 +618,7 @@ impl SidecarStream {
         if let Some(key) = self.session_key.take() {
             let session = self.session.take();
             if let Some(session) = session {
-                self.table
-                    .dispatcher()
-                    .with_hot_locks(|hot, _| hot.forget_ready(session));
+                self.table.dispatcher().record_detach(session);
             }
             let streams = self.table.dispatcher().streams();
             streams.detach(key, session, &self.outbox);
@@ -605,6 +632,7 @@ impl SidecarStream {
         let leadership = self.leadership.borrow_and_update().clone();
         if !leadership.serving {
             self.detach();
+            self.timers.set_wants_heartbeats(false);
         }
         let (id, address) = match &leadership.leader {
             Some((id, member)) => (*id, member.grpc_address.clone()),
@@ -643,7 +671,7 @@ impl SidecarStream {
                 .collect(),
             restored_at: origin.restored_at.0,
             socket_addresses: self.socket_addresses(),
-            fleet: self.fleet(),
+            fleet: self.changed_fleet(),
             region: self.sidecar.node_region.to_string(),
             identity: self
                 .sidecar
@@ -668,9 +696,10 @@ impl SidecarStream {
             .collect()
     }
 
-    fn fleet(&self) -> Option<v1::Fleet> {
-        let table = self.table.group().applied_table();
-        table.read(|table, _| encode_placement(table.placement()))
+    fn changed_fleet(&mut self) -> Option<v1::Fleet> {
+        let (sender, dispatcher) = (&mut self.policy_sender, self.table.dispatcher());
+        let reader = self.table.reader();
+        reader.read(|table| sender.changed_fleet(&mut dispatcher.policy_feed(), table))
     }
 
     /// The members, if they have changed since they were last sent.
@@ -691,12 +720,17 @@ impl SidecarStream {
         })
     }
 
-    fn pending_frame(&mut self) -> Result<v1::CoreFrame, Status> {
+    /// `None` if the only reason was a change of the policies that does not concern this sidecar.
+    fn pending_frame(&mut self) -> Result<Option<v1::CoreFrame>, Status> {
         let mut frame = self.empty_frame();
-        match self.outbox.fill_frame(&mut frame) {
-            Ok(()) => {
+        let filled = match self.outbox.is_feed_due() {
+            true => self.fill_with_feed(&mut frame),
+            false => self.outbox.fill_frame(&mut frame).map(|()| true),
+        };
+        match filled {
+            Ok(has_messages) => {
                 redact::frame(&self.sidecar.rights, &mut frame);
-                Ok(frame)
+                Ok(has_messages.then_some(frame))
             }
             Err(StreamEnd::Superseded) => Err(Status::aborted(
                 "a newer stream has attached to the session",
@@ -706,6 +740,22 @@ impl SidecarStream {
             )),
             Err(StreamEnd::Gone) => Err(Status::cancelled("the stream has ended")),
         }
+    }
+
+    /// Works under the table's lock, so that the closures are those after the events of the frame. Returns whether it has added
+    /// anything.
+    fn fill_with_feed(&mut self, frame: &mut v1::CoreFrame) -> Result<bool, StreamEnd> {
+        let (sender, outbox) = (&mut self.policy_sender, &self.outbox);
+        let (empty_bytes, dispatcher) = (frame.encoded_len(), self.table.dispatcher());
+        self.has_sent_part = self.table.reader().read(|table| {
+            outbox.fill_frame(frame)?;
+            let has_turn = frame.encoded_len() < FRAME_FULL_BYTES && outbox.take_feed_turn();
+            Ok(has_turn && sender.fill_frame(&mut dispatcher.policy_feed(), table, frame))
+        })?;
+        if self.has_sent_part {
+            outbox.set_feed_due();
+        }
+        Ok(frame.encoded_len() > empty_bytes)
     }
 
     fn empty_frame(&self) -> v1::CoreFrame {

@@ -1,6 +1,7 @@
 //! Outgoing messages of each sidecar's stream, and the current stream of each session.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -15,6 +16,8 @@ use sidelock_wire::{FRAME_FULL_BYTES, FrameBudget, convert, v1};
 const UNREAD_MAX: usize = 262_144;
 /// Messages in one frame, so that the reply to a renewal never waits behind megabytes.
 const FRAME_ITEMS_MAX: usize = 4_096;
+/// Streams that one change of the policies wakes at a time.
+const STREAMS_PER_TURN: usize = 16;
 
 /// Why a stream ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,9 +42,8 @@ pub struct StreamOutbox {
 struct PendingItems {
     end: Option<StreamEnd>,
     attached: Option<PendingAttach>,
-    policies: Option<v1::Policies>,
-    fleet: Option<v1::Fleet>,
-    closed_locks: Option<v1::ClosedLocks>,
+    /// The sidecar may lack changes of the [`super::policy_feed::PolicyFeed`].
+    is_feed_due: bool,
     renewals: VecDeque<v1::RenewalReply>,
     replies: VecDeque<v1::OperationReply>,
     events: VecDeque<v1::Event>,
@@ -92,19 +94,21 @@ impl StreamOutbox {
         self.push(|pending| pending.replies.push_back(reply));
     }
 
-    /// Replaces the policies that are not sent yet.
-    pub fn push_policies(&self, policies: v1::Policies) {
-        self.push(|pending| pending.policies = Some(policies));
+    pub fn set_feed_due(&self) {
+        self.push(|pending| pending.is_feed_due = true);
     }
 
-    /// Replaces the closed locks that are not sent yet.
-    pub fn push_closed_locks(&self, closed: v1::ClosedLocks) {
-        self.push(|pending| pending.closed_locks = Some(closed));
+    pub fn is_feed_due(&self) -> bool {
+        self.lock().is_feed_due
     }
 
-    /// Replaces the fleet that is not sent yet.
-    pub fn push_fleet(&self, fleet: v1::Fleet) {
-        self.push(|pending| pending.fleet = Some(fleet));
+    /// Whether the changes of the feed may follow the frames so far; they are then no longer due. The end of a closure must not
+    /// overtake the event that asks a holder to leave.
+    pub fn take_feed_turn(&self) -> bool {
+        let mut pending = self.lock();
+        pending.attached.is_none()
+            && pending.events.is_empty()
+            && std::mem::take(&mut pending.is_feed_due)
     }
 
     fn push_event(&self, event: v1::Event) {
@@ -123,6 +127,7 @@ impl StreamOutbox {
             pending.events.clear();
             pending.replies.clear();
             pending.attached = Some(PendingAttach { header, claims });
+            pending.is_feed_due = true;
         });
     }
 
@@ -150,10 +155,7 @@ impl StreamOutbox {
         loop {
             {
                 let pending = self.lock();
-                let is_filled = pending.attached.is_some()
-                    || pending.policies.is_some()
-                    || pending.closed_locks.is_some()
-                    || pending.fleet.is_some();
+                let is_filled = pending.attached.is_some() || pending.is_feed_due;
                 if pending.end.is_some() || is_filled || pending.count() > 0 {
                     return;
                 }
@@ -180,28 +182,8 @@ impl StreamOutbox {
             let part = attach.next_part();
             if !part.more {
                 pending.attached = None;
-                frame.policies = pending.policies.take();
-                if pending.events.is_empty() {
-                    frame.closed_locks = pending
-                        .closed_locks
-                        .take_if(|closed| closed.prefixes.is_empty());
-                }
             }
             frame.attached = Some(part);
-            return Ok(());
-        }
-        // Together with other messages, a frame might become too large.
-        if let Some(policies) = pending.policies.take() {
-            frame.policies = Some(policies);
-            return Ok(());
-        }
-        if let Some(fleet) = pending.fleet.take() {
-            frame.fleet = Some(fleet);
-            return Ok(());
-        }
-        // The end of a closure must not overtake the event that asks a holder to leave.
-        if pending.events.is_empty() && pending.closed_locks.is_some() {
-            frame.closed_locks = pending.closed_locks.take();
             return Ok(());
         }
         frame.renewals = take_fitting(&mut pending.renewals, &mut budget);
@@ -299,24 +281,22 @@ impl SessionStreams {
         }
     }
 
-    /// Sends the policies to all sidecars.
-    pub fn send_policies(&self, policies: &v1::Policies) {
-        for outbox in self.lock().by_session.values() {
-            outbox.push_policies(policies.clone());
-        }
-    }
-
-    /// Sends the closed locks to all sidecars.
-    pub fn send_closed_locks(&self, closed: &v1::ClosedLocks) {
-        for outbox in self.lock().by_session.values() {
-            outbox.push_closed_locks(closed.clone());
-        }
-    }
-
-    /// Sends the fleet to all sidecars.
-    pub fn send_fleet(&self, fleet: &v1::Fleet) {
-        for outbox in self.lock().by_session.values() {
-            outbox.push_fleet(fleet.clone());
+    /// Makes all attached streams read the feed. Other tasks run in between, so that no renewal waits for all these streams.
+    pub async fn announce_feed(&self) {
+        let mut after = Bound::Unbounded;
+        loop {
+            let next = {
+                let current = self.lock();
+                let streams = current.by_session.range((after, Bound::Unbounded));
+                let streams = streams.take(STREAMS_PER_TURN);
+                streams.fold(None, |_, (session, outbox)| {
+                    outbox.set_feed_due();
+                    Some(*session)
+                })
+            };
+            let Some(last) = next else { return };
+            after = Bound::Excluded(last);
+            tokio::task::yield_now().await;
         }
     }
 

@@ -10,13 +10,12 @@ use super::frame::{
 use super::pending_requests::RequestKind;
 use crate::service::BreakAnswer;
 use sidelock_table::effect::Effect;
-use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::SessionId;
 use sidelock_table::reply::{BreakReply, RenewalReply};
 use sidelock_telemetry::traces::split_traceparent;
 use sidelock_wire::convert::fleet::FleetView;
-use sidelock_wire::convert::policy::decode_policies;
+use sidelock_wire::convert::policy::{decode_policies, decode_slot_numbers};
 use sidelock_wire::convert::{self, ConvertError, NodeAnswer};
 use sidelock_wire::queries::decode_output;
 use sidelock_wire::v1;
@@ -64,6 +63,8 @@ pub fn encode(frame: &OutgoingFrame, to: u64) -> v1::SidecarFrame {
         operations,
         queries: calls.chain(queries).collect(),
         ready_for_grants: frame.is_ready_for_grants,
+        wants_heartbeats: frame.wants_heartbeats,
+        policy_subscription: frame.policy_subscription.clone(),
         attempts: frame.attempts.iter().map(Into::into).collect(),
         ..v1::SidecarFrame::default()
     }
@@ -128,13 +129,10 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
         call_responses,
         query_responses,
         policies: frame.policies.map(decode_policies).transpose()?,
+        policy_changes: frame.policy_changes.map(TryInto::try_into).transpose()?,
         closed_locks: frame.closed_locks.map(|closed| ClosedLocks {
             prefixes: closed.prefixes,
-            slots: closed
-                .slots
-                .into_iter()
-                .filter_map(|slot| HashSlot::new(slot.try_into().ok()?))
-                .collect(),
+            slots: decode_slot_numbers(closed.slots),
         }),
         verified_identity: (!frame.identity.is_empty()).then(|| frame.identity.into()),
         region: frame.region,
@@ -181,6 +179,9 @@ fn decode_renewal(reply: v1::RenewalReply) -> Result<RenewalResponse, ConvertErr
     let outcome = match outcome {
         NodeAnswer::Decided(RenewalReply::Renewed { ttl_ms, .. }) => {
             RenewalOutcome::Renewed(Duration::from_millis(u64::from(ttl_ms)))
+        }
+        NodeAnswer::Decided(RenewalReply::Resting { ttl_ms, .. }) => {
+            RenewalOutcome::Resting(Duration::from_millis(u64::from(ttl_ms)))
         }
         NodeAnswer::Decided(RenewalReply::UnknownSession) => RenewalOutcome::UnknownSession,
         NodeAnswer::Decided(RenewalReply::Superseded) => RenewalOutcome::Superseded,

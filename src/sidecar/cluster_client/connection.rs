@@ -21,7 +21,7 @@ use super::cluster_identity::ClusterIdentity;
 use super::codec;
 use super::credential_updates;
 use super::frame::{ConnectFailure, IncomingFrame, OutgoingFrame, StreamExpectation};
-use super::links::{Link, Links, Traffic};
+use super::links::{Link, Links, PING_TIMEOUT, Traffic};
 use super::nodes::NodeDirectory;
 use super::stream_error::{StreamError, error_with_causes, find_credential_error};
 use crate::ids::StreamRef;
@@ -31,18 +31,15 @@ use sidelock_platform::backoff::{Backoff, full_jitter};
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::SessionKey;
 use sidelock_tls::connector::Connector;
+use sidelock_wire::convert::policy::PolicyChangeParts;
 use sidelock_wire::v1::cluster_client::ClusterClient;
 use sidelock_wire::{FRAME_BYTES_MAX, NAME_PREFIX_HEADER, SESSION_KEY_HEADER, v1};
 
 /// A node that takes longer to accept a stream counts as unreachable.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time between two HTTP/2 pings on an idle connection. Each sidecar pings each node, and this is most of what idle
-/// sidecars cost: 20,000 pings a second for 10,000 sidecars.
-pub const PING_INTERVAL: Duration = Duration::from_millis(1_500);
-/// A connection ends if the node does not answer a ping within this time. With a second, all sidecars would leave a
-/// saturated node and load it further with their handshakes. The kernel notices a broken way after a second, except behind
-/// a proxy. There, a session of 10 s would not outlast a longer time.
-const PING_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time between two HTTP/2 pings on an idle connection. They keep it open in proxies, some of which close it after 50 s, and
+/// they find a dead node behind one. Links that the sidecar waits on are checked sooner: see [`super::links`].
+const PING_INTERVAL: Duration = Duration::from_secs(45);
 /// The longest pause between two attempts. The real pause is random, so that many sidecars do not reconnect at once.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -89,7 +86,10 @@ pub trait StreamHost: Send + Sync + 'static {
     /// An attempt to keep a stream to a node has ended, with this failure if there was one.
     fn record_connect_failure(&self, node: usize, failure: Option<ConnectFailure>);
     /// A node has sent a frame.
-    fn receive_frame(&self, stream: StreamRef, frame: IncomingFrame);
+    ///
+    /// # Errors
+    /// The frame has changes of policies that the sidecar does not have.
+    fn receive_frame(&self, stream: StreamRef, frame: IncomingFrame) -> Result<(), StreamError>;
     /// The frame that a new stream starts with, before the node has sent anything.
     fn first_frame(&self, stream: StreamRef) -> Option<OutgoingFrame>;
     /// The next frame for this stream.
@@ -316,8 +316,9 @@ async fn receive_frames<H: StreamHost>(
 ) -> Result<(), StreamError> {
     let connector = &host.connect_options().connector;
     let mut snapshot_parts = codec::SessionSnapshotParts::default();
+    let mut policy_parts = PolicyChangeParts::default();
     loop {
-        traffic.frames_received.fetch_add(1, Ordering::Relaxed);
+        traffic.record_received();
         learn_addresses(connector, &frame);
         if let Some(members) = &frame.members {
             host.connect_to_members(members);
@@ -330,9 +331,12 @@ async fn receive_frames<H: StreamHost>(
         frame.attached = frame
             .attached
             .and_then(|part| snapshot_parts.add_part(part));
+        frame.policy_changes = frame
+            .policy_changes
+            .and_then(|part| policy_parts.add_part(part));
         let named_leader = frame.leader.as_ref().map(|leader| leader.id);
         let is_large = frame.encoded_len() > LARGE_FRAME_BYTES;
-        host.receive_frame(stream, codec::decode(frame)?);
+        host.receive_frame(stream, codec::decode(frame)?)?;
         if is_large {
             // Its requests write their responses, and so free it, before the next frame is decoded.
             tokio::task::yield_now().await;
@@ -461,7 +465,7 @@ impl<H: StreamHost> FrameSender<H> {
             // frames.
             tokio::task::yield_now().await;
             if let Some(frame) = self.host.take_frame(self.stream) {
-                self.traffic.check_due.notify_one();
+                self.traffic.record_sent();
                 return self.encode(&frame);
             }
         }

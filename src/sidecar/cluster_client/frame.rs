@@ -17,8 +17,10 @@ use sidelock_table::views::contention::FailedAttempts;
 use sidelock_table::views::session_snapshot::SessionSnapshot;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::convert::fleet::FleetView;
+use sidelock_wire::convert::policy::PolicyChanges;
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
 use sidelock_wire::query_class::QueryClass;
+use sidelock_wire::v1::PolicySubscription;
 
 /// A frame for a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -39,6 +41,10 @@ pub struct OutgoingFrame {
     pub attempts: Vec<FailedAttempts>,
     /// Whether the sidecar confirms its next durable grants in advance.
     pub is_ready_for_grants: bool,
+    /// See [`StreamExpectation::awaits_event`].
+    pub wants_heartbeats: bool,
+    /// Comes with `open_session`. The driver sets it.
+    pub policy_subscription: Option<PolicySubscription>,
 }
 
 impl OutgoingFrame {
@@ -182,8 +188,10 @@ pub struct IncomingFrame {
     pub call_responses: Vec<CallResponse>,
     /// Replies to reads.
     pub query_responses: Vec<QueryResponse>,
-    /// All policies, if they are new.
+    /// All policies, from a leader of an earlier release.
     pub policies: Option<PolicySet>,
+    /// The driver applies them, and sets `closed_locks`.
+    pub policy_changes: Option<PolicyChanges>,
     /// The locks that are closed after the events of this frame, if that may have changed.
     pub closed_locks: Option<ClosedLocks>,
     /// The identity of this sidecar's certificate or token, if the node has sent it.
@@ -302,6 +310,8 @@ pub struct RenewalResponse {
 pub enum RenewalOutcome {
     /// The session is valid for this long, counted from when the renewal was sent.
     Renewed(Duration),
+    /// The same, and the session needs no further renewal until it is used again.
+    Resting(Duration),
     /// The cluster does not know the session.
     UnknownSession,
     /// A later renewal was applied before.

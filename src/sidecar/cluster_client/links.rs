@@ -1,7 +1,8 @@
 //! The open connections to nodes, and whether they still carry anything.
 //!
-//! TCP and HTTP/2 notice a dead connection only after 2.5 s, or 5.5 s behind a proxy, which is too late for a claim. So a
-//! sidecar that waits for the leader also asks whether the leader is still there. That tells a slow cluster from a broken way.
+//! A sidecar pings a node only when a frame is overdue: a reply, or the heartbeat that a waiting sidecar asks the leader for.
+//! The ping tells a slow cluster from a broken way. Idle links are left to the rare probes of TCP and HTTP/2, because each
+//! sidecar has a link to each node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,16 +15,23 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::frame::StreamExpectation;
-use sidelock_wire::v1;
+use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_wire::v1::tunnel_client::TunnelClient;
+use sidelock_wire::{HEARTBEAT_INTERVAL, v1};
 
 /// A sidecar that waits for a reply sends a ping after this time without any frame.
 const SILENCE_BEFORE_PING: Duration = Duration::from_millis(300);
 /// A link is stalled if a ping takes longer. That is enough for TCP to repeat a lost packet twice.
 const STALL_TIMEOUT: Duration = Duration::from_millis(700);
-/// Pause after a ping that was answered, unless a frame is sent. A sidecar that waits for long pings about as often as HTTP/2
-/// does for an idle one.
-const PAUSE_AFTER_PING: Duration = Duration::from_secs(1);
+/// A link ends if the node does not answer a ping within this time. With a second, all sidecars would leave a saturated node and
+/// load it further with their handshakes. The kernel notices a broken way after a second, except behind a proxy. There, a
+/// session of 10 s would not outlast a longer time.
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(4);
+/// A sidecar that waits for an event sends a ping after this time without any frame.
+const HEARTBEAT_TIMEOUT: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(100));
+/// Pause after a ping that was answered, unless a frame is sent. A leader of an earlier release sends no heartbeats, and so gets
+/// a ping in place of each.
+const PAUSE_AFTER_PING: Duration = HEARTBEAT_TIMEOUT.saturating_sub(SILENCE_BEFORE_PING);
 
 /// A connection on which a node has answered.
 #[derive(Debug)]
@@ -46,8 +54,12 @@ pub struct Link {
 #[derive(Debug, Default)]
 pub struct Traffic {
     /// A frame was sent, or the link is suspect.
-    pub check_due: Notify,
-    pub frames_received: AtomicU64,
+    check_due: Notify,
+    frames_received: AtomicU64,
+    /// In milliseconds since boot.
+    received_at: AtomicU64,
+    /// The last frame came from the sidecar, and no ping was answered since.
+    is_unanswered: AtomicBool,
 }
 
 /// The links by the index of their node.
@@ -55,6 +67,37 @@ pub struct Traffic {
 pub struct Links {
     open: watch::Sender<BTreeMap<usize, Arc<Link>>>,
     connect_now: Notify,
+}
+
+impl Traffic {
+    pub fn record_sent(&self) {
+        self.is_unanswered.store(true, Ordering::Relaxed);
+        self.check_due.notify_one();
+    }
+
+    pub fn record_received(&self) {
+        self.is_unanswered.store(false, Ordering::Relaxed);
+        self.frames_received.fetch_add(1, Ordering::Relaxed);
+        let now = BootClock.now().as_millis();
+        self.received_at.store(now, Ordering::Relaxed);
+    }
+
+    fn received_count(&self) -> u64 {
+        self.frames_received.load(Ordering::Relaxed)
+    }
+
+    /// Returns when a heartbeat is overdue.
+    async fn miss_heartbeat(&self) {
+        loop {
+            let received_at = self.received_at.load(Ordering::Relaxed);
+            let silence = BootClock.now().as_millis().saturating_sub(received_at);
+            let left = HEARTBEAT_TIMEOUT.saturating_sub(Duration::from_millis(silence));
+            if left.is_zero() {
+                return;
+            }
+            sleep(left).await;
+        }
+    }
 }
 
 impl Link {
@@ -155,48 +198,59 @@ impl Links {
         }
     }
 
-    /// Keeps [`Link::is_stalled`] up to date. Returns when the link to a leader is stalled and another one has taken its place.
-    /// The link must end then, so that the reads on it are sent again.
+    /// Keeps [`Link::is_stalled`] up to date. Returns when the link must end, so that the reads on it are sent again: it does not
+    /// answer at all, or it has led to the leader, is stalled, and another one has taken its place.
     pub async fn detect_stalls(&self, link: &Link, expectation: impl Fn() -> StreamExpectation) {
         let traffic = &link.traffic;
-        let received = || traffic.frames_received.load(Ordering::Relaxed);
         loop {
-            let (before, was_leader) = (received(), expectation().is_leader);
+            let (before, was_leader) = (traffic.received_count(), expectation().is_leader);
             sleep(SILENCE_BEFORE_PING).await;
             let now = expectation();
             let is_suspect = link.is_suspect.swap(false, Ordering::Relaxed);
-            let is_watched = match (was_leader, now.is_leader) {
-                (_, true) => now.awaits_answer || now.awaits_event,
+            let is_unanswered = traffic.is_unanswered.load(Ordering::Relaxed);
+            let awaits_frame = match (was_leader, now.is_leader) {
+                (_, true) => now.awaits_answer || now.awaits_event && is_unanswered,
                 (true, false) => true,
-                (false, false) => is_suspect && now.awaits_answer,
-            };
-            if !is_watched {
-                traffic.check_due.notified().await;
-            } else if received() == before {
-                let is_replaced = || {
-                    let has_led = was_leader || now.is_leader;
-                    (has_led && link.is_stalled() && expectation().has_other_leader).then_some(())
-                };
-                tokio::select! {
-                    () = self.check_for_stall(link, || received() == before) => {}
-                    () = self.wait_for(is_replaced) => return,
+                (false, false) => {
+                    is_suspect && now.awaits_answer || now.awaits_event && is_unanswered
                 }
-                timeout(PAUSE_AFTER_PING, traffic.check_due.notified())
-                    .await
-                    .ok();
+            };
+            if !awaits_frame {
+                tokio::select! {
+                    () = traffic.check_due.notified() => continue,
+                    () = traffic.miss_heartbeat(), if now.is_leader && now.awaits_event => {}
+                }
+            } else if traffic.received_count() != before {
+                continue;
             }
+            let is_replaced = || {
+                let has_led = was_leader || now.is_leader;
+                (has_led && link.is_stalled() && expectation().has_other_leader).then_some(())
+            };
+            tokio::select! {
+                is_alive = self.check_for_stall(link) => if !is_alive { return },
+                () = self.wait_for(is_replaced) => return,
+            }
+            timeout(PAUSE_AFTER_PING, traffic.check_due.notified())
+                .await
+                .ok();
         }
     }
 
-    /// Returns when the ping has ended.
-    async fn check_for_stall(&self, link: &Link, is_silent: impl Fn() -> bool) {
+    /// Pings the node. False if neither its answer nor a frame has come within [`PING_TIMEOUT`].
+    async fn check_for_stall(&self, link: &Link) -> bool {
+        let before = link.traffic.received_count();
+        let is_silent = || link.traffic.received_count() == before;
+        link.traffic.is_unanswered.store(false, Ordering::Relaxed);
         let mut ping = std::pin::pin!(link.ping());
         if timeout(STALL_TIMEOUT, &mut ping).await.is_ok() || !is_silent() {
-            return;
+            return true;
         }
         self.set_stalled(link, true);
-        ping.await;
-        self.set_stalled(link, false);
+        let has_answered = timeout(PING_TIMEOUT - STALL_TIMEOUT, ping).await.is_ok();
+        let is_alive = has_answered || !is_silent();
+        self.set_stalled(link, !is_alive);
+        is_alive
     }
 
     fn set_stalled(&self, link: &Link, is_stalled: bool) {

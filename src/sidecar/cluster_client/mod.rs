@@ -8,6 +8,7 @@ pub mod frame;
 pub mod links;
 pub mod nodes;
 pub mod pending_requests;
+pub mod policy_copy;
 mod route;
 pub mod stream_error;
 pub mod tunnel;

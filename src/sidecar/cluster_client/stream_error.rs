@@ -39,6 +39,9 @@ pub enum StreamError {
     /// The name of one member leads to another one.
     #[error("another node answers at this address: the name server may have an old one")]
     OtherNode,
+    /// A deposed leader has changed the sidecar's policies after it had attached to this node.
+    #[error("the changes of the policies do not fit this sidecar's copy")]
+    PolicyCopyDiffers,
     /// The token cannot be read.
     #[error("{}: {why}", path.display())]
     TokenFile {

@@ -265,6 +265,12 @@ impl Sidecar for FleetSidecar {
         merge_modes(views.collect())
     }
 
+    fn end_rest(&self) {
+        for member in self.members_in_use() {
+            member.driver.end_rest();
+        }
+    }
+
     fn current_mode(&self) -> SidecarMode {
         match self.has_fleet() {
             true => self.mode.borrow().mode,

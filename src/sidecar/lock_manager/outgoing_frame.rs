@@ -35,12 +35,16 @@ impl LockManager {
         if !self.session.is_current_stream(stream) {
             return None;
         }
+        if self.uses_session() {
+            self.session.record_use(now);
+        }
         let role = self.stream_role(stream);
         let calls = self.call_queue.take_calls(stream, role, FRAME_REQUESTS_MAX);
         let room = FRAME_REQUESTS_MAX - calls.len();
         let mut frame = OutgoingFrame {
             calls,
             is_ready_for_grants: self.grant_rate.is_high(now) && !self.is_draining,
+            wants_heartbeats: role.is_leader && self.awaits_event(),
             queries: self.reads.take_queries(stream, role, room),
             ..OutgoingFrame::default()
         };
@@ -68,6 +72,16 @@ impl LockManager {
         if are_delayed {
             self.session.probe_quorum(now);
         }
+    }
+
+    /// Somebody wants to know the state of the session. If it rests, the next frame renews it.
+    pub fn end_rest(&mut self, now: Instant) {
+        self.session.record_use(now);
+    }
+
+    /// Everything that makes this true also causes a frame, so [`Self::take_frame`] sees each use.
+    fn uses_session(&self) -> bool {
+        self.live_claims() > 0 || self.awaits_event() || !self.is_idle() || self.is_draining
     }
 
     fn stream_role(&self, stream: StreamRef) -> StreamRole {

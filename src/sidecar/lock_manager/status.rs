@@ -45,11 +45,16 @@ impl LockManager {
             is_leader: leader == Some(stream),
             has_other_leader: leader.is_some_and(|leader| leader != stream),
             awaits_answer: self.session.awaits_quorum(now),
-            awaits_event: self.claims.queued_count() > 0
-                || self.call_queue.next_deadline().is_some()
-                || self.reads.next_deadline().is_some()
-                || self.delegations.iter().next().is_some(),
+            awaits_event: self.awaits_event(),
         }
+    }
+
+    /// See [`StreamExpectation::awaits_event`].
+    pub(super) fn awaits_event(&self) -> bool {
+        self.claims.queued_count() > 0
+            || self.call_queue.next_deadline().is_some()
+            || self.reads.next_deadline().is_some()
+            || self.delegations.iter().next().is_some()
     }
 
     /// The mode, its reason, and the session.
@@ -67,6 +72,7 @@ impl LockManager {
             sessions: vec![SessionView {
                 session_id: self.session.id().map(|id| id.0),
                 safe_for: safe_deadline.map_or(Duration::ZERO, |until| until.since(now)),
+                resting_ttl: self.session.is_resting().then(|| self.session.ttl()),
             }],
             clusters: Vec::new(),
         }

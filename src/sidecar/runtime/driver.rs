@@ -27,6 +27,7 @@ use crate::cluster_client::frame::{
 };
 use crate::cluster_client::links::Links;
 use crate::cluster_client::nodes::{DISCOVERED_NODES_MAX, NodeDirectory};
+use crate::cluster_client::policy_copy::PolicyCopy;
 use crate::cluster_client::stream_error::StreamError;
 use crate::cluster_client::{connection, tunnel};
 use crate::ids::{CallerId, StreamRef};
@@ -141,6 +142,7 @@ pub struct Driver {
     cluster_identity: ClusterIdentity,
     pub(crate) drain: Drain,
     pub(crate) policies: Policies,
+    policy_copy: Mutex<PolicyCopy>,
     pub(crate) name_prefix: NamePrefix,
     pub(crate) no_quorum_after: Duration,
     pub(crate) memory: MemoryBudget,
@@ -266,6 +268,7 @@ impl Driver {
         let driver = Arc::new(Self {
             clock,
             policies: Policies::default(),
+            policy_copy: Mutex::default(),
             name_prefix: manager.name_prefix().clone(),
             no_quorum_after: manager.no_quorum_after(),
             memory: config.lock_manager.memory,
@@ -490,6 +493,31 @@ impl Driver {
         })
     }
 
+    fn subscribe_to_policies(&self, frame: &mut OutgoingFrame) {
+        if frame.open_session.is_some() {
+            frame.policy_subscription = Some(v1::PolicySubscription {
+                shared_prefixes: self.name_prefix.shared().to_vec(),
+                digest: self.policy_copy().digest(),
+            });
+        }
+    }
+
+    fn update_policies(&self, frame: &mut IncomingFrame) -> Result<(), StreamError> {
+        let mut copy = self.policy_copy();
+        if let Some(policies) = copy.update(frame)? {
+            let own = self.name_prefix.own_policies(&policies);
+            self.telemetry.set_wait_budgets(&own);
+            self.policies.replace(policies);
+        }
+        Ok(())
+    }
+
+    fn policy_copy(&self) -> MutexGuard<'_, PolicyCopy> {
+        self.policy_copy
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Logs the mode and wakes everybody who waits for it, if it has changed.
     fn publish_mode(&self, manager: &LockManager) {
         let status = manager.mode_status();
@@ -614,12 +642,12 @@ impl StreamHost for Driver {
         self.step(|state, _| state.lock_manager.record_connect_failure(node, failure));
     }
 
-    fn receive_frame(&self, stream: StreamRef, mut frame: IncomingFrame) {
-        if let Some(policies) = frame.policies.take() {
-            let own = self.name_prefix.own_policies(&policies);
-            self.telemetry.set_wait_budgets(&own);
-            self.policies.replace(policies);
-        }
+    fn receive_frame(
+        &self,
+        stream: StreamRef,
+        mut frame: IncomingFrame,
+    ) -> Result<(), StreamError> {
+        self.update_policies(&mut frame)?;
         if let Some(fleet) = frame.fleet.take()
             && let Some(observer) = &self.fleet_observer
         {
@@ -632,6 +660,7 @@ impl StreamHost for Driver {
             }
             state.lock_manager.receive_frame(now, stream, frame);
         });
+        Ok(())
     }
 
     /// The frame has the cluster's id, so that no node of another cluster opens a session.
@@ -643,7 +672,9 @@ impl StreamHost for Driver {
         if !self.deferred_writer().is_none_or(is_saved) {
             return None;
         }
-        self.step(|state, now| state.lock_manager.first_frame(now, stream))
+        let mut frame = self.step(|state, now| state.lock_manager.first_frame(now, stream))?;
+        self.subscribe_to_policies(&mut frame);
+        Some(frame)
     }
 
     fn take_frame(&self, stream: StreamRef) -> Option<OutgoingFrame> {
@@ -651,6 +682,7 @@ impl StreamHost for Driver {
         let mut frame = self.take_saved_frame(stream)?;
         let now = self.clock.now();
         frame.set_send_time(now);
+        self.subscribe_to_policies(&mut frame);
         if frame.is_for_leader() && frame.open_session.is_none() {
             frame.attempts = self.telemetry.take_attempts(now);
         }

@@ -41,6 +41,7 @@ impl HeldFrames {
             calls: calls.collect(),
             open_session: frame.open_session.take_if(|_| is_session_saved),
             renewals: std::mem::take(&mut frame.renewals),
+            wants_heartbeats: frame.wants_heartbeats,
             ..OutgoingFrame::default()
         };
         let may_be_dropped = frame.open_session.is_none() && frame.operations.is_empty();

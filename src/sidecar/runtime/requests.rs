@@ -291,6 +291,10 @@ impl Sidecar for Driver {
         self.step(|state, now| state.lock_manager.mode_view(now))
     }
 
+    fn end_rest(&self) {
+        self.step(|state, now| state.lock_manager.end_rest(now));
+    }
+
     fn current_mode(&self) -> SidecarMode {
         // Each step records the mode, and every request makes a step before its response.
         self.mode_status.borrow().mode

@@ -148,6 +148,9 @@ pub trait Sidecar: Send + Sync + 'static {
     /// The mode.
     fn mode_view(&self) -> ModeView;
 
+    /// Renews the sessions that rest, so that the mode will show whether the cluster still answers.
+    fn end_rest(&self) {}
+
     /// The mode alone. Each response has it in a header, so this must be cheap.
     fn current_mode(&self) -> SidecarMode {
         self.mode_view().status.mode

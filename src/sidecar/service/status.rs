@@ -95,8 +95,10 @@ pub struct ModeView {
 pub struct SessionView {
     /// The id of the session, once it is open.
     pub session_id: Option<u64>,
-    /// Time left until the safe deadline. Zero if it has passed.
+    /// Time left until the safe deadline. Zero if it has passed, and while the session rests.
     pub safe_for: Duration,
+    /// The session's TTL, if it rests.
+    pub resting_ttl: Option<Duration>,
 }
 
 /// For `GET /v1/status`.

@@ -107,7 +107,7 @@ impl ClusterSession {
     ) -> Self {
         let key = SessionKey(rng.random());
         Self {
-            lease: SessionLease::new(config, key),
+            lease: SessionLease::new(config, key, now),
             operations: OperationQueue::new(Seq(0)),
             quorum: QuorumMonitor::new(now, no_quorum_after),
             connections: vec![NodeConnection::default(); node_count],
@@ -268,7 +268,9 @@ impl ClusterSession {
     }
 
     fn renew_sooner_for_slow_disk(&mut self, now: Instant) {
-        if let Some(Slowness::Disk(_) | Slowness::SpareDisk(_)) = self.quorum.slowness() {
+        if let Some(Slowness::Disk(_) | Slowness::SpareDisk(_)) = self.quorum.slowness()
+            && !self.lease.is_resting()
+        {
             let ttl = self.lease.config().ttl;
             self.lease.renew_by(now + ttl / SLOW_DISK_RENEWALS_PER_TTL);
         }
@@ -311,6 +313,15 @@ impl ClusterSession {
         self.lease.renew_by(now);
     }
 
+    pub fn is_resting(&self) -> bool {
+        self.lease.is_resting()
+    }
+
+    /// See [`SessionLease::record_use`].
+    pub fn record_use(&mut self, now: Instant) {
+        self.lease.record_use(now);
+    }
+
     /// Whether the session uses this stream.
     pub fn is_attached_to(&self, stream: StreamRef) -> bool {
         self.lease.is_attached_to(stream)
@@ -338,9 +349,12 @@ impl ClusterSession {
             return RenewalEffect::None;
         }
         match response.outcome {
-            RenewalOutcome::Renewed(ttl) => {
+            RenewalOutcome::Renewed(ttl) | RenewalOutcome::Resting(ttl) => {
                 let was_safe = self.safe_deadline(now).is_some();
                 let was_reported = self.lease.handle_renewed(now, response.number, ttl);
+                if response.outcome == RenewalOutcome::Resting(ttl) {
+                    self.lease.start_rest(now);
+                }
                 match !was_safe && self.safe_deadline(now).is_some() {
                     true => RenewalEffect::SafeAgain { was_reported },
                     false => RenewalEffect::Confirmed,

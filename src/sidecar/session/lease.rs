@@ -1,5 +1,6 @@
 //! The lease of the sidecar's session with the cluster. Only the acknowledgement of a renewal moves the safe deadline,
-//! and it counts from when that renewal was sent (rule L1 in docs/internals/protocol.md).
+//! and it counts from when that renewal was sent (rule L1 in docs/internals/protocol.md). A session that is not used
+//! rests: it has neither renewals nor a safe deadline (rule L10).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,6 +52,9 @@ pub struct SessionLease {
     unanswered_renewals: BTreeMap<RenewalNumber, Instant>,
     renew_at: Option<Instant>,
     binding: StreamBinding,
+    used_at: Instant,
+    /// The cluster keeps the session without renewals.
+    is_resting: bool,
 }
 
 /// The stream that the session uses.
@@ -77,7 +81,7 @@ pub enum AttachOutcome {
 
 impl SessionLease {
     /// No session.
-    pub fn new(config: SessionConfig, key: SessionKey) -> Self {
+    pub fn new(config: SessionConfig, key: SessionKey, now: Instant) -> Self {
         Self {
             config,
             key,
@@ -91,6 +95,8 @@ impl SessionLease {
             unanswered_renewals: BTreeMap::new(),
             renew_at: None,
             binding: StreamBinding::None { not_before: None },
+            used_at: now,
+            is_resting: false,
         }
     }
 
@@ -102,7 +108,7 @@ impl SessionLease {
             was_opened: true,
             safe_deadline: Some(now),
             jeopardy_reported: true,
-            ..Self::new(config, saved.key)
+            ..Self::new(config, saved.key, now)
         }
     }
 
@@ -274,6 +280,7 @@ impl SessionLease {
             generation: self.generation,
             number: self.last_renewal,
             acked: self.last_answered_renewal,
+            requests_rest: self.is_unused(now),
         })
     }
 
@@ -283,6 +290,7 @@ impl SessionLease {
         let Some(sent) = self.unanswered_renewals.remove(&number) else {
             return false;
         };
+        self.is_resting = false;
         self.last_answered_renewal = self.last_answered_renewal.max(number);
         // An earlier renewal that is not answered yet can only give an earlier deadline.
         self.unanswered_renewals.retain(|open, _| *open > number);
@@ -295,6 +303,32 @@ impl SessionLease {
             return true;
         }
         false
+    }
+
+    /// The cluster has agreed to a rest. Stops the renewals, unless the session was used since the request.
+    pub fn start_rest(&mut self, now: Instant) {
+        if self.is_unused(now) {
+            self.is_resting = true;
+            self.safe_deadline = None;
+            self.renew_at = None;
+        }
+    }
+
+    pub fn is_resting(&self) -> bool {
+        self.is_resting
+    }
+
+    /// The sidecar needs the session. After a rest, the next frame has a renewal, and its acknowledgement brings the safe deadline.
+    pub fn record_use(&mut self, now: Instant) {
+        self.used_at = now;
+        if std::mem::take(&mut self.is_resting) {
+            self.renew_by(now);
+        }
+    }
+
+    /// A shorter time would save little: to end a rest and to start the next one takes two renewals.
+    fn is_unused(&self, now: Instant) -> bool {
+        now.since(self.used_at) >= self.config.ttl
     }
 
     /// Sends the next renewal at this time at the latest.

@@ -47,6 +47,7 @@ impl Table {
             generation,
             last_renewal: RenewalNumber(0),
             recalls_unacked_since: None,
+            is_resting: false,
             last_seq: Seq(0),
             acked_seq: Seq(0),
             end_cause: None,
@@ -149,6 +150,7 @@ impl Table {
         context: &mut ApplyContext,
         renewal: &Renewal,
     ) -> RenewalReply {
+        let is_resting = renewal.requests_rest && self.may_rest(renewal.session);
         let Some(session) = self.live_session_mut(renewal.session) else {
             return RenewalReply::UnknownSession;
         };
@@ -165,6 +167,7 @@ impl Table {
             session.recalls_unacked_since = None;
         }
         session.last_renewal = renewal.number;
+        session.is_resting = is_resting;
         let ttl_ms = session.ttl_ms;
         if self.repeat_recalls(context, renewal.session)
             && let Some(session) = self.sessions.get_mut(&renewal.session)
@@ -177,9 +180,33 @@ impl Table {
             renewal: renewal.number,
             ttl_ms,
         });
-        RenewalReply::Renewed {
-            number: renewal.number,
-            ttl_ms,
+        let number = renewal.number;
+        match is_resting {
+            true => RenewalReply::Resting { number, ttl_ms },
+            false => RenewalReply::Renewed { number, ttl_ms },
+        }
+    }
+
+    /// Whether nobody would have to wait for the end of this session.
+    pub(crate) fn may_rest(&self, id: SessionId) -> bool {
+        let is_empty = || self.next_ending_claim(id).is_none() && !self.has_consents_of(id);
+        self.has(Feature::RestingSessions) && is_empty()
+    }
+
+    /// Starts the lease of a resting session, which is about to get a claim. The renewal that the sidecar has sent with the
+    /// request may be applied later, or never.
+    pub(crate) fn end_rest(&mut self, context: &mut ApplyContext, id: SessionId) {
+        if let Some(session) = self.live_session_mut(id)
+            && session.is_resting
+            && !mutants::is_active(Mutant::HolderRests)
+        {
+            session.is_resting = false;
+            context.effects.push(Effect::StartSessionTimer {
+                session: id,
+                renewal: session.last_renewal,
+                ttl_ms: session.ttl_ms,
+            });
+            self.dirty_keys.insert(StoredKey::Session(id));
         }
     }
 
@@ -231,6 +258,7 @@ impl Table {
             operation.session,
             operation.acked.min(Seq(expected.0 - 1)).max(overflow),
         );
+        self.end_rest(context, operation.session);
         let reply = self.dispatch_operation(context, operation);
         if self.session(operation.session).is_some() {
             self.keep_replies(operation, last, &reply);

@@ -136,6 +136,11 @@ impl Table {
         }
     }
 
+    pub(crate) fn has_consents_of(&self, session: SessionId) -> bool {
+        let (first, last) = ClaimRef::range_of(session);
+        self.pending_consents.range(first..=last).next().is_some()
+    }
+
     /// The claims of a session end with it.
     pub(crate) fn drop_consents_of(&mut self, context: &mut ApplyContext, session: SessionId) {
         let (first, last) = ClaimRef::range_of(session);

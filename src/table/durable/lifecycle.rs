@@ -26,6 +26,7 @@ impl Table {
         if self.session(take.session).is_none() {
             return DurableReply::UnknownSession;
         }
+        self.end_rest(context, take.session);
         let id = &self.taken_id(take);
         if let Some(claim) = self.leases.claim_of(id) {
             let lease = self.leases.get(claim);

@@ -335,6 +335,12 @@ fn leases_agree_with_claims(table: &Table) -> Result<(), String> {
 /// Every claim belongs to an existing session and was requested by one of its operations. A durable claim needs its session
 /// only until the grant is confirmed.
 fn no_dead_session_holds_or_waits(table: &Table) -> Result<(), String> {
+    // The sidecar of a resting session may have died long ago.
+    for (id, session) in table.sessions() {
+        ensure(!session.is_resting || table.may_rest(id), || {
+            format!("session {id} rests, but has claims")
+        })?;
+    }
     for name in table.claims.keys() {
         if let Some(lease) = table.leases.get(*name) {
             let is_confirmed = lease.number > RenewalNumber(0);

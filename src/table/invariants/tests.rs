@@ -70,6 +70,7 @@ fn session(id: u64, seq: u64) -> Session {
         generation: Generation(1),
         last_renewal: RenewalNumber(0),
         recalls_unacked_since: None,
+        is_resting: false,
         last_seq: Seq(seq),
         acked_seq: Seq(seq - 1),
         end_cause: None,

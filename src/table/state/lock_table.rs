@@ -213,6 +213,8 @@ pub struct Session {
     pub last_renewal: RenewalNumber,
     /// The first renewal whose reply repeated recalls that are not acknowledged.
     pub recalls_unacked_since: Option<RenewalNumber>,
+    /// The session has no claims, and lives without renewals for as long as its sidecar is connected to the leader.
+    pub is_resting: bool,
     pub last_seq: Seq,
     /// Replies up to this number are dropped.
     pub acked_seq: Seq,

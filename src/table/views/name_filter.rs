@@ -7,7 +7,7 @@ use crate::id::LockName;
 
 /// All names that start with one of some prefixes. A read skips the other names without looking at them, so the locks of
 /// one team do not use up the limits of another team's reads.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NameFilter {
     /// Sorted. None starts with another.
     prefixes: Vec<String>,

@@ -367,6 +367,7 @@ convert_struct!(Session <=> disk::Session {
     last_seq,
     acked_seq,
     recalls_unacked_since as zero_if_none,
+    is_resting,
     end_cause as zero_if_none,
 });
 

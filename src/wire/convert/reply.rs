@@ -30,6 +30,7 @@ pub fn encode_renewal_reply(
         number,
         match reply {
             RenewalReply::Renewed { ttl_ms, .. } => Wire::RenewedTtlMs(*ttl_ms),
+            RenewalReply::Resting { ttl_ms, .. } => Wire::RestingTtlMs(*ttl_ms),
             RenewalReply::UnknownSession => Wire::UnknownSession(true),
             RenewalReply::Superseded => Wire::Superseded(true),
         },
@@ -61,6 +62,7 @@ pub fn decode_renewal_reply(
     let number = RenewalNumber(reply.number);
     let outcome = match require("RenewalReply.outcome", reply.outcome)? {
         Wire::RenewedTtlMs(ttl_ms) => NodeAnswer::Decided(RenewalReply::Renewed { number, ttl_ms }),
+        Wire::RestingTtlMs(ttl_ms) => NodeAnswer::Decided(RenewalReply::Resting { number, ttl_ms }),
         Wire::UnknownSession(_) => NodeAnswer::Decided(RenewalReply::UnknownSession),
         Wire::Superseded(_) => NodeAnswer::Decided(RenewalReply::Superseded),
         Wire::NotLeader(_) => NodeAnswer::NotLeader,

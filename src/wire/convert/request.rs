@@ -35,6 +35,7 @@ impl From<&Renewal> for v1::Renewal {
             generation: renewal.generation.0,
             number: renewal.number.0,
             acked: renewal.acked.0,
+            requests_rest: renewal.requests_rest,
         }
     }
 }
@@ -47,6 +48,7 @@ impl From<v1::Renewal> for Renewal {
             generation: Generation(renewal.generation),
             number: RenewalNumber(renewal.number),
             acked: RenewalNumber(renewal.acked),
+            requests_rest: renewal.requests_rest,
         }
     }
 }

@@ -18,7 +18,7 @@ pub mod token;
 pub mod waits;
 
 pub use any_query::{AnyOutput, AnyQuery, ErasedQuery, ListedQuery};
-pub use name_prefix::NamePrefix;
+pub use name_prefix::{NamePrefix, SHARED_PREFIXES_MAX};
 pub use page::Page;
 pub use query::{Access, Query, QuerySource, Scope};
 

@@ -9,7 +9,7 @@ use sidelock_table::id::LockName;
 use sidelock_table::views::name_filter::NameFilter;
 
 /// A node compares each name that it reads for a sidecar with all of them.
-pub(super) const SHARED_PREFIXES_MAX: usize = 32;
+pub const SHARED_PREFIXES_MAX: usize = 32;
 
 /// By default, names stay as they are.
 #[derive(Debug, Clone, Default)]

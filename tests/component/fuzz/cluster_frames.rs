@@ -43,6 +43,7 @@ pub fn frame(dice: &mut Dice, received: &mut ReceivedFrames) -> v1::CoreFrame {
         trust_bundle: bytes::Bytes::new(),
         members: None,
         policies: None,
+        policy_changes: None,
         predecessors: Vec::new(),
         restored_at: 0,
         region: String::new(),
@@ -109,6 +110,7 @@ fn renewed(dice: &mut Dice, received: &ReceivedFrames) -> v1::RenewalReply {
         0 => Outcome::UnknownSession(true),
         1 => Outcome::Superseded(true),
         2 => Outcome::NotLeader(true),
+        3 => Outcome::RestingTtlMs(dice.usual_or_any32(&[10_000])),
         _ => Outcome::RenewedTtlMs(dice.usual_or_any32(&[10_000])),
     };
     v1::RenewalReply {

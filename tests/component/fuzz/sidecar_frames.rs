@@ -97,6 +97,7 @@ pub fn renewal(dice: &mut Dice, known: &KnownState) -> v1::Renewal {
             number
         },
         acked: dice.usual_or_any(&[0, known.renewal]),
+        requests_rest: dice.once_in(3),
     }
 }
 
@@ -323,6 +324,8 @@ pub fn frame(dice: &mut Dice, known: &KnownState) -> v1::SidecarFrame {
         ready_for_grants: dice.once_in(2),
         last_commit: None,
         credentials: None,
+        wants_heartbeats: false,
+        policy_subscription: None,
         open: dice.once_in(2).then(|| open(dice, 1, 1)),
         renewals: (0..dice.below(2)).map(|_| renewal(dice, known)).collect(),
         operations: (0..=dice.below(3))

@@ -14,6 +14,7 @@ mod outages;
 mod overload;
 mod queries;
 mod restarts;
+mod rests;
 mod sessions;
 use sidelock_testkit::sidecar::test_bench;
 mod waits;

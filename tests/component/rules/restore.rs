@@ -60,6 +60,7 @@ fn a_restore_ends_all_sessions_and_their_claims() {
         generation: Generation(1),
         number: RenewalNumber(1),
         acked: RenewalNumber(0),
+        requests_rest: false,
     }]));
     assert_eq!(reply.0, Reply::Renewed(vec![RenewalReply::UnknownSession]));
     assert_eq!(test.table.origin().predecessors, ["old".into()]);

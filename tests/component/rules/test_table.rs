@@ -187,6 +187,7 @@ impl TestTable {
             generation: Generation(1),
             number: RenewalNumber(number),
             acked: RenewalNumber(0),
+            requests_rest: false,
         };
         match self.apply(Command::Renew(vec![renewal])) {
             (Reply::Renewed(replies), effects) => (replies[0], effects),

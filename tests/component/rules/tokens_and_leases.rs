@@ -272,6 +272,7 @@ fn messages_of_another_generation_are_refused() {
         generation: Generation(2),
         number: RenewalNumber(1),
         acked: RenewalNumber(0),
+        requests_rest: false,
     };
     let (reply, _) = test.apply(Command::Renew(vec![renewal]));
     assert_eq!(reply, Reply::Renewed(vec![RenewalReply::Superseded]));

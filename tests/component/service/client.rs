@@ -235,6 +235,7 @@ impl Client {
             generation: self.generation,
             number,
             acked: 0,
+            requests_rest: false,
         };
         self.send(v1::SidecarFrame {
             renewals: vec![renewal],

@@ -693,7 +693,7 @@ proptest! {
         session: u64, generation: u32, number: u64, acked: u64, ttl_ms: u32, kind in 0..3,
     ) {
         let (session, number) = (SessionId(session), RenewalNumber(number));
-        let renewal = Renewal { session, generation: Generation(generation), number, acked: RenewalNumber(acked) };
+        let renewal = Renewal { session, generation: Generation(generation), number, acked: RenewalNumber(acked), requests_rest: acked % 2 == 1 };
         prop_assert_eq!(Renewal::from(through_bytes(v1::Renewal::from(&renewal))), renewal);
         let reply = match kind {
             0 => RenewalReply::Renewed { number, ttl_ms },

@@ -134,6 +134,7 @@ fn after_a_reload_every_session_has_its_full_ttl() {
             generation: Generation(1),
             number: RenewalNumber(9),
             acked: RenewalNumber(0),
+            requests_rest: false,
         }]),
     );
     let mut expiry = ExpiryTimers::default();

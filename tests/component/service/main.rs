@@ -7,4 +7,6 @@ mod expiry;
 mod leases;
 mod messages;
 mod overload;
+mod policy_feed;
+mod rests;
 mod sessions;

@@ -75,6 +75,7 @@ impl Leader {
             generation: Generation(1),
             number: RenewalNumber(1),
             acked: RenewalNumber(0),
+            requests_rest: false,
         };
         self.0.push_renewal(renewal, Label(label));
     }

@@ -7,6 +7,7 @@ mod delegations;
 mod drain;
 mod durable;
 mod hot_locks;
+mod idle;
 mod late_nodes;
 mod members;
 mod net;

@@ -290,6 +290,7 @@ impl Run {
 fn renewal_name(reply: &RenewalReply) -> &'static str {
     match reply {
         RenewalReply::Renewed { .. } => "renewed",
+        RenewalReply::Resting { .. } => "renewed: resting",
         RenewalReply::UnknownSession => "renewed: unknown",
         RenewalReply::Superseded => "renewed: superseded",
     }

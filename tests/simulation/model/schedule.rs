@@ -301,6 +301,7 @@ fn other_commands(
                 let session = random.pick(&model.sessions).unwrap_or(session);
                 let is_stale = random.percent(20);
                 Renewal {
+                    requests_rest: false,
                     session: if random.percent(95) {
                         session.id
                     } else {

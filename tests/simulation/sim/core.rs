@@ -116,7 +116,9 @@ impl World {
             else {
                 panic!("unexpected reply to the opening of a session")
             };
+            self.detach(pod);
             self.pods[pod].session = Some(session);
+            self.expiry.record_attach(session);
             let attachment = self.table.session_snapshot(session).expect("it is open");
             let frame = v1::CoreFrame {
                 attached: Some((&attachment).into()),

@@ -15,6 +15,7 @@ mod queue_order;
 use sidelock_testkit::sidecar::random_claims;
 mod recovery;
 mod releases;
+mod rests;
 use sidelock_testkit::sidecar::settings;
 use sidelock_testkit::sidecar::trace;
 mod world;

@@ -12,10 +12,10 @@ use crate::world::World;
 
 impl World {
     pub fn connect(&mut self, pod: usize) {
+        self.detach(pod);
         let one = &mut self.pods[pod];
         one.stream += 1;
         one.up = true;
-        one.session = None;
         one.to_core.clear();
         one.to_pod.clear();
         let (now, stream) = (self.clock(pod), self.stream(pod));
@@ -32,12 +32,18 @@ impl World {
         self.send_to_pod(pod, leader);
     }
 
+    pub fn detach(&mut self, pod: usize) {
+        if let Some(session) = self.pods[pod].session.take() {
+            self.expiry.record_detach(session);
+        }
+    }
+
     pub fn cut(&mut self, pod: usize) {
+        self.detach(pod);
         let (now, stream) = (self.clock(pod), self.stream(pod));
         let one = &mut self.pods[pod];
         if one.up {
             one.up = false;
-            one.session = None;
             one.to_core.clear();
             one.to_pod.clear();
             one.queries.clear();

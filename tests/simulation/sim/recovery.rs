@@ -36,6 +36,7 @@ impl World {
                         manager.release(now, &view.claim_id);
                     }
                 }
+                self.save_records(pod);
             }
             let idle = self.pods.iter().all(|pod| pod.manager.is_idle());
             if live == 0 && idle {

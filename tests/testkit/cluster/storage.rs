@@ -109,6 +109,7 @@ impl Workload {
                 generation: session.generation,
                 number: RenewalNumber(session.renewal),
                 acked: RenewalNumber(0),
+                requests_rest: false,
             }]);
         }
         session.seq += 1;

@@ -178,7 +178,7 @@ impl Bench {
         loop {
             self.step(|_, _| ());
             let next = self.manager.next_wake(self.now());
-            let next = next.map_or(end, |at| at.since_boot().as_millis() as u64 + 1);
+            let next = next.map_or(u64::MAX, |at| at.since_boot().as_millis() as u64 + 1);
             if next > end {
                 break;
             }

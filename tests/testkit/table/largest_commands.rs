@@ -100,6 +100,7 @@ fn renew() -> LargestCommand {
         generation: Generation(1),
         number: RenewalNumber(1),
         acked: RenewalNumber(0),
+        requests_rest: false,
     });
     LargestCommand::new(test, Command::Renew(renewals.collect()))
 }

@@ -233,6 +233,7 @@ impl Script {
                 generation: Generation(small("generation").unwrap_or(1)),
                 number: RenewalNumber(number("number")?),
                 acked: RenewalNumber(0),
+                requests_rest: false,
             }]),
             "expire" => Command::Expire {
                 session: self.session(words[0]),

@@ -8,7 +8,7 @@ use crate::config::duration;
 
 /// Share locks among several clusters, and move them
 ///
-/// One cluster is enough for most. Locks move in 1,024 hash slots: that of the {tag} in their names, else of the whole name.
+/// Most installations need only one cluster. Locks move in 1,024 hash slots. A lock's slot is the hash of the {tag} in its name, or of the whole name if it has no tag.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP)]
 pub struct Args {

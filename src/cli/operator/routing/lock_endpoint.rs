@@ -12,8 +12,7 @@ use crate::cli::tls_args::TlsArgs;
 pub struct EndpointOptions {
     #[command(flatten)]
     sidecar: SidecarEndpoint,
-    /// Operator address of a node, to ask it instead of a sidecar. With only the variable, a running sidecar still
-    /// answers if it has a name prefix, or if you have no certificate
+    /// Operator address of a node. Pass the flag to force a query to a node. The environment variable alone may still use the sidecar
     #[arg(long, value_name = "URL", env = "SIDELOCK_CORE_URL")]
     core_url: Option<String>,
     #[command(flatten)]

@@ -167,6 +167,16 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
         Ok(())
     }
 
+    /// Whether renewals of sessions wait.
+    pub fn has_renewals(&self) -> bool {
+        !self.renewals.is_empty()
+    }
+
+    /// Whether nothing waits but renewals of sessions.
+    pub fn has_only_renewals(&self) -> bool {
+        self.lease_renewals.len() + self.commands.len() + self.timer_commands.len() == 0
+    }
+
     pub fn has_lease_renewals(&self) -> bool {
         self.lease_renewals.len() > 0
     }

@@ -1,0 +1,67 @@
+//! The times of one stream: when it owes a heartbeat, and whether a renewal can wait for company.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::proposer::RENEWAL_DELAY_MAX;
+use crate::timings::timer_now;
+use sidelock_wire::HEARTBEAT_INTERVAL;
+
+#[derive(Debug)]
+pub struct StreamTimers {
+    sent_at: Instant,
+    wants_heartbeats: bool,
+    /// May be due earlier than the heartbeat, so that a busy stream does not set it for each frame.
+    heartbeat: Option<Pin<Box<Sleep>>>,
+    /// Until then, the next renewal is early. `None` before the first renewal of an attached session.
+    early_until: Option<Instant>,
+    session_ttl: Duration,
+}
+
+impl StreamTimers {
+    pub fn new() -> Self {
+        Self {
+            sent_at: timer_now(),
+            wants_heartbeats: false,
+            heartbeat: None,
+            early_until: None,
+            session_ttl: Duration::ZERO,
+        }
+    }
+
+    pub fn record_sent(&mut self) {
+        self.sent_at = timer_now();
+    }
+
+    pub fn set_wants_heartbeats(&mut self, wants_heartbeats: bool) {
+        self.wants_heartbeats = wants_heartbeats;
+    }
+
+    /// Returns when the stream must send a frame. Safe to cancel.
+    pub async fn heartbeat_due(&mut self) {
+        if !self.wants_heartbeats {
+            return std::future::pending().await;
+        }
+        let due = self.sent_at + HEARTBEAT_INTERVAL;
+        let timer = self
+            .heartbeat
+            .get_or_insert_with(|| Box::pin(sleep_until(due)));
+        timer.as_mut().await;
+        timer.as_mut().reset(due);
+        timer.await;
+    }
+
+    pub fn record_attach(&mut self, session_ttl: Duration) {
+        (self.session_ttl, self.early_until) = (session_ttl, None);
+    }
+
+    /// Returns whether the renewal is early: even after twice the longest delay, half of the lease is left.
+    pub fn record_renewal(&mut self) -> bool {
+        let now = timer_now();
+        let early_for = (self.session_ttl / 2).saturating_sub(2 * RENEWAL_DELAY_MAX);
+        let until = self.early_until.replace(now + early_for);
+        until.is_some_and(|until| now < until)
+    }
+}

@@ -123,6 +123,12 @@ impl Claims {
             .map(|(key, claim)| (*key, claim.as_ref()))
     }
 
+    /// The claims with a greater key. With `None`, all claims.
+    pub fn after_key(&self, key: Option<ClaimKey>) -> impl Iterator<Item = (ClaimKey, &Claim)> {
+        let claims = self.by_key.range(ClaimKey(key.map_or(0, |it| it.0 + 1))..);
+        claims.map(|(key, claim)| (*key, claim.as_ref()))
+    }
+
     /// Claims by their shown id, after this one.
     pub fn iter_by_id(&self, after: Option<ClaimId>) -> impl Iterator<Item = &Claim> {
         let range = (

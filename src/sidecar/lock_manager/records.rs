@@ -1,10 +1,13 @@
 //! Creates the records for the state directory, and restores a lock manager from them.
 
 use super::state::{LockManager, LockManagerConfig};
+use crate::claims::claim::Claim;
 use crate::cluster_client::cluster_identity::ClusterLineage;
+use crate::ids::ClaimKey;
 use crate::recovery::claim_record::{load_claim, save_claim};
 use crate::recovery::record::{LatestTokens, SavedClaim, SavedPhase, SavedRecord, SavedState};
 use crate::recovery::resume::InheritedState;
+use crate::recovery::snapshot_draft::SnapshotSource;
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
 use sidelock_table::id::ClaimId;
@@ -72,11 +75,22 @@ impl LockManager {
 
     /// Everything that a new state file must have.
     pub fn snapshot_records(&self, now: Instant) -> Vec<SavedRecord> {
-        self.snapshot(now).collect()
+        let claims = self
+            .claims
+            .iter()
+            .filter_map(|(_, claim)| save_claim(claim));
+        let claims = claims.map(|claim| SavedRecord::Claim(Box::new(claim)));
+        // The record of a claim replaces that of a tombstone with its id.
+        self.head_records(now).chain(claims).collect()
+    }
+}
+
+impl SnapshotSource for LockManager {
+    fn claims_after(&self, key: Option<ClaimKey>) -> impl Iterator<Item = (ClaimKey, &Claim)> {
+        self.claims.after_key(key)
     }
 
-    /// As [`Self::snapshot_records`], one record at a time.
-    pub fn snapshot(&self, now: Instant) -> impl Iterator<Item = SavedRecord> {
+    fn head_records(&self, now: Instant) -> impl Iterator<Item = SavedRecord> {
         let delegations = self.delegations.iter();
         let delegations = delegations.filter_map(|(_, lock)| lock.delegation());
         let latest_tokens = delegations.map(|delegation| {
@@ -86,10 +100,6 @@ impl LockManager {
             };
             SavedRecord::LatestTokens(delegation.seq, tokens)
         });
-        let claims = self
-            .claims
-            .iter()
-            .filter_map(|(_, claim)| save_claim(claim));
         let mut bytes_left = ENDED_CLAIMS_BYTES_MAX;
         let ended = self.claims.latest_tombstones(now);
         let ended = ended
@@ -104,14 +114,12 @@ impl LockManager {
                 }
                 claim
             });
-        // The record of a claim replaces that of a tombstone with its id.
-        let claims = ended.chain(claims);
         let session = SavedRecord::Session(self.session.saved(), self.lineage().clone());
         std::iter::once(session)
             .chain(latest_tokens)
             .chain(self.give_backs.records())
             .chain(self.recovery.inherited_records())
-            .chain(claims.map(|claim| SavedRecord::Claim(Box::new(claim))))
+            .chain(ended.map(|claim| SavedRecord::Claim(Box::new(claim))))
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 use super::record::SavedRecord;
+use super::snapshot_draft::{SnapshotDraft, SnapshotSource};
 use super::state_dir::{StateDir, StateFile, encode_records, encode_records_into};
 pub use super::write_barriers::Barrier;
 use super::write_barriers::WriteBarriers;
@@ -32,6 +33,7 @@ pub struct StateWriter {
 struct InlineWriter {
     target: Target,
     buffer: Vec<u8>,
+    draft: Option<SnapshotDraft>,
 }
 
 struct Shared {
@@ -48,6 +50,8 @@ struct WriteQueue {
     next: Option<Write>,
     /// The next write must be a snapshot, and the lock manager has not provided it yet.
     needs_snapshot: bool,
+    /// The next snapshot, from when the file has grown too much. Records are appended to the file meanwhile.
+    draft: Option<SnapshotDraft>,
     is_writing: bool,
     /// No further record is accepted.
     is_closed: bool,
@@ -85,6 +89,7 @@ impl StateWriter {
                 inline: Some(Mutex::new(InlineWriter {
                     target,
                     buffer: Vec::new(),
+                    draft: None,
                 })),
             });
         }
@@ -120,15 +125,10 @@ impl StateWriter {
         })
     }
 
-    /// Takes the records of a step. `snapshot` returns everything that a new file must have after that step.
-    pub fn save<S: IntoIterator<Item = SavedRecord>>(
-        &self,
-        now: Instant,
-        records: &[SavedRecord],
-        snapshot: impl Fn() -> S,
-    ) {
+    /// Takes the records of a step. `source` has the state after that step.
+    pub fn save(&self, now: Instant, records: &[SavedRecord], source: &impl SnapshotSource) {
         if let Some(mut inline) = self.inline() {
-            return inline.save(records, snapshot);
+            return inline.save(now, records, source);
         }
         let mut queue = self.shared.queue();
         if queue.is_closed {
@@ -139,7 +139,10 @@ impl StateWriter {
             queue.append(records);
             queue.track(records);
         }
-        if queue.provide_snapshot(snapshot) || !records.is_empty() {
+        if let Some(draft) = &mut queue.draft {
+            draft.advance(records, source);
+        }
+        if queue.provide_snapshot(now, source) || !records.is_empty() {
             drop(queue);
             self.shared.has_work.notify_one();
         }
@@ -221,12 +224,8 @@ impl Drop for StateWriter {
 }
 
 impl InlineWriter {
-    fn save<S: IntoIterator<Item = SavedRecord>>(
-        &mut self,
-        records: &[SavedRecord],
-        snapshot: impl Fn() -> S,
-    ) {
-        let (Target::Open(file), [_, ..]) = (&mut self.target, records) else {
+    fn save(&mut self, now: Instant, records: &[SavedRecord], source: &impl SnapshotSource) {
+        let Target::Open(file) = &mut self.target else {
             return;
         };
         encode_records_into(&mut self.buffer, records);
@@ -234,8 +233,10 @@ impl InlineWriter {
         self.buffer.clear();
         self.buffer.shrink_to(KEPT_BUFFER_BYTES);
         if !is_written || file.needs_rewrite() {
-            self.target
-                .write(Write::Replace(encode_records(snapshot())));
+            self.draft.get_or_insert_default().advance(records, source);
+        }
+        if let Some(draft) = self.draft.take_if(|it| !is_written || it.is_complete()) {
+            self.target.write(Write::Replace(draft.finish(now, source)));
         }
     }
 }
@@ -287,11 +288,14 @@ impl Shared {
             queue.barriers.on_written(barrier);
             self.written.send_replace(barrier);
         }
+        if file.needs_rewrite() {
+            queue.draft.get_or_insert_default();
+        }
         // A failed append may have found the directory full of outdated records.
-        if (!is_written || file.needs_rewrite()) && !queue.is_closed {
+        if (!is_written || queue.has_complete_draft()) && !queue.is_closed {
             (queue.next, queue.needs_snapshot) = (None, true);
         }
-        if has_held_frames || queue.needs_snapshot {
+        if has_held_frames || queue.needs_snapshot || queue.draft.is_some() {
             self.wants_step.notify_one();
         }
     }
@@ -319,19 +323,22 @@ impl WriteQueue {
             Some(Write::Append(bytes)) if bytes.len() < QUEUED_BYTES_MAX => bytes.extend(encoded),
             // A snapshot is queued only while the thread is free, so it does not wait long.
             Some(Write::Replace(bytes)) => bytes.extend(encoded),
-            Some(_) => (self.next, self.needs_snapshot) = (None, true),
+            // The write may hang, and the draft would grow for as long.
+            Some(_) => (self.next, self.draft, self.needs_snapshot) = (None, None, true),
             None => self.next = Some(Write::Append(encoded)),
         }
     }
 
+    fn has_complete_draft(&self) -> bool {
+        self.draft.as_ref().is_some_and(SnapshotDraft::is_complete)
+    }
+
     /// Returns whether a snapshot was queued. None is made during a write, which may hang.
-    fn provide_snapshot<S: IntoIterator<Item = SavedRecord>>(
-        &mut self,
-        snapshot: impl Fn() -> S,
-    ) -> bool {
-        let is_due = self.needs_snapshot && !self.is_writing;
+    fn provide_snapshot(&mut self, now: Instant, source: &impl SnapshotSource) -> bool {
+        let is_due = (self.needs_snapshot || self.has_complete_draft()) && !self.is_writing;
         if is_due {
-            self.next = Some(Write::Replace(encode_records(snapshot())));
+            let draft = self.draft.take().unwrap_or_default();
+            self.next = Some(Write::Replace(draft.finish(now, source)));
             self.needs_snapshot = false;
         }
         is_due

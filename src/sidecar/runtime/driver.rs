@@ -453,7 +453,7 @@ impl Driver {
     fn save_changes(&self, state: &mut DriverState, now: Instant) {
         if let Some(writer) = &self.state_writer {
             let records = state.lock_manager.take_records();
-            writer.save(now, &records, || state.lock_manager.snapshot(now));
+            writer.save(now, &records, &state.lock_manager);
             let are_delayed = state.held_frames.are_delayed(writer, now);
             state.lock_manager.set_frames_delayed(now, are_delayed);
         }

@@ -15,6 +15,7 @@ mod overload;
 mod queries;
 mod restarts;
 mod sessions;
+mod state_rewrites;
 use sidelock_testkit::sidecar::test_bench;
 mod waits;
 mod withdrawals;

@@ -1,11 +1,16 @@
-//! The latency of one pod while 100,000 claims of a killed pod expire at once.
+//! The latency of one pod while 100,000 claims of a killed pod expire at once, and how soon it gets the last of their locks.
 
 use std::time::Duration;
+
+use anyhow::ensure;
+use hyper::Method;
+use serde_json::json;
+use sidelock::platform::clock::{BootClock, Clock};
 
 use super::bench::loaded;
 use super::bench::{Bench, Case};
 use crate::clients::bulk_claims::claim_many;
-use crate::clients::http;
+use crate::clients::http::{self, Http};
 use crate::measure::plan::{Locks, Pace, Plan};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
 
@@ -40,10 +45,30 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         measured: Duration::from_secs(9),
         ..steady
     };
-    let (_, mut run) = loaded(&during.by("sidelock", 0), &part.target(), &part, &plan).await?;
+    let (label, target) = (during.by("sidelock", 0), part.target());
+    let last_lock = format!("held/{}", count - 1);
+    let ((_, mut run), waited) = tokio::try_join!(
+        loaded(&label, &target, &part, &plan),
+        wait_for_lock(&pods[0].url, &last_lock)
+    )?;
+    run.figures
+        .insert("last_lock_after_s".to_owned(), waited.as_secs_f64());
     let left = http::get(&pods.remove(0).url, "/v1/locks?prefix=held%2F&limit=1").await?;
     let left = left["items"].as_array().map_or(0, Vec::len);
     run.figures
         .insert("some_left".to_owned(), super::bench::number(left));
     bench.record(run)
+}
+
+/// Waits for a lock and releases it. Returns the time until the grant.
+async fn wait_for_lock(url: &str, lock: &str) -> anyhow::Result<Duration> {
+    const PATH: &str = "/v1/claims/waiter";
+    let mut http = Http::connect(url).await?;
+    let body = serde_json::to_vec(&json!({"lock": lock, "wait_ms": 30_000}))?;
+    let began = BootClock.now();
+    let answer = http.send(Method::PUT, PATH, body).await?;
+    let waited = BootClock.now().since(began);
+    ensure!(answer.status == 201, "the waiter got {}", answer.status);
+    http.send(Method::DELETE, PATH, Vec::new()).await?;
+    Ok(waited)
 }

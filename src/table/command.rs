@@ -26,6 +26,8 @@ pub enum Command {
         /// The renewal that started the timer.
         renewal: RenewalNumber,
     },
+    /// Ends claims that an ended session has left behind. Needs [`crate::version::Feature::Sweeps`].
+    Sweep(Sweep),
     /// One operation of a session, applied once and strictly in order.
     Operate(SequencedOperation),
     /// Ends a lock-delay, unless a newer one has started since.
@@ -113,6 +115,37 @@ pub enum Command {
     SetTableVersion(u32),
     /// Guides the grants of the later commands in the same log entry. Needs [`crate::version::Feature::GrantHints`].
     Hint(GrantHints),
+}
+
+impl Command {
+    /// The locks that the command tries to take.
+    pub fn requested_locks(&self) -> impl Iterator<Item = &LockName> {
+        let (acquire, compares): (_, &[Compare]) = match self {
+            Self::Operate(SequencedOperation {
+                operation:
+                    Operation::Acquire(acquire)
+                    | Operation::AcquireReserved { acquire, .. }
+                    | Operation::Delegate { acquire, .. },
+                ..
+            }) => (Some(acquire), &[]),
+            Self::Take(take) => (Some(&take.acquire), &[]),
+            Self::Transact(transaction) => (None, &transaction.compares),
+            _ => (None, &[]),
+        };
+        let locks = acquire.into_iter().flat_map(|it| &it.locks);
+        let keys = compares.iter().map(|it| &it.lock);
+        locks.map(|it| &it.name).chain(keys)
+    }
+}
+
+/// Orphans of one session; see [`crate::apply::ended_sessions`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sweep {
+    pub session: SessionId,
+    /// How much time has certainly passed since [`crate::state::lock_table::Session::ended_at`], in milliseconds. A lock-delay up to
+    /// this length is over.
+    pub ended_ms: u32,
+    pub claims: Vec<Seq>,
 }
 
 /// The leader's observations about waiters, which the table cannot make without a clock.

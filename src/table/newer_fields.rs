@@ -40,6 +40,7 @@ impl Command {
             | Self::OpenSession(_)
             | Self::Renew(_)
             | Self::Expire { .. }
+            | Self::Sweep(_)
             | Self::EndLockDelay { .. }
             | Self::Break(_)
             | Self::SetClosure { .. }

@@ -93,6 +93,9 @@ pub enum Feature {
     Teams,
     /// Any closure of a lock revokes it, not only that with the longest prefix. The field [`crate::command::Closure::forces`].
     NestedClosures,
+    /// The command [`crate::command::Command::Sweep`], and the field [`crate::state::lock_table::Session::ended_at`]. The sessions that
+    /// expire in one entry free few locks at once.
+    Sweeps,
 }
 
 impl Feature {
@@ -129,7 +132,8 @@ impl Feature {
             | Self::DatedDelays
             | Self::LastLeases
             | Self::Teams
-            | Self::NestedClosures => 4,
+            | Self::NestedClosures
+            | Self::Sweeps => 4,
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Timers for sessions and lock-delays (rules L3, L4, L5 and L9 of `docs/internals/protocol.md`). Every node runs them; only the
-//! leader proposes the commands that are due.
+//! leader proposes the commands that are due. [`super::sweeper`] ends the lock-delays.
 //!
 //! Why no session ends too early:
 //! - Every node starts a session's timer when it applies a renewal, so after the sidecar has sent it. When the timer
@@ -24,13 +24,16 @@ use sidelock_table::duration::millis_u32;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{DelayNumber, LockName, RenewalNumber, SessionId};
 use sidelock_table::state::lock_table::Table;
+use sidelock_table::version::Feature;
 
 /// How often the caller should call [`ExpiryTimers::tick`]. An expiry is late by at most this time, besides its jitter.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// Expiries in one tick, or 1280 a second, so that other requests do not have to wait.
-pub const EXPIRIES_PER_TICK: usize = 64;
-/// Ending the next part of a session with very many claims costs as much as this number of usual expiries.
-const ENDING_SESSION_WEIGHT: usize = 16;
+/// Expiries in one tick, or 10,000 a second, so that other requests do not have to wait.
+pub const EXPIRIES_PER_TICK: usize = 512;
+/// Without [`Feature::Sweeps`], an expiry also ends up to 1,024 claims, and counts as so many.
+pub const UNSWEPT_EXPIRY_WEIGHT: usize = 8;
+/// The same for ending the next part of a session with more claims.
+const ENDING_SESSION_WEIGHT: usize = 128;
 /// Timers that one tick checks within some milliseconds.
 const TIMERS_PER_TICK: usize = 4_096;
 /// After this time, a command without effect is proposed again.
@@ -44,12 +47,16 @@ const RENEWALS_PER_TTL: u32 = 3;
 pub struct ExpiryTimers {
     sessions: BTreeMap<SessionId, SessionTimer>,
     delays: BTreeMap<LockName, DelayTimer>,
-    queue: BTreeSet<(Instant, ExpiryItem)>,
-    /// Ended sessions that still have claims.
+    session_queue: BTreeSet<(Instant, SessionId)>,
+    delay_queue: BTreeSet<(Instant, LockName)>,
+    /// Whether the table has [`Feature::Sweeps`].
+    has_sweeps: bool,
+    /// Without that feature, the ended sessions that still have claims.
     ending_sessions: BTreeSet<SessionId>,
     /// When to propose that the table continues with its deferred queues; `None` if there are none.
     backlog_due: Option<Instant>,
     grace: GracePeriod,
+    last_serving_tick: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -64,13 +71,9 @@ struct SessionTimer {
 #[derive(Debug)]
 struct DelayTimer {
     delay: DelayNumber,
+    ends_at: Instant,
+    /// When to propose the end, or to propose it again.
     due: Instant,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum ExpiryItem {
-    Session(SessionId),
-    Delay(LockName),
 }
 
 impl ExpiryTimers {
@@ -88,10 +91,16 @@ impl ExpiryTimers {
         &self.grace
     }
 
+    /// The time of the last tick, if this node served then. Only a tick notices a stall, so leases count as over only up to this time.
+    pub fn last_serving_tick(&self) -> Option<Instant> {
+        self.last_serving_tick
+    }
+
     /// Starts and stops timers after an entry was applied. `now` must be read after that, so that no timer runs too short.
     /// `table` is the state after the entry.
     pub fn apply_effects(&mut self, now: Instant, table: &Table, effects: &[Effect]) {
         self.backlog_due = table.has_deferred_queues().then_some(now);
+        self.has_sweeps = table.has(Feature::Sweeps);
         let is_gone = |id: &SessionId| table.is_session_gone(*id);
         let ending = self.ending_sessions.iter().copied();
         let gone: Vec<SessionId> = ending.filter(is_gone).collect();
@@ -143,10 +152,14 @@ impl ExpiryTimers {
         *self = Self {
             grace: std::mem::take(&mut self.grace),
             backlog_due: table.has_deferred_queues().then_some(now),
+            has_sweeps: table.has(Feature::Sweeps),
             ..Self::default()
         };
         for (id, session) in table.sessions() {
             let has_ended = session.end_cause.is_some();
+            if has_ended && self.has_sweeps {
+                continue;
+            }
             let ttl_ms = if has_ended { 0 } else { session.ttl_ms };
             self.start_session_timer(now, id, session.last_renewal, ttl_ms);
         }
@@ -185,6 +198,7 @@ impl ExpiryTimers {
     /// in it.
     pub fn tick(&mut self, now: Instant, serving_term: Option<u64>) -> Vec<Command> {
         let resumes = self.grace.tick(now, serving_term);
+        self.last_serving_tick = serving_term.map(|_| now);
         if serving_term.is_none() {
             return Vec::new();
         }
@@ -200,25 +214,48 @@ impl ExpiryTimers {
         commands
     }
 
+    pub fn has_due_delays(&self, now: Instant) -> bool {
+        self.delay_queue.first().is_some_and(|(due, _)| *due <= now)
+    }
+
+    /// The lock-delays to end, at most `room`. Subtracts their number from `room`.
+    pub fn take_due_delays(
+        &mut self,
+        now: Instant,
+        room: &mut usize,
+    ) -> Vec<(LockName, DelayNumber)> {
+        let mut ended = Vec::new();
+        while *room > 0
+            && self.has_due_delays(now)
+            && let Some((_, lock)) = self.delay_queue.pop_first()
+            && let Some(timer) = self.delays.get_mut(&lock)
+        {
+            *room -= 1;
+            timer.due = now + RETRY_INTERVAL;
+            self.delay_queue.insert((timer.due, lock.clone()));
+            ended.push((lock, timer.delay));
+        }
+        ended
+    }
+
+    /// The number of a lock-delay that is over, whether or not its end was proposed.
+    pub fn overdue_delay(&self, now: Instant, lock: &LockName) -> Option<DelayNumber> {
+        let timer = self.delays.get(lock)?;
+        (timer.ends_at <= now).then_some(timer.delay)
+    }
+
     fn collect_due(&mut self, now: Instant, commands: &mut Vec<Command>) {
         let mut weight = 0;
         for _ in 0..TIMERS_PER_TICK {
-            let Some((due, item)) = self.queue.first().cloned() else {
+            let Some((due, id)) = self.session_queue.first().copied() else {
                 break;
             };
             if due > now || weight >= EXPIRIES_PER_TICK {
                 break;
             }
-            self.queue.pop_first();
-            let next = match &item {
-                ExpiryItem::Session(id) => self.expire_session(now, *id, commands, &mut weight),
-                ExpiryItem::Delay(lock) => {
-                    weight += 1;
-                    self.end_delay(now, lock, commands)
-                }
-            };
-            if let Some(next) = next {
-                self.queue.insert((next, item));
+            self.session_queue.pop_first();
+            if let Some(next) = self.expire_session(now, id, commands, &mut weight) {
+                self.session_queue.insert((next, id));
             }
         }
     }
@@ -237,10 +274,10 @@ impl ExpiryTimers {
             .grace
             .remaining(timer.due, renewal_interval, &mut timer.grace_end);
         timer.due = if grace.is_zero() {
-            *weight += if timer.ttl_ms == 0 {
-                ENDING_SESSION_WEIGHT
-            } else {
-                1
+            *weight += match (timer.ttl_ms, self.has_sweeps) {
+                (0, _) => ENDING_SESSION_WEIGHT,
+                (_, false) => UNSWEPT_EXPIRY_WEIGHT,
+                (_, true) => 1,
             };
             commands.push(Command::Expire {
                 session,
@@ -250,22 +287,6 @@ impl ExpiryTimers {
         } else {
             now + grace
         };
-        Some(timer.due)
-    }
-
-    /// Ends a lock-delay. Returns when to check it again.
-    fn end_delay(
-        &mut self,
-        now: Instant,
-        lock: &LockName,
-        commands: &mut Vec<Command>,
-    ) -> Option<Instant> {
-        let timer = self.delays.get_mut(lock)?;
-        timer.due = now + RETRY_INTERVAL;
-        commands.push(Command::EndLockDelay {
-            lock: lock.clone(),
-            number: timer.delay,
-        });
         Some(timer.due)
     }
 
@@ -281,7 +302,7 @@ impl ExpiryTimers {
             self.ending_sessions.insert(id);
         }
         let due = now + Duration::from_millis(ttl_ms.into()) + jitter(id, renewal, ttl_ms);
-        self.queue.insert((due, ExpiryItem::Session(id)));
+        self.session_queue.insert((due, id));
         let timer = SessionTimer {
             renewal,
             ttl_ms,
@@ -295,7 +316,7 @@ impl ExpiryTimers {
         let Some(timer) = self.sessions.remove(&id) else {
             return;
         };
-        self.queue.remove(&(timer.due, ExpiryItem::Session(id)));
+        self.session_queue.remove(&(timer.due, id));
         self.ending_sessions.remove(&id);
     }
 
@@ -307,11 +328,15 @@ impl ExpiryTimers {
         delay_ms: u32,
     ) {
         let due = now + Duration::from_millis(delay_ms.into());
-        let item = ExpiryItem::Delay(lock.clone());
-        if let Some(older) = self.delays.insert(lock.clone(), DelayTimer { delay, due }) {
-            self.queue.remove(&(older.due, item.clone()));
+        let timer = DelayTimer {
+            delay,
+            ends_at: due,
+            due,
+        };
+        if let Some(older) = self.delays.insert(lock.clone(), timer) {
+            self.delay_queue.remove(&(older.due, lock.clone()));
         }
-        self.queue.insert((due, item));
+        self.delay_queue.insert((due, lock.clone()));
     }
 
     /// Removes the timer of a lock-delay that the table has ended.
@@ -321,8 +346,7 @@ impl ExpiryTimers {
         };
         let current = table.lock(lock).and_then(|lock| lock.delay);
         if current.is_none_or(|current| current.number != timer.delay) {
-            self.queue
-                .remove(&(timer.due, ExpiryItem::Delay(lock.clone())));
+            self.delay_queue.remove(&(timer.due, lock.clone()));
             self.delays.remove(lock);
         }
     }

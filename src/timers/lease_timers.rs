@@ -11,16 +11,13 @@ use super::grace_period::GracePeriod;
 use super::revision_ages::RevisionAges;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::command::Command;
 use sidelock_table::durable::lease::LeaseTimer;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimRef, RenewalNumber};
 use sidelock_table::state::lock_table::Table;
 
-/// Expiries in one command, which takes less than 10 ms.
-const COMMAND_EXPIRIES_MAX: usize = 256;
-/// Expiries in one tick, or 10,000 a second, so that other requests do not have to wait.
-const EXPIRIES_PER_TICK: usize = 512;
+/// Timers that one call checks within a millisecond.
+const CHECKED_TIMERS_MAX: usize = 2_048;
 /// After an election or a stall, renewals that were under way arrive within this time. A short lease gets at most a third of its TTL.
 const GRACE_MAX: Duration = Duration::from_millis(500);
 /// After this time, an expiry without effect is proposed again.
@@ -35,6 +32,7 @@ pub struct LeaseTimers {
 #[derive(Debug)]
 struct RunningTimer {
     number: RenewalNumber,
+    lock_count: usize,
     ends_at: Instant,
     /// When to look at the timer next.
     due: Instant,
@@ -93,12 +91,24 @@ impl LeaseTimers {
         wait.is_zero().then_some(timer.number)
     }
 
-    /// The expiries that are due. Only the leader calls this.
-    pub fn take_due(&mut self, now: Instant, grace_period: &GracePeriod) -> Vec<Command> {
+    /// Whether [`Self::take_due`] has timers to check.
+    pub fn has_due(&self, now: Instant) -> bool {
+        self.queue.first().is_some_and(|(due, _)| *due <= now)
+    }
+
+    /// The claims to expire, each with its last renewal. Subtracts their locks from `room`, and stops at 0. Only the leader calls this.
+    pub fn take_due(
+        &mut self,
+        now: Instant,
+        grace_period: &GracePeriod,
+        room: &mut usize,
+    ) -> Vec<(ClaimRef, RenewalNumber)> {
         let mut expired = Vec::new();
-        while expired.len() < EXPIRIES_PER_TICK
-            && let Some((_, claim)) = self.queue.first().copied().filter(|(due, _)| *due <= now)
-        {
+        for _ in 0..CHECKED_TIMERS_MAX {
+            let first = self.queue.first().filter(|(due, _)| *due <= now);
+            let Some((_, claim)) = first.copied().filter(|_| *room > 0) else {
+                break;
+            };
             self.queue.pop_first();
             let Some(timer) = self.timers.get_mut(&claim) else {
                 continue;
@@ -106,16 +116,14 @@ impl LeaseTimers {
             let wait = grace_period.remaining(timer.due, timer.grace, &mut timer.grace_end);
             timer.due = if wait.is_zero() || !leases_need_grace() {
                 expired.push((claim, timer.number));
+                *room = room.saturating_sub(timer.lock_count);
                 now + RETRY_INTERVAL
             } else {
                 now + wait
             };
             self.queue.insert((timer.due, claim));
         }
-        let commands = expired.chunks(COMMAND_EXPIRIES_MAX);
-        commands
-            .map(|part| Command::ExpireLeases(part.to_vec()))
-            .collect()
+        expired
     }
 
     fn start(&mut self, now: Instant, claim: ClaimRef, timer: LeaseTimer, applied: &RevisionAges) {
@@ -126,6 +134,7 @@ impl LeaseTimers {
         self.queue.insert((due, claim));
         let timer = RunningTimer {
             number: timer.number,
+            lock_count: timer.lock_count,
             due,
             ends_at: due,
             grace: GRACE_MAX.min(ttl / 3),

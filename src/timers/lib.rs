@@ -8,4 +8,5 @@ pub mod grace_period;
 pub mod hot_locks;
 pub mod lease_timers;
 pub mod revision_ages;
+pub mod sweeper;
 pub mod wait_times;

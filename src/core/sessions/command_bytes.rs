@@ -80,6 +80,7 @@ pub(super) fn estimate_bytes(command: &Command) -> usize {
         }
         Command::Vote(vote) => vote.identity.len() + vote.reason.len(),
         Command::ReleaseDurable(release) => release.id.as_str().len(),
+        Command::Sweep(sweep) => sweep.claims.len() * 8,
         Command::ExpireLeases(expiries) => expiries.len() * 20,
         Command::Expire { .. }
         | Command::FirstFormat(_)

@@ -172,11 +172,9 @@ impl CallHandler {
         self.propose_durable(command).await
     }
 
-    /// As in Redis, a key ends when it is used after its TTL, without waiting for the next tick of the timers.
+    /// As in Redis, a key ends when it is used after its TTL, without waiting for the next tick of the timers or for the sweep.
     async fn expire_overdue(&self, compares: &[Compare]) -> Result<(), v1::QueryError> {
-        let overdue = self.reader.overdue_keys(compares);
-        if !overdue.is_empty() {
-            let command = Command::ExpireLeases(overdue);
+        for command in self.reader.overdue_keys(compares) {
             let expired = self.proposer.propose(command, &self.origin).await;
             expired.map_err(|error| proposal_error(&error))?;
         }

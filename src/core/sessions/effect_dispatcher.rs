@@ -2,6 +2,7 @@
 //! change. It runs under the table's lock, so everything here is quick.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use sidelock_table::state::lock_table::{HistoryEvent, Table};
 use sidelock_table::state::record_details::RecordTime;
 use sidelock_table::views::locks::HistoryView;
 use sidelock_timers::hot_locks::HotLocks;
+use sidelock_timers::sweeper::{Backlog, Sweeper, has_due_timers};
 use sidelock_timers::wait_times::WaitTimes;
 use sidelock_wire::convert::fleet::encode_placement;
 use sidelock_wire::convert::policy::{encode_closed_locks, encode_policies};
@@ -54,6 +56,7 @@ pub struct EffectDispatcher {
 struct ReplicaTimers {
     expiry: ExpiryTimers,
     leases: LeaseTimers,
+    sweeper: Sweeper,
     waits: WaitTimes,
     hot_locks: HotLocks,
     /// When the grace of each closure is over, if something happens then.
@@ -118,6 +121,17 @@ impl Watchers {
         }
     }
 
+    fn locks_after(&self, after: Option<LockName>, count: usize) -> Vec<LockName> {
+        let from = after.map_or(Bound::Unbounded, |it| Bound::Excluded(Watched::Lock(it)));
+        let subjects = self.by_subject.range((from, Bound::Unbounded));
+        // Locks sort before all other subjects.
+        let locks = subjects.map_while(|(subject, _)| match subject {
+            Watched::Lock(name) => Some(name.clone()),
+            Watched::Claim(_) | Watched::History | Watched::Slot(_) => None,
+        });
+        locks.take(count).collect()
+    }
+
     fn notify(&mut self, subject: &Watched) {
         if let Some(list) = self.by_subject.remove(subject) {
             self.count -= list.len();
@@ -173,7 +187,6 @@ impl EffectDispatcher {
         timers.serving = serving_term.is_some();
         let mut due = timers.expiry.tick(now, serving_term);
         if timers.serving {
-            due.extend(timers.due_leases(now));
             due.extend(timers.due_closures(now));
             due.extend(timers.due_slots(now));
             due.extend(timers.due_consents(now));
@@ -182,6 +195,36 @@ impl EffectDispatcher {
             due.extend(timers.due_clock_step(now));
         }
         due
+    }
+
+    /// See [`has_due_timers`].
+    pub fn has_due_timers(&self) -> bool {
+        let timers = self.timers();
+        has_due_timers(&timers.expiry, &timers.leases)
+    }
+
+    /// An entry took this long from its proposal to its replies.
+    pub fn record_commit(&self, took: Duration) {
+        let mut timers = self.timers();
+        timers.hot_locks.record_commit(took);
+        timers.sweeper.record_commit(self.clock.now(), took);
+    }
+
+    /// `access` also gets the current time. Call it under the table's lock.
+    pub fn with_sweeper<R>(
+        &self,
+        table: &Table,
+        access: impl FnOnce(&mut Sweeper, Instant, &mut Backlog<'_>) -> R,
+    ) -> R {
+        let timers = &mut *self.timers();
+        let mut backlog = Backlog {
+            table,
+            expiry: &mut timers.expiry,
+            leases: &mut timers.leases,
+            applied: &timers.applied_times,
+            watched_after: &|after, count| self.watchers().locks_after(after, count),
+        };
+        access(&mut timers.sweeper, self.clock.now(), &mut backlog)
     }
 
     /// Sets how much history this node keeps when it leads.
@@ -383,7 +426,7 @@ impl EffectDispatcher {
         self.timers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The same rules as for [`Self::timers`] apply.
+    /// The same rules as for [`Self::timers`] apply. Locked after the timers, never before them.
     fn watchers(&self) -> MutexGuard<'_, Watchers> {
         self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -605,10 +648,6 @@ impl ReplicaTimers {
         self.time_closures(now, table);
         self.time_consents(now, table);
         self.time_closing_slots(now, table);
-    }
-
-    fn due_leases(&mut self, now: Instant) -> Vec<Command> {
-        self.leases.take_due(now, self.expiry.grace_period())
     }
 
     /// Once a minute, the command that logs how much time has passed. Only leases need it.

@@ -29,4 +29,4 @@ pub mod table_age;
 pub mod table_quota;
 pub mod table_reader;
 
-pub use sidelock_timers::{expiry_timers, grace_period, lease_timers, revision_ages};
+pub use sidelock_timers::{expiry_timers, grace_period, lease_timers, revision_ages, sweeper};

@@ -281,7 +281,9 @@ impl Proposer {
             if was_commit_slow && has_slow_disk(&leadership.borrow()) {
                 sleep(SLOW_DISK_PAUSE).await;
             }
+            let next_sweep = self.enqueue_sweep(group);
             let collect_time = self.collect_commands(group, contents).await;
+            self.free_requested_locks(group, contents);
             match self.seal_entry(group, std::mem::take(contents)) {
                 Some(entry) => {
                     let began = timer_now();
@@ -290,8 +292,51 @@ impl Proposer {
                         || mutants::is_active(Mutant::RecoveredDisksThrottled);
                     self.send_replies(outcome, collect_time);
                 }
-                None => self.wait_for_commands().await,
+                None => match next_sweep {
+                    Some(due) => drop(timeout_at(due, self.wait_for_commands()).await),
+                    None => self.wait_for_commands().await,
+                },
             }
+        }
+    }
+
+    /// Queues the next step of the sweep, if it is due and the last one has left the queue. Returns when another is due.
+    fn enqueue_sweep(&self, group: &RaftGroup) -> Option<Instant> {
+        if self.lock().queue.has_timer_commands() {
+            return None;
+        }
+        let (commands, pause) = group.applied_table().read(|table, _| {
+            self.0
+                .dispatcher
+                .with_sweeper(table, |sweeper, now, backlog| {
+                    let commands = sweeper.step(now, backlog);
+                    (commands, sweeper.next_step_at().map(|due| due.since(now)))
+                })
+        });
+        for command in commands {
+            drop(
+                self.lock()
+                    .queue
+                    .push_timer_command(command, ReplyTo::Nobody),
+            );
+        }
+        pause.map(|pause| timer_now() + pause)
+    }
+
+    /// No request of the entry waits for the sweep to reach its locks.
+    fn free_requested_locks(&self, group: &RaftGroup, contents: &mut EntryContents<ReplyTo>) {
+        let names = contents.commands.iter().flat_map(Command::requested_locks);
+        let commands = group.applied_table().read(|table, _| {
+            self.0
+                .dispatcher
+                .with_sweeper(table, |sweeper, now, backlog| {
+                    sweeper.free_locks(now, backlog, names)
+                })
+        });
+        for command in commands {
+            self.lock()
+                .queue
+                .insert_early(contents, command, ReplyTo::Nobody);
         }
     }
 
@@ -389,9 +434,7 @@ impl Proposer {
         let proposed_at = entry.started;
         entry.send_replies(result, telemetry);
         if was_applied {
-            self.0
-                .dispatcher
-                .with_hot_locks(|hot, _| hot.record_commit(started.since(proposed_at)));
+            self.0.dispatcher.record_commit(started.since(proposed_at));
             let work = earlier_work + telemetry.now().since(started);
             let mut state = self.lock();
             state.entry_limit.record(count, work);

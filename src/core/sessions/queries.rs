@@ -70,6 +70,9 @@ async fn read(
     }
     check_served(reader, query)?;
     if linearizable {
+        if let Scope::Lock(name) = query.scope() {
+            reader.wait_until_swept(name).await;
+        }
         let locks = query.locks_to_resolve(reader, &rights.readable());
         reader.resolve_delegations(&locks).await?;
     }

@@ -184,7 +184,7 @@ impl ReplicatedTable {
                 self.0.dispatcher.record_edge_delay(delay);
             }
             let due = self.0.dispatcher.tick(clock.now(), serving_term);
-            if !due.is_empty() {
+            if !due.is_empty() || self.0.dispatcher.has_due_timers() {
                 tracing::debug!(commands = due.len(), "timers expired");
                 self.0.proposer.enqueue(due);
             }

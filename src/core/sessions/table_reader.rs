@@ -16,7 +16,7 @@ use sidelock_config::limits::{NODE_LONG_POLL_MAX, TTL_MS_MAX};
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::Table;
 use sidelock_table::claim::{ClaimSummary, LockRequest, Mode};
-use sidelock_table::command::{Closure, Compare, PolicySet, Take};
+use sidelock_table::command::{Closure, Command, Compare, PolicySet, Take};
 use sidelock_table::durable::key_view::{KeyView, KeysReply, LONGEST_TTL_MS};
 use sidelock_table::durable::lease::{Lease, LeaseTimer};
 use sidelock_table::durable::pending_consent::PendingConsent;
@@ -267,6 +267,25 @@ impl TableReader {
         }
     }
 
+    /// If the sweep has yet to reach this lock, watches it, which makes it go first. Waits for at most a second.
+    pub async fn wait_until_swept(&self, name: &LockName) {
+        let dispatcher = &self.0.dispatcher;
+        let watch = self.read(|table| {
+            let due = dispatcher.with_sweeper(table, |sweeper, now, backlog| {
+                sweeper.free_locks(now, backlog, std::iter::once(name))
+            });
+            due.first()?;
+            dispatcher.watch(Watched::Lock(name.clone()))
+        });
+        if let Some(mut watch) = watch
+            && tokio::time::timeout(RESOLVE_TIMEOUT, watch.changed())
+                .await
+                .is_err()
+        {
+            tracing::debug!(lock = %name, "read shows a dead holder, because the sweep is slow");
+        }
+    }
+
     /// Passes the table to `read`. Nothing is applied meanwhile, so `read` must be quick.
     pub fn read<R>(&self, read: impl FnOnce(&Table) -> R) -> R {
         self.0.group.applied_table().read(|table, _| read(table))
@@ -485,18 +504,21 @@ impl TableReader {
         })
     }
 
-    /// The claims of these keys whose leases are over, each with its last renewal.
-    pub fn overdue_keys(&self, compares: &[Compare]) -> Vec<(ClaimRef, RenewalNumber)> {
-        let claims: Vec<ClaimRef> = self.read(|table| {
-            let holders = compares
-                .iter()
-                .filter_map(|it| table.lock(&it.lock)?.holders.claims().next().copied());
-            holders
-                .filter(|claim| table.lease(*claim).is_some_and(|it| it.is_key))
-                .collect()
-        });
-        let overdue = |claim| Some((claim, self.0.dispatcher.overdue_lease(claim)?));
-        claims.into_iter().filter_map(overdue).collect()
+    /// The commands that end the expired holders and lock-delays of these keys.
+    pub fn overdue_keys(&self, compares: &[Compare]) -> Vec<Command> {
+        let (dispatcher, names) = (&self.0.dispatcher, compares.iter().map(|it| &it.lock));
+        self.read(|table| {
+            let holders = names
+                .clone()
+                .filter_map(|name| table.lock(name)?.holders.claims().next().copied());
+            let keys = holders.filter(|claim| table.lease(*claim).is_some_and(|it| it.is_key));
+            let overdue = keys.filter_map(|claim| Some((claim, dispatcher.overdue_lease(claim)?)));
+            let overdue: Vec<(ClaimRef, RenewalNumber)> = overdue.collect();
+            if !overdue.is_empty() {
+                return vec![Command::ExpireLeases(overdue)];
+            }
+            dispatcher.with_sweeper(table, |it, now, backlog| it.free_locks(now, backlog, names))
+        })
     }
 
     /// Fills in how much is left of each lease.

@@ -43,6 +43,16 @@ pub(crate) struct EndDetails {
     pub(crate) is_returned: bool,
     /// Whether the sidecar would have delivered a grant until now.
     pub(crate) is_withdrawn: bool,
+    /// Set if the holder died before this command.
+    pub(crate) session_end: Option<SessionEnd>,
+}
+
+/// When the session of an orphan has ended.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SessionEnd {
+    pub(crate) revision: Revision,
+    /// See [`crate::command::Sweep::ended_ms`].
+    pub(crate) age_ms: u32,
 }
 
 impl EndDetails {
@@ -56,6 +66,7 @@ impl EndDetails {
             is_recorded: true,
             is_returned: false,
             is_withdrawn: false,
+            session_end: None,
         }
     }
 
@@ -356,7 +367,12 @@ impl Table {
                         lock.newest_tokens.record_grant(request.mode, last);
                     }
                     if details.cause.is_death() {
-                        self.start_lock_delay(context, &request.name, revision);
+                        self.start_lock_delay(
+                            context,
+                            &request.name,
+                            revision,
+                            details.session_end,
+                        );
                     }
                     true
                 }
@@ -570,12 +586,22 @@ impl Table {
         (grant, has_promoted)
     }
 
-    fn start_lock_delay(&mut self, context: &mut ApplyContext, name: &LockName, at: Revision) {
-        let since = self.has(Feature::DatedDelays).then_some(at);
+    /// The delay of an orphan counts from the end of its session, so the time until the sweep does not add to it.
+    fn start_lock_delay(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &LockName,
+        at: Revision,
+        session_end: Option<SessionEnd>,
+    ) {
         let delay_ms = self.lock_delay_of(name);
-        if !closes_after_death(delay_ms) {
+        if !closes_after_death(delay_ms) || session_end.is_some_and(|it| it.age_ms >= delay_ms) {
             return;
         }
+        let died_at = session_end.map_or(at, |it| it.revision);
+        let current = self.lock(name).and_then(|lock| lock.delay);
+        let since = current.map_or(died_at, |it| it.since.unwrap_or(at).max(died_at));
+        let since = self.has(Feature::DatedDelays).then_some(since);
         self.counters.last_delay.0 += 1;
         let delay = self.counters.last_delay;
         let lock = self.lock_or_insert(name);

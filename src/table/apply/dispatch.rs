@@ -69,6 +69,10 @@ impl Table {
             Command::Expire { session, renewal } => {
                 Reply::Expired(self.expire_session(context, *session, *renewal))
             }
+            Command::Sweep(sweep) => {
+                self.sweep(context, sweep);
+                Reply::Done
+            }
             Command::Operate(operation) => {
                 Reply::Operated(self.apply_operation(context, operation))
             }
@@ -176,6 +180,7 @@ impl Table {
             return false;
         }
         lock.delay = None;
+        self.unstored_expiries += 1;
         let revision = self.next_revision();
         self.mark_changed(context, name, revision);
         context.schedule_queue(name, QueuePosition::FIRST);

@@ -4,6 +4,7 @@ pub mod claim_lifecycle;
 mod closure;
 pub mod denial;
 pub mod dispatch;
+pub mod ended_sessions;
 mod hot_locks;
 pub mod policy;
 pub mod policy_set;

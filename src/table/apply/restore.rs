@@ -110,6 +110,7 @@ impl Table {
         self.pending_consents.clear();
         self.sessions_by_key.clear();
         // All at once, so that the end of one session grants nothing to another.
+        self.ended_sessions = self.sessions.keys().copied().collect();
         for session in self.sessions.values_mut() {
             session.end_cause.get_or_insert(EndCause::ClusterRestored);
         }

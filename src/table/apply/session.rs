@@ -10,7 +10,7 @@ use crate::effect::Effect;
 use crate::id::{ClaimRef, Generation, RenewalNumber, Seq, SessionId, SessionKey};
 use crate::reply::{OperationReply, Refusal, RenewalReply, Reply, SequencedReply};
 use crate::state::apply_context::ApplyContext;
-use crate::state::lock_table::{ClaimRecord, ClaimStage, Session, StoredKey, Table};
+use crate::state::lock_table::{Session, StoredKey, Table};
 use crate::team::Team;
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -18,11 +18,6 @@ use sidelock_mutants::{self as mutants, Mutant};
 /// How many replies are kept for resends. A sidecar must have fewer operations without an acknowledged reply. Beyond
 /// this number, the oldest reply is dropped.
 pub const REPLIES_MAX: u64 = 16_384;
-/// How many claims one command ends when their session has ended. Further commands end the rest, so that other
-/// commands do not wait until a hundred thousand claims are removed.
-pub const COMMAND_ENDS_MAX: usize = 1_024;
-/// How many locks these claims can have in total.
-const COMMAND_UNLOCKS_MAX: usize = 4_096;
 /// How many replies one command drops. If a sidecar acknowledges more at once, its next operations drop the rest.
 const DROPPED_REPLIES_MAX: usize = 4_096;
 
@@ -50,6 +45,7 @@ impl Table {
             last_seq: Seq(0),
             acked_seq: Seq(0),
             end_cause: None,
+            ended_at: None,
         };
         self.sessions.insert(id, session);
         self.sessions_by_key.insert(open.key, id);
@@ -336,7 +332,7 @@ impl Table {
 
     /// Drops the replies that the sidecar has acknowledged, but never the reply of a later operation. Returns how many
     /// numbers it has checked.
-    fn drop_replies(&mut self, id: SessionId, acked: Seq) -> usize {
+    pub(super) fn drop_replies(&mut self, id: SessionId, acked: Seq) -> usize {
         let Some(session) = self.sessions.get_mut(&id) else {
             return 0;
         };
@@ -363,77 +359,6 @@ impl Table {
     fn live_session_mut(&mut self, id: SessionId) -> Option<&mut Session> {
         let session = self.sessions.get_mut(&id);
         session.filter(|session| session.end_cause.is_none())
-    }
-
-    /// Ends a session and its claims. Waiting claims end first, so that they block nobody. If there are very many
-    /// claims, further commands end the rest, and the queue scheduler grants them nothing.
-    fn end_session(&mut self, context: &mut ApplyContext, id: SessionId, cause: EndCause) {
-        if let Some(session) = self.sessions.get_mut(&id) {
-            session.end_cause = Some(cause);
-            self.sessions_by_key.remove(&session.key);
-        }
-        self.dirty_keys.insert(StoredKey::Session(id));
-        self.drop_consents_of(context, id);
-        context
-            .effects
-            .push(Effect::SessionEnded { session: id, cause });
-        self.end_session_claims(context, id, cause);
-    }
-
-    /// Ends claims of a session that has ended, and removes the session after its last claim. If claims are left, a
-    /// timer of 0 ms makes the leader propose the next command.
-    fn end_session_claims(&mut self, context: &mut ApplyContext, id: SessionId, cause: EndCause) {
-        self.drop_replies(id, Seq(u64::MAX));
-        let (mut claims, mut locks) = (0, 0);
-        while claims < COMMAND_ENDS_MAX
-            && locks < self.rules.bound(COMMAND_UNLOCKS_MAX)
-            && let Some((claim, requests)) = self.next_ending_claim(id)
-        {
-            let is_exempt = self.rules.are_first() && self.waiting_claims.contains(&claim);
-            claims += usize::from(!is_exempt);
-            locks += requests;
-            self.end_silently(context, claim, cause);
-        }
-        let Some(session) = self.sessions.get(&id) else {
-            return;
-        };
-        if self.next_ending_claim(id).is_none() && session.acked_seq == session.last_seq {
-            self.sessions.remove(&id);
-            self.dirty_keys.insert(StoredKey::Session(id));
-        } else {
-            context.effects.push(Effect::StartSessionTimer {
-                session: id,
-                renewal: session.last_renewal,
-                ttl_ms: 0,
-            });
-        }
-    }
-
-    /// The first durable claim whose grant the sidecar has not confirmed. Such a claim ends with its session, because no
-    /// app has learned of the grant.
-    fn first_unconfirmed(&self, id: SessionId) -> Option<ClaimRef> {
-        let is_kept = mutants::is_active(Mutant::UnconfirmedGrantKept);
-        self.leases.first_unconfirmed(id).filter(|_| !is_kept)
-    }
-
-    /// The next claim to end, with its number of locks.
-    fn next_ending_claim(&self, id: SessionId) -> Option<(ClaimRef, usize)> {
-        let claim_ref = self.first_ending_claim(id)?;
-        Some((claim_ref, self.claims.get(&claim_ref)?.locks.len()))
-    }
-
-    /// Waiting claims of an ended session leave their queues before it frees any lock.
-    fn first_ending_claim(&self, id: SessionId) -> Option<ClaimRef> {
-        if mutants::is_active(Mutant::EndedSessionStaysQueued) {
-            let is_holding =
-                |(_, claim): &(_, &ClaimRecord)| matches!(claim.stage, ClaimStage::Holding { .. });
-            return Some(self.claims_of(id).find(is_holding)?.0);
-        }
-        let (from, to) = ClaimRef::range_of(id);
-        let waiting = self.waiting_claims.range(from..=to).next().copied();
-        waiting
-            .or_else(|| Some(self.claims_of(id).next()?.0))
-            .or_else(|| self.first_unconfirmed(id))
     }
 
     /// The team of a session's new claims.

@@ -24,6 +24,8 @@ pub(crate) struct EntryBudget {
     used: usize,
     /// The steps of the last command.
     last_used: usize,
+    /// The locks that expiries of sessions have freed.
+    pub(crate) unlocks: usize,
 }
 
 impl EntryBudget {

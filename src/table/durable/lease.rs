@@ -59,6 +59,8 @@ pub enum LeaseState {
 pub struct LeaseTimer {
     /// The renewal that [`crate::command::Command::ExpireLeases`] must name.
     pub number: RenewalNumber,
+    /// The work of the expiry grows with it.
+    pub lock_count: usize,
     /// The whole time from `renewed_at`, in milliseconds.
     pub ttl_ms: u32,
     /// The revision from which the lease counts.
@@ -136,9 +138,13 @@ impl Leases {
         Some(lease)
     }
 
-    /// The first claim of a session that ends with it.
-    pub(crate) fn first_unconfirmed(&self, session: SessionId) -> Option<ClaimRef> {
+    /// The claims of a session that end with it.
+    pub(crate) fn unconfirmed_of(&self, session: SessionId) -> impl Iterator<Item = ClaimRef> {
         let (first, last) = ClaimRef::range_of(session);
-        self.unconfirmed.range(first..=last).next().copied()
+        self.unconfirmed.range(first..=last).copied()
+    }
+
+    pub(crate) fn is_unconfirmed(&self, claim: ClaimRef) -> bool {
+        self.unconfirmed.contains(&claim)
     }
 }

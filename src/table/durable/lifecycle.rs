@@ -210,6 +210,7 @@ impl Table {
             if !is_last_renewal(lease, *number) {
                 continue;
             }
+            self.unstored_expiries += 1;
             match lease.state {
                 LeaseState::Renewable if lease.number == RenewalNumber(0) => {
                     self.end_silently(context, *claim, EndCause::GrantTooLate);

@@ -41,7 +41,8 @@ impl Table {
     /// The timer of a durable claim. `None` unless the claim holds.
     pub fn lease_timer(&self, claim: ClaimRef) -> Option<LeaseTimer> {
         let lease = self.leases.get(claim)?;
-        let ClaimStage::Holding { granted_at, .. } = self.claim(claim)?.stage else {
+        let record = self.claim(claim)?;
+        let ClaimStage::Holding { granted_at, .. } = record.stage else {
             return None;
         };
         let (ttl_ms, renewed_at) = match lease.state {
@@ -55,6 +56,7 @@ impl Table {
         };
         Some(LeaseTimer {
             number: lease.number,
+            lock_count: record.locks.len(),
             ttl_ms,
             renewed_at,
             logged_age_ms: self.counters.clock_ms.saturating_sub(lease.clock_ms),

@@ -294,7 +294,7 @@ fn free_locks_are_indexed(table: &Table) -> Result<(), String> {
     })
 }
 
-/// Every live session is found by its key, and no other key exists.
+/// Every live session is found by its key, and no other key exists. The other sessions are in the index of ended ones.
 fn session_keys_are_indexed(table: &Table) -> Result<(), String> {
     let live = || {
         let all = table.sessions.iter();
@@ -305,6 +305,11 @@ fn session_keys_are_indexed(table: &Table) -> Result<(), String> {
             format!("session {id} is not found by its key {:?}", session.key)
         })?;
     }
+    let ended = table.sessions.iter();
+    let ended = ended.filter_map(|(id, session)| session.end_cause.map(|_| id));
+    ensure(table.ended_sessions.iter().eq(ended), || {
+        format!("the ended sessions are {:?}", table.ended_sessions)
+    })?;
     let sessions = live().count();
     ensure(table.sessions_by_key.len() == sessions, || {
         format!(

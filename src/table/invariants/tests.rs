@@ -73,6 +73,7 @@ fn session(id: u64, seq: u64) -> Session {
         last_seq: Seq(seq),
         acked_seq: Seq(seq - 1),
         end_cause: None,
+        ended_at: None,
     }
 }
 

@@ -44,6 +44,8 @@ pub struct Table {
     pub(crate) counters: Counters,
     pub(crate) sessions: BTreeMap<SessionId, Session>,
     pub(crate) sessions_by_key: BTreeMap<SessionKey, SessionId>,
+    /// Ended sessions that still have claims or replies. Derived from `sessions`.
+    pub(crate) ended_sessions: BTreeSet<SessionId>,
     pub(crate) replies: BTreeMap<(SessionId, Seq), OperationReply>,
     pub(crate) claims: BTreeMap<ClaimRef, Box<ClaimRecord>>,
     pub(crate) locks: BTreeMap<LockName, Box<Lock>>,
@@ -106,6 +108,8 @@ pub struct Table {
     pub(crate) dirty_keys: DirtyKeys<StoredKey>,
     /// Not replicated: the bytes of the large objects among these changes, history records included.
     pub(crate) unstored_large_bytes: u64,
+    /// Not replicated: how many orphans, expired leases and lock-delays these changes remove.
+    pub(crate) unstored_expiries: usize,
     /// Not replicated: the newest history record that [`Table::take_changes`] has returned.
     pub(crate) reported_revision: Revision,
     /// Not replicated: history records up to this revision are dropped.
@@ -218,6 +222,9 @@ pub struct Session {
     pub acked_seq: Seq,
     /// Why the session has ended. The session stays in the table until its last claim has ended.
     pub end_cause: Option<EndCause>,
+    /// The revision from which the lock-delays of its remaining claims count. `None` without
+    /// [`crate::version::Feature::Sweeps`].
+    pub ended_at: Option<Revision>,
 }
 
 /// A live claim. Ended claims are only in history.
@@ -454,6 +461,7 @@ impl PartialEq for Table {
             counters,
             sessions,
             sessions_by_key,
+            ended_sessions,
             replies,
             claims,
             locks,
@@ -491,6 +499,7 @@ impl PartialEq for Table {
             rules: _,
             dirty_keys: _,
             unstored_large_bytes: _,
+            unstored_expiries: _,
             reported_revision: _,
             history_dropped: _,
             evicted_records: _,
@@ -498,6 +507,7 @@ impl PartialEq for Table {
         *counters == other.counters
             && *sessions == other.sessions
             && *sessions_by_key == other.sessions_by_key
+            && *ended_sessions == other.ended_sessions
             && *replies == other.replies
             && *claims == other.claims
             && *locks == other.locks
@@ -584,6 +594,15 @@ impl Table {
         self.locks
             .range((from, Bound::Unbounded))
             .map(|(name, lock)| (name, lock.as_ref()))
+    }
+
+    /// The same for the locks that have waiters.
+    pub fn contended_locks_after(
+        &self,
+        after: Option<LockName>,
+    ) -> impl Iterator<Item = &LockName> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.contended_locks.range((from, Bound::Unbounded))
     }
 
     /// All history records, newest first.

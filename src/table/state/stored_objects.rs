@@ -407,9 +407,10 @@ impl Table {
     }
 
     fn index_sessions(&mut self) -> Result<(), LoadError> {
-        let sessions = self.sessions.iter();
-        for (id, session) in sessions.filter(|(_, session)| session.end_cause.is_none()) {
-            if self.sessions_by_key.insert(session.key, *id).is_some() {
+        for (id, session) in &self.sessions {
+            if session.end_cause.is_some() {
+                self.ended_sessions.insert(*id);
+            } else if self.sessions_by_key.insert(session.key, *id).is_some() {
                 return Err(LoadError::DuplicateSessionKey(*id));
             }
         }

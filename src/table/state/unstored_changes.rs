@@ -11,6 +11,8 @@ use sidelock_mutants::{self as mutants, Mutant};
 
 /// With more objects, a write would take longer than a few milliseconds.
 const UNSTORED_OBJECTS_MAX: usize = 2_048;
+/// The changes of a sweep are final, so it saves nothing to gather them. Requests wait for a shorter write.
+const UNSTORED_EXPIRIES_MAX: usize = 64;
 /// More than the default length of the history, so that most records of a busy cluster are dropped before they are written.
 const UNSTORED_RECORDS_MAX: u64 = 12_288;
 /// A write is built in memory, so large objects must not gather in such numbers.
@@ -36,6 +38,7 @@ impl Table {
         let revisions = self.counters.revision.0 - self.reported_revision.0;
         let records = revisions.min(self.history.len() as u64);
         self.dirty_keys.len() >= UNSTORED_OBJECTS_MAX
+            || self.unstored_expiries >= UNSTORED_EXPIRIES_MAX
             || records >= UNSTORED_RECORDS_MAX
             || revisions >= UNSTORED_REVISIONS_MAX
             || self.unstored_large_bytes >= UNSTORED_LARGE_BYTES_MAX
@@ -56,6 +59,7 @@ impl Table {
         keys.extend(evicted.into_iter().map(StoredKey::History));
         self.reported_revision = self.counters.revision;
         self.unstored_large_bytes = 0;
+        self.unstored_expiries = 0;
         StateChanges {
             keys,
             history_dropped: self.history_dropped,

@@ -16,7 +16,7 @@ use super::read::encode_history_record;
 use super::reply::{NodeAnswer, decode_operation_reply, encode_applied_reply};
 use crate::{convert_oneof, convert_struct, convert_wrapper, disk, v1};
 use sidelock_table::collections::lock_queue::QueuePosition;
-use sidelock_table::command::{BreakLock, Command, GrantHints, LeavingWaiters};
+use sidelock_table::command::{BreakLock, Command, GrantHints, LeavingWaiters, Sweep};
 use sidelock_table::id::{DelayNumber, Revision, Seq, SessionId, Token};
 use sidelock_table::reply::{OperationReply, SequencedReply};
 use sidelock_table::state::deferred_queues::DeferredQueue;
@@ -266,6 +266,7 @@ fn decode_stored_reply(
 }
 
 convert_struct!(GrantHints <=> disk::GrantHints { id, leaving, ready_sessions });
+convert_struct!(Sweep <=> disk::Sweep { session, ended_ms, claims });
 convert_struct!(LeavingWaiters <=> disk::LeavingWaiters { lock, from, to });
 
 convert_wrapper!(Command <=> disk::Command.command, else Newer);
@@ -273,6 +274,7 @@ convert_wrapper!(Command <=> disk::Command.command, else Newer);
 convert_oneof!(Command <=> disk::command::Command, in Command {
     OpenSession(open_session) <=> OpenSession,
     Expire { session, renewal } <=> Expire(disk::Expire),
+    Sweep(sweep) <=> Sweep,
     Operate(operate) <=> Operate,
     EndLockDelay { lock, number } <=> EndLockDelay(disk::EndLockDelay),
     Break(break_lock) <=> BreakLock,
@@ -368,6 +370,7 @@ convert_struct!(Session <=> disk::Session {
     acked_seq,
     recalls_unacked_since as zero_if_none,
     end_cause as zero_if_none,
+    ended_at as zero_if_none,
 });
 
 convert_struct!(ClaimRecord <=> disk::Claim {

@@ -228,11 +228,11 @@ impl LeaseClock {
             _ => {}
         }
         self.grace_period.tick(now, Some(1));
-        let mut commands = self.timers.take_due(now, &self.grace_period);
-        for command in &commands {
-            if let Command::ExpireLeases(expiries) = command {
-                self.check_expiries(now, table, expiries);
-            }
+        let expiries = self.timers.take_due(now, &self.grace_period, &mut 512);
+        self.check_expiries(now, table, &expiries);
+        let mut commands = Vec::new();
+        if !expiries.is_empty() {
+            commands.push(Command::ExpireLeases(expiries));
         }
         if dice.once_in(2) {
             commands.push(self.clock_step(now, table));

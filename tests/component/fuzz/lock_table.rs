@@ -344,6 +344,8 @@ impl Leader {
     fn advance_time(&mut self, dice: &mut Dice) {
         self.now = self.now + Duration::from_millis(dice.pick(&[50, 400, 2_000, 2_000, 70_000]));
         let mut commands = self.expiry.tick(self.now, Some(1));
+        let delays = self.expiry.take_due_delays(self.now, &mut 64).into_iter();
+        commands.extend(delays.map(|(lock, number)| Command::EndLockDelay { lock, number }));
         commands.extend(self.leases.tick(dice, self.now, &self.table));
         for command in commands {
             self.apply(command);

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use sidelock::core::sessions::expiry_timers::{EXPIRIES_PER_TICK, ExpiryTimers, TICK_INTERVAL};
+use sidelock::core::sessions::expiry_timers::{
+    EXPIRIES_PER_TICK, ExpiryTimers, TICK_INTERVAL, UNSWEPT_EXPIRY_WEIGHT,
+};
 use sidelock::core::sessions::grace_period::{OVERLOAD_THRESHOLD, STALL_THRESHOLD};
 use sidelock::platform::clock::Instant;
 use sidelock::table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
@@ -43,6 +45,8 @@ fn run(expiry: &mut ExpiryTimers, from: u64, to: u64, serving: Option<u64>) -> V
     let mut now = from;
     while now <= to {
         fired.extend(expiry.tick(at(now), serving).into_iter().map(|c| (now, c)));
+        let delays = expiry.take_due_delays(at(now), &mut 1).into_iter();
+        fired.extend(delays.map(|(lock, number)| (now, Command::EndLockDelay { lock, number })));
         now += step;
     }
     fired
@@ -309,7 +313,7 @@ fn many_expired_sessions_end_a_few_at_a_time() {
     for tick in 0..100 {
         let now = tick * 50;
         let due = expiry.tick(at(now), TERM);
-        assert!(due.len() <= EXPIRIES_PER_TICK);
+        assert!(due.len() <= EXPIRIES_PER_TICK / UNSWEPT_EXPIRY_WEIGHT);
         for command in due {
             let Command::Expire { session, .. } = command else {
                 panic!("{command:?}");

@@ -80,7 +80,11 @@ impl Node {
     fn first_expiry(&mut self, from: u64, to: u64, serving: Option<u64>) -> Option<u64> {
         (from..=to).step_by(50).find(|now| {
             self.grace.tick(at(*now), serving);
-            serving.is_some() && !self.timers.take_due(at(*now), &self.grace).is_empty()
+            serving.is_some()
+                && !self
+                    .timers
+                    .take_due(at(*now), &self.grace, &mut 1)
+                    .is_empty()
         })
     }
 }

@@ -8,3 +8,4 @@ mod leases;
 mod messages;
 mod overload;
 mod sessions;
+mod sweep;

@@ -445,3 +445,25 @@ async fn a_node_that_refuses_reads_of_a_sidecar_serves_its_durable_claims() {
         assert_eq!(is_refused, class == QueryClass::Read, "{request:?}");
     }
 }
+
+#[test]
+fn an_expiry_for_a_wanted_lock_passes_claims_but_no_renewal() {
+    let mut leader = Leader::default();
+    leader.renew_session("session");
+    leader.renew_lease(BUSY, "lease", None);
+    leader.renew_lease(BUSY, "lease", None);
+    leader.push(QUIET, "claim", session_claim());
+    leader.push(BUSY, "key", renew_key());
+    let mut entry = leader.take_entry(ROOM);
+    leader.0.insert_early(&mut entry, expiry(), Label("expiry"));
+    leader.renew_lease(BUSY, "waiting", None);
+    leader
+        .0
+        .insert_early(&mut entry, expiry(), Label("dropped"));
+    let labels: Vec<_> = entry.receivers.iter().map(|label| label.0).collect();
+    assert_eq!(
+        labels,
+        ["session", "lease", "lease", "key", "expiry", "claim"]
+    );
+    assert_eq!(entry.commands[3], expiry());
+}

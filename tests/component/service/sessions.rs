@@ -394,3 +394,41 @@ async fn the_history_of_all_locks_can_be_followed() {
     };
     assert_eq!(names(&new), ["shop/2"]);
 }
+
+#[tokio::test]
+async fn waiters_tries_and_reads_do_not_wait_until_the_sweep_reaches_their_lock() {
+    const LOCKS: u64 = 12_000;
+    let cluster = cluster().await;
+    let (mut ending, _) = Client::open(&cluster, 1, LONG_MS).await;
+    let (mut other, _) = Client::open(&cluster, 2, LONG_MS).await;
+    let name = |seq: u64| format!("l{seq}");
+    for first in (1..LOCKS).step_by(1_000) {
+        let operations = (first..first + 1_000)
+            .map(|seq| ending.operation(seq, acquire_operation(seq, &name(seq), false)));
+        ending.operate(operations.collect()).await;
+        granted(ending.reply(first + 999).await);
+    }
+    let Outcome::Queued(queued) = other.acquire(1, &name(LOCKS), true).await else {
+        panic!("the lock is held");
+    };
+    let close = v1::operation::Operation::CloseSession(v1::CloseSession {});
+    ending
+        .operate(vec![ending.operation(LOCKS + 1, close)])
+        .await;
+    let Event::Granted(grant) = other.event().await else {
+        panic!("the waiter was not granted");
+    };
+    assert!(grant.revision < queued.revision + LOCKS / 2);
+    granted(other.acquire(2, &name(LOCKS - 1), false).await);
+    let get = Query::GetLock(v1::GetLock {
+        name: name(LOCKS - 2),
+        after_revision: 0,
+        wait_ms: 0,
+    });
+    let id = other.query(true, get).await;
+    let reply = other.answer(id).await.reply;
+    assert!(
+        matches!(&reply, Some(Reply::Lock(lock)) if lock.holders.is_empty()),
+        "{reply:?}"
+    );
+}

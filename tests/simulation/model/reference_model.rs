@@ -168,7 +168,10 @@ impl ReferenceModel {
                 self.table_version = self.table_version.max(*version);
                 Reply::Done
             }
-            Command::ServeQueues | Command::EndDeadlock(_) | Command::ResolveDeadlock { .. } => {
+            Command::ServeQueues
+            | Command::Sweep(_)
+            | Command::EndDeadlock(_)
+            | Command::ResolveDeadlock { .. } => {
                 unreachable!("commands on such small tables defer nothing")
             }
             Command::SetClosure { prefix, closure } => {

@@ -7,6 +7,7 @@ use sidelock_table::command::{Command, OpenSession, Renewal, SequencedOperation}
 use sidelock_table::effect::Effect;
 use sidelock_table::reply::{RenewalReply, Reply, SequencedReply};
 use sidelock_timers::expiry_timers::TICK_INTERVAL;
+use sidelock_timers::sweeper::Backlog;
 use sidelock_wire::{convert, v1};
 
 use crate::settings::TTL_MS;
@@ -152,10 +153,14 @@ impl World {
         if self.next_tick <= self.now {
             self.next_tick = self.now + u64::try_from(TICK_INTERVAL.as_millis()).expect("short");
             let mut commands = self.expiry.tick(at(self.now), Some(self.term));
-            commands.extend(
-                self.leases
-                    .take_due(at(self.now), self.expiry.grace_period()),
-            );
+            let mut backlog = Backlog {
+                table: &self.table,
+                expiry: &mut self.expiry,
+                leases: &mut self.leases,
+                applied: &self.applied,
+                watched_after: &|_, _| Vec::new(),
+            };
+            commands.extend(self.sweeper.step(at(self.now), &mut backlog));
             for command in commands {
                 let due = self.now + self.rng.random_range(0..200);
                 self.proposed.push_back((due, command));

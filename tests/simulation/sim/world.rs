@@ -19,6 +19,7 @@ use sidelock_timers::expiry_timers::ExpiryTimers;
 use sidelock_timers::hot_locks::HotLocks;
 use sidelock_timers::lease_timers::LeaseTimers;
 use sidelock_timers::revision_ages::RevisionAges;
+use sidelock_timers::sweeper::Sweeper;
 use sidelock_timers::wait_times::WaitTimes;
 use sidelock_wire::v1;
 
@@ -128,6 +129,7 @@ pub struct World {
     /// The timers of the leader, and its term.
     pub expiry: ExpiryTimers,
     pub leases: LeaseTimers,
+    pub sweeper: Sweeper,
     pub applied: RevisionAges,
     pub waits: WaitTimes,
     pub hot_locks: HotLocks,
@@ -202,6 +204,7 @@ impl World {
             stale_frames: Vec::new(),
             expiry: ExpiryTimers::default(),
             leases: LeaseTimers::default(),
+            sweeper: Sweeper::default(),
             applied: RevisionAges::default(),
             waits: WaitTimes::default(),
             hot_locks: HotLocks::default(),

@@ -167,6 +167,34 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
         Ok(())
     }
 
+    pub fn has_timer_commands(&self) -> bool {
+        !self.timer_commands.is_empty()
+    }
+
+    /// Puts a command of the timers before the requests of a filled entry. An expiry follows all renewals of the entry, and is dropped
+    /// if others still wait.
+    pub fn insert_early(&self, entry: &mut EntryContents<R>, command: Command, receiver: R) {
+        let mut at = 0;
+        if waits_for_renewals(&command) {
+            if !self.renewal_arrivals.is_empty() {
+                return;
+            }
+            let is_renewal = |it: &Command| matches!(it, Command::RenewLeases(_)) || renews_key(it);
+            at = entry
+                .commands
+                .iter()
+                .rposition(is_renewal)
+                .map_or(0, |it| it + 1);
+        }
+        let receivers = entry.commands[..at].iter().map(|it| match it {
+            Command::Renew(renewals) => renewals.len(),
+            Command::RenewLeases(renewals) => renewals.len(),
+            _ => 1,
+        });
+        entry.receivers.insert(receivers.sum(), receiver);
+        entry.commands.insert(at, command);
+    }
+
     pub fn has_lease_renewals(&self) -> bool {
         self.lease_renewals.len() > 0
     }

@@ -44,6 +44,7 @@ impl Command {
             Self::SetPolicy { policy: None, .. }
             | Self::OpenSession(_)
             | Self::Expire { .. }
+            | Self::Sweep(_)
             | Self::EndLockDelay { .. }
             | Self::Break(_)
             | Self::SetClosure { .. }

@@ -95,6 +95,9 @@ pub enum Feature {
     NestedClosures,
     /// The field [`crate::command::Renewal::requests_rest`].
     RestingSessions,
+    /// The command [`crate::command::Command::Sweep`], and the field [`crate::state::lock_table::Session::ended_at`]. The sessions that
+    /// expire in one entry free few locks at once.
+    Sweeps,
 }
 
 impl Feature {
@@ -132,7 +135,8 @@ impl Feature {
             | Self::LastLeases
             | Self::Teams
             | Self::RestingSessions
-            | Self::NestedClosures => 4,
+            | Self::NestedClosures
+            | Self::Sweeps => 4,
         }
     }
 }

@@ -16,6 +16,7 @@ mod queries;
 mod restarts;
 mod rests;
 mod sessions;
+mod state_rewrites;
 use sidelock_testkit::sidecar::test_bench;
 mod waits;
 mod withdrawals;

@@ -10,3 +10,4 @@ mod overload;
 mod policy_feed;
 mod rests;
 mod sessions;
+mod sweep;

@@ -47,6 +47,11 @@ impl GracePeriod {
         }
     }
 
+    /// Whether messages have recently waited long for the edge.
+    pub fn is_overloaded(&self, now: Instant) -> bool {
+        now < self.overloaded_until
+    }
+
     /// Counts the time since the last tick. Returns true if the node has just begun to lead, or has just stalled.
     pub fn tick(&mut self, now: Instant, serving_term: Option<u64>) -> bool {
         let elapsed = self
@@ -56,7 +61,7 @@ impl GracePeriod {
         // If every tick is late, the node is slow, and nothing would ever expire after a stall.
         let is_late_again = std::mem::replace(&mut self.was_last_tick_late, is_late) && is_late;
         let has_stalled = is_late && !is_late_again;
-        let is_overloaded = is_late_again || now < self.overloaded_until;
+        let is_overloaded = is_late_again || self.is_overloaded(now);
         let is_new_leader = serving_term.is_some() && serving_term != self.term;
         self.last_tick = Some(now);
         self.term = serving_term;

@@ -140,6 +140,7 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
             ("acquire_p50_ms", "p50 ms"),
             ("acquire_p99_ms", "p99 ms"),
             ("acquire_max_ms", "max ms"),
+            ("last_lock_after_s", "s until a waiter has the last lock"),
             ("some_left", "some left"),
         ],
     ),

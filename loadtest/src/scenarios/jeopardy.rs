@@ -24,8 +24,8 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let serves = |node: &Counters| node.get(SERVING).is_some_and(|it| *it > 0.0);
     let leader = before.nodes.iter().position(serves).context("a leader")?;
     cluster.nodes.remove(leader).process.kill();
-    // Longer than a lease and the grace of an overloaded leader, so that every missing renewal shows.
-    tokio::time::sleep(3 * TTL).await;
+    // Longer than a lease, so that every missing renewal shows. An overloaded leader waits for two more.
+    tokio::time::sleep(bench.by_form(3, 3, 7) * TTL / 2).await;
     let after = Sample::take(&cluster, &fleet).await?;
     let cores_used = |of: fn(&Sample) -> f64| {
         (of(&before) - of(&started)) / before.at.since(started.at).as_secs_f64()

@@ -199,6 +199,11 @@ impl EffectDispatcher {
         self.timers().expiry.stall_count()
     }
 
+    pub fn is_overloaded(&self) -> bool {
+        let now = self.clock.now();
+        self.timers().expiry.grace_period().is_overloaded(now)
+    }
+
     /// See [`ExpiryTimers::record_edge_delay`].
     pub fn record_edge_delay(&self, delay: Duration) {
         let now = self.clock.now();

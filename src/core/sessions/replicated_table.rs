@@ -1,5 +1,6 @@
 //! The lock table as this node serves it: connects the Raft group with proposals, reads, timers and telemetry.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
@@ -36,6 +37,8 @@ struct ReplicatedTableInner {
     reader: TableReader,
     telemetry: LeaderTelemetry,
     edge_delay: OnceLock<DelayGauge>,
+    /// As of the last tick.
+    is_overloaded: AtomicBool,
 }
 
 impl ReplicatedTable {
@@ -68,6 +71,7 @@ impl ReplicatedTable {
             reader,
             telemetry,
             edge_delay: OnceLock::new(),
+            is_overloaded: AtomicBool::new(false),
         }));
         let (timers, deadlocks) = (table.clone(), table.clone());
         let tasks: [BoxFuture<'static, ()>; 5] = [
@@ -133,6 +137,10 @@ impl ReplicatedTable {
         self.0.dispatcher.stall_count()
     }
 
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.0.is_overloaded.load(Ordering::Relaxed)
+    }
+
     pub(super) fn call_handler(&self, origin: RequestOrigin) -> CallHandler {
         CallHandler {
             origin,
@@ -185,6 +193,8 @@ impl ReplicatedTable {
                 self.0.telemetry.metrics().record_edge_delay(delay);
                 self.0.dispatcher.record_edge_delay(delay);
             }
+            let is_overloaded = self.0.dispatcher.is_overloaded();
+            self.0.is_overloaded.store(is_overloaded, Ordering::Relaxed);
             let due = self.0.dispatcher.tick(clock.now(), serving_term);
             if !due.is_empty() || self.0.dispatcher.has_due_timers() {
                 tracing::debug!(commands = due.len(), "timers expired");

@@ -766,6 +766,8 @@ impl SidecarStream {
             last_commit: commit.as_ref().map(log_id_to_proto),
             cluster_id: self.table.group().cluster_id().to_owned(),
             from: self.table.group().raft_id(),
+            sidecar_count: self.sidecar.permit.as_ref().map_or(0, |it| it.total()),
+            overloaded: self.table.is_overloaded(),
             ..v1::CoreFrame::default()
         }
     }

@@ -1,5 +1,6 @@
 //! Limits the streams and tunnels of sidecars, so that some connections remain for the other nodes. Teams divide the limit.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tonic::metadata::MetadataMap;
@@ -12,6 +13,8 @@ use sidelock_wire::NAME_PREFIX_HEADER;
 pub struct StreamPermits {
     capacity: usize,
     in_use: Mutex<Shares>,
+    /// Of all teams. Every frame reports it, so it needs no lock.
+    total: AtomicU32,
 }
 
 /// Counts for its team until it is dropped.
@@ -23,8 +26,11 @@ pub struct StreamPermit {
 
 impl StreamPermits {
     pub fn new(capacity: usize) -> Arc<Self> {
-        let in_use = Mutex::default();
-        Arc::new(Self { capacity, in_use })
+        Arc::new(Self {
+            capacity,
+            in_use: Mutex::default(),
+            total: AtomicU32::new(0),
+        })
     }
 
     /// How many permits one team gets if it is alone.
@@ -36,6 +42,7 @@ impl StreamPermits {
         let mut in_use = self.in_use();
         (in_use.room_for(&team, self.capacity as u64) > 0).then(|| {
             in_use.add(&team, 1);
+            self.total.fetch_add(1, Ordering::Relaxed);
             let permits = Arc::clone(self);
             StreamPermit { permits, team }
         })
@@ -46,9 +53,17 @@ impl StreamPermits {
     }
 }
 
+impl StreamPermit {
+    /// How many permits are in use, including this one.
+    pub fn total(&self) -> u32 {
+        self.permits.total.load(Ordering::Relaxed)
+    }
+}
+
 impl Drop for StreamPermit {
     fn drop(&mut self) {
         self.permits.in_use().remove(&self.team, 1);
+        self.permits.total.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -28,7 +28,7 @@ use crate::ids::StreamRef;
 use sidelock_config::token_file::TokenFile;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::backoff::{Backoff, full_jitter};
-use sidelock_platform::clock::Instant;
+use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_table::id::SessionKey;
 use sidelock_tls::connector::Connector;
 use sidelock_wire::convert::policy::PolicyChangeParts;
@@ -166,12 +166,17 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
             }
             Err(error) => tracing::debug!(address, %error, "cannot connect to a cluster node"),
         }
+        let mut spread = Duration::ZERO;
         if has_worked {
             backoff.reset();
         } else {
             backoff.advance();
+            let is_other = |(id, at): (u64, Arc<str>)| Some(id) != last_raft_id && *at != *address;
+            if host.known_leader().is_some_and(is_other) {
+                spread = host.links().patience().reconnect_spread();
+            }
         }
-        let jittered = full_jitter(backoff.pause(), rand::random_range);
+        let jittered = full_jitter(backoff.pause().max(spread), rand::random_range);
         host.links().pause_before_connect(jittered).await;
     }
 }
@@ -318,6 +323,11 @@ async fn receive_frames<H: StreamHost>(
     let mut snapshot_parts = codec::SessionSnapshotParts::default();
     let mut policy_parts = PolicyChangeParts::default();
     loop {
+        // The first frame of a stream always names the leader.
+        let is_busy = frame.overloaded || frame.leader.is_some() && traffic.received_count() > 0;
+        host.links()
+            .patience()
+            .record_frame(BootClock.now(), frame.sidecar_count, is_busy);
         traffic.record_received();
         learn_addresses(connector, &frame);
         if let Some(members) = &frame.members {

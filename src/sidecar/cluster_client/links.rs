@@ -5,8 +5,8 @@
 //! sidecar has a link to each node.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -15,6 +15,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::frame::StreamExpectation;
+use super::patience::Patience;
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_wire::v1::tunnel_client::TunnelClient;
 use sidelock_wire::{HEARTBEAT_INTERVAL, v1};
@@ -67,6 +68,7 @@ pub struct Traffic {
 pub struct Links {
     open: watch::Sender<BTreeMap<usize, Arc<Link>>>,
     connect_now: Notify,
+    patience: Mutex<Patience>,
 }
 
 impl Traffic {
@@ -82,7 +84,7 @@ impl Traffic {
         self.received_at.store(now, Ordering::Relaxed);
     }
 
-    fn received_count(&self) -> u64 {
+    pub fn received_count(&self) -> u64 {
         self.frames_received.load(Ordering::Relaxed)
     }
 
@@ -148,6 +150,7 @@ impl Links {
     }
 
     pub fn remove(&self, node: usize) {
+        self.patience().record_link_end(BootClock.now());
         self.open.send_modify(|open| drop(open.remove(&node)));
     }
 
@@ -185,6 +188,21 @@ impl Links {
         }
     }
 
+    pub(super) fn patience(&self) -> MutexGuard<'_, Patience> {
+        self.patience.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns when the nodes have had the time to serve all their sidecars. See [`Patience`].
+    pub async fn await_rush(&self) {
+        loop {
+            let left = self.patience().time_left(BootClock.now());
+            if left.is_zero() {
+                return;
+            }
+            sleep(left).await;
+        }
+    }
+
     /// Ends all pauses before a connection attempt.
     pub fn connect_now(&self) {
         self.connect_now.notify_waiters();
@@ -205,6 +223,7 @@ impl Links {
         loop {
             let (before, was_leader) = (traffic.received_count(), expectation().is_leader);
             sleep(SILENCE_BEFORE_PING).await;
+            self.await_rush().await;
             let now = expectation();
             let is_suspect = link.is_suspect.swap(false, Ordering::Relaxed);
             let is_unanswered = traffic.is_unanswered.load(Ordering::Relaxed);
@@ -219,6 +238,9 @@ impl Links {
                 tokio::select! {
                     () = traffic.check_due.notified() => continue,
                     () = traffic.miss_heartbeat(), if now.is_leader && now.awaits_event => {}
+                }
+                if !self.patience().time_left(BootClock.now()).is_zero() {
+                    continue;
                 }
             } else if traffic.received_count() != before {
                 continue;

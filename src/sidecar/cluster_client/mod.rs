@@ -7,6 +7,7 @@ mod credential_updates;
 pub mod frame;
 pub mod links;
 pub mod nodes;
+mod patience;
 pub mod pending_requests;
 pub mod policy_copy;
 mod route;

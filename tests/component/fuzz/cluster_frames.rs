@@ -44,6 +44,8 @@ pub fn frame(dice: &mut Dice, received: &mut ReceivedFrames) -> v1::CoreFrame {
         members: None,
         policies: None,
         policy_changes: None,
+        sidecar_count: 0,
+        overloaded: false,
         predecessors: Vec::new(),
         restored_at: 0,
         region: String::new(),

@@ -91,6 +91,7 @@ impl Leader {
                 generation: Generation(1),
                 number: RenewalNumber(self.now_ms + 1),
                 acked: RenewalNumber(self.now_ms),
+                requests_rest: false,
             }]));
             due.extend(self.expiry.tick(now, Some(1)));
         }

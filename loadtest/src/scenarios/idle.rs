@@ -41,22 +41,21 @@ struct Sample {
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let binaries = bench.systems.binaries().clone();
-    let (few, many) = (bench.by_form(5, 50, 200), bench.by_form(10, 200, 1_000));
+    let few = bench.by_form(5, 20, 200);
     let ours = &binaries.sidelock;
     let mut group = vec![
         Deployment::real("sidelock", ours, 0).await?,
         Deployment::real("sidelock", ours, few).await?,
         Deployment::simulated(Cluster::start(ours).await?, few).await?,
-        Deployment::real("sidelock", ours, many).await?,
     ];
     if let Some(baseline) = &binaries.baseline {
         group.push(Deployment::real("baseline", baseline, 0).await?);
-        group.push(Deployment::real("baseline", baseline, many).await?);
+        group.push(Deployment::real("baseline", baseline, few).await?);
     }
     measure_group(bench, group).await?;
 
     let mut group = vec![Deployment::real("sidelock", ours, 0).await?];
-    for count in [1, 3, 10].map(|factor| factor * many) {
+    for count in [5, 15, 50].map(|factor| factor * few) {
         group.push(Deployment::simulated(Cluster::launch_with_tls(ours)?, count).await?);
     }
     measure_group(bench, group).await

@@ -217,7 +217,7 @@ impl Links {
     }
 
     /// Keeps [`Link::is_stalled`] up to date. Returns when the link must end, so that the reads on it are sent again: it does not
-    /// answer at all, or it has led to the leader, is stalled, and another one has taken its place.
+    /// answer at all, or it is stalled and another link can take its place as the way to the leader, or for its unanswered reads.
     pub async fn detect_stalls(&self, link: &Link, expectation: impl Fn() -> StreamExpectation) {
         let traffic = &link.traffic;
         loop {
@@ -246,8 +246,11 @@ impl Links {
                 continue;
             }
             let is_replaced = || {
-                let has_led = was_leader || now.is_leader;
-                (has_led && link.is_stalled() && expectation().has_other_leader).then_some(())
+                let has_substitute = || match was_leader || now.is_leader {
+                    true => expectation().has_other_leader,
+                    false => is_unanswered && self.direct().iter().any(|it| !it.is_stalled()),
+                };
+                (link.is_stalled() && has_substitute()).then_some(())
             };
             tokio::select! {
                 is_alive = self.check_for_stall(link) => if !is_alive { return },

@@ -54,9 +54,7 @@ impl Leader {
     fn replace_policies(&mut self, name: &str, count: usize) {
         let policies =
             (0..count).map(|it| (format!("team-{}/{name}{it}", it % 3).into(), described(300)));
-        self.apply(Command::ReplacePolicies(
-            policies.collect::<PolicySet>().into(),
-        ));
+        self.apply(Command::ReplacePolicies(policies.collect()));
         assert_eq!(self.table.policies().count(), count);
     }
 

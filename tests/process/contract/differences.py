@@ -9,6 +9,35 @@ from pykit import ROOT
 
 PAGE = "docs/reference/claim-kinds.md"
 HEADER = ["| kind | differs in | how |", "|---|---|---|"]
+# What the page calls a promise whose name only the tests know. No two promises share a title, so that the page changes
+# whenever a difference covers other promises.
+TITLES = {
+    "abandoned waiters": "waiters that give up",
+    "async release": "asynchronous release",
+    "break": "breaking a lock",
+    "break in last lease": "breaking a lock near its maximum hold time",
+    "closure": "closed locks",
+    "closure notice": "notice that a lock is closed",
+    "contention": "contention report",
+    "deadlock": "deadlock detection",
+    "drain": "sidecar shutdown",
+    "forced break": "breaking a lock by force",
+    "ids": "claim ids",
+    "large deadlock": "detection of large deadlocks",
+    "last lease": "renewing near the maximum hold time",
+    "lease timeout": "lease expiry",
+    "lists": "lists of locks and claims",
+    "longest hold": "maximum hold time",
+    "other sidecars": "use through other sidecars",
+    "own team only": "isolation between teams",
+    "queue limit": "maximum queue length",
+    "quota": "claim quotas",
+    "read-only mode": "cluster outage",
+    "repeats": "repeated requests",
+    "sidecar loss": "loss of the sidecar",
+    "spans": "traces",
+    "waited_ms": "reported waiting time",
+}
 
 
 @dataclasses.dataclass
@@ -17,75 +46,93 @@ class Difference:
     promises: list
     text: str
 
+    def row(self):
+        titles = [TITLES.get(name, name) for name in self.promises]
+        return f"| {', '.join(self.kinds)} | {', '.join(titles)} | {self.text} |"
+
 
 NOT_UNDER_QUOTA = Difference(
     ["delegated"], ["quota"],
-    "A lock with `max_claims` is never delegated, because the cluster must count each claim.")
+    "A lock whose policy sets `max_claims` is never delegated, because the cluster must count each claim.")
 LOCAL_WAITS = Difference(
     ["delegated"], ["contention"],
-    "Waits within one sidecar count with `scope=cluster` only once the history lists their claims.")
+    "When claims wait for a delegated lock within one sidecar, `GET /v1/contention?scope=cluster` does not show these"
+    " waits at first. It counts them once the claims appear in the [history](../operate/history.md).")
 LOCAL_RELEASE = Difference(
     ["delegated"], ["read-only mode"],
-    "A release is complete at once (204, not 202), because the lock stays at the sidecar.")
+    "A release returns 204 even while the cluster is unreachable, because the sidecar keeps the delegation and completes"
+    " the release by itself. The release of a session claim returns 202.")
 NOTHING_TO_WAIT_FOR = Difference(
     ["delegated"], ["async release"],
-    "The answer is 204 as long as the lock stays at the sidecar.")
+    "If the sidecar keeps the delegation, a release is complete at once. It returns 204 instead of 202, even with"
+    " `Prefer: respond-async`.")
 RELEASE_WAITS = Difference(
     ["durable", "Redis"], ["async release"],
-    "A release always waits for the cluster, because the sidecar's session does not cover the claim.")
+    "A release always waits for the cluster, because the claim does not belong to the sidecar's session."
+    " `Prefer: respond-async` has no effect.")
 ANY_SIDECAR = Difference(
     ["durable", "Redis"], ["other sidecars"],
-    "Every sidecar can renew and release the claim, not only the one that took it.")
+    "You can renew and release the claim through any sidecar, not only the one that took it.")
 OUTLIVES_SIDECAR = Difference(
     ["durable", "Redis"], ["sidecar loss"],
-    "If the sidecar dies for good, the claim lasts for its lease. It does not end with the session.")
+    "If the sidecar dies and does not come back, the claim keeps its lock until its own lease expires. A session claim"
+    " ends with the sidecar's session.")
 NOT_SAVED = Difference(
     ["durable", "Redis"], ["sidecar restart"],
-    "The claim goes on without the state directory, so the new process does not list it in `GET /v1/claims` at first.")
+    "The claim survives a restart, because the cluster stores it. The sidecar does not save it in `--state-dir`, so at"
+    " first the restarted sidecar does not list it in `GET /v1/claims`.")
 SECRET_ID = Difference(
     ["durable", "Redis"], ["lists", "spans"],
-    "The claim id is a key to the lock, so lists and spans never show all of it.")
+    "Lists and trace spans show only part of the claim id, because the full id lets a caller renew or release the claim.")
 KEEPS_LEASE = Difference(
     ["durable", "Redis"], ["break"],
-    "After a break without `force`, renewals are refused, but the lock stays taken until the lease ends.")
+    "After an operator breaks the lock without `force`, the holder can no longer renew. The lock stays taken until the"
+    " lease expires.")
 NEEDS_QUORUM = Difference(
     ["durable", "Redis"], ["read-only mode"],
-    "Renewals, releases and `verify` need a quorum, because the cluster keeps the lease.")
+    "Renewals, releases and `verify` fail until the sidecar reaches a quorum again, because the cluster keeps the lease.")
 OUTLIVES_DRAIN = Difference(
     ["durable"], ["drain"],
-    "A sidecar that stops does not wait for the release. The claim keeps its lock.")
+    "A sidecar that shuts down does not wait for the claim to be released. The claim keeps its lock.")
 ID_CROSSES_PREFIXES = Difference(
     ["durable"], ["own team only"],
-    "Whoever knows a random id finds the claim also from under another name prefix, unless access rules forbid it.")
+    "If the claim has a [random id](../operate/teams.md#claim-ids), a caller who knows that id can reach the claim"
+    " through a sidecar with another name prefix. Access rules can forbid this.")
 PUBLIC_VALUE = Difference(
     ["Redis"], ["lists"],
-    "The value of a key is the published `value` of its holder: readers of the lock see it, as with `GET`.")
+    "The value of the Redis key appears as the holder's `value`. Anybody who can read the lock sees it, as they would"
+    " with the Redis command `GET`.")
 NO_IDS = Difference(
     ["Redis"], ["ids", "repeats"],
-    "There are no claim ids. A value can be used again, and a repeated `SET NX` or release finds nothing to do.")
+    "A Redis client identifies its lock by key and value, not by a claim id, and it can use the same value again. If it"
+    " repeats a successful `SET NX` or release, the second command changes nothing and reports failure.")
 NEVER_WAITS = Difference(
     ["Redis"],
     ["queue order", "wait timeout", "abandoned waiters", "queue limit", "deadlock", "large deadlock", "waited_ms"],
-    "A client never waits. It is refused at once, and never passes a claim that waits.")
+    "These features do not apply, because a Redis client never joins the wait queue. If the lock is taken, `SET NX` fails"
+    " at once. It never overtakes a waiting claim.")
 CLOSED_IS_TAKEN = Difference(
     ["Redis"], ["closure"],
-    "A closed lock looks taken to `SET NX`, so that libraries try again.")
+    "If an operator has [closed the lock](../operate/maintenance.md#closing-locks), `SET NX` responds as if the lock were"
+    " taken, so that Redis libraries try again.")
 NO_REASONS = Difference(
     ["Redis"], ["lease timeout", "break", "break in last lease", "forced break", "closure notice"],
-    "A client gets no notice to leave, and no reason for a lost lock. The history has the reason.")
+    "A Redis client does not learn why it lost a lock, but you can find the reason in the history. The client also gets"
+    " no request to release a lock that an operator has closed.")
 NO_COMMON_OWNER = Difference(
     ["Redis"], ["lock order"],
-    "Each key has an owner of its own, because threads can share a connection. So no order is recorded.")
+    "Sidelock does not record the order in which a Redis client takes its locks. Several threads can share one"
+    " connection, so each key counts as a separate owner.")
 NO_OWN_HOLD_LIMIT = Difference(
     ["Redis"], ["longest hold", "last lease", "break in last lease"],
-    "Only a policy can set `max_hold_ms`.")
+    "A Redis client cannot set a maximum hold time. Only a policy can, with `max_hold_ms`.")
 
 DIFFERENCES = [value for value in list(globals().values()) if isinstance(value, Difference)]
 
 
 def compare_with_docs():
     """The lines that must change in the table of the docs."""
-    rows = [f"| {', '.join(it.kinds)} | {', '.join(it.promises)} | {it.text} |" for it in DIFFERENCES]
+    rows = [it.row() for it in DIFFERENCES]
     lines = pathlib.Path(ROOT, PAGE).read_text().splitlines()
     table = itertools.takewhile(bool, itertools.dropwhile(lambda line: line != HEADER[0], lines))
     return list(difflib.unified_diff(list(table), HEADER + rows, PAGE, "differences.py", lineterm=""))

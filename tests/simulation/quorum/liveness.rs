@@ -49,9 +49,11 @@ impl PossibleVoters {
         }
     }
 
+    /// Just after a restore, no node has reported a membership yet. Any node may then be needed.
     fn is_quorum(&self, ids: &BTreeSet<u64>) -> bool {
-        let mut possible = self.voter_sets.range(self.committed..);
-        possible.all(|(_, voter_sets)| is_quorum(voter_sets, |id| ids.contains(id)))
+        let mut possible = self.voter_sets.range(self.committed..).peekable();
+        possible.peek().is_some()
+            && possible.all(|(_, voter_sets)| is_quorum(voter_sets, |id| ids.contains(id)))
     }
 }
 

@@ -236,8 +236,8 @@ mutants! {
     // Failover.
     /// A follower starts an early election although only a minority suspects the leader.
     MinorityDeposes by "cluster a_leader_that_only_one_follower_has_lost_stays",
-    /// openraft alone confirms reads, so a reply that a follower wrote before a read began can count for it.
-    LateReplyConfirms by "quorum 46",
+    /// A reply that a follower wrote before a read began counts for that read.
+    LateReplyConfirms by "quorum late_replies_confirm_no_read_at_a_deposed_leader",
     // Overload.
     /// All sidecars wait in one queue at the leader.
     SidecarsShareQueue by "service a_quiet_sidecar_gets_into_the_next_entry",
@@ -270,11 +270,11 @@ mutants! {
     /// A leader goes on pausing before each entry although the disks have recovered.
     RecoveredDisksThrottled by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// A joint membership or a replacement stays unfinished when its caller or its leader has gone.
-    ChangeNotFinished by "quorum a_connected_majority_grants_whatever_the_others_do 50",
+    ChangeNotFinished by "quorum a_connected_majority_grants_whatever_the_others_do 81",
     /// Each node counts a voter that is down with the last settings that it has seen itself.
-    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 208",
+    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 267",
     /// A leader without a quorum goes on sending heartbeats, which keep their receivers from voting.
-    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 89",
+    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 198",
     /// Nodes and leaders ignore commits that contradict their own log.
     RollbackIgnored by "cluster a_cluster_that_has_gone_back_grants_no_held_lock_again",
     /// A node that catches up gets its entries on the connection of the heartbeats.

@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, LinearizableReadError, RaftError};
 use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{AppendEntriesRequest, ClientWriteResponse};
-use openraft::{LinearizerOption, RaftMetrics, ReadPolicy, SnapshotPolicy};
+use openraft::{LinearizerOption, RaftMetrics, SnapshotPolicy};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
@@ -35,7 +35,6 @@ use crate::storage::log_sizes::LogSizes;
 use crate::storage::snapshot_file::SnapshotFile;
 use crate::storage::state_machine::AppliedTable;
 use crate::timings::{RaftTimings, STORE_TIMEOUT};
-use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::command::Command;
 use sidelock_table::duration::millis;
 use sidelock_table::reply::Reply;
@@ -404,12 +403,8 @@ impl RaftGroup {
     }
 
     async fn confirmed_read_position(&self) -> Result<LogId, ReadError> {
-        if mutants::is_active(Mutant::LateReplyConfirms) {
-            return self.read_position(ReadPolicy::ReadIndex.into()).await;
-        }
         // Within the lease, openraft names the position at once. Our own heartbeats then confirm it.
-        let within_lease = LinearizerOption::new(None, true);
-        let position = self.read_position(within_lease).await?;
+        let position = self.read_position().await?;
         let (vote, membership) = self.vote_and_membership().await?;
         if vote.leader_id.term != position.leader_id.term {
             return Err(ReadError::NotLeader);
@@ -421,8 +416,9 @@ impl RaftGroup {
     }
 
     /// Returns the last committed entry of this leader, or else the first of its term, once the entry is applied.
-    async fn read_position(&self, option: LinearizerOption) -> Result<LogId, ReadError> {
-        let option = option.with_wait_timeout(self.0.timings.read_timeout());
+    async fn read_position(&self) -> Result<LogId, ReadError> {
+        let within_lease = LinearizerOption::new(None, true);
+        let option = within_lease.with_wait_timeout(self.0.timings.read_timeout());
         let linearizer = self.0.raft.get_read_linearizer(option).await;
         let ready = linearizer
             .map_err(read_error)?

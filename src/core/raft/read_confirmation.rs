@@ -1,8 +1,8 @@
 //! Confirms for a linearizable read that this node still leads: a quorum accepts a heartbeat that was sent after the read
 //! began. See section 6.4 of Diego Ongaro's thesis, "Consensus: Bridging Theory and Practice".
 //!
-//! openraft's own confirmation is not safe. It matches the replies on a stream of appends to requests by their last entry,
-//! so a delayed reply can count for a later request. Here each heartbeat is a call of its own, with its own reply.
+//! openraft's own confirmation also counts replies on a stream of appends, and infers their requests from the last entry.
+//! Here each heartbeat is a call of its own, so a delayed reply cannot count for a later request.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::sleep;
 
 use crate::raft_types::{Member, Membership, TypeConfig, Vote, is_quorum};
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// The pause before a node is called again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -75,7 +76,9 @@ impl ReadConfirmer {
             }
             let outcome = self.in_flight.next().await.ok_or(Deposed)?;
             self.busy.remove(&outcome.voter);
-            match outcome.response.filter(|_| outcome.round == self.round) {
+            let is_current =
+                outcome.round == self.round || mutants::is_active(Mutant::LateReplyConfirms);
+            match outcome.response.filter(|_| is_current) {
                 Some(Err(AppendError::HigherVote(_))) => return Err(Deposed),
                 Some(_) => drop(accepted.insert(outcome.voter)),
                 None => {}

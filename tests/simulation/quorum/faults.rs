@@ -370,7 +370,7 @@ fn proxy_restart(world: &mut World) {
 
 /// The followers replace the leader while their last replies to it are on their way. Somebody reads from the old leader
 /// just before these replies arrive, one follower's after the other's.
-fn late_replies(world: &mut World) {
+pub fn late_replies(world: &mut World) {
     let (leader, now) = (world.leader_or_random_node(), world.now_us);
     let read_at = now + world.rng.random_range(250_000..500_000);
     let mut arrival = read_at;

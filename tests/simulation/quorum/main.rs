@@ -13,6 +13,7 @@ mod fleet;
 mod gray;
 use sidelock_testkit::sidecar::guarded;
 mod invariants;
+mod late_replies;
 mod liveness;
 mod members;
 mod network;

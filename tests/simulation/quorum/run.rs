@@ -14,6 +14,7 @@ const SEEDS: u64 = 24;
 /// Several clusters take as much longer.
 const FLEET_SEEDS: u64 = 8;
 const LIVENESS_SEEDS: u64 = 40;
+const LATE_REPLY_SEEDS: u64 = 6;
 /// With this many runs, every fault and every expected event must have happened.
 const RUNS_FOR_FULL_COVERAGE: u64 = 200;
 /// A run with fewer messages proves nothing. Those that check only liveness are short, and have no apps.
@@ -45,6 +46,11 @@ fn one_gray_seed() {
 #[test]
 fn one_liveness_seed() {
     run_one(run_liveness_seed, FRAMES_MIN / 20);
+}
+
+#[test]
+fn one_seed_with_late_replies() {
+    run_one(crate::late_replies::run_seed, FRAMES_MIN);
 }
 
 fn run_one(run: fn(u64) -> (Coverage, (u64, u64)), frames_min: u64) {
@@ -106,6 +112,13 @@ fn a_connected_majority_grants_whatever_the_others_do() {
 fn a_holder_that_renews_keeps_its_lock_in_gray_failures() {
     let seeds = number_from_env("SIDELOCK_GRAY_SEEDS", 0).max(2 * gray::ROW_COUNT);
     assert_eq!(run_seeds("one_gray_seed", seeds).count("runs"), seeds);
+}
+
+#[test]
+fn late_replies_confirm_no_read_at_a_deposed_leader() {
+    let coverage = run_seeds("one_seed_with_late_replies", LATE_REPLY_SEEDS);
+    let reads = coverage.count("reads_at_deposed_leaders");
+    assert!(reads >= LATE_REPLY_SEEDS, "only {reads} such reads");
 }
 
 /// Runs this many seeds on all processors. Returns what has happened.

@@ -229,6 +229,8 @@ mutants! {
     TruncatedStayCached by "storage openraft_suite_passes",
     /// The storage does not get new history records.
     HistoryNotStored by "model",
+    /// History records that were ahead of the stored table at a restart stay on the disk, even if the table drops them.
+    EarlyRecordsStay by "rules a_crash_after_early_records_leaves_the_table_of_the_last_write",
     /// An object that changes and then ends between two writes stays on the disk.
     StoredObjectNotDeleted by "model",
     /// Objects that an installed snapshot does not contain stay on the disk.

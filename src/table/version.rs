@@ -98,6 +98,8 @@ pub enum Feature {
     /// The command [`crate::command::Command::Sweep`], and the field [`crate::state::lock_table::Session::ended_at`]. The sessions that
     /// expire in one entry free few locks at once.
     Sweeps,
+    /// The stored history can be ahead of the stored table. No command changes, but earlier releases would load these records.
+    EarlyRecords,
 }
 
 impl Feature {
@@ -136,7 +138,8 @@ impl Feature {
             | Self::Teams
             | Self::RestingSessions
             | Self::NestedClosures
-            | Self::Sweeps => 4,
+            | Self::Sweeps
+            | Self::EarlyRecords => 4,
         }
     }
 }

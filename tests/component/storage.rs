@@ -16,6 +16,7 @@ use openraft::{RaftSnapshotBuilder, StorageError as RaftStorageError};
 use sidelock::core::raft_types::{LogEntry, TypeConfig};
 use sidelock::core::storage::data_dir::Storage;
 use sidelock::core::storage::error::StorageError;
+use sidelock::core::storage::keys;
 use sidelock::core::storage::log_store::LogStore;
 use sidelock::core::storage::rocksdb_engine::RocksDbEngine;
 use sidelock::core::storage::snapshot_file::{Snapshot, SnapshotFile};
@@ -26,6 +27,8 @@ use sidelock::platform::storage_engine::{
     WriteBatch,
 };
 use sidelock::table::command::{Command, Operation, SequencedOperation};
+use sidelock::table::id::Revision;
+use sidelock::table::state::lock_table::StoredKey;
 use support::{Workload, append, apply, bytes, entry, log_id, open, opened, read_all, run, vote};
 use tempfile::TempDir;
 
@@ -81,6 +84,46 @@ async fn a_restart_loads_the_state_and_replays_only_the_rest_of_the_log() {
         node.view.read(|table, _| bytes(table)),
         bytes(&workload.table)
     );
+}
+
+#[tokio::test]
+async fn a_restart_ignores_the_history_that_was_written_ahead_of_the_state() {
+    let dir = temporary();
+    let mut workload = Workload::default();
+    let upgrade = Command::SetTableVersion(4);
+    workload.table.apply(0, &upgrade);
+    workload.next_index = 1;
+    let stored = {
+        let mut node = open(dir.path()).expect("opens");
+        let first = vec![entry(1, 0, vec![upgrade])];
+        append(&mut node.log, first.clone()).await.expect("durable");
+        apply(&mut node.machine, first).await.expect("applies");
+        run(&mut node, &mut workload, 20).await;
+        snapshot_of(&mut node.machine).await;
+        let stored = workload.table.clone();
+        run(&mut node, &mut workload, 200).await;
+        stored
+    };
+    let newest = StoredKey::History(Revision(u64::MAX));
+    let ahead = StoredKey::History(Revision(stored.counters().revision.0 + 1));
+    let mut records = 0;
+    let engine = support::open_when_closed(|| RocksDbEngine::open(&dir.path().join("db")));
+    let engine = engine.expect("opens");
+    let (from, to) = (keys::object(&ahead), keys::object(&newest));
+    let counted = engine.scan(Keyspace::State, &from, &to, &mut |_, _| {
+        records += 1;
+        ControlFlow::Continue(())
+    });
+    assert!(counted.is_ok() && records > 0, "no early records");
+    drop(engine);
+
+    let mut node = open(dir.path()).expect("opens again");
+    assert_eq!(node.view.read(|table, _| table.clone()), stored);
+    let entries = read_all(&mut node.log).await;
+    apply(&mut node.machine, entries[20..].to_vec())
+        .await
+        .expect("applies");
+    assert_eq!(node.view.read(|table, _| table.clone()), workload.table);
 }
 
 #[tokio::test]

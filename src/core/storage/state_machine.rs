@@ -152,25 +152,29 @@ impl StateMachine {
     async fn write_changes(&mut self) -> io::Result<()> {
         let mut batch = WriteBatch::default();
         let (changed, dropped) = {
-            let mut shared = self.table.lock();
-            let changes = shared.table.take_changes();
-            let objects = changes.keys.into_iter().map(|key| {
-                let object = shared.table.object(&key);
-                (key, object)
-            });
-            let changed: Vec<(StoredKey, Option<StoredObject>)> = objects.collect();
-            (changed, changes.history_dropped)
+            let table = &mut self.table.lock().table;
+            let changes = table.take_changes();
+            (copy_objects(table, changes.keys), changes.history_dropped)
         };
         self.delete_history(&mut batch, dropped);
-        for (key, object) in &changed {
-            match object {
-                Some(object) => put_object(&mut batch, key, object),
-                None => batch.delete(Keyspace::State, keys::object(key)),
-            }
-        }
+        put_objects(&mut batch, &changed);
         self.put_applied(&mut batch);
         // No fsync: the batch comes after its entries in the same write-ahead log. So a crash leaves the state after some
         // entry, and Raft replays the later ones.
+        self.write(batch).await
+    }
+
+    async fn write_early_records(&self) -> io::Result<()> {
+        let records = {
+            let table = &mut self.table.lock().table;
+            let keys = table.take_early_records();
+            copy_objects(table, keys)
+        };
+        if records.is_empty() {
+            return Ok(());
+        }
+        let mut batch = WriteBatch::default();
+        put_objects(&mut batch, &records);
         self.write(batch).await
     }
 
@@ -272,6 +276,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             if is_worth_storing {
                 self.write_changes().await?;
+            } else {
+                self.write_early_records().await?;
             }
         }
         Ok(())
@@ -301,6 +307,26 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         Ok(self.current_snapshot.get())
+    }
+}
+
+/// `None` stands for an object that no longer exists. The copies are encoded without the table's lock.
+type CopiedObjects = Vec<(StoredKey, Option<StoredObject>)>;
+
+fn copy_objects(table: &Table, keys: Vec<StoredKey>) -> CopiedObjects {
+    let copy = |key| {
+        let object = table.object(&key);
+        (key, object)
+    };
+    keys.into_iter().map(copy).collect()
+}
+
+fn put_objects(batch: &mut WriteBatch, objects: &CopiedObjects) {
+    for (key, object) in objects {
+        match object {
+            Some(object) => put_object(batch, key, object),
+            None => batch.delete(Keyspace::State, keys::object(key)),
+        }
     }
 }
 

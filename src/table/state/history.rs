@@ -117,6 +117,7 @@ impl Table {
         let bytes = record.footprint();
         self.history_by_team.insert(&record.team, revision, bytes);
         self.count_unstored(bytes);
+        self.unstored_records += 1;
         self.history.insert(revision, record);
         // After the limit was reduced, each new record replaces two old ones.
         for _ in 0..2 {
@@ -206,7 +207,7 @@ impl Table {
         self.deadlock_records.remove(&at);
         if is_oldest {
             self.history_dropped = at;
-        } else if at <= self.reported_revision {
+        } else if at <= self.reported_revision || self.early_records.contains(at) {
             self.evicted_records.push(at);
         }
         Some(record)

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::deferred_queues::{DeferredQueue, DeferredQueues};
+use super::unstored_changes::EarlyRecords;
 use crate::claim::{ClaimInfo, EndCause, LockRequest, Mode, WaitEdge};
 use crate::collections::dirty_keys::DirtyKeys;
 use crate::collections::holders::Holders;
@@ -110,12 +111,16 @@ pub struct Table {
     pub(crate) unstored_large_bytes: u64,
     /// Not replicated: how many orphans, expired leases and lock-delays these changes remove.
     pub(crate) unstored_expiries: usize,
+    /// Not replicated: how many history records were added meanwhile, including those that are dropped again.
+    pub(crate) unstored_records: u64,
     /// Not replicated: the newest history record that [`Table::take_changes`] has returned.
     pub(crate) reported_revision: Revision,
     /// Not replicated: history records up to this revision are dropped.
     pub(crate) history_dropped: Revision,
     /// Not replicated: the stored records that were dropped since [`Table::take_changes`], while older ones stay.
     pub(crate) evicted_records: Vec<Revision>,
+    /// Not replicated: the new history records that the storage has already.
+    pub(crate) early_records: EarlyRecords,
 }
 
 /// The number of objects in the table.
@@ -502,9 +507,11 @@ impl PartialEq for Table {
             dirty_keys: _,
             unstored_large_bytes: _,
             unstored_expiries: _,
+            unstored_records: _,
             reported_revision: _,
             history_dropped: _,
             evicted_records: _,
+            early_records: _,
         } = self;
         *counters == other.counters
             && *sessions == other.sessions

@@ -75,6 +75,7 @@ impl TableLoader {
         }
         table.index_delegations()?;
         table.index_locks()?;
+        table.discard_early_records();
         table.index_history();
         table.index_ordered_prefixes();
         table.reported_revision = table.counters.revision;

@@ -8,6 +8,7 @@ mod delegated_permits;
 mod delegations;
 mod denials;
 mod durable_claims;
+mod early_records;
 mod fleets;
 mod grants_and_queues;
 mod history_times;

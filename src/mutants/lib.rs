@@ -48,6 +48,8 @@ mutants! {
     OverloadedLeaderExpires by "service an_overloaded_leader_waits_longer_but_still_ends_expired_sessions",
     /// A new leader expires sessions before sidecars had time to renew them.
     NewLeaderExpires by "service followers_run_expiry_timers_but_propose_nothing",
+    /// A sweep ends every claim that it names, also a durable one that outlives its session.
+    SweepUnchecked by "service a_sweep_ends_only_orphans",
     /// Any sidecar that knows the key of a session can attach to it.
     SessionOwnerIgnored by "rules only_the_owner_of_a_session_can_attach_to_it",
     /// The core allows requests that no rule allows.

@@ -24,6 +24,13 @@ const LOCKS_PER_SECOND: u32 = 20_480;
 pub const STEP_LOCKS_MIN: usize = ENTRY_UNLOCKS_MAX;
 /// The locks of a step if commits are slow.
 const STEP_LOCKS_MAX: usize = COMMAND_ENDS_MAX;
+/// While apps make claims, orphans that nobody wants get this fraction of a step. At the full rate, the p99 of those claims is 25 ms
+/// instead of 2 ms on two cores, mostly because the storage flushes every second.
+const BUSY_DIVISOR: usize = 4;
+/// Apps count as making claims for this time after the last one.
+const BUSY_TIME: Duration = Duration::from_millis(250);
+/// A backlog that has lasted for this time gets the full rate, so that it cannot grow without bound.
+const BACKLOG_AGE_MAX: Duration = Duration::from_secs(30);
 /// After a step, other requests have the nodes to themselves for this many times its work.
 const PAUSE_FACTOR: u32 = 3;
 /// A step that was slow for another reason, such as a sync, must not stop the sweep for long.
@@ -67,6 +74,9 @@ pub fn has_due_timers(expiry: &ExpiryTimers, leases: &LeaseTimers) -> bool {
 pub struct Sweeper {
     /// `None` once the backlog was found empty.
     next_step_at: Option<Instant>,
+    /// The time of the first step since then.
+    backlog_since: Option<Instant>,
+    busy_until: Instant,
     is_step_in_entry: bool,
     /// The moving average for entries without a step.
     commit_time: Duration,
@@ -81,7 +91,7 @@ impl Sweeper {
     /// The commands of the next step, if it is due. Call it before each entry, once the commands of the last step are applied.
     pub fn step(&mut self, now: Instant, backlog: &mut Backlog<'_>) -> Vec<Command> {
         if backlog.is_empty() {
-            self.next_step_at = None;
+            (self.next_step_at, self.backlog_since) = (None, None);
             return Vec::new();
         }
         if self.next_step_at.is_some_and(|due| now < due) {
@@ -98,10 +108,11 @@ impl Sweeper {
             let watched = (backlog.watched_after)(self.last_watched.take(), STEP_WANTED_MAX);
             self.last_watched = selection.add_wanted(backlog, watched.iter());
         }
+        let orphan_locks = self.orphan_locks(now, room);
         self.turn = (self.turn + 1) % 3;
         for turn in self.turn..self.turn + 3 {
             match (turn % 3, backlog.expiry.last_serving_tick()) {
-                (0, _) => self.select_orphans(backlog, &mut selection),
+                (0, _) => self.select_orphans(backlog, &mut selection, orphan_locks),
                 (1, Some(tick)) => {
                     let (grace, room) = (backlog.expiry.grace_period(), &mut selection.room);
                     let due = backlog.leases.take_due(tick, grace, room);
@@ -139,7 +150,7 @@ impl Sweeper {
 
     /// The commands that remove the backlog of these locks. They go before the requests for the locks.
     pub fn free_locks<'a>(
-        &self,
+        &mut self,
         now: Instant,
         backlog: &Backlog<'_>,
         names: impl Iterator<Item = &'a LockName>,
@@ -150,6 +161,7 @@ impl Sweeper {
         }
         let mut selection = Selection::with_room(STEP_LOCKS_MAX);
         for name in names.collect::<BTreeSet<_>>() {
+            self.busy_until = now + BUSY_TIME;
             selection.add_lock(backlog, name);
         }
         selection.into_commands(now, backlog)
@@ -163,11 +175,24 @@ impl Sweeper {
         })
     }
 
+    /// The part of a step that is for orphans. Expired durable claims keep the full rate, because their lock-delay begins with
+    /// their removal.
+    fn orphan_locks(&mut self, now: Instant, step_locks: usize) -> usize {
+        let age = now.since(*self.backlog_since.get_or_insert(now));
+        if now < self.busy_until && age < BACKLOG_AGE_MAX {
+            step_locks / BUSY_DIVISOR
+        } else {
+            step_locks
+        }
+    }
+
     /// Sessions take turns, so that a small one does not wait for a large one.
-    fn select_orphans(&mut self, backlog: &Backlog<'_>, selection: &mut Selection) {
+    fn select_orphans(&mut self, backlog: &Backlog<'_>, selection: &mut Selection, locks: usize) {
+        let reserved = selection.room.saturating_sub(locks);
+        selection.room -= reserved;
         for session in backlog.ended_sessions(self.last_session) {
             if selection.room == 0 {
-                return;
+                break;
             }
             self.last_session = session;
             // A session without claims may still have replies to drop.
@@ -180,6 +205,7 @@ impl Sweeper {
             }
             selection.room = selection.room.min(room - 1);
         }
+        selection.room += reserved;
     }
 }
 

@@ -107,7 +107,8 @@ impl Table {
                 session: sweep.session,
                 seq: *seq,
             };
-            if context.budget.used() < COMMAND_UNLOCKS_MAX && self.is_orphan(claim) {
+            let is_orphan = self.is_orphan(claim) || mutants::is_active(Mutant::SweepUnchecked);
+            if context.budget.used() < COMMAND_UNLOCKS_MAX && is_orphan {
                 let details = EndDetails {
                     session_end,
                     ..EndDetails::new(cause)

@@ -334,6 +334,45 @@ fn the_sweep_keeps_its_rate_with_slow_commits() {
     }
 }
 
+/// The orphans that the sweep removes in each of the next seconds, while an app tries a lock every 10 ms.
+fn rates_beside_claims(leader: &mut Leader, dead: SessionId, seconds: usize) -> Vec<usize> {
+    let other = locks("other", 1, Mode::Exclusive);
+    let left = |it: &Leader| it.test.table.orphans_of(dead).count();
+    let rate = |_| {
+        let (before, began_ms) = (left(leader), leader.now_ms);
+        for attempt in 1..=100 {
+            leader.tries(&other);
+            leader.run_to(began_ms + 10 * attempt);
+        }
+        before - left(leader)
+    };
+    (0..seconds).map(rate).collect()
+}
+
+#[test]
+fn the_sweep_gives_way_to_claims_but_not_for_ever() {
+    let (mut test, ids) = LargeTable::with_sessions(1);
+    for job in locks("jobs", 200_000, Mode::Exclusive).chunks(8) {
+        test.granted(ids[0], waits(job));
+    }
+    let mut leader = Leader::new(test);
+    leader.run_until_ended(ids[0]);
+    let rates = rates_beside_claims(&mut leader, ids[0], 32);
+    let is_slow = |claims: &usize| (4_000..5_500).contains(&(claims * 8));
+    assert!(rates[1..29].iter().all(is_slow), "{rates:?}");
+    assert!(rates[31] * 8 >= 16_000, "{rates:?}");
+}
+
+#[test]
+fn many_waiters_get_a_dead_sessions_locks_at_the_full_rate_beside_other_claims() {
+    let (mut leader, ids, jobs) = dying(1, 0);
+    let wanted = jobs.chunks(1).rev().take(5_000);
+    let waiters: Vec<_> = wanted.map(|it| leader.claim(it, true)).collect();
+    leader.run_until_ended(ids[0]);
+    rates_beside_claims(&mut leader, ids[0], 1);
+    assert!(waiters.iter().all(|waiter| leader.holds(*waiter)));
+}
+
 #[test]
 fn without_enough_cpu_the_sweep_slows_down_and_keeps_its_steps_small() {
     let (mut leader, ids, _) = dying(1, 0);

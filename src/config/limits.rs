@@ -38,8 +38,8 @@ pub const UNREAD_GRANT_WINDOW: Duration = Duration::from_secs(1);
 pub const RESET_WAIT: Duration = Duration::from_millis(20);
 /// How often to send a keep-alive to a silent client on another machine.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// A client on another machine that answers no keep-alives for this long counts as closed. Together with the interval, the
-/// server notices that within 20 s.
+/// Time before the server disconnects a remote client that does not respond to keep-alives. Together with the interval, the
+/// server notices a dead client within 20 s.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// After refusing a request that is still arriving, the server reads and drops the rest, for this long at most. Otherwise
 /// the kernel would reset the connection before the client has read the response.

@@ -56,7 +56,7 @@ const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// Connections of sidecars and nodes that fit any memory limit. Each sidecar has one to each node.
 const GRPC_CONNECTIONS_BASE: usize = 32_768;
 /// An idle connection with TLS. Most of that is the fixed buffers of HTTP/2 and TLS.
-const CONNECTION_BYTES: u64 = 40 << 10;
+const CONNECTION_BYTES: u64 = 44 << 10;
 /// Connections of operators, probes and scrapers.
 const HTTP_CONNECTIONS_MAX: usize = 1_024;
 
@@ -351,8 +351,8 @@ mod tests {
             ListenerLimits::within(sockets, gibibytes.map(|it| it << 30)).sessions_max()
         };
         assert_eq!(sidecars(1 << 20, Some(1)), 24_576);
-        assert_eq!(sidecars(1 << 20, Some(2)), 39_321);
-        assert_eq!(sidecars(1 << 20, Some(3)), 58_980);
+        assert_eq!(sidecars(1 << 20, Some(2)), 35_745);
+        assert_eq!(sidecars(1 << 20, Some(3)), 53_619);
         assert_eq!(sidecars(65_536, None), 48_384);
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency, ReleaseAnswer,
     Sidecar, TraceContext, TypedRead,
@@ -17,7 +18,7 @@ use sidelock_testkit::cluster::claims::{claim_granted, exclusive, id, name, unti
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::redis::redis_call;
-use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::test_cluster::{TestCluster, clock};
 use sidelock_testkit::cluster::wait::in_time;
 
 use super::{TestFleet, patient_sidecar, until_asked};
@@ -39,6 +40,33 @@ fn all_locks() -> ListLocks {
         limit: 10,
         ..ListLocks::default()
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sessions_with_all_clusters_rest_and_serve_claims_afterwards() {
+    let fleet = TestFleet::start().await;
+    fleet.run(&["move", "{a}", "--to", "second"]).await;
+    let mut config = fleet.main.sidecar_config("resting");
+    config.lock_manager.session_ttl = Duration::from_secs(3);
+    config.lock_manager.delegations_enabled = false;
+    let sidecar = FleetSidecar::start(config, clock(), None).unwrap();
+    let use_both_clusters = async |round: u32| {
+        for (cluster, lock) in [("second", "{a}/1"), ("main", "b")] {
+            let claim = id(&format!("{cluster}-{round}"));
+            let answer = sidecar.claim(claim.clone(), exclusive(lock), TraceContext::default());
+            let answer = in_time(answer).await;
+            assert!(matches!(answer, Ok(ClaimAnswer::Granted(_))), "{answer:?}");
+            in_time(sidecar.release(&claim)).await.unwrap();
+        }
+    };
+    use_both_clusters(1).await;
+    let resting = async || {
+        let sessions = sidecar.mode_view().sessions;
+        let count = sessions.iter().filter_map(|it| it.resting_ttl).count();
+        (count == 2).then_some(())
+    };
+    fleet.main.until("two resting sessions", resting).await;
+    use_both_clusters(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 use rustix::process::Signal;
 use serde_json::json;
+use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
@@ -50,6 +51,27 @@ async fn a_resting_sidecar_outlives_the_lease_of_a_dead_holder_without_a_log_ent
         (resting.session().await, expired().await),
         (session, Some(1.0))
     );
+}
+
+#[tokio::test]
+async fn a_sidecar_with_the_settings_of_the_chart_rests_and_keeps_its_session_through_a_restart() {
+    let certificates = Certificates::default();
+    certificates.issue(&certificates.authority, "shop", "shop");
+    let rules = "rules: [{identities: [shop], prefixes: [shop/], may: [read, claim]}]";
+    let cluster = TestCluster::of(1).tls(certificates).rules(rules);
+    let cluster = cluster.start_ready().await;
+    let state = tempfile::tempdir().unwrap();
+    let pod = cluster.pod().certificate("shop").flags(FLAGS);
+    let pod = pod.name_prefix("shop/").state_dir(state.path());
+    let mut pod = pod.start().await;
+    let session = pod.session().await;
+    until_resting(&pod).await;
+
+    pod.kill();
+    pod.restart();
+    until_resting(&pod).await;
+    pod.take("first", "a").await;
+    assert_eq!(pod.session().await, session);
 }
 
 #[tokio::test]

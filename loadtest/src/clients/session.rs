@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sidelock::platform::clock::BootClock;
+use sidelock::config::limits::SESSION_TTL_DEFAULT;
+use sidelock::platform::clock::{BootClock, Clock, Instant};
 use sidelock::sidecar::runtime::driver::{Config, Driver};
 use sidelock::sidecar::service::{ClaimRequest, Sidecar, TraceContext};
 use sidelock::table::claim::{LockRequest, Mode};
@@ -15,6 +16,13 @@ use sidelock::tls::credentials::Credentials;
 /// Longer than any run, so that the app never renews.
 pub const HOLD: Duration = Duration::from_hours(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Waits until it is the turn of one of `count` sidecars to claim. A claim starts the renewals, and those of real pods are not in step.
+pub async fn await_turn(began: Instant, place: usize, count: usize) {
+    let [place, count] = [place, count].map(|it| u32::try_from(it).unwrap_or(u32::MAX));
+    let offset = SESSION_TTL_DEFAULT / 3 * place / count;
+    tokio::time::sleep((began + offset).since(BootClock.now())).await;
+}
 
 pub struct SimulatedSidecar {
     driver: Arc<Driver>,

@@ -13,7 +13,7 @@ use sidelock::platform::clock::{BootClock, Clock};
 use sidelock::telemetry::sidecar_metrics::SidecarMetrics;
 use sidelock::tls::credentials::{CredentialFiles, Credentials};
 
-use crate::clients::session::SimulatedSidecar;
+use crate::clients::session::{SimulatedSidecar, await_turn};
 use crate::measure::scrape::{JEOPARDIES, parse};
 use crate::scenarios::fleet::Seen;
 
@@ -66,12 +66,14 @@ impl Sidecars {
         let started = started.buffer_unordered(STARTING_MAX).collect();
         let all = self.all.get_or_init(|| started).await;
         hold_signal.recv().await;
-        let hold = async |sidecar: &SimulatedSidecar| {
+        let began = BootClock.now();
+        let hold = async |(place, sidecar): (usize, &SimulatedSidecar)| {
+            await_turn(began, place, args.count).await;
             sidecar.hold().await?;
             self.holding.fetch_add(1, Ordering::Relaxed);
             Ok(())
         };
-        let all = futures::stream::iter(all).map(Ok);
+        let all = futures::stream::iter(all).enumerate().map(Ok);
         all.try_for_each_concurrent(STARTING_MAX, hold).await
     }
 

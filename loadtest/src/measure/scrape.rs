@@ -20,6 +20,8 @@ pub const TERM: &str = "sidelock_raft_term";
 /// Metrics of a node: the last entries in its table and in its newest snapshot.
 pub const APPLIED_INDEX: &str = "sidelock_raft_applied_index";
 pub const SNAPSHOT_INDEX: &str = "sidelock_raft_snapshot_index";
+/// Metric of a node: the snapshots that it has written.
+pub const SNAPSHOTS: &str = "sidelock_snapshots_total";
 /// Metrics of a node: sessions that it has ended, and times that it fell behind.
 pub const SESSIONS_EXPIRED: &str = "sidelock_sessions_expired_total";
 pub const JEOPARDIES: &str = "sidelock_jeopardy_total";

@@ -216,6 +216,8 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
             ("sidecar_rss_mb_end", "sidecar MB"),
             ("core1_rss_mb_end", "core MB"),
             ("core1_disk_mb_end", "disk MB"),
+            ("disk_mb_max", "at most"),
+            ("snapshots", "snapshots"),
             ("unserved", "never begun"),
             ("errors", "errors"),
         ],

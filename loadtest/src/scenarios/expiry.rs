@@ -28,7 +28,7 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
             per_second: PER_SECOND,
         },
         locks: Locks::Own("expiry".to_owned()),
-        ..Plan::closed(8, Duration::from_secs(3))
+        ..Plan::closed(8, Duration::from_secs(bench.by_form(3, 3, 15)))
     };
     claim_many(std::slice::from_ref(&dying.url), 64, count, 0).await?;
     let calm = Case::new("expiry", "in calm", 0.0);
@@ -40,9 +40,10 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let (_, run) = loaded(&calm.by("sidelock", 0), &part.target(), &part, &steady).await?;
     bench.record(run)?;
     drop(dying);
+    // From just before the session can expire until its last claim is removed.
     let plan = Plan {
-        warm_up: Duration::ZERO,
-        measured: Duration::from_secs(9),
+        warm_up: Duration::from_secs(3),
+        measured: Duration::from_secs(bench.by_form(3, 7, 24)),
         ..steady
     };
     let (label, target) = (during.by("sidelock", 0), part.target());

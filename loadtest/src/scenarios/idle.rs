@@ -8,11 +8,12 @@ use anyhow::ensure;
 use hyper::Method;
 use serde_json::json;
 use sidelock::config::limits::SESSION_TTL_DEFAULT;
+use sidelock::platform::clock::{BootClock, Clock};
 
 use super::bench::{Bench, Case, number};
 use super::fleet::Fleet;
 use crate::clients::http::Http;
-use crate::clients::session::HOLD;
+use crate::clients::session::{HOLD, await_turn};
 use crate::measure::scrape::{LAST_INDEX, TERM};
 use crate::measure::usage;
 use crate::peers::sidelock::{Cluster, Pod, WITH_DELEGATIONS};
@@ -145,7 +146,9 @@ impl Deployment {
             Sidecars::Simulated(fleet) => return fleet.hold().await,
             Sidecars::Real(pods) => pods,
         };
+        let began = BootClock.now();
         for (place, pod) in pods.iter().enumerate() {
+            await_turn(began, place, pods.len()).await;
             let claim = json!({"lock": format!("idle-{place}"), "ttl_ms": HOLD.as_millis()});
             let mut http = Http::connect(&pod.url).await?;
             let body = serde_json::to_vec(&claim)?;

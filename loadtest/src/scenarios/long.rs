@@ -11,6 +11,7 @@ use super::options::LONG_SECONDS;
 use crate::measure::load;
 use crate::measure::outcome::Outcome;
 use crate::measure::plan::{Locks, Pace, Plan};
+use crate::measure::scrape::SNAPSHOTS;
 use crate::measure::{probe, usage};
 use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
 
@@ -63,6 +64,14 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
             run.figures.insert(format!("{name}_end"), *late);
         }
     }
+    let disks = series.iter().filter(|(name, _)| name.ends_with("_disk_mb"));
+    let sizes = disks.flat_map(|(_, sizes)| sizes.iter().copied());
+    run.figures
+        .insert("disk_mb_max".to_owned(), sizes.fold(0.0, f64::max));
+    let nodes = cluster.counters().await;
+    let snapshots = nodes.iter().filter_map(|node| node.get(SNAPSHOTS).copied());
+    run.figures
+        .insert("snapshots".to_owned(), snapshots.fold(0.0, f64::max));
     run.series = series;
     bench.record(run)?;
     let disk = Outcome {

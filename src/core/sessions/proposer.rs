@@ -32,7 +32,7 @@ use sidelock_timers::hot_locks::HotLocks;
 /// Otherwise they would just miss it, and wait for a whole fsync more.
 const SLOW_DISK_PAUSE: Duration = Duration::from_millis(150);
 
-/// The longest time for which an early renewal of a session waits for company. So idle sidecars cause at most seven entries a
+/// The longest time for which an early renewal of a session waits for other commands. So idle sidecars cause at most seven entries a
 /// second, however many they are. A sidecar pings a leader that is silent for twice as long.
 pub(super) const RENEWAL_DELAY_MAX: Duration = Duration::from_millis(150);
 
@@ -64,8 +64,7 @@ struct ProposerState {
 impl ProposerState {
     /// Returns whether the entry has commands, and room to wait for more.
     fn fill_entry(&mut self, contents: &mut EntryContents<ReplyTo>) -> bool {
-        if contents.commands.is_empty() && !self.are_renewals_due && self.queue.has_only_renewals()
-        {
+        if contents.commands.is_empty() && !self.are_renewals_due && !self.queue.has_commands() {
             return false;
         }
         let room = self.entry_limit.commands_max();
@@ -121,7 +120,7 @@ impl Proposer {
         }
     }
 
-    /// Proposes the renewals of sessions that wait for company.
+    /// Proposes the renewals of sessions that wait for the next entry.
     pub(super) fn flush_renewals(&self) {
         let mut state = self.lock();
         if state.queue.has_renewals() {

@@ -1,4 +1,4 @@
-//! The times of one stream: when it owes a heartbeat, and whether a renewal can wait for company.
+//! The times of one stream: when it owes a heartbeat, and whether a renewal can wait for the next log entry.
 
 use std::pin::Pin;
 use std::time::Duration;

@@ -173,7 +173,7 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
             backoff.advance();
             let is_other = |(id, at): (u64, Arc<str>)| Some(id) != last_raft_id && *at != *address;
             if host.known_leader().is_some_and(is_other) {
-                spread = host.links().patience().reconnect_spread();
+                spread = host.links().ping_delay().reconnect_spread();
             }
         }
         let jittered = full_jitter(backoff.pause().max(spread), rand::random_range);
@@ -326,7 +326,7 @@ async fn receive_frames<H: StreamHost>(
         // The first frame of a stream always names the leader.
         let is_busy = frame.overloaded || frame.leader.is_some() && traffic.received_count() > 0;
         host.links()
-            .patience()
+            .ping_delay()
             .record_frame(BootClock.now(), frame.sidecar_count, is_busy);
         traffic.record_received();
         learn_addresses(connector, &frame);

@@ -15,7 +15,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::frame::StreamExpectation;
-use super::patience::Patience;
+use super::ping_delay::PingDelay;
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_wire::v1::tunnel_client::TunnelClient;
 use sidelock_wire::{HEARTBEAT_INTERVAL, v1};
@@ -68,7 +68,7 @@ pub struct Traffic {
 pub struct Links {
     open: watch::Sender<BTreeMap<usize, Arc<Link>>>,
     connect_now: Notify,
-    patience: Mutex<Patience>,
+    ping_delay: Mutex<PingDelay>,
 }
 
 impl Traffic {
@@ -150,7 +150,7 @@ impl Links {
     }
 
     pub fn remove(&self, node: usize) {
-        self.patience().record_link_end(BootClock.now());
+        self.ping_delay().record_link_end(BootClock.now());
         self.open.send_modify(|open| drop(open.remove(&node)));
     }
 
@@ -188,14 +188,16 @@ impl Links {
         }
     }
 
-    pub(super) fn patience(&self) -> MutexGuard<'_, Patience> {
-        self.patience.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn ping_delay(&self) -> MutexGuard<'_, PingDelay> {
+        self.ping_delay
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns when the nodes have had the time to serve all their sidecars. See [`Patience`].
-    pub async fn await_rush(&self) {
+    /// Returns when the nodes have had the time to serve all their sidecars. See [`PingDelay`].
+    pub async fn await_ping_delay(&self) {
         loop {
-            let left = self.patience().time_left(BootClock.now());
+            let left = self.ping_delay().time_left(BootClock.now());
             if left.is_zero() {
                 return;
             }
@@ -223,7 +225,7 @@ impl Links {
         loop {
             let (before, was_leader) = (traffic.received_count(), expectation().is_leader);
             sleep(SILENCE_BEFORE_PING).await;
-            self.await_rush().await;
+            self.await_ping_delay().await;
             let now = expectation();
             let is_suspect = link.is_suspect.swap(false, Ordering::Relaxed);
             let is_unanswered = traffic.is_unanswered.load(Ordering::Relaxed);
@@ -239,7 +241,7 @@ impl Links {
                     () = traffic.check_due.notified() => continue,
                     () = traffic.miss_heartbeat(), if now.is_leader && now.awaits_event => {}
                 }
-                if !self.patience().time_left(BootClock.now()).is_zero() {
+                if !self.ping_delay().time_left(BootClock.now()).is_zero() {
                     continue;
                 }
             } else if traffic.received_count() != before {

@@ -118,7 +118,7 @@ async fn search_route<H: StreamHost>(host: &H, node: usize, need: &Need) -> Rout
     loop {
         // A carrier's connection may be dead too. Then there are other ways to try.
         let links = host.links();
-        links.await_rush().await;
+        links.await_ping_delay().await;
         links.direct().iter().for_each(|link| link.suspect());
         let unreached = unreached_members(host).len();
         let has_lost_more = || (unreached_members(host).len() > unreached).then_some(());

@@ -172,9 +172,9 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
         !self.renewals.is_empty()
     }
 
-    /// Whether nothing waits but renewals of sessions.
-    pub fn has_only_renewals(&self) -> bool {
-        self.lease_renewals.len() + self.commands.len() + self.timer_commands.len() == 0
+    /// Whether anything waits besides renewals of sessions.
+    pub fn has_commands(&self) -> bool {
+        self.lease_renewals.len() + self.commands.len() + self.timer_commands.len() > 0
     }
 
     pub fn has_timer_commands(&self) -> bool {

@@ -1,4 +1,4 @@
-//! How long a sidecar waits before it takes silence for a broken way, while a node has all its sidecars to serve at once.
+//! How long a sidecar waits before it pings a silent node or looks for a tunnel, while a node has all its sidecars to serve at once.
 //!
 //! After a failover, thousands of sidecars attach together, and replies take seconds. If each then sent pings and opened a tunnel,
 //! the TLS handshakes would keep the leader overloaded until the sessions expire. With few sidecars, all these times are negligible.
@@ -9,29 +9,31 @@ use sidelock_platform::clock::Instant;
 
 /// The time in which a node attaches one sidecar and renews its session, with a reserve for slow machines.
 const TIME_PER_SIDECAR: Duration = Duration::from_micros(500);
-const RUSH_MAX: Duration = Duration::from_secs(8);
-/// The other nodes report the death of a leader to all sidecars within this fraction of the rush.
+const ATTACH_TIME_MAX: Duration = Duration::from_secs(8);
+/// The other nodes report the death of a leader to all sidecars within this fraction of the time to attach them.
 const REPORT_DIVISOR: u32 = 4;
 
 #[derive(Debug, Default)]
-pub struct Patience {
+pub struct PingDelay {
     /// How long a node needs to serve each of its sidecars once.
-    rush: Duration,
+    attach_time: Duration,
     until: Instant,
 }
 
-impl Patience {
+impl PingDelay {
     /// `is_busy`: the node is overloaded, or reports a change of the leadership.
     pub fn record_frame(&mut self, now: Instant, sidecar_count: u32, is_busy: bool) {
-        self.rush = TIME_PER_SIDECAR.saturating_mul(sidecar_count).min(RUSH_MAX);
+        self.attach_time = TIME_PER_SIDECAR
+            .saturating_mul(sidecar_count)
+            .min(ATTACH_TIME_MAX);
         if is_busy {
-            self.until = self.until.max(now + self.rush);
+            self.until = self.until.max(now + self.attach_time);
         }
     }
 
     /// A link has ended. If its node has died, the same has happened to all sidecars.
     pub fn record_link_end(&mut self, now: Instant) {
-        self.until = self.until.max(now + self.rush / REPORT_DIVISOR);
+        self.until = self.until.max(now + self.attach_time / REPORT_DIVISOR);
     }
 
     /// The time until the sidecar may ping a node or look for a tunnel.
@@ -41,7 +43,7 @@ impl Patience {
 
     /// Attempts to reach a follower are spread over this time, so that it gets 1,000 a second.
     pub fn reconnect_spread(&self) -> Duration {
-        self.rush * 4
+        self.attach_time * 4
     }
 }
 
@@ -53,9 +55,9 @@ mod tests {
     fn only_a_busy_node_with_many_sidecars_makes_them_wait_long() {
         let now = Instant::from_boot(Duration::from_secs(100));
         let left_ms = |sidecar_count, is_busy| {
-            let mut patience = Patience::default();
-            patience.record_frame(now, sidecar_count, is_busy);
-            patience.time_left(now).as_millis()
+            let mut delay = PingDelay::default();
+            delay.record_frame(now, sidecar_count, is_busy);
+            delay.time_left(now).as_millis()
         };
         assert_eq!(left_ms(10_000, false), 0);
         assert_eq!(left_ms(100, true), 50);

@@ -38,6 +38,9 @@ const MEMTABLES_PER_FAMILY: i32 = 4;
 const WAL_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Effectively never. All column families share one write-ahead log, so a stall of any of them would stop all grants.
 const NO_STALL: i32 = 1 << 30;
+/// When a view for a snapshot ends, RocksDB rewrites all files of its last level, only to drop their sequence numbers. That is
+/// the whole log, which is purged soon. This option, which has no setter, spares files that are less than a day old.
+const NO_EARLY_REWRITES: &str = "bottommost_file_compaction_delay=86400";
 
 pub struct RocksDbEngine {
     database: Arc<OpenDatabase>,
@@ -224,7 +227,8 @@ fn database_options() -> Options {
 }
 
 fn family_options(space: Keyspace, memtable_bytes: usize, cache: &Cache) -> Options {
-    let mut options = Options::default();
+    let options = Options::default().get_options_from_string(NO_EARLY_REWRITES);
+    let mut options = options.expect("RocksDB has this option");
     options.set_write_buffer_size(memtable_bytes);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
@@ -306,5 +310,30 @@ fn damaged_file(dir: &Path, text: &str) -> String {
         Some(file) if file.starts_with('/') => file.to_owned(),
         Some(file) => PathBuf::from(dir).join(file).display().to_string(),
         None => dir.display().to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_view_rewrites_no_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = RocksDbEngine::open(&dir.path().join("db")).unwrap();
+        let db = &engine.database.db;
+        let log = column_family(db, Keyspace::Log);
+        let files = || {
+            db.wait_for_compact(&rocksdb::WaitForCompactOptions::default())
+                .unwrap();
+            let files = db.live_files().unwrap();
+            files.into_iter().map(|it| it.name).collect::<Vec<_>>()
+        };
+        db.put_cf(log, "first", "entry").unwrap();
+        db.flush_cf(log).unwrap();
+        db.put_cf(log, "second", "entry").unwrap();
+        let before = files();
+        drop(db.snapshot());
+        assert_eq!((before.len(), files()), (1, before));
     }
 }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::deferred_queues::{DeferredQueue, DeferredQueues};
-use super::unstored_changes::EarlyRecords;
+use super::early_records::EarlyRecords;
 use crate::claim::{ClaimInfo, EndCause, LockRequest, Mode, WaitEdge};
 use crate::collections::dirty_keys::DirtyKeys;
 use crate::collections::holders::Holders;

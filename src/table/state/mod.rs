@@ -1,6 +1,7 @@
 pub mod apply_context;
 pub mod deferred_queues;
 pub mod delegation_state;
+mod early_records;
 pub(crate) mod footprint;
 pub mod history;
 pub mod lock_table;

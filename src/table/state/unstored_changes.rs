@@ -8,6 +8,7 @@
 
 use std::ops::Bound;
 
+use super::early_records::EarlyRecords;
 use super::lock_table::{StoredKey, Table};
 use crate::id::Revision;
 use crate::version::Feature;
@@ -27,26 +28,6 @@ const SMALL_OBJECT_BYTES_MAX: u64 = 2_048;
 const UNSTORED_REVISIONS_MAX: u64 = 65_536;
 /// Early records are written in groups of about this size, which takes some 0.3 ms. The whole default history takes 20 ms.
 const EARLY_REVISIONS_MIN: u64 = 64;
-
-/// The revisions whose records [`Table::take_early_records`] has returned since the last [`Table::take_changes`].
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct EarlyRecords {
-    after: Revision,
-    up_to: Revision,
-}
-
-impl EarlyRecords {
-    pub(crate) fn starting_after(after: Revision) -> Self {
-        Self {
-            after,
-            up_to: after,
-        }
-    }
-
-    pub(crate) fn contains(self, revision: Revision) -> bool {
-        self.after < revision && revision <= self.up_to
-    }
-}
 
 /// The changes that the storage must write to have the present table.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -41,7 +41,7 @@ impl Disk {
     }
 
     fn load(&self) -> Table {
-        Table::load(self.0.clone()).unwrap()
+        Table::load(self.0.clone()).expect("the stored objects form a table")
     }
 }
 

@@ -8,7 +8,7 @@ import http.client
 import json
 import subprocess
 
-from pykit import Cluster, call, expect
+from pykit import Cluster, call, expect, read, wait_for
 
 READS = """
     / /livez /readyz /metrics /ui/ /ui/live /v1/backup /v1/cluster /v1/fleet /v1/locks?limit=1
@@ -84,10 +84,16 @@ def make_claims(sidecar):
         claim(201, owner, lock, wait_ms=20_000)
 
 
+def has_quota(status):
+    """A new cluster gets its quota a moment after it starts to serve. Early releases have none."""
+    return "table_usage" not in status or status["table_usage"].get("quota_bytes") is not None
+
+
 def names(binary, directory):
     with Cluster(binary, directory, size=1) as cluster:
         node, sidecar = cluster.nodes[1].http, cluster.add_sidecar("pod", "--no-delegations", "--session-ttl", "60s").http
         cluster.start()
+        wait_for("the quota", lambda: read(node, "/v1/cluster"), has_quota)
         make_claims(sidecar)
         for request in [*BEFORE_READS, *(("GET", path) for path in READS)]:
             yield from answer(node, *request)

@@ -222,9 +222,11 @@ class Recovery(FleetTest):
 class Interruptions(FleetTest):
     def test_a_signal_stops_a_rebalance_only_while_every_slot_is_served(self):
         command = [BINARY, "fleet", "rebalance", *self.main.arguments()]
+        # The command stops at a full pipe, so it cannot move all slots while this test waits for the CPU.
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "pipesize": 4096, "text": True}
         for _ in range(5):
-            with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=self.fleet.environment, text=True) as moving:
-                self.assertIn("moved from", moving.stdout.readline())
+            with subprocess.Popen(command, env=self.fleet.environment, **pipes) as moving:
+                self.assertIn(b"moved from", os.read(moving.stdout.fileno(), 40))
                 moving.send_signal(signal.SIGINT)
                 errors = moving.communicate(timeout=WAIT_SECONDS)[1]
             self.assertEqual(moving.returncode, 1, errors)

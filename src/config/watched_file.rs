@@ -95,10 +95,19 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
 
     /// Reloads the files when they change. Never returns. Of several callers, one reads the files at a time.
     pub async fn watch(&self) {
+        self.watch_checked(|_, _| Ok(())).await;
+    }
+
+    /// The same, but `check` gets the current and the new value, and can refuse the new one. It is asked again at each poll.
+    pub async fn watch_checked(&self, check: impl Fn(&T, &T) -> Result<(), String> + Sync) {
         let _poller = self.poller.lock().await;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let error = self.reload().await.err().map(|error| error.to_string());
+            let error = self
+                .reload_checked(&check)
+                .await
+                .err()
+                .map(|error| error.to_string());
             let last_error = self.reload_error.send_replace(error.clone());
             // Warn once for each problem, which may last for days.
             if error.is_some() && error != last_error {
@@ -116,6 +125,13 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
     /// # Errors
     /// See [`Self::load`].
     pub async fn reload(&self) -> Result<bool, WatchedFileError> {
+        self.reload_checked(&|_, _| Ok(())).await
+    }
+
+    async fn reload_checked(
+        &self,
+        check: &(impl Fn(&T, &T) -> Result<(), String> + Sync),
+    ) -> Result<bool, WatchedFileError> {
         let mut known = self.contents.lock().await;
         let mut contents = Vec::new();
         for reader in &self.readers {
@@ -125,7 +141,9 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         if *known == contents {
             return Ok(false);
         }
-        let value = (self.parse)(&contents).map_err(|reason| WatchedFileError::Invalid {
+        let value =
+            (self.parse)(&contents).and_then(|new| check(&self.current(), &new).map(|()| new));
+        let value = value.map_err(|reason| WatchedFileError::Invalid {
             paths: self.paths.clone(),
             reason,
         })?;

@@ -94,6 +94,11 @@ pub fn unix_nanos() -> u64 {
     seconds * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
 }
 
+/// [`unix_nanos`] for certificates.
+pub fn unix_seconds() -> i64 {
+    i64::try_from(unix_nanos() / 1_000_000_000).unwrap_or(0)
+}
+
 /// [`unix_nanos`] for libraries of telemetry.
 pub fn system_time() -> std::time::SystemTime {
     std::time::UNIX_EPOCH + Duration::from_nanos(unix_nanos())

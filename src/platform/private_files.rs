@@ -1,8 +1,8 @@
 //! Keeps other users out of files with secrets, such as session keys and the ids of durable claims.
 
-use std::fs::{DirBuilder, File, Permissions};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::fs::{DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// The permissions of the group and of everybody else.
@@ -29,6 +29,15 @@ pub fn create_dir(dir: &Path) -> io::Result<()> {
         tracing::warn!(dir = %dir.display(), %error, "cannot keep other users out of the directory");
     }
     Ok(())
+}
+
+/// Replaces a file in one step with a private one. Does not sync it.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(&new)?.write_all(content)?;
+    std::fs::rename(new, path)
 }
 
 /// Takes all permissions from everybody but the owner.

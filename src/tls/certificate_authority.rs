@@ -3,20 +3,27 @@
 use std::net::IpAddr;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, SanType,
 };
 use time::{Duration, OffsetDateTime};
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
 use x509_parser::prelude::FromDer;
 
 use super::pem;
-use sidelock_platform::clock;
+use sidelock_platform::clock::unix_seconds;
 
 /// How far the clocks of other machines may be behind.
 const CLOCK_SKEW_MAX: Duration = Duration::hours(1);
+const AUTHORITY_KEY_USAGES: [KeyUsagePurpose; 2] =
+    [KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+const TLS_USAGES: [ExtendedKeyUsagePurpose; 2] = [
+    ExtendedKeyUsagePurpose::ClientAuth,
+    ExtendedKeyUsagePurpose::ServerAuth,
+];
 
 pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
@@ -51,7 +58,7 @@ impl CertificateAuthority {
         let key = KeyPair::generate()?;
         let mut params = certificate_params(name, lifetime_of(days))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.key_usages = AUTHORITY_KEY_USAGES.to_vec();
         let pem = params.self_signed(&key)?.pem();
         Ok(Self {
             issuer: Issuer::new(params, key),
@@ -79,6 +86,24 @@ impl CertificateAuthority {
 
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
+    }
+
+    /// A new certificate for this authority, with the same name and key, valid for this many days from now. The old and the new
+    /// one verify the same certificates, so peers can change to it at any time.
+    ///
+    /// # Errors
+    /// If the authority is not self-signed, or has restrictions such as name constraints.
+    pub fn renewed_pem(&self, days: u16) -> Result<String, &'static str> {
+        let renewed = inspect(&self.pem, |old| {
+            let new = renewal_params(old, days)?
+                .self_signed(self.issuer.key())
+                .ok()?;
+            let (_, parsed) = X509Certificate::from_der(new.der()).ok()?;
+            let is_same = parsed.subject().as_raw() == old.subject().as_raw()
+                && parsed.public_key().raw == old.public_key().raw;
+            is_same.then(|| new.pem())
+        });
+        renewed.ok_or("only a self-signed authority without further extensions can be renewed")
     }
 
     /// Issues a certificate for clients and servers.
@@ -111,10 +136,8 @@ impl CertificateAuthority {
                 .push(SanType::URI(uri.as_str().try_into()?));
         }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ClientAuth,
-            ExtendedKeyUsagePurpose::ServerAuth,
-        ];
+        params.extended_key_usages = TLS_USAGES.to_vec();
+        params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         Ok(IssuedCertificate {
@@ -135,9 +158,7 @@ impl Subject {
         wanted.sort();
         let matches = inspect(pem, |certificate| {
             let name = certificate.subject().iter_common_name().next()?;
-            let names = certificate.subject_alternative_name().ok()?;
-            let names = names.iter().flat_map(|names| &names.value.general_names);
-            let mut hosts: Vec<String> = names.filter_map(host_of).collect();
+            let mut hosts = hosts_of(certificate);
             hosts.sort();
             Some(name.as_str().ok()? == self.common_name && hosts == wanted)
         });
@@ -154,6 +175,64 @@ pub fn days_left(pem: &str) -> Option<i64> {
 fn inspect<T>(pem: &str, read: impl FnOnce(&X509Certificate<'_>) -> Option<T>) -> Option<T> {
     let chain = pem::parse_certificates(pem.as_bytes()).ok()?;
     read(&X509Certificate::from_der(chain.first()?).ok()?.1)
+}
+
+/// Whether the first certificate in `pem` names the key of its issuer. Strict validation requires that (RFC 5280, 4.2.1.1).
+pub fn names_issuer_key(pem: &str) -> bool {
+    let is_present = |it: &X509Certificate<'_>| {
+        let mut extensions = it.iter_extensions().map(X509Extension::parsed_extension);
+        Some(extensions.any(|it| matches!(it, ParsedExtension::AuthorityKeyIdentifier(_))))
+    };
+    inspect(pem, is_present) == Some(true)
+}
+
+/// The host names and IP addresses for which a certificate is valid.
+pub(super) fn hosts_of(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let names = certificate.subject_alternative_name().ok().flatten();
+    let names = names.iter().flat_map(|names| &names.value.general_names);
+    names.filter_map(host_of).collect()
+}
+
+/// The parameters of a self-signed authority, with new dates. `None` if a copy would lose one of its restrictions.
+fn renewal_params(old: &X509Certificate<'_>, days: u16) -> Option<CertificateParams> {
+    let mut params = certificate_params("", lifetime_of(days)).ok()?;
+    params.distinguished_name = DistinguishedName::new();
+    for attribute in old.subject().iter_attributes() {
+        let text = attribute.as_str().ok()?;
+        // Peers compare names byte by byte, so the type of the string counts.
+        let value = match attribute.attr_value().tag() {
+            Tag::PrintableString => DnValue::PrintableString(text.try_into().ok()?),
+            Tag::Ia5String => DnValue::Ia5String(text.try_into().ok()?),
+            _ => DnValue::Utf8String(text.to_owned()),
+        };
+        let oid: Vec<u64> = attribute.attr_type().iter()?.collect();
+        params
+            .distinguished_name
+            .push(DnType::from_oid(&oid), value);
+    }
+    params.key_usages = AUTHORITY_KEY_USAGES.to_vec();
+    for extension in old.iter_extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::BasicConstraints(constraints) => {
+                params.is_ca = IsCa::Ca(match constraints.path_len_constraint {
+                    Some(length) => BasicConstraints::Constrained(length.try_into().ok()?),
+                    None => BasicConstraints::Unconstrained,
+                });
+            }
+            ParsedExtension::SubjectKeyIdentifier(id) => {
+                params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
+            }
+            ParsedExtension::ExtendedKeyUsage(usage) if usage.client_auth && usage.server_auth => {
+                params.extended_key_usages = TLS_USAGES.to_vec();
+            }
+            ParsedExtension::KeyUsage(_) | ParsedExtension::AuthorityKeyIdentifier(_) => {}
+            _ => return None,
+        }
+    }
+    // The default is derived from the key, and an issuer must not use a serial number twice.
+    let serial = u64::try_from(params.not_after.unix_timestamp()).ok()?;
+    params.serial_number = Some(serial.into());
+    (old.subject() == old.issuer() && old.is_ca()).then_some(params)
 }
 
 fn host_of(name: &GeneralName<'_>) -> Option<String> {
@@ -180,10 +259,6 @@ fn rsa_to_pkcs8(key: &[u8]) -> Result<Vec<u8>, String> {
         Ok::<_, String>([&[tag, 0x82], &length.to_be_bytes(), content].concat())
     };
     element(SEQUENCE, &[HEAD, &element(OCTET_STRING, key)?].concat())
-}
-
-fn unix_seconds() -> i64 {
-    i64::try_from(clock::unix_nanos() / 1_000_000_000).unwrap_or(0)
 }
 
 fn lifetime_of(days: u16) -> std::time::Duration {

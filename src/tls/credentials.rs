@@ -9,10 +9,10 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
+use super::chain::{Usage, seconds_until};
 use super::identity::since_1970;
 use super::rustls_config::{ClientAuth, PemFiles, TlsError, TlsMaterial};
 use sidelock_config::watched_file::{WatchedFile, WatchedFileError};
-use sidelock_platform::clock;
 
 /// Paths of PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,9 +61,13 @@ impl Credentials {
         })))
     }
 
-    /// Reloads the files when they change. Never returns.
-    pub async fn watch(&self) {
-        self.0.files.watch().await;
+    /// Reloads the files when they change, unless peers would refuse the new certificate. Never returns.
+    pub async fn watch(&self, usage: Usage) {
+        let check = |old: &TlsMaterial, new: &TlsMaterial| {
+            let learned = self.0.learned_authorities.borrow().clone();
+            old.check_replacement(new, &learned, usage)
+        };
+        self.0.files.watch_checked(check).await;
     }
 
     /// The identity in our certificate.
@@ -79,16 +83,15 @@ impl Credentials {
         Some(since_1970(current.identity.as_ref()?.1))
     }
 
-    /// Seconds until our certificate expires, by the wall clock, for metrics. Negative if it has expired.
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "seconds since 1970 stay below 2^52"
-    )]
+    /// Seconds until our certificate, or one of those that sign it, expires. For metrics; negative if that has happened.
     pub fn certificate_seconds_left(&self) -> Option<f64> {
-        let current = self.0.files.current();
-        let (_, expires_at) = current.identity.as_ref()?;
-        let now = clock::unix_nanos() / 1_000_000_000;
-        Some(*expires_at as f64 - now as f64)
+        self.0.files.current().chain_expires_at.map(seconds_until)
+    }
+
+    /// Whether nodes and sidecars refuse our certificate, because it or an intermediate one has expired.
+    pub fn has_expired(&self) -> bool {
+        let expires_at = self.0.files.current().presented_expires_at;
+        expires_at.is_some_and(|time| seconds_until(time) < 0.0)
     }
 
     /// The trusted authorities, PEM. Nodes send them to their sidecars.

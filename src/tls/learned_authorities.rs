@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::credentials::Credentials;
-use sidelock_platform::detached;
+use sidelock_platform::{detached, private_files};
 
 const FILE_NAME: &str = "authorities.pem";
 const SEPARATOR: &[u8] = b"\n# Learned from the cluster:\n";
@@ -45,11 +45,7 @@ pub async fn keep_saved(credentials: Credentials, dir: PathBuf) {
             dir.join(FILE_NAME),
             [&head(&credentials), &*learned].concat(),
         );
-        let saved = detached::run(move || {
-            let new = path.with_extension("new");
-            std::fs::write(&new, content)?;
-            std::fs::rename(new, path)
-        });
+        let saved = detached::run(move || private_files::replace(&path, &content));
         if let Err(error) = saved.await.and_then(|result| result) {
             tracing::warn!(dir = %dir.display(), %error, "cannot save the learned authorities; a restart forgets them");
         }

@@ -3,6 +3,7 @@
 
 pub mod address_book;
 pub mod certificate_authority;
+pub mod chain;
 pub mod connection;
 pub mod connector;
 pub mod credentials;

@@ -9,6 +9,7 @@ use tokio_rustls::rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{self, ClientConfig, ServerConfig};
 
+use super::chain::{Chain, Usage};
 use super::{identity, pem};
 
 /// Why certificates cannot be used.
@@ -38,6 +39,10 @@ pub(super) struct TlsMaterial {
     authorities: Vec<CertificateDer<'static>>,
     /// The identity in our certificate, and when it expires, in seconds since 1970.
     pub(super) identity: Option<(Arc<str>, i64)>,
+    /// See [`Chain::expires_at`].
+    pub(super) chain_expires_at: Option<i64>,
+    /// See [`Chain::presented_expires_at`].
+    pub(super) presented_expires_at: Option<i64>,
     /// The trusted authorities, PEM.
     pub(super) trust_bundle: Bytes,
     /// For connections to others.
@@ -83,7 +88,11 @@ impl TlsMaterial {
             }
         };
         let client_config = build_client_config(certificate_and_key.as_ref(), &authorities)?;
+        let chain = certificate_and_key.as_ref();
+        let chain = chain.map(|(chain, _)| Chain::new(chain, &authorities));
         let material = Self {
+            chain_expires_at: chain.and_then(|chain| chain.expires_at()),
+            presented_expires_at: chain.and_then(|chain| chain.presented_expires_at()),
             certificate_and_key,
             authorities,
             identity,
@@ -95,6 +104,24 @@ impl TlsMaterial {
             material.server_config(ClientAuth::Optional, b"h2")?;
         }
         Ok(material)
+    }
+
+    /// See [`Chain::check_replacement`]. `learned` are further authorities that peers trust, PEM.
+    pub(super) fn check_replacement(
+        &self,
+        new: &Self,
+        learned: &[u8],
+        usage: Usage,
+    ) -> Result<(), String> {
+        let (Some((old_chain, _)), Some((new_chain, _))) =
+            (&self.certificate_and_key, &new.certificate_and_key)
+        else {
+            return Ok(());
+        };
+        let learned = pem::parse_certificates(learned).unwrap_or_default();
+        let [old_trust, new_trust] = [self, new].map(|it| [&it.authorities[..], &learned].concat());
+        let new = Chain::new(new_chain, &new_trust);
+        Chain::new(old_chain, &old_trust).check_replacement(&new, usage)
     }
 
     /// The configuration for connections from others.

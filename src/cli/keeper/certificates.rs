@@ -1,6 +1,7 @@
 //! Creates and renews certificates in secrets, for tools that render the Helm chart without seeing the cluster.
 //!
-//! The keeper never replaces an authority, because running sidecars trust it.
+//! The keeper never replaces an authority, because running sidecars trust it. It renews the authority's certificate with the
+//! same key.
 
 use std::time::Duration;
 
@@ -12,7 +13,9 @@ use tokio::time::{sleep, timeout};
 use super::kubernetes::{Kind, Kubernetes, ListVersion, own_labels, text};
 use super::retry::ProblemLog;
 use crate::cli::exit::{self, Failure};
-use crate::tls::certificate_authority::{CertificateAuthority, Subject, days_left};
+use crate::tls::certificate_authority::{
+    CertificateAuthority, Subject, days_left, names_issuer_key,
+};
 
 /// The keeper may read secrets only by name, and does not watch them.
 const CHECK_PERIOD: Duration = Duration::from_secs(60);
@@ -37,7 +40,7 @@ pub struct CertificateArgs {
     /// MutatingWebhookConfiguration whose webhooks are to trust this authority
     #[arg(long, value_name = "NAME", env = "SIDELOCK_KEEPER_WEBHOOK")]
     webhook: Option<String>,
-    /// Lifetime of a new authority
+    /// Lifetime of a new or renewed authority
     #[arg(
         long,
         value_name = "DAYS",
@@ -53,7 +56,7 @@ pub struct CertificateArgs {
         default_value_t = 1095
     )]
     certificate_days: u16,
-    /// Renew a certificate that has fewer days left than this
+    /// Renew a certificate or the authority when it has fewer days left than this
     #[arg(
         long,
         value_name = "DAYS",
@@ -135,7 +138,35 @@ impl CertificateArgs {
                 (pem, key_pem)
             }
         };
-        CertificateAuthority::load(&pem, &key_pem, self.certificate_days).map_err(failed)
+        let load = |pem: &str| CertificateAuthority::load(pem, &key_pem, self.certificate_days);
+        let authority = load(&pem).map_err(failed)?;
+        let Some(renewed) = self.renew_if_due(&authority, name) else {
+            return Ok(authority);
+        };
+        let patch = json!({"stringData": {"ca.crt": renewed}});
+        kubernetes.patch(Kind::Secret, name, &patch).await?;
+        tracing::info!(
+            secret = name,
+            days = self.ca_days,
+            "renewed the certificate authority"
+        );
+        load(&renewed).map_err(failed)
+    }
+
+    /// The new certificate of an authority that expires soon. One that cannot be renewed stays in use.
+    fn renew_if_due(&self, authority: &CertificateAuthority, secret: &str) -> Option<String> {
+        // Otherwise a short-lived authority would be due again at once.
+        let due_days = self.renew_days.min(self.ca_days / 2);
+        let days_left = days_left(&authority.pem).filter(|days| *days < due_days.into())?;
+        let warn = |cause| {
+            tracing::warn!(
+                secret,
+                days_left,
+                cause,
+                "cannot renew the certificate authority"
+            )
+        };
+        authority.renewed_pem(self.ca_days).map_err(warn).ok()
     }
 
     async fn issue_one(
@@ -181,6 +212,7 @@ impl CertificateArgs {
         field(secret, "ca.crt") == authority_pem
             && !field(secret, "tls.key").is_empty()
             && subject.matches(&pem)
+            && names_issuer_key(&pem)
             && days_left(&pem) >= Some(self.renew_days.into())
     }
 
@@ -264,6 +296,36 @@ fn parse_certificate(text: &str) -> Result<(String, Subject), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tls::chain::{Chain, Usage};
+    use crate::tls::pem::parse_certificates;
+
+    #[test]
+    fn an_authority_is_renewed_once_and_keeps_its_certificates_valid() {
+        let args = CertificateArgs {
+            ca_secret: None,
+            certificate: Vec::new(),
+            webhook: None,
+            ca_days: 100,
+            certificate_days: 900,
+            renew_days: 365,
+        };
+        let old = CertificateAuthority::new("ca", 2).unwrap();
+        let pem = args.renew_if_due(&old, "ca").unwrap();
+        assert!(days_left(&pem) >= Some(99));
+        let new = CertificateAuthority::load(&pem, &old.key_pem(), 900).unwrap();
+        assert_eq!(args.renew_if_due(&new, "ca"), None);
+        let subject = parse_certificate("tls=core,localhost").unwrap().1;
+        let parse = |pem: &str| parse_certificates(pem.as_bytes()).unwrap();
+        let leaves = [&old, &new].map(|it| parse(&it.issue(&subject).unwrap().pem));
+        let trusted = [&old, &new].map(|it| parse(&it.pem));
+        let working = Chain::new(&leaves[0], &trusted[0]);
+        for (leaf, authority) in [(0, 1), (1, 0), (1, 1)] {
+            let mixed = Chain::new(&leaves[leaf], &trusted[authority]);
+            working
+                .check_replacement(&mixed, Usage::ClientAndServer)
+                .unwrap();
+        }
+    }
 
     #[test]
     fn a_certificate_is_renewed_when_it_is_due_or_its_names_or_authority_change() {

@@ -116,9 +116,8 @@ impl SettingsSource for OwnSettings {
         });
         let keys = self.access_control.jwt_verifier.as_ref();
         let credentials = self.access_control.credentials.as_ref();
-        let seconds_left = credentials.and_then(Credentials::certificate_seconds_left);
         NodeSettings {
-            certificate_expired: seconds_left.is_some_and(|seconds| seconds < 0.0),
+            certificate_expired: credentials.is_some_and(Credentials::has_expired),
             values: values.collect(),
             has_token_keys: keys.is_some_and(TokenKeys::has_keys),
             allows_no_tokens: self.access_control.allows_no_tokens,

@@ -13,6 +13,7 @@ use sidelock_testkit::cluster::wait::{WAIT_MAX, until};
 use reqwest::Method;
 
 const SHOP: &str = "spiffe://example.org/ns/shop/sa/till";
+const VALID_SECONDS: &str = "sidelock_certificate_valid_seconds";
 
 /// Waits until all nodes have reloaded their files and accept this certificate.
 async fn nodes_trust(cluster: &TestCluster, file: &str) {
@@ -174,11 +175,46 @@ async fn a_node_whose_certificate_has_expired_is_not_ready() {
         answer.unwrap().text().await.unwrap()
     };
     assert!(!readiness().await.contains("expired"));
-    let expired = CertificateAuthority::new("expired", 0).unwrap();
-    cluster.certificates().core(&expired);
+    // A node takes a certificate only while it is valid.
+    let seconds_left = async || {
+        let answer = probe.get(cluster.url(1, "/metrics")).send().await;
+        let metrics = answer.unwrap().text().await.unwrap();
+        let mut lines = metrics.lines().filter(|it| it.starts_with(VALID_SECONDS));
+        lines.next()?.rsplit(' ').next()?.parse::<f64>().ok()
+    };
+    until("a certificate that expires soon", async || {
+        cluster.certificates().core_lasting(Duration::from_secs(5));
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        seconds_left().await.filter(|seconds| *seconds <= 5.0)
+    })
+    .await;
     until("the reason", async || readiness().await.find("has expired")).await;
     cluster
         .certificates()
         .core(&cluster.certificates().authority);
     cluster.until_answer(1, "/readyz", 200, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_that_peers_would_refuse_waits_for_its_authority() {
+    let certificates = Certificates::valid_for(9);
+    certificates.issue(&certificates.authority, "till", SHOP);
+    let cluster = TestCluster::of(1).tls(certificates).start_ready().await;
+    let (files, next) = (
+        cluster.certificates(),
+        CertificateAuthority::new("next", 2).unwrap(),
+    );
+    files.core(&CertificateAuthority::load(&next.pem, &next.key_pem(), 30).unwrap());
+    cluster
+        .until_logged(1, "peers would refuse the new certificate")
+        .await;
+    let pod = cluster.pod().certificate("till").start().await;
+    pod.take("c", "a").await;
+    files.trust(&[&files.authority, &next]);
+    // The gauge counts to the end of the authority, not to that of the new certificate.
+    until("the new chain", async || {
+        let days = cluster.metric(1, VALID_SECONDS).await? / 86_400.0;
+        (1.9..=2.0).contains(&days).then_some(())
+    })
+    .await;
 }

@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use sidelock_tls::certificate_authority::{CertificateAuthority, Subject};
+use sidelock_tls::certificate_authority::{CertificateAuthority, IssuedCertificate, Subject};
 use sidelock_tls::credentials::{CredentialFiles, Credentials};
 
 const CORE: &str = "sidelock-core";
+const LOOPBACK: [&str; 2] = ["127.0.0.1", "localhost"];
 
 /// An authority, and a directory with the certificates that it has issued.
 pub struct Certificates {
@@ -39,20 +40,23 @@ impl Certificates {
 
     /// Issues the certificate that all nodes share.
     pub fn core(&self, authority: &CertificateAuthority) {
-        self.core_for(
+        self.write(
             authority,
-            vec!["127.0.0.1".to_owned(), "localhost".to_owned()],
+            "core",
+            &core_subject(LOOPBACK.map(str::to_owned).to_vec()),
         );
     }
 
     /// The same for nodes with other names or addresses.
     pub fn core_for(&self, authority: &CertificateAuthority, hosts: Vec<String>) {
-        let subject = Subject {
-            common_name: CORE.to_owned(),
-            hosts,
-            uris: Vec::new(),
-        };
-        self.write(authority, "core", &subject);
+        self.write(authority, "core", &core_subject(hosts));
+    }
+
+    /// The same with the usual authority, and this lifetime.
+    pub fn core_lasting(&self, lifetime: std::time::Duration) {
+        let subject = core_subject(LOOPBACK.map(str::to_owned).to_vec());
+        let issued = self.authority.issue_for(&subject, lifetime);
+        self.store("core", &issued.expect("a certificate"));
     }
 
     /// Issues a certificate for a sidecar or an operator.
@@ -68,7 +72,10 @@ impl Certificates {
 
     /// Issues a certificate for any subject. `file` is the base name of the files.
     pub fn write(&self, authority: &CertificateAuthority, file: &str, subject: &Subject) {
-        let issued = authority.issue(subject).expect("a certificate");
+        self.store(file, &authority.issue(subject).expect("a certificate"));
+    }
+
+    fn store(&self, file: &str, issued: &IssuedCertificate) {
         replace(&self.path(&format!("{file}-key.pem")), &issued.key_pem);
         replace(&self.path(&format!("{file}.pem")), &issued.pem);
     }
@@ -125,4 +132,12 @@ pub fn replace(path: &Path, text: &str) {
     let new = path.with_extension("new");
     fs::write(&new, text).expect("written");
     fs::rename(&new, path).expect("renamed");
+}
+
+fn core_subject(hosts: Vec<String>) -> Subject {
+    Subject {
+        common_name: CORE.to_owned(),
+        hosts,
+        uris: Vec::new(),
+    }
 }

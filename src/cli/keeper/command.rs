@@ -162,7 +162,9 @@ async fn keep(
     tracing::info!(namespace = objects.namespace, "keeper started");
     tokio::join!(
         reconciler.run(period),
-        objects.tokens.keep_current(kubernetes, period),
+        objects
+            .tokens
+            .keep_current(kubernetes, &objects.workload, period),
         objects.certificates.keep_current(kubernetes, period),
     );
     Ok(())

@@ -118,13 +118,14 @@ pub struct Args {
     #[arg(long, value_name = "FILE", env = "SIDELOCK_RULES")]
     rules: Option<PathBuf>,
     /// Public keys for sidecar tokens, a JSON Web Key Set, reloaded when the file changes. Sidecars can then identify
-    /// themselves with a Kubernetes service account token instead of a certificate
+    /// themselves with a Kubernetes service account token instead of a certificate. A list `issuers` in the file adds to
+    /// --token-issuer
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TOKEN_JWKS")]
     token_jwks: Option<PathBuf>,
     /// Issuer (`iss`) that the tokens must have. Without --token-jwks, the node gets the keys from this URL by OIDC discovery
     #[arg(long, value_name = "URL", env = "SIDELOCK_TOKEN_ISSUER")]
     token_issuer: Option<String>,
-    /// Certificate authorities (PEM) of the issuer's server, if no public one has signed its certificate
+    /// Certificate authorities (PEM) of the issuer's server, if no public one has signed its certificate. Read for each fetch
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TOKEN_ISSUER_CA")]
     token_issuer_ca: Option<PathBuf>,
     /// Audience (`aud`) that the tokens must have
@@ -293,7 +294,7 @@ fn load_token_keys(args: &Args) -> Result<Option<TokenKeys>, Failure> {
     let issuer = JwtIssuer { issuer, audience };
     Ok(Some(match &args.token_jwks {
         Some(path) => {
-            let parse = move |json: &[u8]| JwtVerifier::parse(json, issuer.clone());
+            let parse = move |json: &[u8]| JwtVerifier::parse_with_issuers(json, issuer.clone());
             TokenKeys::File(Arc::new(WatchedFile::load_one(path.clone(), parse)?))
         }
         None => {

@@ -1,7 +1,7 @@
 //! Authenticates callers by certificate or token, and gives them the rights that the access rules grant.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tonic::metadata::MetadataMap;
@@ -18,6 +18,7 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::{BootClock, Clock, unix_nanos};
 use sidelock_table::id::SessionKey;
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_tls::chain::Usage;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::listener::ClientAuth;
@@ -35,6 +36,8 @@ pub struct AccessControl {
     /// Whether a missing `jwt_verifier` is on purpose, even if other nodes have one.
     pub allows_no_tokens: bool,
     pub reconnect_passes: ReconnectPasses,
+    /// Shared by all clones.
+    pub refused_tokens: Arc<AtomicU64>,
 }
 
 /// A sidecar that may open a stream.
@@ -96,6 +99,14 @@ impl AccessControl {
         }
     }
 
+    pub(super) fn count_refused_token(&self) {
+        self.refused_tokens.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn refused_token_count(&self) -> u64 {
+        self.refused_tokens.load(Ordering::Relaxed)
+    }
+
     /// The rights of a connection, by its certificate.
     pub(crate) fn rights(&self, caller: Option<&ConnectionInfo>) -> Rights {
         self.identity_rights(caller.and_then(|caller| caller.identity.clone()))
@@ -154,7 +165,9 @@ impl AccessControl {
                 Status::unavailable("this node has no keys of the token issuer yet: see its log")
             })?,
         };
-        let verified = verifier.verify(token);
+        let verified = verifier
+            .verify(token)
+            .inspect_err(|_| self.count_refused_token());
         let verified =
             verified.map_err(|error| unauthenticated(&format!("invalid token: {error}")))?;
         Ok((verified, false))
@@ -178,7 +191,7 @@ impl AccessControl {
     pub(crate) async fn watch_files(&self) {
         let certificates = async {
             if let Some(credentials) = &self.credentials {
-                credentials.watch().await;
+                credentials.watch(Usage::ClientAndServer).await;
             }
         };
         let rules = async {

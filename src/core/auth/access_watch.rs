@@ -124,10 +124,12 @@ impl AccessWatch {
         let keys = source.and_then(TokenKeys::current);
         self.standing = self.credential.review(now, keys.as_deref());
         self.rights.set_lapsed(self.standing != Standing::Valid);
-        if let (Some(keys), Some(token)) =
-            (self.control.issuer_keys(), self.credential.offered_token())
-        {
-            keys.fetch_if_unknown(token);
+        if let Some(token) = self.credential.offered_token() {
+            // The sidecar still works with its earlier token, so this is the warning before it fails.
+            self.control.count_refused_token();
+            if let Some(keys) = self.control.issuer_keys() {
+                keys.fetch_if_unknown(token);
+            }
         }
         let pause = self.credential.review_after(now.boot, self.standing);
         self.next_review = Box::pin(sleep(pause.min(REVIEW_INTERVAL_MAX)));

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::jwt::{JwtIssuer, JwtVerifier};
 use sidelock_config::text_file;
 use sidelock_platform::clock::unix_nanos;
+use sidelock_platform::detached;
 use sidelock_tls::http_client::{self, root_cause};
 use sidelock_tls::{pem, public_roots};
 use sidelock_wire::v1::{IssuerKeySet, IssuerKeysRequest};
@@ -37,7 +38,7 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 pub struct IssuerKeys {
     issuer: JwtIssuer,
     discovery_url: Url,
-    http: reqwest::Client,
+    authorities: Option<PathBuf>,
     current: watch::Sender<Option<ParsedKeys>>,
     fetch_needed: Notify,
     created_unix_ms: u64,
@@ -74,27 +75,12 @@ impl IssuerKeys {
         let discovery_url = url
             .filter(is_secure)
             .ok_or("--token-issuer must begin with https://, unless --token-jwks gives its keys")?;
-        let read_roots = |path: &Path| {
-            let bytes = text_file::read(path).map_err(|error| error.to_string())?;
-            pem::root_store(&pem::parse_certificates(&bytes)?).map_err(|error| error.to_string())
-        };
-        let roots = match authorities {
-            Some(path) => {
-                read_roots(path).map_err(|error| format!("--token-issuer-ca: {error}"))?
-            }
-            None => public_roots::load()?,
-        };
-        let tls = http_client::config_builder().with_root_certificates(roots);
-        let mut http = http_client::builder(tls.with_no_client_auth())
-            .https_only(discovery_url.scheme() == "https")
-            .timeout(REQUEST_TIMEOUT);
-        if is_loopback(&discovery_url) {
-            http = http.no_proxy();
-        }
+        let authorities = authorities.map(Path::to_owned);
+        http_client_for(&discovery_url, authorities.as_deref())?;
         Ok(Self {
             issuer,
             discovery_url,
-            http: http.build().map_err(|error| root_cause(&error))?,
+            authorities,
             current: watch::Sender::new(None),
             fetch_needed: Notify::new(),
             created_unix_ms: unix_ms(),
@@ -244,8 +230,13 @@ impl IssuerKeys {
     }
 
     async fn fetch(&self) -> Result<ParsedKeys, String> {
-        let url = &self.discovery_url;
-        let ProviderMetadata { issuer, jwks_uri } = serde_json::from_slice(&self.get(url).await?)
+        let (url, authorities) = (self.discovery_url.clone(), self.authorities.clone());
+        let http = detached::run(move || http_client_for(&url, authorities.as_deref())).await;
+        let (http, url) = (
+            &http.map_err(|error| error.to_string())??,
+            &self.discovery_url,
+        );
+        let ProviderMetadata { issuer, jwks_uri } = serde_json::from_slice(&get(http, url).await?)
             .map_err(|error| format!("{url}: {error}"))?;
         if issuer != self.issuer.issuer {
             return Err(format!(
@@ -259,27 +250,47 @@ impl IssuerKeys {
             keys_url: jwks_uri,
             // Taken before the request: the keys may be as old as that.
             version: unix_ms(),
-            jwks: self.get(&keys_url).await?,
+            jwks: get(http, &keys_url).await?,
         };
         self.parse(set)
             .map_err(|error| format!("{keys_url}: {error}"))
     }
+}
 
-    async fn get(&self, url: &Url) -> Result<Vec<u8>, String> {
-        let failed = |error: reqwest::Error| format!("{url}: {}", root_cause(&error));
-        let mut response = self.http.get(url.clone()).send().await.map_err(failed)?;
-        if !response.status().is_success() {
-            return Err(format!("{url}: {}", response.status()));
-        }
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
-            body.extend_from_slice(&chunk);
-            if body.len() > DOCUMENT_BYTES_MAX {
-                return Err(format!("{url}: larger than {DOCUMENT_BYTES_MAX} bytes"));
-            }
-        }
-        Ok(body)
+/// Reads the authorities, which may have changed since the last fetch. Blocks on the disk.
+fn http_client_for(url: &Url, authorities: Option<&Path>) -> Result<reqwest::Client, String> {
+    let read_roots = |path: &Path| {
+        let bytes = text_file::read(path).map_err(|error| error.to_string())?;
+        pem::root_store(&pem::parse_certificates(&bytes)?).map_err(|error| error.to_string())
+    };
+    let roots = match authorities {
+        Some(path) => read_roots(path).map_err(|error| format!("--token-issuer-ca: {error}"))?,
+        None => public_roots::load()?,
+    };
+    let tls = http_client::config_builder().with_root_certificates(roots);
+    let mut http = http_client::builder(tls.with_no_client_auth())
+        .https_only(url.scheme() == "https")
+        .timeout(REQUEST_TIMEOUT);
+    if is_loopback(url) {
+        http = http.no_proxy();
     }
+    http.build().map_err(|error| root_cause(&error))
+}
+
+async fn get(http: &reqwest::Client, url: &Url) -> Result<Vec<u8>, String> {
+    let failed = |error: reqwest::Error| format!("{url}: {}", root_cause(&error));
+    let mut response = http.get(url.clone()).send().await.map_err(failed)?;
+    if !response.status().is_success() {
+        return Err(format!("{url}: {}", response.status()));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        body.extend_from_slice(&chunk);
+        if body.len() > DOCUMENT_BYTES_MAX {
+            return Err(format!("{url}: larger than {DOCUMENT_BYTES_MAX} bytes"));
+        }
+    }
+    Ok(body)
 }
 
 fn unix_ms() -> u64 {

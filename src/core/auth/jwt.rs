@@ -53,6 +53,15 @@ pub struct JwtIssuer {
 pub struct JwtVerifier {
     keys: JwkSet,
     issuer: JwtIssuer,
+    /// All values that `iss` may have.
+    accepted_issuers: Vec<String>,
+}
+
+/// A key set may have further members (RFC 7517, section 5).
+#[derive(Deserialize)]
+struct IssuerList {
+    #[serde(default)]
+    issuers: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -72,7 +81,28 @@ impl JwtVerifier {
             return Err("it contains no key".to_owned());
         }
         jwt_signature::install();
-        Ok(Self { keys, issuer })
+        let accepted_issuers = vec![issuer.issuer.clone()];
+        Ok(Self {
+            keys,
+            issuer,
+            accepted_issuers,
+        })
+    }
+
+    /// The same for the operator's file. Its member `issuers` names further issuers, the present one first. So keys and issuer
+    /// change together, and without a restart.
+    ///
+    /// # Errors
+    /// A message for operators.
+    pub fn parse_with_issuers(json: &[u8], issuer: JwtIssuer) -> Result<Self, String> {
+        let mut verifier = Self::parse(json, issuer)?;
+        let IssuerList { issuers } =
+            serde_json::from_slice(json).map_err(|error| format!("issuers: {error}"))?;
+        if let Some(present) = issuers.first() {
+            verifier.issuer.issuer.clone_from(present);
+        }
+        verifier.accepted_issuers.extend(issuers);
+        Ok(verifier)
     }
 
     pub(super) fn issuer(&self) -> &JwtIssuer {
@@ -127,7 +157,7 @@ impl JwtVerifier {
         let key = key.ok_or("its key is not in the key set of this node")?;
         let decoding_key = DecodingKey::from_jwk(key).map_err(message)?;
         let mut validation = Validation::new(header.alg);
-        validation.set_issuer(&[&self.issuer.issuer]);
+        validation.set_issuer(&self.accepted_issuers);
         validation.set_audience(&[&self.issuer.audience]);
         validation.required_spec_claims =
             HashSet::from(["exp", "iss", "aud", "sub"].map(str::to_owned));
@@ -182,6 +212,38 @@ pub(super) mod tests {
                 assert_eq!(subject.as_deref(), expected, "{key} and {signer}");
             }
         }
+    }
+
+    #[test]
+    fn a_key_file_can_name_further_issuers() {
+        let (_, sample, token) = samples().remove(0);
+        let verifier = |flag: &str, issuers: Value| {
+            let issuer = JwtIssuer {
+                issuer: flag.to_owned(),
+                ..sample.issuer.clone()
+            };
+            let file = json!({"keys": sample.keys.keys, "issuers": issuers}).to_string();
+            JwtVerifier::parse_with_issuers(file.as_bytes(), issuer)
+        };
+        for (flag, issuers, is_accepted) in [
+            ("old", json!(["issuer", "old"]), true),
+            ("new", json!(["new", "issuer"]), true),
+            ("issuer", json!(["new"]), true),
+            ("old", json!(["new"]), false),
+        ] {
+            let verifier = verifier(flag, issuers.clone()).unwrap();
+            assert_eq!(
+                verifier.verify(&token).is_ok(),
+                is_accepted,
+                "{flag} {issuers}"
+            );
+            assert_eq!(verifier.issuer().issuer, issuers[0]);
+        }
+        assert!(
+            verifier("old", json!("new"))
+                .unwrap_err()
+                .starts_with("issuers: ")
+        );
     }
 
     #[test]

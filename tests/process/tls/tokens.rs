@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 use serde_json::json;
-use sidelock_testkit::cluster::certificates::Certificates;
+use sidelock_testkit::cluster::certificates::{Certificates, replace};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::token_signer::{ISSUER, POD, Signer};
 use sidelock_testkit::cluster::wait::until;
@@ -52,6 +52,14 @@ async fn a_projected_token_identifies_a_sidecar() {
         assert!(detail.contains("--token-file"), "{detail}");
         assert_eq!(pod.session().await, None);
     }
+    let mut refused = 0.0;
+    for node in 1..=3 {
+        refused += cluster
+            .metric(node, "sidelock_tokens_refused_total")
+            .await
+            .unwrap();
+    }
+    assert!(refused >= 4.0, "{refused}");
     std::fs::write(&token, signer.token(ISSUER, "sidelock", 3_600)).expect("written");
     let pod = cluster.pod().tcp().token(&token).start_live().await;
     until("a session", async || pod.session().await).await;
@@ -60,4 +68,29 @@ async fn a_projected_token_identifies_a_sidecar() {
     let path = "/v1/locks/shop%2F1?consistency=linearizable";
     let (_, lock) = pod.request(Method::GET, path, None).await;
     assert!(lock["holders"][0].to_string().contains(POD), "{lock}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_follows_a_new_issuer_and_still_accepts_the_old_one() {
+    const NEW_ISSUER: &str = "https://oidc.example";
+    let (signer, certificates) = (Signer::new("k1"), Certificates::default());
+    let jwks = certificates.path("jwks.json");
+    std::fs::write(&jwks, &signer.jwks).unwrap();
+    let flags = [
+        "--token-jwks",
+        jwks.to_str().unwrap(),
+        "--token-issuer",
+        ISSUER,
+    ];
+    let cluster = TestCluster::of(1).tls(certificates).flags(&flags);
+    let cluster = cluster.start_ready().await;
+    let mut set: serde_json::Value = serde_json::from_str(&signer.jwks).unwrap();
+    set["issuers"] = json!([NEW_ISSUER]);
+    replace(&jwks, &set.to_string());
+    for (name, issuer) in [("new", NEW_ISSUER), ("old", ISSUER)] {
+        let token = cluster.certificates().path(name);
+        std::fs::write(&token, signer.token(issuer, "sidelock", 3_600)).unwrap();
+        let pod = cluster.pod().token(&token).start().await;
+        pod.take(name, name).await;
+    }
 }

@@ -265,6 +265,7 @@ pub(super) async fn run_stream<H: StreamHost>(
     let Some(first) = incoming.message().await? else {
         return Ok(());
     };
+    check_remembered(&**host, node, &first)?;
     host.check_cluster(&first)?;
     let is_misdirected = check_node(&**host, address, &first)?;
     *raft_id = Some(first.from);
@@ -289,6 +290,22 @@ pub(super) async fn run_stream<H: StreamHost>(
         biased;
         ended = receive_frames(host, stream, first, incoming, &link.traffic) => ended,
         ended = supervise => ended,
+    }
+}
+
+/// Only a configured node may choose the cluster of a sidecar that has none yet.
+fn check_remembered<H: StreamHost>(
+    host: &H,
+    node: usize,
+    first: &v1::CoreFrame,
+) -> Result<(), StreamError> {
+    let has_cluster = !host.cluster_identity().id().is_empty();
+    match host.node_directory().remembered_cluster_of(node) {
+        Some(ours) if !has_cluster && ours != first.cluster_id => Err(StreamError::OtherCluster {
+            ours: ours.into(),
+            theirs: first.cluster_id.clone(),
+        }),
+        Some(_) | None => Ok(()),
     }
 }
 

@@ -10,6 +10,7 @@ pub mod nodes;
 pub mod pending_requests;
 mod ping_delay;
 pub mod policy_copy;
+pub mod remembered_nodes;
 mod route;
 pub mod stream_error;
 pub mod tunnel;

@@ -13,6 +13,8 @@ pub struct NodeDirectory {
     members: Vec<(u64, String)>,
     /// Index of the log entry that has made them members.
     members_log_index: Option<u64>,
+    /// The cluster at whose nodes an earlier process has found `members`, until a node lists them.
+    remembered_cluster: Option<String>,
 }
 
 /// No node has this Raft id.
@@ -25,6 +27,8 @@ struct NodeEntry {
     discovered_as: Option<u64>,
     /// The Raft id of the node that answers at the address, while a stream is open.
     connected_id: Option<u64>,
+    /// The last `connected_id`.
+    last_id: Option<u64>,
 }
 
 impl NodeDirectory {
@@ -35,12 +39,14 @@ impl NodeDirectory {
                 address,
                 discovered_as: None,
                 connected_id: None,
+                last_id: None,
             })
         });
         Self {
             slots: configured.collect(),
             members: Vec::new(),
             members_log_index: None,
+            remembered_cluster: None,
         }
     }
 
@@ -71,6 +77,7 @@ impl NodeDirectory {
     pub fn update_members(&mut self, at: u64, members: Vec<(u64, String)>) {
         if Some(at) > self.members_log_index {
             self.members_log_index = Some(at);
+            self.remembered_cluster = None;
             self.members = members;
             for node in self.slots.iter_mut().flatten() {
                 if node.discovered_as == Some(UNKNOWN_ID)
@@ -91,6 +98,31 @@ impl NodeDirectory {
         });
         self.members = members.collect();
         self.members_log_index = None;
+    }
+
+    /// As [`Self::expect_members_at`], for the nodes that an earlier process has discovered.
+    pub fn remember_members(&mut self, cluster_id: String, addresses: Vec<String>) {
+        self.expect_members_at(addresses.into_iter());
+        self.remembered_cluster = Some(cluster_id);
+    }
+
+    /// The cluster to which a remembered node must belong. Its address may have gone to a node of another one.
+    pub fn remembered_cluster_of(&self, index: usize) -> Option<&str> {
+        self.slots.get(index)?.as_ref()?.discovered_as?;
+        self.remembered_cluster.as_deref()
+    }
+
+    /// The addresses of the members that no configured address is known to lead to. `None` until a node has listed the members.
+    pub fn discovered_addresses(&self) -> Option<Vec<String>> {
+        self.members_log_index?;
+        let nodes = self.slots.iter().flatten();
+        let configured = nodes.filter(|node| node.discovered_as.is_none());
+        let discovered = self.members.iter().filter(|(id, address)| {
+            let mut configured = configured.clone();
+            !configured.any(|node| node.last_id == Some(*id) || node.address == *address)
+        });
+        let addresses = discovered.map(|(_, address)| address.clone());
+        Some(addresses.take(DISCOVERED_NODES_MAX).collect())
     }
 
     /// Adds members without a connection, as far as the limit allows, and returns them. Several nodes can share an
@@ -143,6 +175,7 @@ impl NodeDirectory {
             address,
             discovered_as: Some(id),
             connected_id: None,
+            last_id: None,
         });
         match self.slots.iter().position(Option::is_none) {
             Some(index) => {
@@ -159,6 +192,7 @@ impl NodeDirectory {
     fn set_connected_id(&mut self, index: usize, id: Option<u64>) {
         if let Some(Some(node)) = self.slots.get_mut(index) {
             node.connected_id = id;
+            node.last_id = id.or(node.last_id);
         }
     }
 }
@@ -209,6 +243,23 @@ mod tests {
             update(&mut nodes, 3, &[(3, "c:1"), (4, "d:1")]),
             [endpoint(1, "d:1")]
         );
+    }
+
+    #[test]
+    fn remembered_nodes_count_only_for_their_cluster_and_until_a_node_lists_the_members() {
+        let mut nodes = nodes(&["a:1"]);
+        nodes.remember_members(
+            "own".to_owned(),
+            vec!["b:1".to_owned(), "gone:1".to_owned()],
+        );
+        assert_eq!(nodes.add_missing_members().len(), 2);
+        let required = [0, 1].map(|index| nodes.remembered_cluster_of(index));
+        assert_eq!(required, [None, Some("own")]);
+        assert_eq!(nodes.discovered_addresses(), None);
+        assert_eq!(update(&mut nodes, 1, &[(1, "a:1"), (2, "b:1")]), []);
+        assert_eq!(nodes.remembered_cluster_of(1), None);
+        assert!(nodes.retain_if_needed(1) && !nodes.retain_if_needed(2));
+        assert_eq!(nodes.discovered_addresses().unwrap(), ["b:1"]);
     }
 
     #[test]

@@ -28,6 +28,7 @@ use crate::cluster_client::frame::{
 use crate::cluster_client::links::Links;
 use crate::cluster_client::nodes::{DISCOVERED_NODES_MAX, NodeDirectory};
 use crate::cluster_client::policy_copy::PolicyCopy;
+use crate::cluster_client::remembered_nodes::RememberedNodes;
 use crate::cluster_client::stream_error::StreamError;
 use crate::cluster_client::{connection, tunnel};
 use crate::ids::{CallerId, StreamRef};
@@ -45,6 +46,7 @@ use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_table::id::{ClaimId, SessionKey};
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_tls::chain::Usage;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::credentials::Credentials;
 use sidelock_wire::convert::fleet::FleetView;
@@ -168,7 +170,7 @@ impl Driver {
     /// Starts a sidecar, which serves at once. Must be called within a tokio runtime.
     pub fn start(config: Config, clock: SharedClock) -> Arc<Self> {
         let manager = LockManager::new(config.lock_manager.clone(), clock.now());
-        Self::start_with(config, clock, manager, None)
+        Self::start_with(config, clock, manager, None, None)
     }
 
     /// As [`Self::start`], with a state directory. Continues from what an earlier process has left there. Blocks on the disk.
@@ -195,8 +197,11 @@ impl Driver {
             let claims = manager.live_claims();
             tracing::info!(claims, "continuing with the claims of an earlier process");
         }
+        let nodes = RememberedNodes::load(state_dir.path(), &config.core_addresses);
         let writer = StateWriter::create(state_dir, &manager.snapshot_records(now))?;
-        Ok(Self::start_with(config, clock, manager, Some(writer)))
+        let driver = Self::start_with(config, clock, manager, Some(writer), Some(&nodes));
+        driver.spawn(nodes.keep_saved(Arc::clone(&driver)));
+        Ok(driver)
     }
 
     /// As [`Self::start`], with a state directory that has no claims. Does not wait for the disk.
@@ -208,7 +213,7 @@ impl Driver {
         let now = clock.now();
         let manager = LockManager::new(settings, now);
         let writer = StateWriter::create_in_background(dir, &manager.snapshot_records(now), now)?;
-        Ok(Self::start_with(config, clock, manager, Some(writer)))
+        Ok(Self::start_with(config, clock, manager, Some(writer), None))
     }
 
     /// The fleet has a restored cluster in the place of this driver's, perhaps at other addresses. Or the cluster has other
@@ -246,6 +251,7 @@ impl Driver {
         clock: SharedClock,
         mut manager: LockManager,
         state_writer: Option<StateWriter>,
+        remembered: Option<&RememberedNodes>,
     ) -> Arc<Self> {
         manager.enable_telemetry();
         if manager.lineage().id.is_empty() {
@@ -295,6 +301,13 @@ impl Driver {
             node_directory: Mutex::new(NodeDirectory::new(config.core_addresses.clone())),
             connect_options,
         });
+        if let Some(nodes) = remembered {
+            let (cluster_id, addresses) = (nodes.cluster_id.clone(), nodes.addresses.clone());
+            driver
+                .node_directory()
+                .remember_members(cluster_id, addresses);
+            driver.connect_to_missing_members();
+        }
         for (node, address) in config.core_addresses.into_iter().enumerate() {
             driver.spawn(connection::maintain_stream(
                 Arc::clone(&driver),
@@ -312,7 +325,7 @@ impl Driver {
                     }
                 };
                 tokio::select! {
-                    () = credentials.watch() => {}
+                    () = credentials.watch(Usage::Client) => {}
                     () = report => {}
                 }
             });

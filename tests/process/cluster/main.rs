@@ -15,6 +15,7 @@ mod policies;
 mod prefixes;
 mod presence;
 mod relay;
+mod remembered_nodes;
 mod restores;
 mod sent_backups;
 use sidelock_testkit::cluster::processor;

@@ -129,7 +129,7 @@ impl CoreNode {
                 &storage,
                 &table,
                 settings,
-                access_control.credentials.clone(),
+                access_control.clone(),
                 local_node.tunnels().clone(),
             ),
             shutdown_token: shutdown_token.clone(),

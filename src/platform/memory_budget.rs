@@ -78,21 +78,27 @@ pub struct MemoryBudget(Arc<Accounts>);
 
 #[derive(Debug, Default)]
 struct Accounts {
-    limit: Option<usize>,
+    /// One more than the limit; 0 if there is none.
+    beyond_limit: AtomicUsize,
     used: [AtomicUsize; MemoryUse::ALL.len()],
     refusals: [AtomicU64; MemoryUse::ALL.len()],
 }
 
 impl MemoryBudget {
     pub fn new(limit: Option<usize>) -> Self {
-        Self(Arc::new(Accounts {
-            limit,
-            ..Accounts::default()
-        }))
+        let budget = Self::default();
+        budget.set_limit(limit);
+        budget
     }
 
     pub fn limit(&self) -> Option<usize> {
-        self.0.limit
+        self.0.beyond_limit.load(Ordering::Relaxed).checked_sub(1)
+    }
+
+    /// Reservations above a lower limit stay, and new ones are refused until there is room.
+    pub fn set_limit(&self, limit: Option<usize>) {
+        let beyond = limit.map_or(0, |limit| limit.saturating_add(1));
+        self.0.beyond_limit.store(beyond, Ordering::Relaxed);
     }
 
     pub fn used(&self, by: MemoryUse) -> usize {
@@ -110,11 +116,11 @@ impl MemoryBudget {
 
     /// The budget divided by `divisor`; without a limit, more than anybody can use.
     pub fn share(&self, divisor: usize) -> usize {
-        self.0.limit.map_or(usize::MAX, |limit| limit / divisor)
+        self.limit().map_or(usize::MAX, |limit| limit / divisor)
     }
 
     pub fn has_room(&self, by: MemoryUse, bytes: usize, priority: Priority) -> bool {
-        let Some(limit) = self.0.limit else {
+        let Some(limit) = self.limit() else {
             return true;
         };
         let (own, total) = (self.used(by) + bytes, self.total_used() + bytes);

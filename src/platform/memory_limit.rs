@@ -6,24 +6,43 @@ use std::path::{Path, PathBuf};
 /// Version 1 reports a number near 2^63 if there is no limit.
 const UNLIMITED_MIN: u64 = 1 << 60;
 
-/// The smallest limit of the cgroup and its visible ancestors, in bytes.
-pub fn of_this_process() -> Option<u64> {
-    let read = |path: &Path| fs::read_to_string(path).ok();
-    let groups = read(Path::new("/proc/self/cgroup"))?;
-    let mounts = read(Path::new("/proc/self/mountinfo"))?;
-    smallest_limit(&groups, &mounts, read)
+/// The files with the limits of this process. A limit can change at any time, as when a pod is resized.
+#[derive(Debug, Clone, Default)]
+pub struct LimitFiles(Vec<PathBuf>);
+
+impl LimitFiles {
+    pub fn of_this_process() -> Self {
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        Self::find(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
+    }
+
+    /// The smallest limit of the cgroup and its visible ancestors, in bytes.
+    pub fn read(&self) -> Option<u64> {
+        self.smallest_limit(|path| fs::read_to_string(path).ok())
+    }
+
+    fn find(groups: &str, mounts: &str) -> Self {
+        let files = mounts.lines().filter_map(|it| limit_files(groups, it));
+        Self(files.flatten().collect())
+    }
+
+    fn smallest_limit(&self, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+        let limits = self.0.iter().filter_map(|it| read(it)?.trim().parse().ok());
+        limits.filter(|limit| *limit < UNLIMITED_MIN).min()
+    }
 }
 
-fn smallest_limit(
-    groups: &str,
-    mounts: &str,
-    read: impl Fn(&Path) -> Option<String>,
-) -> Option<u64> {
-    let files = mounts.lines().filter_map(|it| limit_files(groups, it));
-    let limits = files
-        .flatten()
-        .filter_map(|it| read(&it)?.trim().parse().ok());
-    limits.filter(|limit| *limit < UNLIMITED_MIN).min()
+/// See [`LimitFiles::read`].
+pub fn of_this_process() -> Option<u64> {
+    LimitFiles::of_this_process().read()
+}
+
+/// The resident memory of this process that the kernel cannot reclaim, in bytes.
+pub fn anonymous_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|it| it.strip_prefix("RssAnon:"))?;
+    let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kibibytes << 10)
 }
 
 /// `None` unless this line of `mountinfo` is about the memory controller. See proc_pid_mountinfo(5) and cgroups(7).
@@ -31,9 +50,12 @@ fn limit_files(groups: &str, mount: &str) -> Option<Vec<PathBuf>> {
     let (place, file_system) = mount.split_once(" - ")?;
     let mut place = place.split(' ').skip(3);
     let (root, mount_point) = (place.next()?, Path::new(place.next()?));
-    let (controller, file) = match file_system.split(' ').collect::<Vec<_>>()[..] {
-        ["cgroup2", ..] => ("", "memory.max"),
-        ["cgroup", _, options] if lists(options, "memory") => ("memory", "memory.limit_in_bytes"),
+    let (controller, files): (_, &[&str]) = match file_system.split(' ').collect::<Vec<_>>()[..] {
+        // Above `memory.high`, the kernel slows the process down so much that it would miss its renewals.
+        ["cgroup2", ..] => ("", &["memory.max", "memory.high"]),
+        ["cgroup", _, options] if lists(options, "memory") => {
+            ("memory", &["memory.limit_in_bytes"])
+        }
         _ => return None,
     };
     let group = groups.lines().find_map(|line| {
@@ -43,7 +65,12 @@ fn limit_files(groups: &str, mount: &str) -> Option<Vec<PathBuf>> {
     // A container may see only its own cgroup, under the name that the host has for it.
     let below_root = group.strip_prefix(root).unwrap_or(Path::new(""));
     let dirs = below_root.ancestors();
-    Some(dirs.map(|dir| mount_point.join(dir).join(file)).collect())
+    let paths = dirs.flat_map(|dir| {
+        files
+            .iter()
+            .map(move |file| mount_point.join(dir).join(file))
+    });
+    Some(paths.collect())
 }
 
 fn lists(list: &str, item: &str) -> bool {
@@ -57,7 +84,7 @@ mod tests {
     const V2: &str = "30 24 0:26 / /cg ro,nosuid shared:9 - cgroup2 cgroup2 rw,nsdelegate";
 
     fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
-        smallest_limit(groups, mounts, |path| {
+        LimitFiles::find(groups, mounts).smallest_limit(|path| {
             let file = files.iter().find(|(name, _)| Path::new(name) == path);
             file.map(|(_, text)| (*text).to_owned())
         })
@@ -74,6 +101,8 @@ mod tests {
             ("/cg/other/memory.max", "1\n"),
         ];
         assert_eq!(limit("0::/pods/a/b\n", V2, &files), Some(7));
+        let files = [("/cg/memory.max", "9\n"), ("/cg/memory.high", "6\n")];
+        assert_eq!(limit("0::/\n", V2, &files), Some(6));
     }
 
     #[test]

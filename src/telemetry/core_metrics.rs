@@ -188,6 +188,7 @@ impl Default for CoreMetrics {
                 "sidelock_stalls",
                 "sidelock_leader_handovers",
                 "sidelock_raft_lost_logs",
+                "sidelock_tokens_refused",
             ])
             .map(|name| (name, registry.register(name, Counter::default())))
             .collect();
@@ -233,6 +234,10 @@ impl CoreMetrics {
     /// Sets how often a follower has lacked entries that it had confirmed.
     pub fn set_lost_logs(&self, count: u64) {
         self.set_total("sidelock_raft_lost_logs", count);
+    }
+
+    pub fn set_refused_tokens(&self, count: u64) {
+        self.set_total("sidelock_tokens_refused", count);
     }
 
     fn set_total(&self, name: &str, total: u64) {

@@ -1,6 +1,7 @@
 //! Decides which failed exports are sent again, and when, by the tables of the OTLP specification.
 
 use std::error::Error;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use http::StatusCode;
@@ -8,6 +9,17 @@ use sidelock_platform::clock::unix_nanos;
 use sidelock_tls::http_client::root_cause;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
+
+static FAILURES: AtomicU64 = AtomicU64::new(0);
+
+/// Counts a failed export of any signal.
+pub(crate) fn record() {
+    FAILURES.fetch_add(1, Ordering::Relaxed);
+}
+
+pub(crate) fn count() -> u64 {
+    FAILURES.load(Ordering::Relaxed)
+}
 
 pub(crate) struct ExportFailure {
     /// For the log. Never contains the endpoint, which may have a password.

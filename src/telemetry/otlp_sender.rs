@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
 use super::otlp_config::{Protocol, Signal};
-use super::otlp_failure::{ExportFailure, Retry};
+use super::otlp_failure::{self, ExportFailure, Retry};
 use super::otlp_transport::Destination;
 
 /// The pause after a failure doubles from the first value to the second, for all signals.
@@ -86,6 +86,7 @@ impl OtlpSender {
         let transport = match Transport::from_environment(signal) {
             Ok(transport) => transport?,
             Err(error) => {
+                otlp_failure::record();
                 tracing::warn!(error, ?signal, "cannot export telemetry");
                 return None;
             }
@@ -112,6 +113,7 @@ impl OtlpSender {
             Ok(response) => return self.accepted(response),
             Err(failure) => failure,
         };
+        otlp_failure::record();
         self.report(failure.cause);
         let backoff = equal_jitter(self.backoff.advance(), rand::random_range);
         match failure.retry {

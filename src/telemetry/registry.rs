@@ -13,7 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{self, Metric};
 
-use super::{names, output, panics, variables};
+use super::{names, otlp_failure, output, panics, variables};
 use sidelock_platform::clock::system_time;
 
 /// The media type of [`Registry::encode_text`].
@@ -84,6 +84,7 @@ pub struct Registry {
     /// The counters of the whole process are copied here for each scrape.
     panics: Counter,
     dropped_lines: Counter,
+    export_failures: Counter,
 }
 
 impl Registry {
@@ -112,12 +113,14 @@ impl Registry {
         self.register(name, Histogram::new(SIZE_BUCKETS))
     }
 
-    /// Registers the metrics that every server has: its version, its panics and its dropped log lines.
+    /// Registers the metrics that every server has: its version, its panics, and its lost log lines and exports.
     pub fn register_process(&mut self) {
         let panics = self.panics.clone();
         self.register("sidelock_panics", panics);
         let dropped_lines = self.dropped_lines.clone();
         self.register("sidelock_log_lines_dropped", dropped_lines);
+        let export_failures = self.export_failures.clone();
+        self.register("sidelock_export_failures", export_failures);
         let info: Family<VersionLabels, IntegerGauge> =
             self.register("sidelock_build_info", Family::default());
         let version = env!("CARGO_PKG_VERSION");
@@ -141,6 +144,10 @@ impl Registry {
         self.panics.inner().store(panics, Ordering::Relaxed);
         let dropped = output::dropped_lines();
         self.dropped_lines.inner().store(dropped, Ordering::Relaxed);
+        let failures = otlp_failure::count();
+        self.export_failures
+            .inner()
+            .store(failures, Ordering::Relaxed);
         &self.metrics
     }
 }

@@ -7,12 +7,14 @@ use opentelemetry_otlp::{
     RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig,
 };
 use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{
-    BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracerProvider,
+    self, BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracerProvider, SpanData,
 };
 
 use super::attribute_limits::AttributeLimits;
 use super::otlp_config::{BatchLimits, Protocol, Signal};
+use super::otlp_failure;
 use super::otlp_sender::{BACKOFF_MAX, BACKOFF_MIN};
 use super::otlp_transport::Destination;
 use super::span_presets::PresetIdGenerator;
@@ -52,8 +54,8 @@ pub(crate) fn provider(
         .with_max_queue_size(limits.queue_size)
         .with_max_export_batch_size(limits.batch_size)
         .with_scheduled_delay(limits.delay);
-    let processor =
-        BatchSpanProcessor::builder(exporter(protocol)?).with_batch_config(batches.build());
+    let processor = BatchSpanProcessor::builder(CountingExporter(exporter(protocol)?))
+        .with_batch_config(batches.build());
     Ok(SdkTracerProvider::builder()
         .with_span_processor(processor.build())
         .with_id_generator(PresetIdGenerator::default())
@@ -89,4 +91,23 @@ fn exporter(protocol: Protocol) -> Result<SpanExporter, String> {
             .build(),
     };
     exporter.map_err(|error| error.to_string())
+}
+
+/// The SDK only logs a batch that it has given up.
+#[derive(Debug)]
+struct CountingExporter(SpanExporter);
+
+impl trace::SpanExporter for CountingExporter {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        let exported = self.0.export(batch).await;
+        exported.inspect_err(|_| otlp_failure::record())
+    }
+
+    fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
+        self.0.shutdown_with_timeout(timeout)
+    }
+
+    fn set_resource(&mut self, resource: &Resource) {
+        self.0.set_resource(resource);
+    }
 }

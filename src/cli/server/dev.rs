@@ -12,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::local_api::LocalApiServer;
 use super::shutdown::{SIGINT_EXIT_CODE, ShutdownSignals};
-use super::sidecar::{drain_and_stop, memory_budget};
+use super::sidecar::drain_and_stop;
+use super::sidecar_memory::MemoryArgs;
 use super::{dev_cluster, listeners, unix_socket};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::page_args::PageArgs;
@@ -116,7 +117,7 @@ pub async fn run(args: Args) -> CommandResult {
         drain_timeout: args.drain_timeout,
         ..driver::Config::new(vec![node.grpc_addr().to_string()], "dev".to_owned())
     };
-    config.lock_manager.memory = memory_budget(None, memory_limit);
+    config.lock_manager.memory = MemoryArgs::default().start_budget(2);
     let sidecar = FleetSidecar::start(config, Arc::new(BootClock), None);
     let sidecar = sidecar.map_err(|error| Failure::new(FAILED, error))?;
     let server = LocalApiServer {

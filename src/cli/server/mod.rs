@@ -7,6 +7,7 @@ pub mod injector;
 pub mod listeners;
 pub mod shutdown;
 pub mod sidecar;
+mod sidecar_memory;
 
 mod dev_cluster;
 mod local_api;

@@ -11,29 +11,24 @@ use tokio_util::sync::CancellationToken;
 use super::listeners::ExposureArgs;
 use super::local_api::LocalApiServer;
 use super::shutdown::ShutdownSignals;
+use super::sidecar_memory::MemoryArgs;
 use super::unix_socket::SocketPermissions;
 use super::{listeners, unix_socket};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::page_args::PageArgs;
 use crate::cli::tls_args;
 use crate::config::address::{self, ListenAddress, OptionalListenAddress};
-use crate::config::byte_size::{self, ByteLimit};
 use crate::config::duration;
 use crate::config::limits::SIDECAR_NAME_BYTES_MAX;
 use crate::config::list::{self, List};
 use crate::config::prefix;
 use crate::config::token_file::TokenFile;
 use crate::platform::clock::BootClock;
-use crate::platform::memory_budget::MemoryBudget;
-use crate::platform::{file_descriptors, host, memory_limit};
+use crate::platform::{file_descriptors, host};
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
 use crate::tls::learned_authorities;
 use crate::wire::queries::NamePrefix;
-
-/// The memory of a sidecar without apps.
-const PROGRAM_BYTES: u64 = 8 << 20;
-const BUDGET_MIN: u64 = 2 << 20;
 
 /// Run the sidecar that serves the API to local apps
 ///
@@ -74,10 +69,8 @@ pub struct Args {
     /// Directory for the state with which a restarted sidecar keeps its claims
     #[arg(long, value_name = "DIR", env = "SIDELOCK_STATE_DIR")]
     state_dir: Option<PathBuf>,
-    /// Memory that claims, connections and requests may use, such as 80Mi, or `none`. Default: about two thirds of the cgroup's
-    /// memory limit, or else none
-    #[arg(long, value_name = "SIZE", env = "SIDELOCK_MEMORY_BUDGET", value_parser = byte_size::parse_limit)]
-    memory_budget: Option<ByteLimit>,
+    #[command(flatten)]
+    memory: MemoryArgs,
     /// Threads that serve apps, 1 to 256. Default: `TOKIO_WORKER_THREADS`, or else 1, which uses the least CPU
     #[arg(long, value_name = "N", env = "SIDELOCK_THREADS",
           value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -177,7 +170,7 @@ pub async fn run(args: Args) -> CommandResult {
         ..driver::Config::new(args.core.concat(), identity)
     };
     config.lock_manager.session_ttl = args.session_ttl;
-    config.lock_manager.memory = memory_budget(args.memory_budget, memory_limit::of_this_process());
+    config.lock_manager.memory = args.memory.start_budget(1);
     if let Some(warning) = prefix::mistake(&args.name_prefix) {
         tracing::warn!(prefix = args.name_prefix, warning, "suspicious name prefix");
     }
@@ -266,19 +259,6 @@ impl Args {
             .or_else(of_tokio)
             .map_or(1, |threads| threads.max(1))
     }
-}
-
-/// The rest of the limit is for the program itself, for renewals beyond the budget, and for what the allocator keeps.
-pub(super) fn memory_budget(given: Option<ByteLimit>, limit: Option<u64>) -> MemoryBudget {
-    let derived = limit.map(|limit| (limit.saturating_sub(PROGRAM_BYTES) / 3 * 2).max(BUDGET_MIN));
-    let bytes = given.map_or(derived, |ByteLimit(given)| given);
-    if derived.is_some() && bytes.is_none_or(|bytes| Some(bytes) > derived) {
-        tracing::warn!(
-            limit,
-            "--memory-budget leaves too little of the memory limit, so apps can get this sidecar killed"
-        );
-    }
-    MemoryBudget::new(bytes.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX / 2)))
 }
 
 fn parse_identity(text: &str) -> Result<String, String> {

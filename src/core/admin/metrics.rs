@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::clock_rate::ClockRate;
 use super::disk_gauges::DiskGauges;
+use crate::auth::access::AccessControl;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
@@ -11,6 +12,7 @@ use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
 use crate::tunnels::registry::TunnelRegistry;
 use sidelock_platform::clock::{BootClock, Clock, RawClock};
+use sidelock_platform::memory_limit::{self, LimitFiles};
 use sidelock_telemetry::core_metrics::{CoreMetrics, CoreStats};
 use sidelock_telemetry::registry::Registry;
 use sidelock_tls::credentials::Credentials;
@@ -23,7 +25,8 @@ pub struct MetricsCollector {
     disk_gauges: DiskGauges,
     table: CurrentTable,
     settings: KnownSettings,
-    credentials: Option<Credentials>,
+    access: AccessControl,
+    memory_limit: LimitFiles,
     tunnels: TunnelRegistry,
     clock_rate: Arc<Mutex<ClockRate>>,
 }
@@ -34,7 +37,7 @@ impl MetricsCollector {
         storage: &Storage,
         table: &CurrentTable,
         settings: KnownSettings,
-        credentials: Option<Credentials>,
+        access: AccessControl,
         tunnels: TunnelRegistry,
     ) -> Self {
         Self {
@@ -43,7 +46,8 @@ impl MetricsCollector {
             disk_gauges: DiskGauges::new(storage.dir()),
             table: table.clone(),
             settings,
-            credentials,
+            access,
+            memory_limit: LimitFiles::of_this_process(),
             tunnels,
             clock_rate: Arc::default(),
         }
@@ -90,6 +94,15 @@ impl MetricsCollector {
         drop(rate);
         let pending = self.storage.disk_delay().pending;
         set("sidelock_disk_pending_seconds", pending.as_secs_f64());
+        let bytes = |bytes: Option<u64>| to_gauge(bytes.unwrap_or(0));
+        set(
+            "sidelock_memory_limit_bytes",
+            bytes(self.memory_limit.read()),
+        );
+        set(
+            "sidelock_memory_anonymous_bytes",
+            bytes(memory_limit::anonymous_bytes()),
+        );
         stats.gauges.extend(self.disk_gauges.values());
         if let Some(table) = table {
             let progress = LogProgress::of(table.group());
@@ -109,7 +122,9 @@ impl MetricsCollector {
             ];
             stats.gauges.extend(names.map(|name| (name, 0.0)));
         }
-        let credentials = self.credentials.as_ref();
+        self.metrics
+            .set_refused_tokens(self.access.refused_token_count());
+        let credentials = self.access.credentials.as_ref();
         stats.certificate_seconds = credentials.and_then(Credentials::certificate_seconds_left);
         stats.setting_differences = self.settings.difference_counts();
         self.metrics.set_stats(&stats);

@@ -46,6 +46,13 @@ async fn an_untrusted_collector_gets_nothing_and_the_log_names_the_cause() {
             let logged = async || processes.log().contains(cause).then_some(());
             until(cause, logged).await;
             assert!(collector.spans().is_empty() && collector.logs().is_empty());
+            let counted = async || {
+                let failures = processes
+                    .cluster
+                    .metric(1, "sidelock_export_failures_total");
+                failures.await.filter(|count| *count > 0.0)
+            };
+            until("a counted failure", counted).await;
         }
     }
 }

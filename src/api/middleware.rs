@@ -218,7 +218,7 @@ impl RouteLayer {
         }
         let status = response.status();
         info.trace
-            .record_status(&info.method, self.route, &response);
+            .record_status(&info.method, &info.uri, self.route, &response);
         metrics::count_request(
             self.state.sidecar.metrics(),
             self.route,

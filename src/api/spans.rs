@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, Method};
+use axum::http::{HeaderMap, HeaderName, Method, Uri};
 use axum::response::Response;
 use opentelemetry::propagation::Extractor;
 
@@ -49,7 +49,10 @@ impl RequestTrace {
         let trace_id = pending.trace_id().into();
         let (span, deferred) = match is_routine(request.method(), route) && !pending.has_parent() {
             true => (SpanHandle::default(), Some(Arc::new(pending))),
-            false => (start_request_span(&pending, request.method(), route), None),
+            false => (
+                start_request_span(&pending, request.method(), request.uri(), route),
+                None,
+            ),
         };
         Self {
             trace_id,
@@ -81,20 +84,28 @@ impl RequestTrace {
         trace.unwrap_or_default()
     }
 
-    pub(super) fn record_status(&self, method: &Method, route: &'static str, response: &Response) {
+    pub(super) fn record_status(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        route: &'static str,
+        response: &Response,
+    ) {
         let status = response.status();
         let has_lost_claims = || response.extensions().get::<LostClaims>().is_some();
         let span = match &self.deferred {
             None if self.span.is_recording() => &self.span,
             Some(pending) if status.as_u16() >= 400 || has_lost_claims() => {
-                &start_request_span(pending, method, route)
+                &start_request_span(pending, method, uri, route)
             }
             _ => return,
         };
         span.set_integer("http.response.status_code", status.as_u16());
         if status.is_server_error() {
+            span.set_attribute("error.type", status.as_str().to_owned());
             span.set_error("");
         } else if has_lost_claims() {
+            span.set_attribute("error.type", ProblemCode::ClaimLost.as_str());
             span.set_error(ProblemCode::ClaimLost.as_str());
         }
     }
@@ -114,11 +125,30 @@ fn is_routine(method: &Method, route: &str) -> bool {
     }
 }
 
-fn start_request_span(pending: &PendingSpan, method: &Method, route: &'static str) -> SpanHandle {
+fn start_request_span(
+    pending: &PendingSpan,
+    method: &Method,
+    uri: &Uri,
+    route: &'static str,
+) -> SpanHandle {
     let span = pending.start(&format!("{method} {route}"));
     span.set_attribute("http.request.method", method.to_string());
     span.set_attribute("http.route", route);
+    span.set_attribute("url.scheme", "http");
+    span.set_attribute("url.path", redacted_path(uri.path()));
     span
+}
+
+/// With the id of a durable claim, anybody could release its locks. OpenTelemetry's conventions name the replacement.
+fn redacted_path(path: &str) -> String {
+    let segments = path.split('/').enumerate().map(|(index, segment)| {
+        let is_id = index == 3
+            && ["/v1/claims/", "/v1/clients/"]
+                .iter()
+                .any(|it| path.starts_with(it));
+        if is_id { "REDACTED" } else { segment }
+    });
+    segments.collect::<Vec<_>>().join("/")
 }
 
 /// 128 random bits as 32 hexadecimal digits, for trace ids and claim ids.

@@ -129,6 +129,14 @@ async fn no_secret_reaches_telemetry() {
         .iter()
         .filter_map(|(_, span)| text(&span.attributes, names::LOCK_CLAIM_ID));
     assert!(ids.any(|id| id.starts_with("holding1~")));
+    let request = spans
+        .iter()
+        .find(|(_, it)| it.name == "PUT /v1/claims/{claim_id}");
+    let url = ["url.scheme", "url.path"].map(|key| text(&request?.1.attributes, key));
+    assert_eq!(
+        url.map(Option::unwrap_or_default),
+        ["http", "/v1/claims/REDACTED"]
+    );
 }
 
 #[test]

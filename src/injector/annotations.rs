@@ -2,7 +2,7 @@
 //! values are ignored with a warning, so that they never keep a pod from starting.
 
 use super::pod::Pod;
-use super::quantity::Quantity;
+use super::resources::{CPU, MEMORY, SidecarResources};
 use super::settings::SIDECAR_PORTS;
 use super::warnings::{Warnings, quoted};
 use sidelock_config::duration;
@@ -58,35 +58,6 @@ const SOCKET_DIR_NAME: &str = "sidelock";
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 const LOG_FILTER_BYTES_MAX: usize = 256;
 
-/// The annotations for one resource, their defaults and the allowed values.
-struct ResourceRules {
-    request: &'static str,
-    limit: &'static str,
-    default_request: &'static str,
-    default_limit: Option<&'static str>,
-    min: &'static str,
-    max: &'static str,
-}
-
-/// The default is enough for an idle sidecar. There is no default limit, because a throttled sidecar renews its leases late.
-const CPU: ResourceRules = ResourceRules {
-    request: "sidelock.dev/cpu-request",
-    limit: "sidelock.dev/cpu-limit",
-    default_request: "10m",
-    default_limit: None,
-    min: "1m",
-    max: "64",
-};
-/// The default is enough for ten thousand delegations. With less than the minimum, a sidecar does not run.
-const MEMORY: ResourceRules = ResourceRules {
-    request: "sidelock.dev/memory-request",
-    limit: "sidelock.dev/memory-limit",
-    default_request: "32Mi",
-    default_limit: Some("128Mi"),
-    min: "16Mi",
-    max: "64Gi",
-};
-
 /// The valid options of one pod.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PodOptions {
@@ -96,15 +67,7 @@ pub(super) struct PodOptions {
     /// The port for Redis clients.
     pub(super) redis_port: Option<u16>,
     pub(super) log_filter: Option<String>,
-    pub(super) cpu: ResourceRequirement,
-    pub(super) memory: ResourceRequirement,
-}
-
-/// How much of a resource Kubernetes reserves for the sidecar, and how much the sidecar may use.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ResourceRequirement {
-    pub(super) request: Option<String>,
-    pub(super) limit: Option<String>,
+    pub(super) resources: SidecarResources,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,7 +78,11 @@ pub(super) struct SidecarSocket {
 }
 
 impl PodOptions {
-    pub(super) fn from_annotations(pod: &Pod<'_>, warnings: &mut Warnings) -> Self {
+    pub(super) fn from_annotations(
+        pod: &Pod<'_>,
+        resources: &SidecarResources,
+        warnings: &mut Warnings,
+    ) -> Self {
         warn_about_unknown(pod, warnings);
         let value = |name: &str| pod.annotation(name).map(str::trim).map(str::to_owned);
         let (ttl, socket, log_filter) = (value(TTL), value(SOCKET), value(LOG_LEVEL));
@@ -124,8 +91,7 @@ impl PodOptions {
             socket: socket.and_then(|text| SidecarSocket::parse(&text, warnings)),
             redis_port: value(REDIS).and_then(|text| parse_redis_port(&text, pod, warnings)),
             log_filter: log_filter.filter(|text| is_valid_log_filter(text, warnings)),
-            cpu: resource_requirement(pod, &CPU, warnings),
-            memory: resource_requirement(pod, &MEMORY, warnings),
+            resources: resources.for_pod(pod, warnings),
         }
     }
 }
@@ -163,22 +129,10 @@ fn warn_about_unknown(pod: &Pod<'_>, warnings: &mut Warnings) {
     }
 }
 
-pub(super) fn warn_about_invalid(
-    warnings: &mut Warnings,
-    name: &str,
-    value: &str,
-    reason: impl std::fmt::Display,
-) {
-    let value = quoted(value);
-    warnings.add(format_args!(
-        "annotation {name} ignored: {value} is invalid: {reason}"
-    ));
-}
-
 fn is_valid_ttl(text: &str, warnings: &mut Warnings) -> bool {
     let ttl = duration::parse_session_ttl(text);
     if let Err(error) = &ttl {
-        warn_about_invalid(warnings, TTL, text, error);
+        warnings.add_invalid(TTL, text, error);
     }
     ttl.is_ok()
 }
@@ -203,7 +157,7 @@ fn parse_redis_port(text: &str, pod: &Pod<'_>, warnings: &mut Warnings) -> Optio
         }
         Some(port) => return Some(port),
     };
-    warn_about_invalid(warnings, REDIS, text, reason);
+    warnings.add_invalid(REDIS, text, reason);
     None
 }
 
@@ -220,9 +174,7 @@ fn is_valid_log_filter(text: &str, warnings: &mut Warnings) -> bool {
             is_module(module) && LEVELS.contains(&level.to_ascii_lowercase().as_str())
         });
     if !is_valid {
-        warn_about_invalid(
-            warnings,
-            LOG_LEVEL,
+        warnings.add_invalid(LOG_LEVEL,
             text,
             "expected error, warn, info, debug, trace or off, or a list such as info,sidelock=debug",
         );
@@ -242,7 +194,7 @@ impl SidecarSocket {
                         "expected true, or a path in a directory named {SOCKET_DIR_NAME}, \
                          such as {SOCKET_DEFAULT}"
                     );
-                    warn_about_invalid(warnings, SOCKET, path, reason);
+                    warnings.add_invalid(SOCKET, path, reason);
                 }
                 socket
             }
@@ -271,73 +223,13 @@ impl SidecarSocket {
     }
 }
 
-/// Kubernetes rejects a request above the limit. So if only one of them is set, the default of the other adapts to it.
-fn resource_requirement(
-    pod: &Pod<'_>,
-    rules: &ResourceRules,
-    warnings: &mut Warnings,
-) -> ResourceRequirement {
-    // Resources of the pod as a whole must cover the sum of its containers. Our defaults could exceed them, and the API
-    // server would reject the pod.
-    let default = |text| Quantity::parse(text).filter(|_| !pod.has_resources());
-    let default_request = default(rules.default_request);
-    let default_limit = rules.default_limit.and_then(default);
-    let request = rules.read(rules.request, pod, warnings);
-    let limit = rules.read(rules.limit, pod, warnings);
-    let (request, limit) = match (request, limit) {
-        (Some(request), Some(limit)) if request.nanos > limit.nanos => {
-            warnings.add(format_args!(
-                "annotations {} and {} ignored: the request is above the limit",
-                rules.request, rules.limit
-            ));
-            (default_request, default_limit)
-        }
-        (Some(request), None) => {
-            let limit = default_limit.map(|limit| match limit.nanos < request.nanos {
-                true => request.clone(),
-                false => limit,
-            });
-            (Some(request), limit)
-        }
-        (None, Some(limit)) => {
-            let request = default_request.map(|request| match request.nanos > limit.nanos {
-                true => limit.clone(),
-                false => request,
-            });
-            (request, Some(limit))
-        }
-        (None, None) => (default_request, default_limit),
-        both => both,
-    };
-    ResourceRequirement {
-        request: request.map(|quantity| quantity.text),
-        limit: limit.map(|quantity| quantity.text),
-    }
-}
-
-impl ResourceRules {
-    fn read(&self, name: &str, pod: &Pod<'_>, warnings: &mut Warnings) -> Option<Quantity> {
-        let text = pod.annotation(name)?.trim();
-        let quantity = Quantity::parse(text).filter(|quantity| self.allows(quantity));
-        if quantity.is_none() {
-            let reason = format!("expected an amount from {} to {}", self.min, self.max);
-            warn_about_invalid(warnings, name, text, reason);
-        }
-        quantity
-    }
-
-    fn allows(&self, quantity: &Quantity) -> bool {
-        let [min, max] = [self.min, self.max].map(Quantity::parse);
-        min.is_some_and(|min| min.nanos <= quantity.nanos)
-            && max.is_some_and(|max| quantity.nanos <= max.nanos)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::quantity::Quantity;
+    use crate::resources::ResourceRequirement;
 
     fn parse_options(annotations: Value) -> (PodOptions, Vec<String>) {
         let pod = json!({
@@ -345,23 +237,29 @@ mod tests {
             "spec": {"containers": [{"name": "app"}]},
         });
         let mut warnings = Warnings::default();
-        let options =
-            PodOptions::from_annotations(&Pod::parse(&pod).expect("a pod"), &mut warnings);
+        let options = PodOptions::from_annotations(
+            &Pod::parse(&pod).expect("a pod"),
+            &SidecarResources::default(),
+            &mut warnings,
+        );
         (options, warnings.into_lines())
     }
 
     fn requirement(request: Option<&str>, limit: Option<&str>) -> ResourceRequirement {
         ResourceRequirement {
-            request: request.map(str::to_owned),
-            limit: limit.map(str::to_owned),
+            request: request.and_then(Quantity::parse),
+            limit: limit.and_then(Quantity::parse),
         }
     }
 
     #[test]
     fn defaults_apply_without_annotations() {
         let (options, warnings) = parse_options(json!({"other.dev/ttl": "x"}));
-        assert_eq!(options.memory, requirement(Some("32Mi"), Some("128Mi")));
-        assert_eq!(options.cpu, requirement(Some("10m"), None));
+        assert_eq!(
+            options.resources.memory,
+            requirement(Some("32Mi"), Some("128Mi"))
+        );
+        assert_eq!(options.resources.cpu, requirement(Some("10m"), None));
         assert_eq!(
             (options.ttl, options.socket, options.log_filter),
             (None, None, None)
@@ -384,7 +282,7 @@ mod tests {
         ] {
             let (options, warnings) = parse_options(annotations.clone());
             assert_eq!(
-                options.memory,
+                options.resources.memory,
                 requirement(Some(request), Some(limit)),
                 "{annotations}"
             );
@@ -392,10 +290,13 @@ mod tests {
         }
         let (options, warnings) =
             parse_options(json!({MEMORY.request: "2Gi", MEMORY.limit: "1Gi"}));
-        assert_eq!(options.memory, requirement(Some("32Mi"), Some("128Mi")));
+        assert_eq!(
+            options.resources.memory,
+            requirement(Some("32Mi"), Some("128Mi"))
+        );
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         let (options, _) = parse_options(json!({CPU.limit: "5m"}));
-        assert_eq!(options.cpu, requirement(Some("5m"), Some("5m")));
+        assert_eq!(options.resources.cpu, requirement(Some("5m"), Some("5m")));
     }
 
     #[test]

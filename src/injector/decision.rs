@@ -120,7 +120,7 @@ fn inject(
     settings: &Settings,
     warnings: &mut Warnings,
 ) -> Result<(InjectionOutcome, Vec<Value>), InjectionOutcome> {
-    let options = PodOptions::from_annotations(pod, warnings);
+    let options = PodOptions::from_annotations(pod, &settings.resources, warnings);
     if let Some(reason) = skip_reason(pod, &options, settings) {
         warnings.add(format_args!("no sidecar: {reason}"));
         return Err(InjectionOutcome::Skipped);
@@ -129,6 +129,12 @@ fn inject(
         warnings.add(
             "with hostNetwork, the sidecar may not find the Sidelock cluster by name: \
              set dnsPolicy to ClusterFirstWithHostNet",
+        );
+    }
+    if pod.has_host_network() && settings.blocks_host_network {
+        warnings.add(
+            "with hostNetwork, the network policy of the Sidelock cluster blocks the sidecar: \
+             add the addresses of the machines, as an ipBlock, to the chart's networkPolicy.sidecars",
         );
     }
     let telemetry = telemetry::for_pod(pod, &settings.telemetry, warnings);

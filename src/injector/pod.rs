@@ -6,9 +6,11 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+
+use super::quantity::Quantity;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Pod<'a> {
@@ -66,6 +68,7 @@ pub(super) struct Container<'a> {
     #[serde(borrow)]
     volume_mounts: Option<Vec<VolumeMount<'a>>>,
     ports: Option<Vec<ContainerPort>>,
+    resources: Option<Resources>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -93,8 +96,8 @@ struct SecurityContext {
 
 #[derive(Debug, Deserialize)]
 struct Resources {
-    requests: Option<BTreeMap<String, IgnoredAny>>,
-    limits: Option<BTreeMap<String, IgnoredAny>>,
+    requests: Option<BTreeMap<String, Value>>,
+    limits: Option<BTreeMap<String, Value>>,
 }
 
 impl<'a> Pod<'a> {
@@ -162,6 +165,29 @@ impl<'a> Pod<'a> {
         let resources = self.spec.resources.iter();
         let mut amounts = resources.flat_map(|all| [&all.requests, &all.limits]);
         amounts.any(|amounts| amounts.as_ref().is_some_and(|amounts| !amounts.is_empty()))
+    }
+
+    /// Whether all containers request exactly their limits of CPU and memory, which gives a pod the class Guaranteed.
+    pub(super) fn has_guaranteed_containers(&self) -> bool {
+        self.all_containers().all(|container| {
+            let resources = container.resources.as_ref();
+            resources.is_some_and(|it| it.is_guaranteed("cpu") && it.is_guaranteed("memory"))
+        })
+    }
+}
+
+impl Resources {
+    /// A request that is absent equals the limit.
+    fn is_guaranteed(&self, name: &str) -> bool {
+        let [request, limit] = [&self.requests, &self.limits].map(|it| it.as_ref()?.get(name));
+        let nanos = |amount: &Value| Some(Quantity::parse(amount.as_str()?)?.nanos);
+        limit.is_some_and(|limit| {
+            let request = request.unwrap_or(limit);
+            match nanos(limit) {
+                Some(amount) => amount > 0 && nanos(request) == Some(amount),
+                None => request == limit,
+            }
+        })
     }
 }
 

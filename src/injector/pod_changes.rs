@@ -21,7 +21,8 @@ const CHANGED_PATHS: [&str; 5] = [
     "/spec/imagePullSecrets",
 ];
 /// Lists volumes that do not keep the autoscaler from moving the pod.
-const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+pub(super) const SAFE_TO_EVICT: &str =
+    "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 
 /// The index of the injected sidecar among the init containers.
 pub(super) fn sidecar_index(pod: &Pod<'_>) -> Option<usize> {
@@ -63,7 +64,8 @@ pub(super) fn inject(object: &mut Value, sidecar: &SidecarSpec<'_>) {
 /// and new containers do not know the sidecar's address. `pod` was parsed from `object`.
 pub(super) fn update(object: &mut Value, pod: &Pod<'_>, index: usize, settings: &Settings) {
     // The user has seen the warnings when the sidecar was added.
-    let mut options = PodOptions::from_annotations(pod, &mut Warnings::default());
+    let mut options =
+        PodOptions::from_annotations(pod, &settings.resources, &mut Warnings::default());
     if !pod
         .volume_names()
         .any(|name| name == sidecar_spec::SOCKET_VOLUME)
@@ -153,18 +155,12 @@ fn extend_annotations(
         let ports = match exclusion.inbound {
             true if pod.has_host_network() => continue, // the sidecar uses no port
             true => vec![ADMIN_PORT],
-            false => core_ports(settings),
+            false => settings.core_ports(),
         };
         let default = exclusion.default_ports(&settings.default_exclusions);
         let list = pod.annotation(exclusion.annotation).unwrap_or(default);
         annotations[exclusion.annotation] = json!(mesh::with_ports(list, &ports));
     }
-}
-
-/// The ports of the nodes.
-fn core_ports(settings: &Settings) -> Vec<u16> {
-    let port = |address: &String| address.rsplit_once(':')?.1.parse().ok();
-    settings.core_addresses.iter().filter_map(port).collect()
 }
 
 /// A list in a part of a pod, which is created if it is absent.

@@ -1,7 +1,7 @@
 //! Parses amounts of CPU and memory in the syntax of Kubernetes: `250m`, `64Mi`, `1.5`.
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Quantity {
+pub struct Quantity {
     /// The text as the user wrote it.
     pub(super) text: String,
     /// The amount in billionths of a CPU or byte, rounded up as Kubernetes does.

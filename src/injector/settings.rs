@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::kubernetes_version::KubernetesVersion;
+use super::resources::SidecarResources;
 
 /// The sidecar's port for probes and metrics.
 pub(super) const ADMIN_PORT: u16 = 5628;
@@ -36,6 +37,18 @@ pub struct Settings {
     /// The link from the sidecar's web page to a trace.
     pub trace_url: Option<String>,
     pub telemetry: TelemetrySettings,
+    /// For pods without annotations of their own.
+    pub resources: SidecarResources,
+    /// Whether the nodes' network policy admits only pods, and so not those that use the address of their machine.
+    pub blocks_host_network: bool,
+}
+
+impl Settings {
+    /// The ports of the nodes.
+    pub(super) fn core_ports(&self) -> Vec<u16> {
+        let port = |address: &String| address.rsplit_once(':')?.1.parse().ok();
+        self.core_addresses.iter().filter_map(port).collect()
+    }
 }
 
 /// Where sidecars send traces and metrics.

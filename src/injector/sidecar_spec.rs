@@ -4,9 +4,9 @@
 use serde_json::{Value, json};
 
 use super::annotations;
-use super::annotations::{PodOptions, ResourceRequirement};
+use super::annotations::PodOptions;
 use super::pod::Pod;
-use super::quantity::Quantity;
+use super::resources::{ResourceRequirement, SidecarResources};
 use super::settings::{ADMIN_PORT, CaSource, Settings, TelemetrySettings};
 use super::telemetry;
 
@@ -111,8 +111,7 @@ impl SidecarSpec<'_> {
     /// Half of the memory limit. Claims may use three quarters of a budget that is less than two thirds of the limit, and
     /// their records count against that share. The volume takes only the memory that its files need.
     fn state_volume_size(&self) -> String {
-        let limit = self.options.memory.limit.as_deref();
-        match limit.and_then(Quantity::parse) {
+        match &self.options.resources.memory.limit {
             Some(limit) => format!("{}Mi", limit.mebibytes().div_ceil(2)),
             None => STATE_VOLUME_SIZE_DEFAULT.to_owned(),
         }
@@ -174,6 +173,13 @@ impl SidecarSpec<'_> {
             let prefixes = self.settings.shared_prefixes.join(",").replace('$', "$$");
             env.push(json!({"name": "SIDELOCK_SHARED_PREFIXES", "value": prefixes}));
         }
+        // In a pod with resources of its own, the limit that the sidecar finds is that of all containers together.
+        if let (None, Some(usual)) = (
+            &self.options.resources.memory.limit,
+            &self.settings.resources.memory.limit,
+        ) {
+            env.push(json!({"name": "SIDELOCK_MEMORY_SHARE", "value": format!("{}Mi", usual.mebibytes())}));
+        }
         if let Some(filter) = &self.options.log_filter {
             env.push(json!({"name": "SIDELOCK_LOG", "value": filter}));
         }
@@ -227,45 +233,38 @@ impl SidecarSpec<'_> {
 
     fn resources(&self) -> Value {
         let mut resources = json!({});
-        for (name, ResourceRequirement { request, limit }) in
-            [("cpu", &self.options.cpu), ("memory", &self.options.memory)]
-        {
+        let SidecarResources { cpu, memory } = &self.options.resources;
+        for (name, ResourceRequirement { request, limit }) in [("cpu", cpu), ("memory", memory)] {
             if let Some(request) = request {
-                resources["requests"][name] = json!(request);
+                resources["requests"][name] = json!(request.text);
             }
             if let Some(limit) = limit {
-                resources["limits"][name] = json!(limit);
+                resources["limits"][name] = json!(limit.text);
             }
         }
         resources
     }
 
-    /// The startup probe runs every second, because the next container starts only after it has succeeded.
-    fn probes(&self) -> Vec<(&'static str, Value)> {
-        let every = |seconds: u32, failures: u32, mut probe: Value| {
-            probe["periodSeconds"] = json!(seconds);
-            probe["failureThreshold"] = json!(failures);
-            probe["timeoutSeconds"] = json!(3);
-            probe
+    /// The probes run a command, because Istio sends all other kinds through its proxy, which may start after the sidecar or
+    /// be down. A command costs far more CPU than a request, so it runs rarely. There is no readiness probe: a sidecar is
+    /// ready from its start until it drains, and then exits.
+    fn probes(&self) -> [(&'static str, Value); 2] {
+        let url = match &self.options.socket {
+            Some(socket) if self.pod.has_host_network() => format!("unix:{}", socket.path),
+            Some(_) | None => format!("http://127.0.0.1:{ADMIN_PORT}"),
         };
-        if self.pod.has_host_network() {
-            let Some(socket) = &self.options.socket else {
-                return Vec::new();
-            };
-            let url = format!("unix:{}", socket.path);
-            let healthcheck = json!({"exec": {"command": [BINARY_PATH, "healthcheck", url]}});
-            return vec![
-                ("startupProbe", every(1, 120, healthcheck.clone())),
-                ("livenessProbe", every(30, 3, healthcheck)),
-            ];
-        }
-        // Some versions of Istio leave the probes of an excluded port alone, but only if the port is a number, not a name.
-        let get =
-            |path: &str| json!({"httpGet": {"path": path, "port": ADMIN_PORT, "scheme": "HTTP"}});
-        vec![
-            ("startupProbe", every(1, 120, get("/readyz"))),
-            ("readinessProbe", every(5, 3, get("/readyz"))),
-            ("livenessProbe", every(10, 3, get("/livez"))),
+        let every = |seconds: u32, failures: u32| {
+            json!({
+                "exec": {"command": [BINARY_PATH, "healthcheck", url]},
+                "periodSeconds": seconds,
+                "failureThreshold": failures,
+                "timeoutSeconds": 5,
+            })
+        };
+        // The next container starts only after the startup probe has succeeded.
+        [
+            ("startupProbe", every(1, 120)),
+            ("livenessProbe", every(30, 2)),
         ]
     }
 }

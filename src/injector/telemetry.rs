@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::annotations::{
     OTLP_CA, OTLP_ENDPOINT, OTLP_PROTOCOL, OTLP_SECRET, SERVICE_NAME, TRACE_RATIO,
-    warn_about_invalid,
 };
 use super::pod::Pod;
 use super::settings::TelemetrySettings;
@@ -36,7 +35,7 @@ pub(super) fn for_pod(
     let mut read = |name: &str, is_valid: fn(&str) -> bool, expected: &str| {
         let text = pod.annotation(name)?.trim();
         if !is_valid(text) {
-            warn_about_invalid(warnings, name, text, format_args!("expected {expected}"));
+            warnings.add_invalid(name, text, format_args!("expected {expected}"));
             return None;
         }
         Some(text)

@@ -21,6 +21,14 @@ impl Warnings {
         }
     }
 
+    /// For an annotation whose value is ignored.
+    pub(super) fn add_invalid(&mut self, name: &str, value: &str, reason: impl Display) {
+        let value = quoted(value);
+        self.add(format_args!(
+            "annotation {name} ignored: {value} is invalid: {reason}"
+        ));
+    }
+
     pub(super) fn into_lines(self) -> Vec<String> {
         self.0
     }

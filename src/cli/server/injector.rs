@@ -12,6 +12,8 @@ use crate::config::address::{self, ListenAddress};
 use crate::config::list::{self, List};
 use crate::config::prefix;
 use crate::injector::kubernetes_version::KubernetesVersion;
+use crate::injector::quantity::Quantity;
+use crate::injector::resources::{CPU, MEMORY, ResourceRequirement, SidecarResources};
 use crate::injector::settings::{CaSource, DefaultPortExclusions, Settings, TelemetrySettings};
 use crate::injector::telemetry;
 use crate::injector::webhook::kubernetes_client::ApiServer;
@@ -122,6 +124,47 @@ pub struct Args {
     /// The --trace-url of sidecars
     #[arg(long, value_name = "URL", env = "SIDELOCK_TRACE_URL", value_parser = parse_trace_url)]
     trace_url: Option<String>,
+    /// Warn of pods with hostNetwork, because the nodes' network policy does not admit the addresses of machines
+    #[arg(long, env = "SIDELOCK_HOST_NETWORK_BLOCKED", value_parser = BoolishValueParser::new())]
+    host_network_blocked: bool,
+    #[command(flatten)]
+    resources: ResourceArgs,
+}
+
+/// Annotations of a pod override these.
+#[derive(Debug, clap::Args)]
+struct ResourceArgs {
+    /// CPU that Kubernetes reserves for a sidecar. Default: 10m
+    #[arg(long, value_name = "AMOUNT", env = "SIDELOCK_SIDECAR_CPU_REQUEST", value_parser = |text: &str| CPU.parse(text))]
+    sidecar_cpu_request: Option<Quantity>,
+    /// CPU that a sidecar may use. Default: no limit, or 200m in a Guaranteed pod
+    #[arg(long, value_name = "AMOUNT", env = "SIDELOCK_SIDECAR_CPU_LIMIT", value_parser = |text: &str| CPU.parse(text))]
+    sidecar_cpu_limit: Option<Quantity>,
+    /// Memory that Kubernetes reserves for a sidecar. Default: 32Mi
+    #[arg(long, value_name = "AMOUNT", env = "SIDELOCK_SIDECAR_MEMORY_REQUEST", value_parser = |text: &str| MEMORY.parse(text))]
+    sidecar_memory_request: Option<Quantity>,
+    /// Memory that a sidecar may use. Default: 128Mi
+    #[arg(long, value_name = "AMOUNT", env = "SIDELOCK_SIDECAR_MEMORY_LIMIT", value_parser = |text: &str| MEMORY.parse(text))]
+    sidecar_memory_limit: Option<Quantity>,
+}
+
+impl ResourceArgs {
+    fn into_resources(self) -> Result<SidecarResources, Failure> {
+        let cpu = ResourceRequirement {
+            request: self.sidecar_cpu_request,
+            limit: self.sidecar_cpu_limit,
+        };
+        let memory = ResourceRequirement {
+            request: self.sidecar_memory_request,
+            limit: self.sidecar_memory_limit,
+        };
+        let resources = SidecarResources::configured(&cpu, &memory);
+        resources.ok_or_else(|| {
+            Failure::usage(
+                "--sidecar-cpu-request and --sidecar-memory-request must not be above their limits",
+            )
+        })
+    }
 }
 
 /// No sidecar would start with an invalid one.
@@ -184,6 +227,8 @@ pub async fn run(args: Args) -> CommandResult {
                 headers_secret: args.otlp_secret,
                 ca: otlp_ca.map(|file| file.current().to_string()),
             },
+            resources: args.resources.into_resources()?,
+            blocks_host_network: args.host_network_blocked,
         },
         tls_config,
         ca_bundle,

@@ -24,7 +24,9 @@ const VERSION_BYTES_MAX: usize = 64 * 1024;
 /// A pod takes about 15 KB.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// From the connection to the end of the response.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// A write waits for the admission webhooks of other products. The API server itself gives up after 34 s.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 /// The delay doubles after each failure, up to the maximum.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
@@ -51,8 +53,8 @@ pub enum ApiServerError {
     /// The API server has refused the request, with this explanation.
     #[error("API server: status {0}{1}")]
     Status(u16, String),
-    #[error("the API server did not respond within {REQUEST_TIMEOUT:?}")]
-    Timeout,
+    #[error("the API server did not respond within {0:?}")]
+    Timeout(Duration),
 }
 
 impl ApiServer {
@@ -81,7 +83,7 @@ impl ApiServer {
                 }
                 Err(error) => tracing::warn!(
                     %error,
-                    "cannot read the Kubernetes version; pods get no sidecars until it is known"
+                    "cannot read the Kubernetes version; the injector is not ready until it is known"
                 ),
             }
             tokio::time::sleep(backoff.advance()).await;
@@ -150,11 +152,17 @@ impl ApiServer {
         bytes_max: usize,
     ) -> Result<Bytes, ApiServerError> {
         let files = self.files().await?;
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, async {
+        let limit = match method.is_safe() {
+            true => READ_TIMEOUT,
+            false => WRITE_TIMEOUT,
+        };
+        let response = tokio::time::timeout(limit, async {
             let response = self.send(&files, method, path, body).await?;
             read_body(check_status(response).await?, bytes_max).await
         });
-        response.await.unwrap_or(Err(ApiServerError::Timeout))
+        response
+            .await
+            .unwrap_or(Err(ApiServerError::Timeout(limit)))
     }
 
     /// Read for each request, because Kubernetes renews the token.

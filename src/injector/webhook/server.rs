@@ -15,18 +15,19 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::kubernetes_client::ApiServer;
-use super::tls_files::{WatchedCaBundle, WatchedServerConfig};
-use crate::admission;
+use super::tls_files::{ServerCertificate, WatchedCaBundle, WatchedServerConfig};
 use crate::admission::AdmissionRequest;
 use crate::decision::{Decision, decide};
 use crate::kubernetes_version::KubernetesVersion;
 use crate::settings::{CaSource, Settings};
+use crate::{admission, istio_template};
 use sidelock_config::limits;
 use sidelock_http::server::{Server, ServerLimits, ServerTls, method_not_allowed, render_problems};
 use sidelock_platform::file_descriptors;
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_telemetry::metrics_push;
-use sidelock_telemetry::registry::{OPENMETRICS_MEDIA_TYPE, Registry};
+use sidelock_telemetry::registry::{OPENMETRICS_MEDIA_TYPE, OptionalGauge, Registry};
+use sidelock_tls::chain;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_views::request_body::collect_body;
 
@@ -76,6 +77,8 @@ struct AppState {
     ca_bundle: Option<WatchedCaBundle>,
     kubernetes_version: watch::Receiver<Option<KubernetesVersion>>,
     draining: CancellationToken,
+    certificate: WatchedServerConfig,
+    certificate_gauge: OptionalGauge,
     metrics: Registry,
 }
 
@@ -89,11 +92,12 @@ pub async fn serve(config: Config, listeners: Vec<TcpListener>, shutdown: Shutdo
         ca_bundle: config.ca_bundle,
         kubernetes_version: kubernetes_version.subscribe(),
         draining: shutdown.draining,
+        certificate: config.tls_config,
+        certificate_gauge: metrics.optional_gauge("sidelock_certificate_valid_seconds"),
         metrics,
     });
     let router = router(Arc::clone(&state));
-    let tls_config = Arc::new(config.tls_config);
-    let server = https_server(router, Arc::clone(&tls_config), shutdown.closing);
+    let server = https_server(router, Arc::clone(&state), shutdown.closing);
     let watch_ca_bundle = async {
         if let Some(ca_bundle) = &state.ca_bundle {
             ca_bundle.watch().await;
@@ -108,12 +112,14 @@ pub async fn serve(config: Config, listeners: Vec<TcpListener>, shutdown: Shutdo
         let state = Arc::clone(&state);
         metrics_push::run(
             "injector",
-            Arc::new(move || state.metrics.encode_protobuf()),
+            Arc::new(move || state.current_metrics().encode_protobuf()),
         )
     };
     let background_tasks = async {
         tokio::join!(
-            tls_config.watch(),
+            state
+                .certificate
+                .watch_checked(ServerCertificate::check_replacement),
             watch_ca_bundle,
             discover_version,
             push_metrics,
@@ -125,11 +131,7 @@ pub async fn serve(config: Config, listeners: Vec<TcpListener>, shutdown: Shutdo
     }
 }
 
-fn https_server(
-    router: Router,
-    tls_config: Arc<WatchedServerConfig>,
-    closing: CancellationToken,
-) -> Server {
+fn https_server(router: Router, state: Arc<AppState>, closing: CancellationToken) -> Server {
     let sockets = file_descriptors::client_sockets_max(file_descriptors::RESERVED_WITHOUT_STORAGE);
     Server {
         router,
@@ -137,7 +139,7 @@ fn https_server(
         sockets_max: CONNECTIONS_MAX.min(sockets),
         memory: MemoryBudget::default(),
         tls: Some(ServerTls {
-            config: Box::new(move || tls_config.current()),
+            config: Box::new(move || Arc::clone(&state.certificate.current().config)),
             handshake_timeout: HANDSHAKE_TIMEOUT,
         }),
         closing,
@@ -151,6 +153,7 @@ fn router(state: Arc<AppState>) -> Router {
             "/livez",
             get(async || axum::Json(json!({"status": "live"}))),
         )
+        .route("/istio-values", get(istio_values))
         .route("/readyz", get(readyz))
         .route("/metrics", get(get_metrics))
         .fallback(async || Problem::new(ProblemCode::NotFound, "this path does not exist"))
@@ -165,17 +168,19 @@ async fn readyz(State(state): State<Arc<AppState>>) -> Result<Response, Problem>
         let detail = "the injector is stopping";
         return Err(Problem::new(ProblemCode::NotReady, detail));
     }
-    if state.kubernetes_version.borrow().is_none() {
-        let detail = "the version of Kubernetes is not known yet";
-        return Err(Problem::new(ProblemCode::NotReady, detail));
-    }
+    state.check_version_known()?;
     Ok(axum::Json(json!({"status": "ready"})).into_response())
+}
+
+async fn istio_values(State(state): State<Arc<AppState>>) -> Response {
+    let values = istio_template::helm_values(&state.current_settings());
+    ([(header::CONTENT_TYPE, "application/yaml")], values).into_response()
 }
 
 async fn get_metrics(State(state): State<Arc<AppState>>) -> Response {
     (
         [(header::CONTENT_TYPE, OPENMETRICS_MEDIA_TYPE)],
-        state.metrics.encode_text(),
+        state.current_metrics().encode_text(),
     )
         .into_response()
 }
@@ -184,6 +189,8 @@ async fn inject(State(state): State<Arc<AppState>>, request: Request) -> Result<
     let body = collect_body(request.into_body(), BODY_BYTES_MAX, BODY_TIMEOUT).await?;
     let request =
         AdmissionRequest::parse(&body).map_err(|error| Problem::invalid(error.to_string()))?;
+    // With an error, the webhook's failure policy applies. A response would admit the pod without its sidecar.
+    state.check_version_known()?;
     let decision = decide(&request, &state.current_settings());
     log_decision(&request, &decision);
     let review = admission::encode_response(&request.uid, &decision.patch, &decision.warnings);
@@ -191,6 +198,19 @@ async fn inject(State(state): State<Arc<AppState>>, request: Request) -> Result<
 }
 
 impl AppState {
+    fn check_version_known(&self) -> Result<(), Problem> {
+        let detail = "the version of Kubernetes is not known yet";
+        let version = self.kubernetes_version.borrow().map(drop);
+        version.ok_or_else(|| Problem::new(ProblemCode::NotReady, detail))
+    }
+
+    fn current_metrics(&self) -> &Registry {
+        let certificate = self.certificate.current();
+        let seconds_left = chain::seconds_until(certificate.expires_at);
+        self.certificate_gauge.set(Some(seconds_left));
+        &self.metrics
+    }
+
     fn current_settings(&self) -> Settings {
         let mut settings = self.settings.clone();
         settings.kubernetes_version = *self.kubernetes_version.borrow();

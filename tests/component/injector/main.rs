@@ -7,6 +7,7 @@ mod meshes;
 mod namespaces;
 mod pod_changes;
 mod random;
+mod resources;
 mod sidecar;
 mod skipped_pods;
 mod support;

@@ -72,19 +72,18 @@ fn the_state_volume_is_bounded_without_a_memory_limit() {
     assert_eq!(state_volume_size(&original), "1Gi");
 }
 
+/// Istio would send any other kind of probe through its proxy.
 #[test]
-fn probes_use_the_admin_port() {
+fn probes_call_the_admin_port_from_inside_the_container() {
     let pod = injected(&pod(Some("true")));
     let sidecar = sidecar(&pod);
     assert_eq!(option(&pod, "--admin"), Some("[::]:5628"));
-    for (probe, path) in [
-        ("startupProbe", "/readyz"),
-        ("readinessProbe", "/readyz"),
-        ("livenessProbe", "/livez"),
-    ] {
-        let get = &sidecar[probe]["httpGet"];
-        assert_eq!(*get, json!({"path": path, "port": 5628, "scheme": "HTTP"}));
+    for probe in ["startupProbe", "livenessProbe"] {
+        let command = json!(["/sidelock", "healthcheck", "http://127.0.0.1:5628"]);
+        assert_eq!(sidecar[probe]["exec"]["command"], command);
+        assert_eq!(sidecar[probe].get("httpGet"), None);
     }
+    assert_eq!(sidecar.get("readinessProbe"), None);
     // The next container starts at most one second after the sidecar is ready.
     assert_eq!(sidecar["startupProbe"]["periodSeconds"], 1);
     assert_eq!(sidecar["ports"][0]["containerPort"], 5628);

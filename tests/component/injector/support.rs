@@ -7,6 +7,7 @@ use sidelock::injector::admission;
 use sidelock::injector::admission::AdmissionRequest;
 use sidelock::injector::decision::{InjectionOutcome, decide};
 use sidelock::injector::kubernetes_version::KubernetesVersion;
+use sidelock::injector::resources::SidecarResources;
 use sidelock::injector::settings::{CaSource, DefaultPortExclusions, Settings, TelemetrySettings};
 
 pub const PEM: &str = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n";
@@ -29,6 +30,8 @@ pub fn settings() -> Settings {
         trace_url: None,
         pull_secrets: Vec::new(),
         telemetry: TelemetrySettings::default(),
+        resources: SidecarResources::default(),
+        blocks_host_network: false,
     }
 }
 

@@ -432,11 +432,10 @@ async fn the_webhook_is_not_ready_before_the_version_is_known() {
     .await;
     // The first response is an error, and the second request follows after a second.
     assert_eq!(webhook.call("GET", "/readyz", "").await.0, 503);
-    let (_, response) = webhook.call("POST", "/inject", review_body()).await;
-    let warning = response["response"]["warnings"][0]
-        .as_str()
-        .expect("a warning");
-    assert!(warning.contains("not known yet"), "{warning}");
+    // A pod must not be admitted without its sidecar meanwhile.
+    let (status, problem) = webhook.call("POST", "/inject", review_body()).await;
+    assert_eq!(status, 503);
+    assert!(problem.to_string().contains("not known yet"), "{problem}");
     let ready = async {
         while webhook.call("GET", "/readyz", "").await.0 != 200 {
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -66,9 +66,9 @@ spec:
         - /sidelock
         - healthcheck
         - unix:/run/agent/sidelock/api.sock
-      failureThreshold: 3
+      failureThreshold: 2
       periodSeconds: 30
-      timeoutSeconds: 3
+      timeoutSeconds: 5
     name: sidelock
     resources:
       limits:
@@ -94,7 +94,7 @@ spec:
         - unix:/run/agent/sidelock/api.sock
       failureThreshold: 120
       periodSeconds: 1
-      timeoutSeconds: 3
+      timeoutSeconds: 5
     terminationMessagePolicy: FallbackToLogsOnError
     volumeMounts:
     - mountPath: /var/lib/sidelock

@@ -73,26 +73,19 @@ spec:
       value: info,sidelock::sidecar=debug
     image: registry.example/sidelock:0.1.0
     livenessProbe:
-      failureThreshold: 3
-      httpGet:
-        path: /livez
-        port: 5628
-        scheme: HTTP
-      periodSeconds: 10
-      timeoutSeconds: 3
+      exec:
+        command:
+        - /sidelock
+        - healthcheck
+        - http://127.0.0.1:5628
+      failureThreshold: 2
+      periodSeconds: 30
+      timeoutSeconds: 5
     name: sidelock
     ports:
     - containerPort: 5628
       name: sidelock-admin
       protocol: TCP
-    readinessProbe:
-      failureThreshold: 3
-      httpGet:
-        path: /readyz
-        port: 5628
-        scheme: HTTP
-      periodSeconds: 5
-      timeoutSeconds: 3
     resources:
       limits:
         cpu: '1'
@@ -111,13 +104,14 @@ spec:
       seccompProfile:
         type: RuntimeDefault
     startupProbe:
+      exec:
+        command:
+        - /sidelock
+        - healthcheck
+        - http://127.0.0.1:5628
       failureThreshold: 120
-      httpGet:
-        path: /readyz
-        port: 5628
-        scheme: HTTP
       periodSeconds: 1
-      timeoutSeconds: 3
+      timeoutSeconds: 5
     terminationMessagePolicy: FallbackToLogsOnError
     volumeMounts:
     - mountPath: /var/lib/sidelock

@@ -154,7 +154,7 @@ tokens:
   # -- Config map with the keys `jwks.json` and `issuer`, for `source: configMap`
   configMap: ""
   # -- Seconds between two fetches of the keys, for `source: cluster`
-  refreshSeconds: 3600
+  refreshSeconds: 5
 
 injector:
   # -- Install the webhook that adds a sidecar to pods with the label `sidelock.dev/inject: "true"` (pod or namespace)
@@ -163,8 +163,8 @@ injector:
   replicas: 2
   # -- Port of the injector pods. A private GKE cluster lets the API server reach only 10250 by default
   port: 8443
-  # -- What happens to new pods while no injector answers: Ignore (they start without a sidecar) or Fail
-  failurePolicy: Ignore
+  # -- What happens to new pods while no injector answers: Fail (they are created later) or Ignore (they start without a sidecar)
+  failurePolicy: Fail
   # -- Seconds that the API server waits for the injector
   timeoutSeconds: 5
   # -- Ignored namespaces, in addition to kube-system and the release's own
@@ -180,6 +180,8 @@ injector:
     inbound: ""
     # -- Give pods Linkerd's lists of skipped ports. Use false if namespaces have such lists, which those of a pod would hide
     linkerdPorts: true
+  # -- `requests` and `limits` of `cpu` and `memory` for sidecars. Default: requests of 10m and 32Mi, and a limit of 128Mi. Annotations of a pod override them
+  sidecarResources: {}
   # -- Resources of each injector
   resources:
     requests:
@@ -285,7 +287,7 @@ mesh:
 networkPolicy:
   # -- Allow only these connections: sidecars and nodes to port 5626, nodes, keeper, jobs and `operators` to 5627, the API server to the webhook
   enabled: true
-  # -- Additional peers that may call port 5626. Pods with a sidecar may always call it
+  # -- Additional peers that may call port 5626. Pods with a sidecar may always call it, but those with hostNetwork need an ipBlock for their machines
   sidecars: []
   # -- Peers that may call port 5627, such as Prometheus
   operators:
@@ -347,3 +349,5 @@ telemetry:
 tests:
   # -- Create the pod of `helm test`, which takes and releases a lock
   enabled: true
+  # -- Resources of each of its two containers. Default: requests of 10m and 16Mi, and a limit of 64Mi
+  resources: {}

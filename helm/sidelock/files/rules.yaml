@@ -249,6 +249,46 @@ groups:
           summary: A node gets no keys from the token issuer
           description: '{{ $labels.instance }} has got no keys of the token issuer for 30 minutes. It refuses tokens with a new key, and accepts those with a withdrawn one.'
           runbook: https://sidelock.dev/docs/runbooks/token-keys-stale.md
+      # A new key causes a few refusals, until the nodes have it.
+      - alert: SidelockTokensRefused
+        expr: sum by (cluster, cell) (increase(sidelock_tokens_refused_total[2m])) > 0
+        for: 3m
+        labels:
+          severity: ticket
+        annotations:
+          summary: The nodes refuse the tokens of sidecars
+          description: New pods get no locks, and running pods follow when their earlier tokens expire. The nodes may lack a new key or a new issuer.
+          runbook: https://sidelock.dev/docs/runbooks/tokens-refused.md
+      # Prometheus has no series for a pod that is Pending or gone, so the injectors of the last day count.
+      - alert: SidelockInjectorDown
+        expr: |
+          count by (cluster, cell) (last_over_time(up{job="sidelock-injector"}[1d]))
+            unless count by (cluster, cell) (up{job="sidelock-injector"} == 1)
+        for: 3m
+        labels:
+          severity: page
+        annotations:
+          summary: No injector is running
+          description: Pods that ask for a sidecar cannot be created. With the failure policy Ignore, they start without one.
+          runbook: https://sidelock.dev/docs/runbooks/injector-down.md
+      - alert: SidelockNodeMemoryFilling
+        expr: sidelock_memory_anonymous_bytes / (sidelock_memory_limit_bytes > 0) > 0.8
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: A node is near its memory limit
+          description: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit. At 100 %, the kernel kills it.'
+          runbook: https://sidelock.dev/docs/runbooks/node-memory-filling.md
+      - alert: SidelockExportFailing
+        expr: count by (cluster, cell, job) (increase(sidelock_export_failures_total[10m]) > 0)
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: Telemetry does not reach the collector
+          description: 'Processes of {{ $labels.job }} whose exports fail: {{ $value }}. They may have an outdated certificate or key for the collector.'
+          runbook: https://sidelock.dev/docs/runbooks/export-failing.md
       - alert: SidelockLogLinesDropped
         expr: increase(sidelock_log_lines_dropped_total[15m]) > 0
         labels:
@@ -275,7 +315,7 @@ groups:
           severity: ticket
         annotations:
           summary: A certificate was not renewed
-          description: 'The certificate of {{ $labels.instance }} is valid for another {{ $value | humanizeDuration }}. After that, its connections fail.'
+          description: 'The certificate chain of {{ $labels.instance }} is valid for another {{ $value | humanizeDuration }}. After that, its connections fail.'
           runbook: https://sidelock.dev/docs/runbooks/certificate-expiring.md
 
   # These alerts need the number of seconds after which a backup or a drill is overdue. The chart records it if it runs them.

@@ -68,6 +68,7 @@ The arguments of the commands that call Kubernetes, as a JSON array: dict "root"
 The template of a pod: dict "root" $ "component" NAME "args" LIST, and optionally
   account               a service account, whose token the pod gets. Without one, the pod has no rights in Kubernetes
   volume, mountPath     the source of a volume, which is mounted read-only
+  readsOthersFiles      true gives the pod's group each file of the volume, even if the group has its root directory already
   annotations           more annotations
   resources, placement  instead of the keeper's
 */}}
@@ -89,7 +90,7 @@ spec:
   {{- with include "sidelock.pullSecrets" $root }}
   {{- . | nindent 2 }}
   {{- end }}
-  {{- include "sidelock.podSecurity" $root | nindent 2 }}
+  {{- include "sidelock.podSecurity" $root | replace "OnRootMismatch" (empty .readsOthersFiles | ternary "OnRootMismatch" "Always") | nindent 2 }}
   {{- with include "sidelock.placement" (hasKey . "placement" | ternary .placement $values) | trim }}
   {{- . | nindent 2 }}
   {{- end }}

@@ -63,9 +63,9 @@ ingress:
     {{- $http | nindent 4 }}
   {{- end }}
   {{- if (.Values.fleet).name }}
-  # From other Sidelock clusters, with which it shares locks: their nodes, and their jobs that join the fleet.
+  # From other Sidelock clusters, with which it shares locks: their nodes, and their jobs that join the fleet or set policies.
   - from:
-      {{- range list "core" "fleet" }}
+      {{- range list "core" "fleet" "policies" }}
       - namespaceSelector: {}
         podSelector:
           matchLabels:

@@ -51,6 +51,13 @@ those to list pods and to create objects, which RBAC cannot limit.
   resources: [configmaps]
   resourceNames: [{{ include "sidelock.tokensConfigMap" $root }}]
   verbs: [get, patch]
+{{- if eq .command "run" }}
+# After a change of an annotation, the kubelet gives a node the new keys at once.
+- apiGroups: [""]
+  resources: [pods]
+  resourceNames: {{ include "sidelock.namesOfNodes" (dict "root" $root "prefix" $core) }}
+  verbs: [patch]
+{{- end }}
 {{- end }}
 {{- if include "sidelock.keeperIssuesCertificates" $root }}
 - apiGroups: [""]

@@ -27,7 +27,7 @@ tests:
           - exp_labels: {severity: ticket, job: sidelock-core, instance: forgotten}
             exp_annotations:
               summary: A certificate was not renewed
-              description: The certificate of forgotten is valid for another 6h 0m 0s. After that, its connections fail.
+              description: The certificate chain of forgotten is valid for another 6h 0m 0s. After that, its connections fail.
               runbook: https://sidelock.dev/docs/runbooks/certificate-expiring.md
       - eval_time: 14d
         alertname: SidelockCertificateExpiring
@@ -35,7 +35,7 @@ tests:
           - exp_labels: {severity: ticket, job: sidelock-core, instance: yearly}
             exp_annotations:
               summary: A certificate was not renewed
-              description: The certificate of yearly is valid for another 5d 0h 0m 0s. After that, its connections fail.
+              description: The certificate chain of yearly is valid for another 5d 0h 0m 0s. After that, its connections fail.
               runbook: https://sidelock.dev/docs/runbooks/certificate-expiring.md
 
   # "mended" failed at 0.3 % until a day ago.

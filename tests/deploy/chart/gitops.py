@@ -52,6 +52,17 @@ def changed_values(world):
     world.report.ok("other policies are set by a new job", len(jobs_of(before, "policies") | jobs_of(after, "policies")) == 2)
 
 
+def visible_changes(world):
+    """Argo CD leaves hooks out of its comparison, and syncs only an application that differs."""
+    def compared(values):
+        return [it for it in world.helm.objects("default", values) if "helm.sh/hook" not in (it["metadata"].get("annotations") or {})]
+
+    before = compared(BEFORE)
+    for name, change in {"other policies": CHANGES["other policies"], "another fleet.join": {"fleet": {"name": "eu", "join": "b:5627"}}}.items():
+        world.report.ok(f"with {name}, an object changes that is no hook", compared(BEFORE | change) != before)
+
+
 def check(world):
+    visible_changes(world)
     repeated_rendering(world)
     changed_values(world)

@@ -25,6 +25,11 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "core") | nindent 4 }}
+  {{- if or .Values.policies (.Values.fleet).join }}
+  annotations:
+    # Argo CD runs hooks only when an ordinary object has changed.
+    sidelock.dev/hook-input: {{ list .Values.policies (.Values.fleet).name (.Values.fleet).join | toJson | sha256sum | trunc 16 | quote }}
+  {{- end }}
 data:
   {{- range $ordinal := until (include "sidelock.nodesMax" . | int) }}
   {{ include "sidelock.core" $ }}-{{ $ordinal }}.yaml: |

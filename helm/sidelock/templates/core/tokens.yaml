@@ -9,5 +9,11 @@ metadata:
     {{- include "sidelock.labels" (dict "root" . "component" "core") | nindent 4 }}
 data:
   issuer: {{ .Values.tokens.issuer | quote }}
+  {{- /* Nodes read the variable with the issuer only at their start, but follow this file. */}}
+  {{- $set := fromJson .Values.tokens.jwks }}
+  {{- if hasKey $set "keys" }}
+  jwks.json: {{ set $set "issuers" (prepend ($set.issuers | default list) .Values.tokens.issuer | uniq) | toJson | quote }}
+  {{- else }}
   jwks.json: {{ .Values.tokens.jwks | quote }}
+  {{- end }}
 {{- end }}

@@ -73,10 +73,9 @@ spec:
             {{- with include "sidelock.telemetryArgs" . | trim }}
             {{- . | nindent 12 }}
             {{- end }}
-          {{- with $injector.log }}
+          {{- with include "sidelock.injectorEnv" . | fromJsonArray }}
           env:
-            - name: SIDELOCK_LOG
-              value: {{ . | quote }}
+            {{- toYaml . | nindent 12 }}
           {{- end }}
           ports:
             - name: https

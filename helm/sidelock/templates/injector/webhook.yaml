@@ -11,8 +11,10 @@ metadata:
   name: {{ include "sidelock.webhook" . }}
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "injector") | nindent 4 }}
-  {{- if eq .Values.tls.source "certManager" }}
   annotations:
+    # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
+    admissions.enforcer/disabled: "true"
+  {{- if eq .Values.tls.source "certManager" }}
     cert-manager.io/inject-ca-from: {{ .Release.Namespace }}/{{ $name }}
   {{- end }}
 webhooks:

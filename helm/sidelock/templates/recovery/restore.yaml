@@ -6,10 +6,13 @@ values can restore again.
 */ -}}
 {{- with (.Values.restore).from }}
 {{- $parts := splitList "/" . }}
+{{- /* Only on a writable volume does the kubelet let the pod's group read backups that another user has written. */}}
+{{- $modes := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (first $parts) | dig "spec" "accessModes" list }}
 {{- $job := include "sidelock.keeperJob" (dict
   "root" $ "component" "restore" "seconds" 3000
   "args" (list "restore" (prepend (rest $parts) "/backups" | compact | join "/") (printf "--replicas=%d" (int $.Values.core.replicas)))
-  "volume" (dict "persistentVolumeClaim" (dict "claimName" (first $parts) "readOnly" true)) "mountPath" "/backups"
+  "volume" (dict "persistentVolumeClaim" (dict "claimName" (first $parts) "readOnly" (eq (join "," $modes) "ReadOnlyMany"))) "mountPath" "/backups"
+  "readsOthersFiles" true
   "resources" (($.Values.backup).resources | default $.Values.core.resources)
   "placement" (pick $.Values.core "nodeSelector" "tolerations")
 ) }}

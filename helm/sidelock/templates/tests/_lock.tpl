@@ -1,6 +1,7 @@
 {{/* The pod of `helm test`. It has a sidecar like an app, takes a lock, runs a command and releases the lock. */}}
 {{- define "sidelock.testPod" -}}
 {{- $image := include "sidelock.image" (dict "image" .Values.image "tag" .Chart.AppVersion) -}}
+{{- $resources := .Values.tests.resources | default (dict "requests" (dict "cpu" "10m" "memory" "16Mi") "limits" (dict "memory" "64Mi")) -}}
 restartPolicy: Never
 activeDeadlineSeconds: 120
 serviceAccountName: {{ include "sidelock.test" . }}
@@ -43,11 +44,7 @@ initContainers:
       periodSeconds: 1
       failureThreshold: 60
     resources:
-      requests:
-        cpu: 10m
-        memory: 16Mi
-      limits:
-        memory: 64Mi
+      {{- toYaml $resources | nindent 6 }}
     {{- include "sidelock.containerSecurity" . | nindent 4 }}
     {{- if .Values.tls.enabled }}
     volumeMounts:
@@ -72,11 +69,7 @@ containers:
       - /sidelock
       - version
     resources:
-      requests:
-        cpu: 10m
-        memory: 16Mi
-      limits:
-        memory: 64Mi
+      {{- toYaml $resources | nindent 6 }}
     {{- include "sidelock.containerSecurity" . | nindent 4 }}
 {{- if .Values.tls.enabled }}
 volumes:

@@ -39,7 +39,7 @@
 - {name: "the keeper's CA has the lifetime from the values", values: *keeper, of: Job/sidelock-hook-*, at: *args, has: --ca-days=999}
 - {name: "without a cluster the keeper takes over Helm's CA", of: Deployment/sidelock-keeper, at: *args, has: --ca-secret=sidelock-ca}
 - {name: "the keeper fills in the webhook's CA", values: *keeper, of: Deployment/sidelock-keeper, at: *args, has: --webhook=0-sidelock-injector.locks}
-- {name: the keeper may read its own secrets only, values: *keeper, of: Role/sidelock-keeper, at: 'rules[8]', is: {apiGroups: [""], resources: [secrets], resourceNames: [sidelock-ca, sidelock-core-tls, sidelock-injector-tls], verbs: [get, patch]}}
+- {name: the keeper may read its own secrets only, values: *keeper, of: Role/sidelock-keeper, at: 'rules[9]', is: {apiGroups: [""], resources: [secrets], resourceNames: [sidelock-ca, sidelock-core-tls, sidelock-injector-tls], verbs: [get, patch]}}
 - {name: the keeper may change its own webhook only, values: *keeper, of: ClusterRole/sidelock-keeper.locks, at: rules, is: [{apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations], resourceNames: [0-sidelock-injector.locks], verbs: [get, list, watch, patch]}]}
 - {name: the hook may not change the webhook, values: *keeper, of: ClusterRoleBinding/sidelock-keeper.locks, at: subjects, is: [{kind: ServiceAccount, name: sidelock-keeper, namespace: locks}]}
 - {name: no cluster-wide role without the injector, values: {tls: {source: keeper}, injector: {enabled: false}}, none: ClusterRole/*}
@@ -75,3 +75,4 @@
 - {name: "the nodes' identity from your certificate may change the cluster", values: {tls: {source: secret, secret: {core: mine, identity: 'spiffe://a/b', injector: mine-too, injectorCa: PEM}}}, of: ConfigMap/sidelock-rules, at: data."rules.yaml", has: "- identities:\n  - spiffe://a/b\n  may:\n  - read\n  - admin\n"}
 - {name: a change of the access rules restarts no pod, values: *rules, of: StatefulSet/sidelock-core, at: spec.template.metadata.annotations, is: {kubectl.kubernetes.io/default-container: core, linkerd.io/inject: disabled}}
 - {name: access rules need TLS, profile: dev, values: *rules, refused: rules need tls.enabled}
+- {name: the nodes find the issuer from the values in the file that they watch, values: {tokens: {source: values, issuer: 'https://b', jwks: '{"keys": [{"kid": "1"}], "issuers": ["https://a"]}'}}, of: ConfigMap/sidelock-tokens, at: 'data."jwks.json"', is: '{"issuers":["https://b","https://a"],"keys":[{"kid":"1"}]}'}

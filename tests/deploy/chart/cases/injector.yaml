@@ -25,7 +25,7 @@
 - {name: injectors require different machines in the ha profile, profile: ha, of: Deployment/sidelock-injector, at: 'spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].labelSelector.matchLabels."app.kubernetes.io/component"', is: injector}
 - {name: the service listens on 443, of: Service/sidelock-injector, at: 'spec.ports[0].port', is: 443}
 - {name: the container listens on 8443, of: Deployment/sidelock-injector, at: 'spec.template.spec.containers[0].ports[name=https].containerPort', is: 8443}
-- {name: log filter, values: {injector: {log: debug}}, of: Deployment/sidelock-injector, at: 'spec.template.spec.containers[0].env', is: [{name: SIDELOCK_LOG, value: debug}]}
+- {name: log filter, values: {injector: {log: debug}, networkPolicy: {enabled: false}}, of: Deployment/sidelock-injector, at: 'spec.template.spec.containers[0].env', is: [{name: SIDELOCK_LOG, value: debug}]}
 
 - {name: two webhooks, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: webhooks, count: 2}
 - {name: the first webhook is for labelled pods, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].name', is: pods.inject.sidelock.dev}
@@ -39,9 +39,9 @@
 - {name: "OpenShift's own namespaces are ignored", profile: openshift, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].namespaceSelector.matchExpressions[0].values', has: openshift-monitoring}
 - {name: the first webhook is called when a pod is created, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].rules', is: [{operations: [CREATE], apiGroups: [""], apiVersions: [v1], resources: [pods], scope: Namespaced}]}
 - {name: the second webhook is called when a pod is created, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[1].rules', is: [{operations: [CREATE], apiGroups: [""], apiVersions: [v1], resources: [pods], scope: Namespaced}]}
-- {name: without an injector labelled pods still start, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].failurePolicy', is: Ignore}
-- {name: without an injector pods of labelled namespaces still start, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[1].failurePolicy', is: Ignore}
-- {name: custom failure policy, values: {injector: {failurePolicy: Fail}}, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[1].failurePolicy', is: Fail}
+- {name: without an injector labelled pods wait, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].failurePolicy', is: Fail}
+- {name: without an injector pods of labelled namespaces wait, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[1].failurePolicy', is: Fail}
+- {name: custom failure policy, values: {injector: {failurePolicy: Ignore}}, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[1].failurePolicy', is: Ignore}
 - {name: timeout of five seconds, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].timeoutSeconds', is: 5}
 - {name: the webhook is called again after others, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].reinvocationPolicy', is: IfNeeded}
 - {name: no side effects, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].sideEffects', is: None}
@@ -49,3 +49,14 @@
 - {name: "the webhook calls the injector's service", of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].clientConfig.service', is: {namespace: locks, name: sidelock-injector, path: /inject, port: 443}}
 - {name: cert-manager adds the CA to the webhook, profile: ha, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'metadata.annotations."cert-manager.io/inject-ca-from"', is: locks/sidelock-injector}
 - {name: the chart adds no CA with cert-manager, profile: ha, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'webhooks[0].clientConfig.caBundle', absent: true}
+- {name: AKS leaves the webhook alone, of: MutatingWebhookConfiguration/0-sidelock-injector.locks, at: 'metadata.annotations."admissions.enforcer/disabled"', is: "true"}
+- name: resources of sidecars
+  values: {injector: {sidecarResources: {requests: {cpu: "0.5", memory: 67108864}, limits: {memory: 1Gi}}}, networkPolicy: {enabled: false}}
+  of: Deployment/sidelock-injector
+  at: &env spec.template.spec.containers[0].env
+  is: [{name: SIDELOCK_SIDECAR_CPU_REQUEST, value: "0.5"}, {name: SIDELOCK_SIDECAR_MEMORY_LIMIT, value: 1Gi}, {name: SIDELOCK_SIDECAR_MEMORY_REQUEST, value: "67108864"}]
+- {name: a sidecar's request above its limit, values: {injector: {sidecarResources: {requests: {cpu: 2}, limits: {cpu: 500m}}}}, refused: request of cpu is above its limit}
+- {name: too little memory for a sidecar, values: {injector: {sidecarResources: {limits: {memory: 128}}}}, refused: memory must be from 16Mi to 64Gi}
+- {name: an unknown resource for sidecars, values: {injector: {sidecarResources: {limits: {disk: 1Gi}}}}, refused: disk}
+- {name: the injector warns of pods that the network policy blocks, of: Deployment/sidelock-injector, at: *env, is: [{name: SIDELOCK_HOST_NETWORK_BLOCKED, value: "true"}]}
+- {name: no such warning if machines are admitted, values: {networkPolicy: {sidecars: [{ipBlock: {cidr: 10.0.0.0/8}}]}}, of: Deployment/sidelock-injector, at: *env, absent: true}

@@ -15,7 +15,7 @@
     - --selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core
     - --guard-rollouts
     - --tokens-config-map=sidelock-tokens
-    - --tokens-refresh=3600s
+    - --tokens-refresh=5s
     - --volume-size=20Gi
     - --delete-removed
     - --node-url=https://sidelock-core-{ordinal}.sidelock-nodes.locks.svc.cluster.local:5627
@@ -52,10 +52,11 @@
     - &removed {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: [data-sidelock-core-1, data-sidelock-core-2, data-sidelock-core-3, data-sidelock-core-4, data-sidelock-core-5, data-sidelock-core-6, data-sidelock-core-7, data-sidelock-core-8], verbs: [delete]}
     - &create {apiGroups: [""], resources: [configmaps], verbs: [create]}
     - &tokens {apiGroups: [""], resources: [configmaps], resourceNames: [sidelock-tokens], verbs: [get, patch]}
+    - &annotate {<<: *nodes, verbs: [patch]}
 - {name: the hook may not touch volumes, profile: ha, of: Role/sidelock-hook, at: rules, is: [*statefulset, *pods, *nodes, *create, *tokens]}
-- {name: with deleteRemoved=false the keeper may not delete volumes, profile: ha, values: *keeps, of: Role/sidelock-keeper, at: rules, is: [*statefulset, *pods, *nodes, *claims, *create, *tokens]}
+- {name: with deleteRemoved=false the keeper may not delete volumes, profile: ha, values: *keeps, of: Role/sidelock-keeper, at: rules, is: [*statefulset, *pods, *nodes, *claims, *create, *tokens, *annotate]}
 - {name: with your own keys the keeper may not write config maps, profile: ha, values: *keys, of: Role/sidelock-keeper, at: rules, is: [*statefulset, *pods, *nodes, *claims, *removed]}
-- {name: without guardRollouts the keeper may not change the StatefulSet or its pods, profile: ha, values: *unguarded, of: Role/sidelock-keeper, at: rules, is: [{<<: *statefulset, verbs: [get, list, watch]}, *pods, *claims, *removed, *create, *tokens]}
+- {name: without guardRollouts the keeper may not change the StatefulSet or delete its pods, profile: ha, values: *unguarded, of: Role/sidelock-keeper, at: rules, is: [{<<: *statefulset, verbs: [get, list, watch]}, *pods, *claims, *removed, *create, *tokens, *annotate]}
 - {name: the keeper has no cluster-wide role unless it issues certificates, profile: ha, none: ClusterRole/*}
 - {name: "the role belongs to the keeper's account", of: RoleBinding/sidelock-keeper, at: subjects, is: [{kind: ServiceAccount, name: sidelock-keeper, namespace: locks}]}
 

@@ -9,7 +9,9 @@
 - {name: the job searches the whole volume, values: *restore, of: &job Job/sidelock-restore-*, at: &args 'spec.template.spec.containers[0].args', is: [keeper, restore, /backups, --replicas=3, --timeout=3000s, '--node-url=https://sidelock-core-{ordinal}.sidelock-nodes.locks.svc.cluster.local:5627', --period=5s]}
 - {name: a path on the volume, values: *all, of: *job, at: *args, has: /backups/2026/monday.backup}
 - {name: the job knows the number of nodes, values: *all, of: *job, at: *args, has: --replicas=5}
-- {name: the job cannot change the backups, values: *all, of: *job, at: 'spec.template.spec.volumes[name=input].persistentVolumeClaim', is: {claimName: mine, readOnly: true}}
+- {name: the job cannot change the backups, values: *all, of: *job, at: 'spec.template.spec.containers[0].volumeMounts[name=input].readOnly', is: true}
+- {name: the kubelet may change the group of the backups, values: *all, of: *job, at: 'spec.template.spec.volumes[name=input].persistentVolumeClaim', is: {claimName: mine, readOnly: false}}
+- {name: the kubelet changes the group of each backup, values: *all, of: *job, at: spec.template.spec.securityContext.fsGroupChangePolicy, is: Always}
 - {name: the job is not a hook, values: *restore, of: *job, at: metadata.annotations, absent: true}
 - {name: the job has no rights in Kubernetes, values: *restore, of: *job, at: spec.template.spec.automountServiceAccountToken, is: false}
 - {name: the job has the memory of a backup, profile: ha, values: *restore, of: *job, at: 'spec.template.spec.containers[0].resources.limits.memory', is: 2Gi}

@@ -12,3 +12,5 @@
 - {name: the sidecar uses the token, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].env[name=SIDELOCK_TOKEN_FILE].value', is: /etc/sidelock/token/token}
 - {name: "without tokens the sidecar uses the nodes' certificate", values: {tokens: {enabled: false}}, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].env[name=SIDELOCK_TLS_CERT].value', is: /etc/sidelock/tls/tls.crt}
 - {name: no TLS settings in plaintext, profile: dev, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].env', absent: true}
+- {name: custom resources of the test's sidecar, values: &sized {tests: {resources: {requests: {cpu: 50m}}}}, of: Pod/sidelock-test-*, at: 'spec.initContainers[0].resources', is: {requests: {cpu: 50m}}}
+- {name: custom resources of the test's app, values: *sized, of: Pod/sidelock-test-*, at: 'spec.containers[0].resources', is: {requests: {cpu: 50m}}}

@@ -442,6 +442,11 @@ rules:
     resources: [configmaps]
     resourceNames: [sidelock-tokens]
     verbs: [get, patch]
+  # After a change of an annotation, the kubelet gives a node the new keys at once.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: ["sidelock-core-0","sidelock-core-1","sidelock-core-2","sidelock-core-3","sidelock-core-4","sidelock-core-5","sidelock-core-6","sidelock-core-7","sidelock-core-8"]
+    verbs: [patch]
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
@@ -644,6 +649,9 @@ spec:
             - --ca-file=/etc/sidelock/ca/ca.crt
             # If tokens are disabled, this must be empty. Without the flag, the injector would add tokens that no node checks.
             - --token-audience=sidelock
+          env:
+            - name: SIDELOCK_HOST_NETWORK_BLOCKED
+              value: "true"
           ports:
             - name: https
               containerPort: 8443
@@ -768,7 +776,7 @@ spec:
             - "--selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
             - "--guard-rollouts"
             - "--tokens-config-map=sidelock-tokens"
-            - "--tokens-refresh=3600s"
+            - "--tokens-refresh=5s"
             - "--ca-secret=sidelock-ca"
             - "--ca-days=3650"
             - "--certificate-days=1095"
@@ -1035,6 +1043,9 @@ metadata:
     app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: sidelock-0.4.0
+  annotations:
+    # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
+    admissions.enforcer/disabled: "true"
 webhooks:
   - name: pods.inject.sidelock.dev
     admissionReviewVersions: [v1]
@@ -1062,7 +1073,7 @@ webhooks:
             - locks
             - kube-public
             - kube-node-lease
-    failurePolicy: Ignore
+    failurePolicy: Fail
     timeoutSeconds: 5
     # A mesh may add containers later. On the second call, the injector moves the sidecar behind the mesh's proxy and tells the
     # new containers its address.
@@ -1099,7 +1110,7 @@ webhooks:
             - locks
             - kube-public
             - kube-node-lease
-    failurePolicy: Ignore
+    failurePolicy: Fail
     timeoutSeconds: 5
     # A mesh may add containers later. On the second call, the injector moves the sidecar behind the mesh's proxy and tells the
     # new containers its address.
@@ -1314,7 +1325,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-7e31f39c
+  name: sidelock-test-09a03b8b
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1371,11 +1382,11 @@ spec:
         periodSeconds: 1
         failureThreshold: 60
       resources:
+        limits:
+          memory: 64Mi
         requests:
           cpu: 10m
           memory: 16Mi
-        limits:
-          memory: 64Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -1400,11 +1411,11 @@ spec:
         - /sidelock
         - version
       resources:
+        limits:
+          memory: 64Mi
         requests:
           cpu: 10m
           memory: 16Mi
-        limits:
-          memory: 64Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -1432,7 +1443,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-216bf8ad
+  name: sidelock-hook-00b8a72b
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -1501,7 +1512,7 @@ spec:
             - "--selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
             - "--guard-rollouts"
             - "--tokens-config-map=sidelock-tokens"
-            - "--tokens-refresh=3600s"
+            - "--tokens-refresh=5s"
             - "--ca-secret=sidelock-ca"
             - "--ca-days=3650"
             - "--certificate-days=1095"

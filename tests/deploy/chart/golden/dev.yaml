@@ -482,6 +482,9 @@ metadata:
     app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: sidelock-0.4.0
+  annotations:
+    # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
+    admissions.enforcer/disabled: "true"
 webhooks:
   - name: pods.inject.sidelock.dev
     admissionReviewVersions: [v1]
@@ -510,7 +513,7 @@ webhooks:
             - locks
             - kube-public
             - kube-node-lease
-    failurePolicy: Ignore
+    failurePolicy: Fail
     timeoutSeconds: 5
     # A mesh may add containers later. On the second call, the injector moves the sidecar behind the mesh's proxy and tells the
     # new containers its address.
@@ -548,7 +551,7 @@ webhooks:
             - locks
             - kube-public
             - kube-node-lease
-    failurePolicy: Ignore
+    failurePolicy: Fail
     timeoutSeconds: 5
     # A mesh may add containers later. On the second call, the injector moves the sidecar behind the mesh's proxy and tells the
     # new containers its address.
@@ -581,7 +584,7 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-e0e80a8a
+  name: sidelock-test-da4ec437
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -633,11 +636,11 @@ spec:
         periodSeconds: 1
         failureThreshold: 60
       resources:
+        limits:
+          memory: 64Mi
         requests:
           cpu: 10m
           memory: 16Mi
-        limits:
-          memory: 64Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -655,11 +658,11 @@ spec:
         - /sidelock
         - version
       resources:
+        limits:
+          memory: 64Mi
         requests:
           cpu: 10m
           memory: 16Mi
-        limits:
-          memory: 64Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true

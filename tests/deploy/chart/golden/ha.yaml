@@ -501,6 +501,11 @@ rules:
     resources: [configmaps]
     resourceNames: [sidelock-tokens]
     verbs: [get, patch]
+  # After a change of an annotation, the kubelet gives a node the new keys at once.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: ["sidelock-core-0","sidelock-core-1","sidelock-core-2","sidelock-core-3","sidelock-core-4","sidelock-core-5","sidelock-core-6","sidelock-core-7","sidelock-core-8"]
+    verbs: [patch]
 
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
@@ -691,6 +696,9 @@ spec:
             - --ca-file=/etc/sidelock/ca/ca.crt
             # If tokens are disabled, this must be empty. Without the flag, the injector would add tokens that no node checks.
             - --token-audience=sidelock
+          env:
+            - name: SIDELOCK_HOST_NETWORK_BLOCKED
+              value: "true"
           ports:
             - name: https
               containerPort: 8443
@@ -815,7 +823,7 @@ spec:
             - "--selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
             - "--guard-rollouts"
             - "--tokens-config-map=sidelock-tokens"
-            - "--tokens-refresh=3600s"
+            - "--tokens-refresh=5s"
             - "--volume-size=20Gi"
             - "--delete-removed"
             - "--node-url=https://sidelock-core-{ordinal}.sidelock-nodes.locks.svc.cluster.local:5627"
@@ -1444,6 +1452,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: sidelock-0.4.0
   annotations:
+    # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
+    admissions.enforcer/disabled: "true"
     cert-manager.io/inject-ca-from: locks/sidelock-injector
 webhooks:
   - name: pods.inject.sidelock.dev
@@ -1472,7 +1482,7 @@ webhooks:
             - locks
             - kube-public
             - kube-node-lease
-    failurePolicy: Ignore
+    failurePolicy: Fail
     timeoutSeconds: 5
     # A mesh may add containers later. On the second call, the injector moves the sidecar behind the mesh's proxy and tells the
     # new containers its address.
@@ -1509,7 +1519,7 @@ webhooks:
             - locks
             - kube-public
             - kube-node-lease
-    failurePolicy: Ignore
+    failurePolicy: Fail
     timeoutSeconds: 5
     # A mesh may add containers later. On the second call, the injector moves the sidecar behind the mesh's proxy and tells the
     # new containers its address.
@@ -2026,7 +2036,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-7e31f39c
+  name: sidelock-test-09a03b8b
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -2083,11 +2093,11 @@ spec:
         periodSeconds: 1
         failureThreshold: 60
       resources:
+        limits:
+          memory: 64Mi
         requests:
           cpu: 10m
           memory: 16Mi
-        limits:
-          memory: 64Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -2112,11 +2122,11 @@ spec:
         - /sidelock
         - version
       resources:
+        limits:
+          memory: 64Mi
         requests:
           cpu: 10m
           memory: 16Mi
-        limits:
-          memory: 64Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -2144,7 +2154,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-67997a29
+  name: sidelock-hook-32746313
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -2213,7 +2223,7 @@ spec:
             - "--selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
             - "--guard-rollouts"
             - "--tokens-config-map=sidelock-tokens"
-            - "--tokens-refresh=3600s"
+            - "--tokens-refresh=5s"
             - "--replicas=3"
             - "--timeout=180s"
             - "--node-url=https://sidelock-core-{ordinal}.sidelock-nodes.locks.svc.cluster.local:5627"

@@ -445,6 +445,11 @@ rules:
     resources: [configmaps]
     resourceNames: [sidelock-tokens]
     verbs: [get, patch]
+  # After a change of an annotation, the kubelet gives a node the new keys at once.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: ["sidelock-core-0","sidelock-core-1","sidelock-core-2","sidelock-core-3","sidelock-core-4","sidelock-core-5","sidelock-core-6","sidelock-core-7","sidelock-core-8"]
+    verbs: [patch]
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
@@ -643,6 +648,9 @@ spec:
             # If tokens are disabled, this must be empty. Without the flag, the injector would add tokens that no node checks.
             - --token-audience=sidelock
             - --no-seccomp-profile
+          env:
+            - name: SIDELOCK_HOST_NETWORK_BLOCKED
+              value: "true"
           ports:
             - name: https
               containerPort: 8443
@@ -762,7 +770,7 @@ spec:
             - "--selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
             - "--guard-rollouts"
             - "--tokens-config-map=sidelock-tokens"
-            - "--tokens-refresh=3600s"
+            - "--tokens-refresh=5s"
             - "--ca-secret=sidelock-ca"
             - "--ca-days=3650"
             - "--certificate-days=1095"
@@ -1024,6 +1032,9 @@ metadata:
     app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: sidelock-0.4.0
+  annotations:
+    # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
+    admissions.enforcer/disabled: "true"
 webhooks:
   - name: pods.inject.sidelock.dev
     admissionReviewVersions: [v1]
@@ -1056,7 +1067,7 @@ webhooks:
             - openshift-monitoring
             - openshift-ingress
             - openshift-dns
-    failurePolicy: Ignore
+    failurePolicy: Fail
     timeoutSeconds: 5
     # A mesh may add containers later. On the second call, the injector moves the sidecar behind the mesh's proxy and tells the
     # new containers its address.
@@ -1098,7 +1109,7 @@ webhooks:
             - openshift-monitoring
             - openshift-ingress
             - openshift-dns
-    failurePolicy: Ignore
+    failurePolicy: Fail
     timeoutSeconds: 5
     # A mesh may add containers later. On the second call, the injector moves the sidecar behind the mesh's proxy and tells the
     # new containers its address.
@@ -1455,7 +1466,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-1aa9a30f
+  name: sidelock-test-c8815805
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1507,11 +1518,11 @@ spec:
         periodSeconds: 1
         failureThreshold: 60
       resources:
+        limits:
+          memory: 64Mi
         requests:
           cpu: 10m
           memory: 16Mi
-        limits:
-          memory: 64Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -1536,11 +1547,11 @@ spec:
         - /sidelock
         - version
       resources:
+        limits:
+          memory: 64Mi
         requests:
           cpu: 10m
           memory: 16Mi
-        limits:
-          memory: 64Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -1568,7 +1579,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-0dccb53f
+  name: sidelock-hook-ac40e45c
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -1632,7 +1643,7 @@ spec:
             - "--selector=app.kubernetes.io/instance=sidelock,app.kubernetes.io/component=core"
             - "--guard-rollouts"
             - "--tokens-config-map=sidelock-tokens"
-            - "--tokens-refresh=3600s"
+            - "--tokens-refresh=5s"
             - "--ca-secret=sidelock-ca"
             - "--ca-days=3650"
             - "--certificate-days=1095"

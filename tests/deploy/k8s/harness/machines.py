@@ -1,10 +1,11 @@
 """What the test does to the machines, network and disks of its cluster, behind Kubernetes' back."""
 
 import contextlib
+import json
 import re
 from pathlib import Path
 
-from harness.commands import run, wait_for
+from harness.commands import attempt, run, wait_for
 from harness.namespace import container_status
 
 MACHINES = ("machine1", "machine2")
@@ -54,10 +55,15 @@ class Machines:
         finally:
             run(*iptables, "--delete", *rule)
 
-    def failing_probes(self, pod, port):
-        """The kubelet cannot reach this port of the pod, but other pods can."""
-        rule = ("OUTPUT", "--destination", pod["status"]["podIP"], "--protocol", "tcp", "--dport", str(port), "--jump", "REJECT")
-        return self.iptables_rule(pod["spec"]["nodeName"], "filter", *rule)
+    def rotate_token_key(self):
+        """Restarts the API server with a new signing key and a new issuer. Returns the issuer."""
+        def issuer():
+            done = attempt("kubectl", "get", "--raw", "/.well-known/openid-configuration")
+            return done.returncode == 0 and attempt("kubectl", "get", "--raw", "/readyz").returncode == 0 and json.loads(done.stdout)["issuer"]
+
+        before = wait_for("the API server", issuer)
+        (self.work / "rotate").write_text("\n")
+        return wait_for("the new issuer", issuer, lambda it: it and it != before, pause=0.2)
 
     @contextlib.contextmanager
     def unmountable(self, *volumes):

@@ -61,7 +61,12 @@ class World:
         return self.release
 
     def is_injecting(self):
-        pod, _ = self.apps.create(idle_pod("trial"), "--dry-run=server")
+        try:
+            pod, _ = self.apps.create(idle_pod("trial"), "--dry-run=server")
+        except Failed as refusal:
+            if "failed calling webhook" not in str(refusal):
+                raise
+            return False
         return "initContainers" in pod["spec"]
 
     def wait_injection(self):

@@ -105,6 +105,23 @@ def switched_source(world):
             world.eventually(f"to {source}: a restarted node rejoins", release.is_healthy)
 
 
+def renewed_authority(world):
+    """Helm has created a CA that ends soon, and the keeper takes over, as the runbook says."""
+    release = world.install({"tls": {"selfSigned": {"caDays": 30}}})
+    before = release.secret(CA)
+    with world.contended("renewed authority"):
+        release.upgrade({"tls": {"source": "keeper", "selfSigned": {"caDays": 3650}}}, "--wait")
+        after = release.secret(CA)
+        old, new = (x509.load_pem_x509_certificate(it["ca.crt"]) for it in (before, after))
+        world.ok("the CA has the same key and ten more years", after["ca.key"] == before["ca.key"] and (new.not_valid_after_utc - old.not_valid_after_utc).days > 3600)
+        world.eventually("new pods get a sidecar", world.is_injecting)
+        wait_served(world, release)
+        world.ok("a client with the old CA accepts the nodes", all(served_certificate(it, before["ca.crt"]) for it in release.nodes()))
+        # The contenders have the old CA, and only new connections check the new certificate.
+        release.delete_nodes(release.status()["leader"] - 1)
+        world.eventually("a restarted node rejoins", release.is_healthy)
+
+
 def store(release, name, certificate_and_key, authorities):
     files = {"tls.crt": certificate_and_key[0].read_text(), "tls.key": certificate_and_key[1].read_text(), "ca.crt": authorities.decode()}
     release.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": files})

@@ -1,11 +1,12 @@
 """Sidecars identify themselves with service account tokens, and the nodes apply the access rules to them."""
 
 import json
+import time
 
 from harness.apps import claim, granted, idle_pod, request
 from harness.commands import run, wait_for
 from harness.namespace import Namespace
-from harness.release import NAME
+from harness.release import CORE, NAME
 from parts.injection import SHOP
 
 FORBIDDEN = (403, "forbidden")
@@ -67,6 +68,34 @@ def access_rules(world):
         world.eventually(f"the nodes refuse a token with {what}", lambda reason=reason: reason in release.node_logs())
         result = claim(SHOP, pod, "orders/refused", wait_ms=0)
         ok(f"a token with {what} gets no lock", result[0] == 503, str(result))
+
+
+def rotation(world):
+    """Kubernetes gets a new signing key and a new issuer, as when AKS turns on OIDC. The contenders keep their earlier tokens."""
+    release, apps = world.usual_release(), world.apps
+
+    def reloads():
+        logs = (release.log(f"{CORE}-{it}", "core").splitlines() for it in range(3))
+        return [sum("files reloaded" in line and "jwks.json" in line for line in log) for log in logs]
+
+    with world.contended("new key and issuer"):
+        nodes, before = release.node_uids(), reloads()
+        issuer = world.machines.rotate_token_key()
+        began = time.monotonic()
+        wait_for("all nodes have the new key", lambda: all(map(int.__gt__, reloads(), before)), pause=0.2)
+        print(f"        all nodes have the new key after {time.monotonic() - began:.0f} s")
+        apps.create(idle_pod("newcomer"))
+        result = decision(apps, "newcomer", "orders/1")
+        world.ok("a pod with a token of the new key and issuer gets a lock", result == (201, "granted"), str(result))
+        world.ok("no node has restarted", release.node_uids() == nodes)
+        is_notified = ["sidelock.dev/token-keys-changed" in it["metadata"]["annotations"] for it in release.nodes()]
+        world.ok("the keeper has made the kubelets update the files", all(is_notified))
+        world.ok("a restarted node will start with the new issuer", release.get("configmap", "sidelock-tokens")["data"]["issuer"] == issuer)
+        # Only new connections check the earlier tokens.
+        for ordinal in (release.status()["leader"] - 1, release.status()["leader"] % 3):
+            release.delete_nodes(ordinal)
+            wait_for("a restarted node rejoins", release.is_healthy)
+        world.ok("the nodes agree on their settings", "differ" not in release.sidelock("cluster", "status").stdout)
 
 
 def keys_from_values(world):

@@ -90,7 +90,7 @@ def check_sidecar(world):
     ok("the sidecar has no token for the API server", given.get(api) == "sidelock-state" and not any(it.startswith("kube-api-access-") for it in given.values()), str(given))
     annotations = made["metadata"]["annotations"]
     ok("an annotation contains the CA of the nodes", annotations["sidelock.dev/ca"].startswith("-----BEGIN CERTIFICATE-----"))
-    ok("the API server accepts the sidecar's probe and port", sidecar["startupProbe"]["httpGet"]["port"] == 5628 and sidecar["ports"][0]["containerPort"] == 5628)
+    ok("the API server accepts the sidecar's probe and port", sidecar["startupProbe"]["exec"]["command"][-1].endswith(":5628") and sidecar["ports"][0]["containerPort"] == 5628)
     wanted = {"requests": {"cpu": "10m", "memory": "32Mi"}, "limits": {"memory": "128Mi"}}
     ok("the sidecar has default resources", sidecar["resources"] == wanted, str(sidecar["resources"]))
     return made
@@ -167,7 +167,8 @@ def check_host_network(world):
     more = {"metadata": {"annotations": {"sidelock.dev/socket": "true"}}, "spec": {"hostNetwork": True, "dnsPolicy": "ClusterFirstWithHostNet"}}
     made, warnings = create(labelled_pod("host-socket", more))
     ports = [port for _, it in sidecars(made) for port in it.get("ports", [])]
-    ok("a pod with hostNetwork and a socket gets a sidecar without ports", len(sidecars(made)) == 1 and not ports and not warnings, str(warnings))
+    ok("a pod with hostNetwork and a socket gets a sidecar without ports", len(sidecars(made)) == 1 and not ports)
+    ok("the only warning says how to let it through the network policy", ["networkPolicy.sidecars" in it for it in warnings] == [True], str(warnings))
 
 
 def check_restrictions(world):

@@ -48,11 +48,31 @@ def outage(world):
     release = world.usual_release()
     SHOP.ensure()
     injectors = release.pods(component("injector"))
+    scale(release, 0)
+    said = world.eventually("without injectors, a labelled pod is refused", lambda: SHOP.refusal(labelled_pod("refused")))
+    world.ok("the error names the webhook", "pods.inject.sidelock.dev" in said, said)
+    for what, namespace, it in (("without the label", SHOP, pod("plain")), ("in kube-system", SYSTEM, labelled_pod("system"))):
+        world.ok(f"a pod {what} still starts", not sidecars(admitted(namespace, it)[0]))
+    # As after a restart of all machines, the apps lose their pods while no injector runs.
+    world.apps.start_contenders()
+    world.apps.kubectl("delete", "pods", "--all", "--wait=false")
+    world.eventually("the pods of a Deployment wait", lambda: "failed calling webhook" in world.apps.kubectl("events"))
+    release.kubectl("label", "namespace", release.name, f"{INJECT}=true")
+    scale(release, len(injectors))
+    release.kubectl("label", "namespace", release.name, f"{INJECT}-")
+    world.ok("the injectors start without an injector, and the apps come back with sidecars", all(map(sidecars, world.apps.contenders())))
+    world.apps.wait_progress()
+    check_ignored_outage(world, release)
+
+
+def check_ignored_outage(world, release):
+    release.upgrade({"injector": {"failurePolicy": "Ignore"}}, "--wait")
+    injectors = release.pods(component("injector"))
     for injector in injectors:
         world.machines.signal(injector, "injector", "SIGSTOP")
     try:
         is_in_time = starts_without_sidecar(TIMEOUT_SECONDS, TIMEOUT_SECONDS + MARGIN_SECONDS)
-        world.ok("frozen injectors: a pod starts without a sidecar, after the webhook's timeout", is_in_time)
+        world.ok("the policy Ignore and frozen injectors: a pod starts without a sidecar, after the webhook's timeout", is_in_time)
     finally:
         for injector in injectors:
             world.machines.signal(injector, "injector", "SIGCONT")
@@ -60,13 +80,6 @@ def outage(world):
     world.eventually("no injector: a pod starts without a sidecar, at once", lambda: starts_without_sidecar(0, TIMEOUT_SECONDS / 2))
     scale(release, len(injectors))
     release.upgrade({"injector": {"failurePolicy": "Fail"}}, "--wait")
-    scale(release, 0)
-    said = world.eventually("with the policy Fail, a labelled pod is refused", lambda: SHOP.refusal(labelled_pod("refused")))
-    world.ok("the error names the webhook", "pods.inject.sidelock.dev" in said, said)
-    for what, namespace, it in (("without the label", SHOP, pod("plain")), ("in kube-system", SYSTEM, labelled_pod("system"))):
-        world.ok(f"a pod {what} still starts", not sidecars(admitted(namespace, it)[0]))
-    scale(release, len(injectors))
-    release.upgrade({"injector": {"failurePolicy": "Ignore"}}, "--wait")
     world.eventually("when the injectors are back, pods get sidecars again", world.is_injecting)
 
 

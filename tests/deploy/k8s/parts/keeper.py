@@ -11,11 +11,11 @@ IDLE_SECONDS, IDLE_MILLICORES_MAX = 30, 10
 # Verb, resource, name.
 ALLOWED = (
     ("watch", "statefulsets.apps", CORE), ("patch", "statefulsets.apps", CORE), ("watch", "pods", ""), ("delete", "pods", f"{CORE}-0"),
-    ("delete", "persistentvolumeclaims", f"data-{CORE}-1"), ("patch", "configmaps", "sidelock-tokens"),
+    ("delete", "persistentvolumeclaims", f"data-{CORE}-1"), ("patch", "configmaps", "sidelock-tokens"), ("patch", "pods", f"{CORE}-0"),
 )
 DENIED = (
     ("create", "pods/exec", f"{CORE}-0"), ("get", "pods/exec", f"{CORE}-0"), ("create", "pods", ""), ("delete", "pods", "another"),
-    ("delete", "statefulsets.apps", CORE), ("delete", "persistentvolumeclaims", f"data-{CORE}-0"),
+    ("patch", "pods", "another"), ("delete", "statefulsets.apps", CORE), ("delete", "persistentvolumeclaims", f"data-{CORE}-0"),
     ("delete", "persistentvolumeclaims", "sidelock-backups"), ("patch", "configmaps", "sidelock-rules"),
     ("get", "secrets", f"{CORE}-tls"), ("get", "secrets", "sidelock-ca"), ("list", "secrets", ""), ("create", "secrets", ""),
 )

@@ -1,5 +1,6 @@
 """Backups and drills, and restores from the backup volume."""
 
+import os
 import re
 
 from harness.commands import wait_for
@@ -10,6 +11,7 @@ SECTION, CLAIM = "Restore a backup", "sidelock-backups"
 TIMES = ("sidelock_backup_last_success_seconds", "sidelock_drill_last_success_seconds")
 # No scheduled job may run in between.
 NEVER = "0 0 29 2 *"
+OTHER_UID = 4242
 VALUES = {"backup": {"enabled": True, "keep": 1, "schedule": NEVER}, "drill": {"enabled": True, "schedule": NEVER}}
 
 
@@ -25,9 +27,12 @@ def wait_jobs(release, name):
     return [release.wait_job(it["metadata"]["name"]) for it in release.get("jobs", "--selector", component(name))["items"]]
 
 
+def backup_folder(world):
+    return world.work / "volumes" / world.release.get("persistentvolumeclaim", CLAIM)["spec"]["volumeName"]
+
+
 def backup_files(world):
-    volume = world.release.get("persistentvolumeclaim", CLAIM)["spec"]["volumeName"]
-    return sorted(it.name for it in (world.work / "volumes" / volume).iterdir() if it.is_file())
+    return sorted(it.name for it in backup_folder(world).iterdir() if it.is_file())
 
 
 def with_backups(world):
@@ -77,6 +82,10 @@ def restore(world):
     world.ok("Helm refuses a claim that does not exist", refused.returncode != 0 and "misspelt" in refused.stderr, refused.stderr)
     apps.park("restore")
     back_up_now(release, "last-backup")
+    # As if a cluster with another uid had written them.
+    for file in backup_folder(world).glob("*.backup"):
+        os.chown(file, OTHER_UID, OTHER_UID)
+        file.chmod(0o600)
     with world.contended("restore", may_lose=lambda _: True) as began:
         restore_from(world, CLAIM)
     losers = {it["pod"] for it in apps.notes.find("lost", began, task="hold")}

@@ -11,7 +11,6 @@ from harness.namespace import RESTRICTED, container_status
 from harness.release import CORE, NAME
 from parts.certificates import check_contents, wait_served
 
-ISSUER = "https://kubernetes.default.svc.cluster.local"
 UPGRADE = "Upgrade and roll back"
 KINDS = (
     "clusterrolebindings,clusterroles,configmaps,cronjobs,deployments,mutatingwebhookconfigurations,networkpolicies,"
@@ -25,7 +24,9 @@ def install(world):
     release, ok = world.usual_release(), world.ok
     world.eventually("three nodes are ready, and voters", release.is_healthy)
     stored, keys = release.get("configmap", "sidelock-tokens")["data"], json.loads(run("kubectl", "get", "--raw", "/openid/v1/jwks"))
-    ok("the issuer and the keys of tokens are stored", (stored["issuer"], json.loads(stored["jwks.json"])) == (ISSUER, keys), str(stored))
+    issuer = json.loads(run("kubectl", "get", "--raw", "/.well-known/openid-configuration"))["issuer"]
+    expected = {"keys": sorted(keys["keys"], key=lambda it: it["kid"]), "issuers": [issuer]}
+    ok("the issuer and the keys of tokens are stored", (stored["issuer"], json.loads(stored["jwks.json"])) == (issuer, expected), str(stored))
     version, log = json.loads(run("kubectl", "get", "--raw", "/version")), release.log("deployment/sidelock-injector", "injector")
     ok("the injector reads the version of the API server", f'"kubernetes":"{version["major"]}.{version["minor"]}"' in log, log)
     images = {it["image"] for pod in release.get("pods")["items"] for it in pod["spec"]["containers"]}

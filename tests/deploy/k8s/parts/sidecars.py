@@ -4,12 +4,18 @@ import time
 
 from harness.apps import program
 from harness.commands import wait_for
+from harness.images import IPTABLES_IMAGE
 from harness.namespace import container_status
 
 ADMIN_PORT = 5628
 # After a kill, the session's TTL of 10 s frees the locks. The rest is a margin, but less than the pod's grace period.
 FREED_SECONDS_MAX = 20
 SESSION_SECONDS = 10
+# Can keep the probes from reaching the sidecar.
+FILTER = {
+    "name": "filter", "image": IPTABLES_IMAGE, "command": ["sh", "-c", "trap exit TERM; sleep infinity & wait"],
+    "securityContext": {"capabilities": {"add": ["NET_ADMIN"]}},
+}
 
 
 def minimum_hold(world):
@@ -33,13 +39,19 @@ def minimum_hold(world):
 def failed_liveness_probe(world):
     """The kubelet stops the sidecar with SIGTERM and starts it again, while the app runs and renews."""
     world.usual_release()
+    world.images.iptables()
     apps = world.apps
     with world.contended("failed liveness probe", may_lose=lambda note: note["pod"] == "probed" and note["task"] == "hold"):
-        pod = apps.start("probed", "hold:seat", "hold-durable:durable/probed", "contend:shared")
+        pod = apps.pod("probed", program("app", "hold:seat", "hold-durable:durable/probed", "contend:shared"))
+        pod["spec"]["containers"].append(FILTER)
+        apps.create(pod)
         first = apps.wait_note("held", pod="probed", lock="seat")
         apps.start("successor", "hold:seat")
-        with world.machines.failing_probes(pod, ADMIN_PORT):
-            world.eventually("the kubelet stops the sidecar", lambda: "failed liveness probe" in apps.kubectl("events", "--for=pod/probed"))
+        apps.wait_ready("probed")
+        iptables = ("exec", "probed", "--container=filter", "--", "iptables")
+        apps.kubectl(*iptables, "--insert", "OUTPUT", "--protocol", "tcp", "--dport", str(ADMIN_PORT), "--jump", "REJECT")
+        world.eventually("the kubelet stops the sidecar", lambda: "failed liveness probe" in apps.kubectl("events", "--for=pod/probed"))
+        apps.kubectl(*iptables, "--flush")
         stopped = time.monotonic()
         world.eventually("the sidecar restarts", lambda: container_status(apps.get("pod", "probed"), "sidelock")["restartCount"] == 1)
         restarted = time.monotonic()

@@ -133,6 +133,15 @@ impl Site {
     async fn until_carrier(&self, leader: u16, is_wanted: impl Fn(u16) -> bool) -> u16 {
         until("a tunnel", async || {
             let (to, carrier) = self.route().await?;
+            if to != leader {
+                // On a starved machine, an election can move the leadership to a node that needs no tunnel.
+                let operator = self.cluster.certificates().credentials(Some("ops"));
+                let (url, body) = (
+                    self.cluster.url(to, "/v1/cluster/transfer"),
+                    json!({ "node": leader }),
+                );
+                send_to_node(&operator, Method::POST, &url, Some(body)).await;
+            }
             carrier.filter(|carrier| to == leader && is_wanted(*carrier))
         })
         .await

@@ -125,7 +125,8 @@ pub struct Args {
     /// Issuer (`iss`) that the tokens must have. Without --token-jwks, the node gets the keys from this URL by OIDC discovery
     #[arg(long, value_name = "URL", env = "SIDELOCK_TOKEN_ISSUER")]
     token_issuer: Option<String>,
-    /// Certificate authorities (PEM) of the issuer's server, if no public one has signed its certificate. Read for each fetch
+    /// Certificate authorities (PEM) of the issuer's server, if no public one has signed its certificate. Reloaded when the file
+    /// changes
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TOKEN_ISSUER_CA")]
     token_issuer_ca: Option<PathBuf>,
     /// Audience (`aud`) that the tokens must have

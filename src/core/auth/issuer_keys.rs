@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +16,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::jwt::{JwtIssuer, JwtVerifier};
-use sidelock_config::text_file;
+use sidelock_config::watched_file::WatchedFile;
 use sidelock_platform::clock::unix_nanos;
-use sidelock_platform::detached;
 use sidelock_tls::http_client::{self, root_cause};
 use sidelock_tls::{pem, public_roots};
 use sidelock_wire::v1::{IssuerKeySet, IssuerKeysRequest};
@@ -38,7 +37,8 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 pub struct IssuerKeys {
     issuer: JwtIssuer,
     discovery_url: Url,
-    authorities: Option<PathBuf>,
+    /// Follows the file with the authorities, if there is one.
+    http: WatchedFile<reqwest::Client>,
     current: watch::Sender<Option<ParsedKeys>>,
     fetch_needed: Notify,
     created_unix_ms: u64,
@@ -75,12 +75,13 @@ impl IssuerKeys {
         let discovery_url = url
             .filter(is_secure)
             .ok_or("--token-issuer must begin with https://, unless --token-jwks gives its keys")?;
-        let authorities = authorities.map(Path::to_owned);
-        http_client_for(&discovery_url, authorities.as_deref())?;
+        let url = discovery_url.clone();
+        let files = Vec::from_iter(authorities.map(Path::to_owned));
+        let http = WatchedFile::load(files, move |pem| http_client_for(&url, pem.first()));
         Ok(Self {
             issuer,
             discovery_url,
-            authorities,
+            http: http.map_err(|error| format!("--token-issuer-ca: {error}"))?,
             current: watch::Sender::new(None),
             fetch_needed: Notify::new(),
             created_unix_ms: unix_ms(),
@@ -213,6 +214,10 @@ impl IssuerKeys {
 
     /// Keeps the keys current. Never returns.
     pub(super) async fn watch(&self) {
+        tokio::join!(self.http.watch(), self.keep_fetching());
+    }
+
+    async fn keep_fetching(&self) {
         let mut last_error = None;
         loop {
             let fetched = self.fetch().await;
@@ -230,12 +235,7 @@ impl IssuerKeys {
     }
 
     async fn fetch(&self) -> Result<ParsedKeys, String> {
-        let (url, authorities) = (self.discovery_url.clone(), self.authorities.clone());
-        let http = detached::run(move || http_client_for(&url, authorities.as_deref())).await;
-        let (http, url) = (
-            &http.map_err(|error| error.to_string())??,
-            &self.discovery_url,
-        );
+        let (http, url) = (&self.http.current(), &self.discovery_url);
         let ProviderMetadata { issuer, jwks_uri } = serde_json::from_slice(&get(http, url).await?)
             .map_err(|error| format!("{url}: {error}"))?;
         if issuer != self.issuer.issuer {
@@ -257,14 +257,12 @@ impl IssuerKeys {
     }
 }
 
-/// Reads the authorities, which may have changed since the last fetch. Blocks on the disk.
-fn http_client_for(url: &Url, authorities: Option<&Path>) -> Result<reqwest::Client, String> {
-    let read_roots = |path: &Path| {
-        let bytes = text_file::read(path).map_err(|error| error.to_string())?;
-        pem::root_store(&pem::parse_certificates(&bytes)?).map_err(|error| error.to_string())
-    };
+/// `authorities` replace the public ones, PEM.
+fn http_client_for(url: &Url, authorities: Option<&Vec<u8>>) -> Result<reqwest::Client, String> {
     let roots = match authorities {
-        Some(path) => read_roots(path).map_err(|error| format!("--token-issuer-ca: {error}"))?,
+        Some(pem) => {
+            pem::root_store(&pem::parse_certificates(pem)?).map_err(|error| error.to_string())?
+        }
         None => public_roots::load()?,
     };
     let tls = http_client::config_builder().with_root_certificates(roots);

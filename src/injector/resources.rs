@@ -34,7 +34,7 @@ pub const MEMORY: ResourceRules = ResourceRules {
     min: "16Mi",
     max: "64Gi",
 };
-/// A Guaranteed pod needs a CPU limit. With this one, a probe fits into one period of the scheduler, and throttles nothing.
+/// A Guaranteed pod needs a CPU limit. A probe counts against it, and would stall the sidecar for longer under a lower one.
 const GUARANTEED_CPU: &str = "200m";
 
 /// How much of a resource Kubernetes reserves for the sidecar, and how much the sidecar may use.

@@ -76,6 +76,8 @@ class Scenario:
         yield "only takes, releases and failures start traces", roots, right
         renewals = [(it["attributes"]["http.response.status_code"], it["parent"]) for it in spans if "{claim_id}/renew" in it["name"]]
         yield "a renewal joins the trace of its app", sorted(renewals), [("200", "2" * 16)] * 2 + [("410", "")] * 2
+        errors = [(it["attributes"].get("url.path"), it["attributes"]["error.type"]) for it in spans if "error.type" in it["attributes"] and "POST" in it["name"]]
+        yield "a renewal that has lost claims names its error, but not its client", errors, [("/v1/clients/REDACTED/renew", "claim-lost")]
         take = next(it for it in spans if it["name"] == "redis SET")
         children = [(it["name"], take["from"] <= it["from"]) for it in spans if it["parent"] == take["id"]]
         yield "the span of a command begins before its child", children, [("lock.acquire", True)]

@@ -3,7 +3,7 @@
 
     tests/deploy/dashboard/run.py PATH_OF_SIDELOCK
 
-Starts three nodes, two sidecars, and a Prometheus that scrapes them every second with the rules of helm/. The test
+Starts three nodes, two sidecars, an injector, and a Prometheus that scrapes them every second with the rules of helm/. The test
 waits until every query of the dashboard and every selector of the alerts returns a number, and lists those that do not
 within DATA_TIMEOUT. Then it runs each `sh` and `promql` block of the runbooks. Nodes and sidecars have the settings of production.
 """
@@ -22,7 +22,7 @@ import load
 import queries
 import runbooks
 from prometheus import Prometheus
-from pykit import ROOT, Failed, Report, wait_for
+from pykit import ROOT, Failed, Process, Report, reserve_address, stop_all, wait_for
 from pykit.production import Credentials, ProductionCluster
 
 FILES = os.path.join(ROOT, "helm", "sidelock", "files")
@@ -68,6 +68,17 @@ def set_policy(cluster):
     cluster.wait_for_leader().run("policies", "apply", policies)
 
 
+def start_injector(binary, directory, cluster, running):
+    """Returns its address."""
+    address, files = reserve_address(), cluster.credentials.environment("core")
+    flags = [f"--listen={address}", f"--tls-cert={files['SIDELOCK_TLS_CERT']}", f"--tls-key={files['SIDELOCK_TLS_KEY']}", "--image=sidelock"]
+    flags += ["--core=127.0.0.1:5626", "--namespace=sidelock", "--kubernetes-version=1.34"]
+    injector = Process("injector", [binary, "injector", *flags], f"{directory}/injector.log")
+    running.callback(stop_all, [injector], patience=5.0)
+    injector.start()
+    return address
+
+
 def check(binary, directory, report):
     with contextlib.ExitStack() as running:
         credentials = Credentials(binary, f"{directory}/tls")
@@ -78,7 +89,9 @@ def check(binary, directory, report):
         cluster.start()
         set_policy(cluster)
         jobs = {"sidelock-core": cluster.nodes_http, "sidelock-sidecar": [it.admin for it in cluster.sidecars]}
-        prometheus = Prometheus(directory, os.path.join(FILES, "rules.yaml"), jobs, {"sidelock-core": credentials.ca})
+        jobs["sidelock-injector"] = [start_injector(binary, directory, cluster, running)]
+        ca_files = dict.fromkeys(("sidelock-core", "sidelock-injector"), credentials.ca)
+        prometheus = Prometheus(directory, os.path.join(FILES, "rules.yaml"), jobs, ca_files)
         running.callback(prometheus.stop)
         prometheus.start()
         report.say(f"three nodes, two sidecars and Prometheus at {prometheus.address} are up; logs: {directory}")
@@ -91,6 +104,8 @@ def check(binary, directory, report):
             "PROMETHEUS_URL": "http://" + prometheus.address,
         }
         check_queries(prometheus, report)
+        selector = 'sidelock_certificate_valid_seconds{job="sidelock-injector"}'
+        report.ok("the injector reports the end of its certificate", prometheus.missing(selector) is None)
         check_runbooks(cluster, environment, report)
 
 

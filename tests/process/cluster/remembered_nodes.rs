@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use serde_json::json;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::until;
 
@@ -17,20 +18,26 @@ async fn until_saved(state: &Path, addresses: &[String]) -> String {
 async fn a_restarted_sidecar_continues_at_the_nodes_that_it_had_discovered() {
     let mut cluster = TestCluster::of(3).start_ready().await;
     let state = tempfile::tempdir().unwrap();
-    let pod = cluster
-        .pod()
-        .cores(&cluster.grpc(1))
-        .state_dir(state.path());
-    let mut pod = pod.flags(&["--session-ttl", "5m"]).start().await;
+    let start = async |cluster: &TestCluster| {
+        let pod = cluster
+            .pod()
+            .cores(&cluster.grpc(1))
+            .state_dir(state.path());
+        pod.flags(&["--session-ttl", "5m"]).start_live().await
+    };
+    let pod = start(&cluster).await;
+    let claim = json!({"lock": "a", "ttl_ms": 300_000});
+    let granted = async || (pod.put("before", claim.clone()).await.status < 300).then_some(());
+    until("a grant", granted).await;
     let session = pod.session().await;
     until_saved(state.path(), &[cluster.grpc(2), cluster.grpc(3)]).await;
     cluster.kill(1);
-    pod.kill();
-    pod.restart();
-    until("the session", async || pod.session().await).await;
-    let granted = async || (pod.claim("after", "a").await.0 == 201).then_some(());
+    drop(pod);
+    let pod = start(&cluster).await;
+    let granted = async || (pod.claim("after", "b").await.0 < 300).then_some(());
     until("a grant after the restart", granted).await;
     assert_eq!(pod.session().await, session);
+    assert_eq!(pod.get("/v1/claims/before").await.body["state"], "granted");
 }
 
 /// After a reboot, the sidecar has forgotten its cluster, and would use that of the first node that answers.

@@ -4,6 +4,7 @@
 """
 
 import contextlib
+import fcntl
 import functools
 import json
 import os
@@ -13,6 +14,7 @@ import select
 import signal
 import subprocess
 import sys
+import termios
 import time
 import unittest
 import uuid
@@ -219,16 +221,28 @@ class Recovery(FleetTest):
         self.assertEqual((self.prefixes("policies"), self.prefixes("closures")), ([["later/"]] * 2, [["shut/"], ["", "shut/"]]))
 
 
+def unread_bytes(pipe):
+    return int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
+
+
 class Interruptions(FleetTest):
     def test_a_signal_stops_a_rebalance_only_while_every_slot_is_served(self):
         command = [BINARY, "fleet", "rebalance", *self.main.arguments()]
-        # The command stops at a full pipe, so it cannot move all slots while this test waits for the CPU.
-        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "pipesize": 4096, "text": True}
+        # The command stops at a full pipe. With room for a few lines, slots are left for all rounds, however late the signal comes.
+        pipe_bytes, filler = 4096, b"." * 3900
         for _ in range(5):
-            with subprocess.Popen(command, env=self.fleet.environment, **pipes) as moving:
-                self.assertIn(b"moved from", os.read(moving.stdout.fileno(), 40))
-                moving.send_signal(signal.SIGINT)
-                errors = moving.communicate(timeout=WAIT_SECONDS)[1]
+            reader, writer = os.pipe()
+            fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, pipe_bytes)
+            os.write(writer, filler)
+            with open(reader, "rb") as output, subprocess.Popen(command, env=self.fleet.environment, stdout=writer, stderr=subprocess.PIPE, text=True) as moving:
+                os.close(writer)
+                try:
+                    eventually(lambda: unread_bytes(output) > len(filler), pause=0.001)
+                    moving.send_signal(signal.SIGINT)
+                    self.assertIn(b"moved from", output.read1(pipe_bytes))
+                    errors = moving.communicate(timeout=WAIT_SECONDS)[1]
+                finally:
+                    moving.kill()
             self.assertEqual(moving.returncode, 1, errors)
             self.assertIn("interrupted: repeat the command", errors)
             self.assertNotIn("finishing moves that were interrupted", errors)

@@ -3,6 +3,7 @@
 
 mod annotations;
 mod golden;
+mod istio_template;
 mod meshes;
 mod namespaces;
 mod pod_changes;

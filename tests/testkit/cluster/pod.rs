@@ -153,9 +153,9 @@ impl Pod {
         (answer.status, answer.body)
     }
 
-    /// Claims a lock, which must be granted, and returns the response.
+    /// Claims a lock, which must be granted, and returns the response. The lease outlasts a test on a busy machine.
     pub async fn take(&self, id: &str, lock: &str) -> Value {
-        let body = json!({ "lock": lock, "ttl_ms": 60_000, "wait_ms": 10_000 });
+        let body = json!({ "lock": lock, "ttl_ms": 1_200_000, "wait_ms": 10_000 });
         let answer = self.put(id, body).await;
         assert_eq!(answer.status, 201, "{answer:?} {}", self.log());
         answer.body

@@ -135,18 +135,19 @@ fn start_request_span(
     span.set_attribute("http.request.method", method.to_string());
     span.set_attribute("http.route", route);
     span.set_attribute("url.scheme", "http");
-    span.set_attribute("url.path", redacted_path(uri.path()));
+    span.set_attribute("url.path", redacted_path(uri.path(), route));
     span
 }
 
-/// With the id of a durable claim, anybody could release its locks. OpenTelemetry's conventions name the replacement.
-fn redacted_path(path: &str) -> String {
-    let segments = path.split('/').enumerate().map(|(index, segment)| {
-        let is_id = index == 3
-            && ["/v1/claims/", "/v1/clients/"]
-                .iter()
-                .any(|it| path.starts_with(it));
-        if is_id { "REDACTED" } else { segment }
+/// Keeps only the segments that match the route, or name a lock or a prefix. Any other one may be the id of a durable claim,
+/// with which anybody could release its locks. `REDACTED` is the replacement in OpenTelemetry's conventions.
+fn redacted_path(path: &str, route: &str) -> String {
+    let mut patterns = route.split('/');
+    let segments = path.split('/').map(|segment| match patterns.next() {
+        Some("{name}" | "{prefix}") => segment,
+        Some(literal) if literal == segment => segment,
+        _ if segment.is_empty() => segment,
+        _ => "REDACTED",
     });
     segments.collect::<Vec<_>>().join("/")
 }

@@ -33,6 +33,8 @@ async fn use_durable_claims(processes: &Processes, url: &str) {
             "{id}"
         );
     }
+    let misspelt = processes.get(&format!("{url}/v1/claim/{HOLDER}")).await;
+    assert_eq!(misspelt.expect("a response")["code"], "not-found");
     assert_eq!(processes.release(url, HOLDER).await, 204);
     processes
         .text_when(&format!("{url}/v1/claims/{WAITER}"), |claim| {

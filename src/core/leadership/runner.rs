@@ -200,7 +200,7 @@ impl PolicyRunner {
 
     fn publish_report(&self, network: &impl PollNetwork) {
         let state = v1::MemberState {
-            last_commit: self.group.last_commit().as_ref().map(log_id_to_proto),
+            last_commit: self.group.commit_to_compare().as_ref().map(log_id_to_proto),
             socket_addresses: network.socket_addresses(),
             ..self.settings.report()
         };

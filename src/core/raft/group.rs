@@ -145,6 +145,8 @@ struct RaftGroupInner {
     timings: RaftTimings,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     has_diverged: AtomicBool,
+    /// This node's side of the latest contradiction.
+    contradicted_entry: std::sync::Mutex<Option<LogId>>,
     log_sizes: LogSizes,
     commit_times: CommitTimes,
     health_reply: std::sync::Mutex<v1::HealthReply>,
@@ -205,6 +207,7 @@ impl RaftGroup {
             traffic,
             timings,
             has_diverged: AtomicBool::new(false),
+            contradicted_entry: std::sync::Mutex::default(),
             log_sizes,
             commit_times: CommitTimes::default(),
             health_reply: std::sync::Mutex::default(),
@@ -260,6 +263,13 @@ impl RaftGroup {
         self.0.metrics.borrow_watched().local_committed
     }
 
+    /// The committed entry that other members compare with their logs.
+    pub fn commit_to_compare(&self) -> Option<LogId> {
+        let contradicted = self.0.contradicted_entry.lock();
+        let contradicted = *contradicted.unwrap_or_else(PoisonError::into_inner);
+        contradicted.or_else(|| self.last_commit())
+    }
+
     /// Whether this node has committed an entry.
     pub fn has_committed(&self, entry: LogId) -> bool {
         history::committed_log(&self.0.metrics.borrow_watched()).includes(entry)
@@ -269,7 +279,7 @@ impl RaftGroup {
     pub fn compare_commit(&self, member: u64, entry: LogId) {
         let metrics = self.0.metrics.borrow_watched();
         if history::contradicts_commit(&metrics, entry) {
-            self.record_divergence(member, entry, metrics.local_committed);
+            self.record_divergence(member, entry, &metrics);
         }
     }
 
@@ -278,11 +288,14 @@ impl RaftGroup {
         let metrics = self.0.metrics.borrow_watched();
         if let Some(entry) = history::find_contradiction(&metrics, append) {
             let leader = append.vote.leader_id.voted_for;
-            self.record_divergence(leader, entry, metrics.local_committed);
+            self.record_divergence(leader, entry, &metrics);
         }
     }
 
-    fn record_divergence(&self, member: u64, theirs: LogId, own: Option<LogId>) {
+    fn record_divergence(&self, member: u64, theirs: LogId, metrics: &RaftMetrics<TypeConfig>) {
+        let own = history::committed_log(metrics).counterpart_of(theirs);
+        let contradicted = self.0.contradicted_entry.lock();
+        *contradicted.unwrap_or_else(PoisonError::into_inner) = own;
         if !self.0.has_diverged.swap(true, Ordering::Relaxed) {
             tracing::error!(
                 node = node_id_of(member),

@@ -46,6 +46,13 @@ impl<F: Fn(u64) -> Option<LogId>> CommittedLog<F> {
         }
     }
 
+    /// The entry that shows a contradiction to the member that has committed `other`. The last entry would not: if that member
+    /// has fewer entries and an earlier term, the last entry looks like one of a later leader.
+    pub fn counterpart_of(&self, other: LogId) -> Option<LogId> {
+        let last = self.last?;
+        (self.entry_at)(other.index.min(last.index)).or(Some(last))
+    }
+
     /// Whether the entry is part of this log, as far as a purged log can tell.
     pub fn includes(&self, other: LogId) -> bool {
         let is_reached = self.last.is_some_and(|last| other.index <= last.index);
@@ -99,6 +106,19 @@ mod tests {
         for other in [id(1, 5), id(2, 19), id(4, 29), id(4, 90), id(7, 30)] {
             assert!(!log().contradicts(other), "{other}");
             assert_eq!(log().includes(other), other.index <= 29, "{other}");
+        }
+    }
+
+    #[test]
+    fn the_other_history_sees_the_contradiction_too() {
+        for last in [id(3, 22), id(3, 40), id(5, 12), id(5, 29), id(5, 3)] {
+            let other = CommittedLog {
+                last: Some(last),
+                entry_at: |index| Some(id(last.leader_id.term, index)),
+            };
+            assert!(log().contradicts(last), "{last}");
+            let counterpart = log().counterpart_of(last).unwrap();
+            assert!(other.contradicts(counterpart), "{last}");
         }
     }
 

@@ -89,6 +89,16 @@ async fn a_follower_that_has_gone_back_gets_its_entries_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_has_gone_back_grants_no_held_lock_again() {
+    check_rollback(0).await;
+}
+
+/// The witness's last commit then looks like one of a later leader, so the others need an earlier entry to see the conflict.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_has_lost_whole_terms_stops_too() {
+    check_rollback(2).await;
+}
+
+async fn check_rollback(lost_transfers: usize) {
     let (old, away, witness) = (1, 2, 3);
     let mut cluster = TestCluster::of(3).start_ready().await;
     let image = DiskImage::take(&mut cluster, old).await;
@@ -97,6 +107,13 @@ async fn a_cluster_that_has_gone_back_grants_no_held_lock_again() {
         .await;
     cluster.until_ready().await;
     cluster.kill(away);
+    for _ in 0..lost_transfers {
+        let leader = cluster.leader().await;
+        let successor = if leader == old { witness } else { old };
+        cluster.change(leader, "transfer", successor).await;
+        let leads = async || cluster.commits(successor).await.then_some(());
+        cluster.until("the transfer", leads).await;
+    }
     let pod = cluster.pod().start().await;
     take_locks(&cluster, &pod, &[witness]).await;
     cluster.kill(old);

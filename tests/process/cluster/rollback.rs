@@ -139,7 +139,7 @@ async fn check_rollback(lost_transfers: usize) {
     let (_, lock) = cluster
         .get(witness, "/v1/locks/7?consistency=cached")
         .await
-        .unwrap();
+        .expect("the witness answers");
     assert!(
         lock["holders"][0].is_object(),
         "the witness has lost its table: {lock}"

@@ -1,6 +1,7 @@
 //! Accepts connections until shutdown, then waits for those that are still open. A failed accept does not end the loop.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::connection_limit::{ConnectionLimit, ConnectionSlot};
+use super::os::{OperatingSystem as _, Os};
 
 /// Pause after the system had no file descriptor or memory for a connection.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -95,8 +97,7 @@ pub fn configure_socket(socket: &TcpStream) -> io::Result<()> {
 /// # Errors
 /// If the system refuses the option.
 pub fn set_ack_timeout(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
-    let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-    Ok(sockopt::set_tcp_user_timeout(socket, timeout_ms)?)
+    Os::set_ack_timeout(socket.as_fd(), timeout)
 }
 
 /// Makes the kernel probe the peer each second once the connection has been idle for this long. It gives up as

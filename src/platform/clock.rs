@@ -1,4 +1,4 @@
-//! The clocks. All decisions use CLOCK_BOOTTIME, which never jumps and also counts while the machine is suspended. Only this
+//! The clocks. All decisions use [`BootClock`], which never jumps and also counts while the machine is suspended. Only this
 //! file reads a clock.
 
 use std::fmt;
@@ -6,6 +6,8 @@ use std::ops::Add;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+use super::os::{OperatingSystem as _, Os};
 
 /// A time since boot. It means nothing on another machine or after a reboot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -59,7 +61,7 @@ pub trait Clock: Send + Sync + 'static {
 
 pub type SharedClock = Arc<dyn Clock>;
 
-/// The kernel's CLOCK_BOOTTIME.
+/// The kernel's clock for leases: CLOCK_BOOTTIME on Linux.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BootClock;
 
@@ -73,7 +75,7 @@ impl Clock for BootClock {
         reason = "the one place that reads a clock"
     )]
     fn now(&self) -> Instant {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        let time = rustix::time::clock_gettime(Os::LEASE_CLOCK);
         // The clock starts at zero at boot, so neither field is negative.
         Instant(Duration::new(
             u64::try_from(time.tv_sec).unwrap_or(0),
@@ -128,7 +130,7 @@ impl WallTime {
     }
 }
 
-/// CLOCK_MONOTONIC_RAW, whose rate no time service adjusts. A comparison shows how much the clock for leases is adjusted. It
+/// On Linux, CLOCK_MONOTONIC_RAW, whose rate no time service adjusts. A comparison shows how much the clock for leases is adjusted. It
 /// stands still while the machine is suspended.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RawClock;
@@ -139,7 +141,7 @@ impl Clock for RawClock {
         reason = "the one place that reads a clock"
     )]
     fn now(&self) -> Instant {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::MonotonicRaw);
+        let time = rustix::time::clock_gettime(Os::RAW_CLOCK);
         Instant(Duration::new(
             u64::try_from(time.tv_sec).unwrap_or(0),
             u32::try_from(time.tv_nsec).unwrap_or(0),

@@ -4,13 +4,14 @@ use std::io;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::os::{OperatingSystem as _, Os};
+
 /// File descriptors for a process with storage: 256 for table files, and as many for write-ahead logs, snapshots, connections
 /// to other nodes and telemetry.
 pub const RESERVED_FOR_STORAGE: usize = 512;
 /// File descriptors for a process without storage, besides its connections.
 pub const RESERVED_WITHOUT_STORAGE: usize = 128;
-/// All listeners together never need more.
-const LIMIT_MAX: u64 = 1 << 20;
+const LIMIT_MAX: u64 = Os::OPEN_FILES_MAX;
 
 /// Raises the soft limit to the hard limit. Servers call it when they start. A command that starts other programs must not
 /// call it: programs that use `select` break if they inherit more than 1,024.

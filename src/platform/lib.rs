@@ -13,7 +13,9 @@ pub mod host;
 pub mod listener;
 pub mod memory_budget;
 pub mod memory_limit;
+pub mod os;
 pub mod private_files;
+pub mod process_tree;
 pub mod runtime_thread;
 pub mod storage_engine;
 

@@ -33,7 +33,7 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(address).await?;
-    // On a socket that already listens, Linux only changes the backlog.
+    // On a socket that already listens, this only changes the backlog.
     rustix::net::listen(&listener, BACKLOG)?;
     Ok(listener)
 }

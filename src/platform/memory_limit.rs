@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::os::{OperatingSystem as _, Os};
+
 /// Version 1 reports a number near 2^63 if there is no limit.
 const UNLIMITED_MIN: u64 = 1 << 60;
 
@@ -12,8 +14,8 @@ pub struct LimitFiles(Vec<PathBuf>);
 
 impl LimitFiles {
     pub fn of_this_process() -> Self {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        Self::find(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
+        let (groups, mounts) = Os::cgroups_and_mounts().unwrap_or_default();
+        Self::find(&groups, &mounts)
     }
 
     /// The smallest limit of the cgroup and its visible ancestors, in bytes.
@@ -35,14 +37,6 @@ impl LimitFiles {
 /// See [`LimitFiles::read`].
 pub fn of_this_process() -> Option<u64> {
     LimitFiles::of_this_process().read()
-}
-
-/// The resident memory of this process that the kernel cannot reclaim, in bytes.
-pub fn anonymous_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|it| it.strip_prefix("RssAnon:"))?;
-    let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kibibytes << 10)
 }
 
 /// `None` unless this line of `mountinfo` is about the memory controller. See proc_pid_mountinfo(5) and cgroups(7).

@@ -6,9 +6,11 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use rustix::process::{getpriority_process, setpriority_process};
+use rustix::process::getpriority_process;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
+
+use super::os::{OperatingSystem as _, Os};
 
 /// Time for a thread to end. It needs more only while a disk hangs, which must not keep the process from exiting.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,8 +93,10 @@ pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
 pub fn lower_priority() -> impl Fn() + Send + Sync + 'static {
     let lower = getpriority_process(None).map(|nice| nice + NICE_STEP);
     move || {
-        // On Linux, this call changes only the calling thread.
-        if let Err(error) = lower.and_then(|nice| setpriority_process(None, nice)) {
+        if let Err(error) = lower
+            .map_err(io::Error::from)
+            .and_then(Os::set_thread_priority)
+        {
             tracing::debug!(%error, "cannot lower the priority of a thread");
         }
     }
@@ -121,6 +125,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn a_lower_priority_is_for_one_thread_and_does_not_add_up() {
         let own = getpriority_process(None).unwrap();
         let lower = lower_priority();

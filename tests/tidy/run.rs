@@ -5,6 +5,7 @@ mod docs;
 mod import_graph;
 mod imports;
 mod links;
+mod portability;
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

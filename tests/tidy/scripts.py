@@ -121,6 +121,35 @@ class Builds(InFolder):
         self.shell("first", "scripts/build && bin/sidelock", "built from mutant", "built from first")
 
 
+class MacOS(InFolder):
+    """The real scripts of `make run`, on a system that calls itself Darwin. Cargo is a stand-in."""
+
+    def make_run(self, xcode_select):
+        checkout = self.folder / "checkout"
+        shutil.copytree(ROOT / "scripts", checkout / "scripts")
+        shutil.copy(ROOT / "Makefile", checkout)
+        self.write("bin/uname", "#!/bin/sh\necho Darwin\n")
+        self.write("bin/xcode-select", f"#!/bin/sh\n{xcode_select}\n")
+        self.write("program", '#!/bin/sh\necho "started with $1"\n')
+        self.write("bin/cargo", f"""#!/bin/sh
+            [ "$1" = fetch ] || echo "RocksDB from: ${{ROCKSDB_LIB_DIR:-cargo}}"
+            mkdir -p target/optimised/debug && cp {self.folder}/program target/optimised/debug/sidelock\n""")
+        # macOS has these too. The scripts pass them only options of POSIX.
+        for tool in ("bash", "cp", "dirname", "getconf", "make", "mkdir", "mv", "nice", "touch"):
+            (self.folder / "bin" / tool).symlink_to(shutil.which(tool))
+        return ["env", "-i", f"PATH={self.folder}/bin", f"HOME={self.folder}", "make", "-C", checkout, "run"]
+
+    def test_make_run_needs_neither_apt_nor_gnu_tools(self):
+        shown = subprocess.run(self.make_run("true"), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300,
+                               check=False).stdout
+        self.assertIn("RocksDB from: cargo", shown)
+        self.assertIn("started with dev", shown)
+        self.assertNotIn("not found", shown)
+
+    def test_missing_tools_of_apple_are_named(self):
+        self.expect(self.make_run("false"), 2, "xcode-select --install")
+
+
 class Workspace(unittest.TestCase):
     def test_plain_cargo_leaves_out_only_the_benchmark_and_the_simulated_clusters(self):
         workspace = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=ROOT, timeout=300))

@@ -7,18 +7,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, kill_process_group,
-    set_child_subreaper,
-};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::process_tree;
-use super::process_tree::Process;
 use super::signals::ReceivedSignal;
 use crate::cli::exit::{CANNOT_EXECUTE, COMMAND_NOT_FOUND, FAILED, Failure};
 use crate::platform::backoff::Backoff;
+use crate::platform::os::{OperatingSystem as _, Os, Process};
+use crate::platform::process_tree::ProcessTree;
 
 /// Shortest and longest pause between two checks for remaining processes. When a process becomes a daemon, no event
 /// reports it.
@@ -33,6 +30,7 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub struct Child {
     pid: Pid,
     process_group: i32,
+    tree: ProcessTree,
     /// The exit code of the command, once it has one. The channel reports a change whenever any child has ended.
     exit_code: watch::Sender<Option<u8>>,
 }
@@ -45,9 +43,7 @@ impl Child {
         on_terminal: bool,
     ) -> Result<Self, Failure> {
         let (program, arguments) = command.split_first().expect("clap requires a command");
-        // Adopt the orphans of the command, so that we learn when they end. Where the system does not support this, the lock
-        // is released when the command itself has ended.
-        set_child_subreaper(Some(getpid())).ok();
+        let tree = ProcessTree::watch();
         let start = |mut process: Command| {
             process.args(arguments);
             process.envs(variables.iter().map(|(key, value)| (*key, value)));
@@ -76,9 +72,10 @@ impl Child {
         let child = Self {
             pid: command,
             process_group: match on_terminal {
-                true => process_tree::current_process().group,
+                true => Os::current_process().map_or(0, |it| it.group),
                 false => command.as_raw_pid(),
             },
+            tree,
             exit_code: watch::Sender::new(None),
         };
         child.spawn_reaper().map_err(|error| {
@@ -158,7 +155,7 @@ impl Child {
     }
 
     fn processes(&self) -> Vec<Process> {
-        process_tree::processes_of(self.pid)
+        self.tree.processes_of(self.pid)
     }
 
     /// Signals the process group of the command.
@@ -178,8 +175,10 @@ impl Child {
 
     /// Also signals processes in other groups, such as those that timeout(1) starts.
     fn signal_all(&self, signal: Signal) {
+        // Once the signal has ended a parent, not every system shows whose its children are.
+        let processes = self.processes();
         self.signal(signal);
-        for process in self.processes() {
+        for process in processes {
             if process.group != self.process_group {
                 kill_process(process.id, signal).ok();
             }

@@ -5,7 +5,6 @@
 
 mod args;
 mod child;
-mod process_tree;
 mod signals;
 mod supervisor;
 

@@ -1,7 +1,6 @@
 //! The signals that `run` forwards to its command. Signals that were ignored when `run` started stay ignored: nohup(1) and a
 //! shell's `&` rely on that, and the command inherits it.
 
-use std::fs;
 use std::io;
 use std::sync::Arc;
 
@@ -12,8 +11,10 @@ use signal_hook::iterator::exfiltrator::WithOrigin;
 use signal_hook::low_level::siginfo::Cause;
 use tokio::sync::mpsc;
 
+use crate::platform::os::{OperatingSystem as _, Os};
+
 /// Signals that people and tools send on purpose. Most of them would end `run` itself and leave the command alone.
-const FORWARDED: [Signal; 14] = [
+const FORWARDED: [Signal; 13] = [
     Signal::HUP,
     Signal::INT,
     Signal::QUIT,
@@ -27,11 +28,10 @@ const FORWARDED: [Signal; 14] = [
     Signal::PROF,
     Signal::WINCH,
     Signal::IO,
-    Signal::POWER,
 ];
 /// On a terminal, these stop and continue `run` together with the command.
 const JOB_CONTROL: [Signal; 2] = [Signal::TSTP, Signal::CONT];
-/// Most signals that wait to be forwarded. Linux also merges pending signals of the same kind.
+/// Most signals that wait to be forwarded. The kernel also merges pending signals of the same kind.
 const QUEUE_MAX: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,18 +51,21 @@ impl Signals {
     pub fn new(on_terminal: bool) -> io::Result<Self> {
         // If the parent process ignores SIGCHLD, the kernel keeps no exit codes for us. flock(1) resets it, too.
         signal_hook::flag::register(SIGCHLD, Arc::default())?;
-        let ignored = ignored_mask();
         let job_control = JOB_CONTROL.iter().filter(|_| !on_terminal);
-        let signals = FORWARDED.iter().chain(job_control).map(|it| it.as_raw());
-        let signals = signals.filter(|signal| ignored & (1 << (signal - 1)) == 0);
+        let wanted = FORWARDED.iter().chain(Os::OWN_SIGNALS).chain(job_control);
+        let wanted: Vec<Signal> = wanted.copied().collect();
+        let ignored = Os::ignored_signals(&wanted);
+        let signals = wanted.iter().filter(|it| !ignored.contains(it));
+        let signals = signals.map(|it| it.as_raw());
         let mut signals = SignalsInfo::<WithOrigin>::new(signals)?;
         let (sender, received) = mpsc::channel(QUEUE_MAX);
         let receive = move || {
             for origin in &mut signals {
-                let from_terminal = on_terminal && origin.cause == Cause::Kernel;
                 let Some(signal) = Signal::from_named_raw(origin.signal) else {
                     continue;
                 };
+                let is_from_kernel = origin.cause == Cause::Kernel;
+                let from_terminal = on_terminal && Os::is_from_terminal(signal, is_from_kernel);
                 let signal = ReceivedSignal {
                     signal,
                     from_terminal,
@@ -83,14 +86,6 @@ impl Signals {
             None => std::future::pending().await,
         }
     }
-}
-
-/// The signals that this process ignores, one bit for each. 0 without `/proc`.
-fn ignored_mask() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .unwrap_or(0)
 }
 
 /// Whether this signal ends `run` while there is no command yet to forward it to.

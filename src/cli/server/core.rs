@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 
+use super::dev_process;
 use super::shutdown::ShutdownSignals;
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
@@ -29,6 +30,7 @@ use crate::core::timings::RaftTimings;
 use crate::platform::clock::BootClock;
 use crate::platform::host;
 use crate::platform::memory_limit;
+use crate::platform::os::{OperatingSystem as _, Os};
 use crate::platform::private_files;
 use crate::table::state::history::{HISTORY_DEFAULT, HISTORY_MAX};
 use crate::table::token_floor::OPERATOR_FLOOR_MAX;
@@ -175,6 +177,12 @@ enum NodeIdArg {
 pub async fn run(args: Args) -> CommandResult {
     args.page.install();
     private_files::restrict_umask();
+    if let Some(reason) = Os::NODE_WARNING.filter(|_| !dev_process::is_child()) {
+        tracing::warn!(
+            reason,
+            "nodes on this operating system are for development only"
+        );
+    }
     let access = load_access(&args)?;
     let timings = raft_timings(args.heartbeat_interval, args.election_timeout)?;
     // A backup that is named wins, because the Helm chart sets the switch in a file that its users do not change.

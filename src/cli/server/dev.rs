@@ -1,7 +1,7 @@
 //! `sidelock dev`: a one-node cluster and a sidecar in one process, to try Sidelock out. Larger clusters are in
 //! `dev_cluster.rs`.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use super::sidecar::drain_and_stop;
 use super::sidecar_memory::MemoryArgs;
 use super::{dev_cluster, listeners, unix_socket};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
+use crate::cli::operator::core_endpoint::CORE_URL_DEFAULT;
 use crate::cli::page_args::PageArgs;
 use crate::cli::print;
 use crate::config::address::ListenAddress;
@@ -33,10 +34,13 @@ use crate::telemetry::logs::LogOptions;
 
 /// How often to check whether the sidecar has its session.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The default ports of a sidecar's API and of a node's operator API.
+const SIDECAR_PORT: u16 = 5625;
+const OPERATOR_PORT: u16 = 5627;
 
 /// Run a cluster and a sidecar on this machine, to try Sidelock out
 ///
-/// `--nodes 3` runs a real cluster, whose nodes you can stop and pause. In production, run `sidelock core` on three machines
+/// Commands such as `sidelock cluster status` find it without flags if it has the default port. `--nodes 3` runs a real cluster, whose nodes you can stop and pause. In production, run `sidelock core` on three machines
 /// and `sidelock sidecar` next to each app. Apps may also break locks here.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP)]
@@ -104,15 +108,17 @@ pub async fn run(args: Args) -> CommandResult {
     let redis = listeners::bind_redis(args.redis, &args.exposure).await?;
     let redis_address = redis.first().map(|(address, _)| address.to_string());
     let url = base_url(args.http, tcp[0].0);
-    let welcome = welcome(&url, redis_address, args.data_dir.is_some());
+    let keeps_data = args.data_dir.is_some();
     let data_dir = DataDir::new(args.data_dir)?;
     // The node and the sidecar each get half.
     let memory_limit = memory_limit::of_this_process().map(|limit| limit / 2);
     let config = Config {
+        http_listen: operator_address(tcp[0].0.port()),
         table_quota: Some(default_quota(memory_limit)),
         ..Config::single_node(data_dir.path().to_owned())
     };
     let node = CoreNode::start(config, Arc::new(BootClock)).await?;
+    let welcome = welcome(&url, node.http_addr(), redis_address, keeps_data);
     let mut config = driver::Config {
         drain_timeout: args.drain_timeout,
         ..driver::Config::new(vec![node.grpc_addr().to_string()], "dev".to_owned())
@@ -162,7 +168,8 @@ async fn run_cluster(args: Args, signals: ShutdownSignals) -> CommandResult {
     let log_options = args.log_options();
     let redis_address = args.redis.map(|redis| redis.to_string());
     let url = format!("http://{}", args.http);
-    let welcome = welcome(&url, redis_address, args.data_dir.is_some());
+    let operator = dev_cluster::operator_address(args.http)?;
+    let welcome = welcome(&url, operator, redis_address, args.data_dir.is_some());
     let data_dir = DataDir::new(args.data_dir)?;
     let config = dev_cluster::Config {
         size: args.size,
@@ -215,7 +222,23 @@ fn base_url(listen: ListenAddress, bound: SocketAddr) -> String {
     }
 }
 
-fn welcome(url: &str, redis: Option<String>, keeps_data: bool) -> String {
+/// Only the process with the default port takes the default operator port, and only if it is free. Others let the system choose,
+/// because the next `sidelock dev` may want the port that follows theirs.
+fn operator_address(sidecar_port: u16) -> SocketAddr {
+    let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let is_free = || std::net::TcpListener::bind(local(OPERATOR_PORT)).is_ok();
+    match sidecar_port == SIDECAR_PORT && is_free() {
+        true => local(OPERATOR_PORT),
+        false => local(0),
+    }
+}
+
+fn welcome(url: &str, operator: SocketAddr, redis: Option<String>, keeps_data: bool) -> String {
+    let operator_url = format!("http://{operator}");
+    let operator_flag = match operator_url == CORE_URL_DEFAULT {
+        true => String::new(),
+        false => format!(" --core-url {operator_url}"),
+    };
     let redis = redis.map(|address| format!("\n  Redis clients  {address}"));
     let redis = redis.unwrap_or_default();
     let after_stop = match keeps_data {
@@ -226,7 +249,8 @@ fn welcome(url: &str, redis: Option<String>, keeps_data: bool) -> String {
         "Sidelock is ready on {url}\n\
          \n  \
            Web page       {url}/ui\n  \
-           API reference  {url}/docs{redis}\n\
+           API reference  {url}/docs\n  \
+           Cluster        sidelock cluster status{operator_flag}{redis}\n\
          \n\
          Take your first lock, for 60 seconds:\n\
          \n  \

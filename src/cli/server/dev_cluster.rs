@@ -92,6 +92,28 @@ pub async fn run(config: Config, mut signals: ShutdownSignals, welcome: &str) ->
     result.map(|_| code)
 }
 
+/// Where the first node serves operators.
+pub fn operator_address(http: ListenAddress) -> Result<SocketAddr, Failure> {
+    Ok(node_addresses(first_port(http)?, 1).1)
+}
+
+fn first_port(http: ListenAddress) -> Result<u16, Failure> {
+    match http.addresses()[0].port() {
+        port @ 1..=FIRST_PORT_MAX => Ok(port),
+        _ => Err(Failure::usage(format_args!(
+            "--http needs a port from 1 to {FIRST_PORT_MAX}, because the other processes use the ports after it"
+        ))),
+    }
+}
+
+/// The addresses for gRPC and for operators. The first node gets the default ports of `sidelock core` if the first sidecar has that
+/// of `sidelock sidecar`.
+fn node_addresses(first_port: u16, node: u16) -> (SocketAddr, SocketAddr) {
+    let port = first_port + PORT_STEP * (node - 1);
+    let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    (local(port + 1), local(port + 2))
+}
+
 /// Nodes that were not there when the cluster was created would wait forever to be added.
 fn check_data_dir(dir: &Path, nodes: u16) -> Result<(), Failure> {
     let stored = (1..=5).filter(|node| dir.join(format!("node-{node}")).exists());
@@ -132,16 +154,9 @@ struct Cluster {
 impl Cluster {
     /// Checks that all ports are free, but starts nothing yet.
     async fn new(config: &Config) -> Result<Self, Failure> {
-        let first_port = config.http.addresses()[0].port();
-        if !(1..=FIRST_PORT_MAX).contains(&first_port) {
-            return Err(Failure::usage(format_args!(
-                "--http needs a port from 1 to {FIRST_PORT_MAX}, because the other processes use the ports after it"
-            )));
-        }
-        // The first node gets the default ports of `sidelock core` if the first sidecar has that of `sidelock sidecar`.
+        let first_port = first_port(config.http)?;
         let port = |number: u16| first_port + PORT_STEP * (number - 1);
-        let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let node_addresses = |node| (local(port(node) + 1), local(port(node) + 2));
+        let node_addresses = |node| node_addresses(first_port, node);
         let nodes = 1..=config.size.nodes;
         let core: Vec<String> = nodes
             .clone()

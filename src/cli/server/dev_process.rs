@@ -3,13 +3,14 @@
 use std::io;
 use std::process::{ExitStatus, Stdio};
 
-use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+use rustix::process::{getpid, getppid};
 use serde_json::{Map, Value};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::cli::page_args::TRACE_URL_VARIABLE;
 use crate::cli::print;
+use crate::platform::os::{OperatingSystem as _, Os};
 use crate::telemetry::logs::{self, LogOptions};
 use crate::telemetry::output::STDERR;
 use crate::ui::TraceUrl;
@@ -35,7 +36,8 @@ pub fn command(log_options: LogOptions) -> io::Result<Command> {
     }
     command
         .env(PARENT_VARIABLE, getpid().to_string())
-        .stdin(Stdio::null())
+        // For `end_with_parent`.
+        .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         // Ctrl-C on a terminal goes to the whole group. The parent stops its children in order.
@@ -44,12 +46,17 @@ pub fn command(log_options: LogOptions) -> io::Result<Command> {
     Ok(command)
 }
 
-/// If this process is a child of `sidelock dev`, the system kills it when the parent ends, however that happens.
+/// Whether `sidelock dev` has started this process.
+pub fn is_child() -> bool {
+    std::env::var_os(PARENT_VARIABLE).is_some()
+}
+
+/// If this process is a child of `sidelock dev`, it is killed when the parent ends, however that happens.
 pub fn end_with_parent() -> io::Result<()> {
     let Ok(parent) = std::env::var(PARENT_VARIABLE) else {
         return Ok(());
     };
-    set_parent_process_death_signal(Some(Signal::KILL))?;
+    Os::end_with_parent()?;
     match getppid() {
         Some(pid) if pid.to_string() == parent => Ok(()),
         _ => Err(io::Error::other("the parent process has ended")),

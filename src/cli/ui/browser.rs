@@ -6,7 +6,9 @@ use std::process::Stdio;
 
 use tokio::process::Command;
 
-/// Returns only if it fails. The file stays until the future is dropped, because `xdg-open` may end before it is read.
+use crate::platform::os::{OperatingSystem as _, Os};
+
+/// Returns only if it fails. The file stays until the future is dropped, because the program that opens it may end before it is read.
 pub async fn open(url: &str) -> io::Result<Infallible> {
     // Its mode is 0600.
     let mut file = tempfile::Builder::new()
@@ -18,7 +20,7 @@ pub async fn open(url: &str) -> io::Result<Infallible> {
         r#"<!doctype html><meta http-equiv="refresh" content="0;url={url}"><a href="{url}">Sidelock</a>"#
     )?;
     let program = std::env::var("BROWSER").ok().filter(|it| !it.is_empty());
-    let program = program.as_deref().unwrap_or("xdg-open");
+    let program = program.as_deref().unwrap_or(Os::OPEN_PROGRAM);
     let status = Command::new(program)
         .arg(file.path())
         .stdin(Stdio::null())

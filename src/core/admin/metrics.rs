@@ -12,7 +12,8 @@ use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
 use crate::tunnels::registry::TunnelRegistry;
 use sidelock_platform::clock::{BootClock, Clock, RawClock};
-use sidelock_platform::memory_limit::{self, LimitFiles};
+use sidelock_platform::memory_limit::LimitFiles;
+use sidelock_platform::os::{OperatingSystem as _, Os};
 use sidelock_telemetry::core_metrics::{CoreMetrics, CoreStats};
 use sidelock_telemetry::registry::Registry;
 use sidelock_tls::credentials::Credentials;
@@ -101,7 +102,7 @@ impl MetricsCollector {
         );
         set(
             "sidelock_memory_anonymous_bytes",
-            bytes(memory_limit::anonymous_bytes()),
+            bytes(Os::anonymous_bytes()),
         );
         stats.gauges.extend(self.disk_gauges.values());
         if let Some(table) = table {

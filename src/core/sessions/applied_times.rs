@@ -1,7 +1,7 @@
 //! A file that remembers when this node applied which revision. So leases and other timers end on time even if all nodes are killed
 //! and start again.
 //!
-//! The times are those of CLOCK_BOOTTIME, which goes on while no process runs. After a reboot or on another machine, only their
+//! The times are those of the boot clock, which goes on while no process runs. After a reboot or on another machine, only their
 //! differences count, as if the node had just applied the last revision. The file is never synced, so each record has a checksum.
 
 use std::fs::{self, File};
@@ -12,10 +12,10 @@ use std::time::Duration;
 use super::revision_ages::AgeSamples;
 use crate::storage::data_dir::Storage;
 use sidelock_platform::clock::Instant;
+use sidelock_platform::os::{OperatingSystem as _, Os};
 use sidelock_table::id::Revision;
 
 const FILE_NAME: &str = "applied-times";
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Comes before the ids of the cluster and the boot. The files of 0.3.0 and earlier begin with the boot id, and have no checksums.
 const FORMAT: &str = "applied times 2";
 /// Milliseconds since boot, which are negative before it, and the revision.
@@ -40,7 +40,9 @@ impl AppliedTimesLog {
         let (dir, cluster_id) = (storage.dir().to_owned(), cluster_id.to_owned());
         let opened = storage
             .run_blocking(move || {
-                AppliedTimesFile::open(&dir, &cluster_id, &fs::read(BOOT_ID)?, now)
+                // The line end is part of the file's format.
+                let boot_id = Os::boot_id()? + "\n";
+                AppliedTimesFile::open(&dir, &cluster_id, boot_id.as_bytes(), now)
             })
             .await;
         let (file, restored) = opened.inspect_err(|error| {

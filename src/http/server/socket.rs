@@ -10,7 +10,7 @@ use tokio_rustls::server::TlsStream;
 
 use sidelock_config::limits;
 use sidelock_platform::accept_loop::SocketListener;
-use sidelock_table::duration::millis_u32;
+use sidelock_platform::os::{OperatingSystem as _, Os};
 
 const UNSENT_BYTES_MAX: u32 = 16 * 1024;
 
@@ -101,14 +101,13 @@ impl ClientSocket for TlsStream<TcpStream> {
 
 /// The kernel would take megabytes for a client that does not read, and cgroups count them as memory of this process.
 pub(super) fn limit_unsent_bytes(socket: &TcpStream) -> io::Result<()> {
-    socket2::SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
+    Os::limit_unsent_bytes(socket.as_fd(), UNSENT_BYTES_MAX)
 }
 
 /// Makes the kernel probe a silent client. Another machine may disappear without closing its connections.
 pub(super) fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
-    let timeout_ms = millis_u32(limits::KEEPALIVE_TIMEOUT);
     sockopt::set_tcp_keepidle(socket, limits::KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepintvl(socket, limits::KEEPALIVE_INTERVAL)?;
-    sockopt::set_tcp_user_timeout(socket, timeout_ms)?;
+    Os::set_ack_timeout(socket.as_fd(), limits::KEEPALIVE_TIMEOUT)?;
     Ok(sockopt::set_socket_keepalive(socket, true)?)
 }

@@ -11,11 +11,11 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use prost::Message;
-use rustix::fs::{AtFlags, FsWord, StatxFlags, statx};
 
 use super::record::{SavedRecord, SavedState};
 use super::record_codec::{decode_bytes, encode};
 use sidelock_platform::directory_lock::DirectoryLock;
+use sidelock_platform::os::{OperatingSystem as _, Os};
 use sidelock_wire::state;
 
 /// Version of the file format. Files with another version are not read.
@@ -26,8 +26,6 @@ const REWRITE_BYTES_MIN: RangeInclusive<u64> = 1 << 17..=2 << 20;
 const FILE_SYSTEM_DIVISOR: u64 = 32;
 /// The file is rewritten when it has grown by this factor.
 const REWRITE_GROWTH: u64 = 2;
-/// From `linux/magic.h`.
-const TMPFS_MAGIC: FsWord = 0x0102_1994;
 const FILE_NAME: &str = "claims";
 /// Each record starts with its length, a checksum of the length, and a checksum of the record. Without the first
 /// checksum, a damaged length would look like a record that was not completely written.
@@ -104,9 +102,9 @@ impl StateDir {
         dir.join(FILE_NAME).exists()
     }
 
-    /// Whether the directory is on a tmpfs, where no write waits for a device.
+    /// Whether no write to the directory waits for a device, as on a tmpfs.
     pub fn is_in_memory(dir: &Path) -> bool {
-        rustix::fs::statfs(dir).is_ok_and(|it| it.f_type == TMPFS_MAGIC)
+        Os::is_in_memory(dir)
     }
 
     pub fn path(&self) -> &Path {
@@ -214,16 +212,14 @@ pub(super) fn encode_records_into(
 
 /// Identifies this file and this boot.
 fn file_origin(file: &File) -> io::Result<state::Origin> {
-    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-    let flags = StatxFlags::BASIC_STATS | StatxFlags::BTIME;
-    let stat = statx(file, "", AtFlags::EMPTY_PATH, flags)?;
+    let identity = Os::file_identity(file)?;
     Ok(state::Origin {
         format: FORMAT_VERSION,
-        boot_id: boot_id.trim().to_owned(),
-        device: u64::from(stat.stx_dev_major) << 32 | u64::from(stat.stx_dev_minor),
-        inode: stat.stx_ino,
-        born_s: stat.stx_btime.tv_sec,
-        born_ns: stat.stx_btime.tv_nsec,
+        boot_id: Os::boot_id()?,
+        device: identity.device,
+        inode: identity.inode,
+        born_s: identity.created.0,
+        born_ns: identity.created.1,
     })
 }
 

@@ -197,6 +197,10 @@ fn the_lock_is_held_until_all_that_the_command_has_started_has_ended() {
         ),
         (format!("sh -c \"{patient}\"; echo never"), true, 128 + 15),
     ] {
+        // Only Linux shows whose orphan a process of another group is. docs/guide/develop.md states that limit.
+        if cfg!(feature = "portable") && script.contains("timeout") {
+            continue;
+        }
         let sidecar = FakeSidecar::start(Behavior::Good, LEASE_MS);
         let mut run = sidecar
             .run()

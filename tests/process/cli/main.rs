@@ -6,6 +6,7 @@ use sidelock_testkit::cluster::ports;
 
 mod blocked_output;
 mod dev_cluster;
+mod dev_operator;
 mod durable;
 mod files;
 mod flock;

@@ -17,6 +17,8 @@ use crate::panics;
 pub struct Dev {
     process: Child,
     pub url: String,
+    /// The operator address of its node.
+    pub core_url: String,
     log: tempfile::NamedTempFile,
 }
 
@@ -36,9 +38,19 @@ impl Dev {
         let url = line.strip_prefix("Sidelock is ready on ");
         let url = url.expect("the welcome names the address");
         let url = url.replace("localhost", "127.0.0.1");
+        let core_url = lines.find_map(|line| {
+            let line = line.expect("text");
+            Some(line.split_once("--core-url ")?.1.to_owned())
+        });
+        let core_url = core_url.expect("the welcome names the operator address");
         // Read the rest, or the process would block on a full pipe.
         std::thread::spawn(move || std::io::copy(&mut stdout, &mut std::io::sink()));
-        Self { process, url, log }
+        Self {
+            process,
+            url,
+            core_url,
+            log,
+        }
     }
 
     pub fn run_command(&self, arguments: &[&str]) -> Output {
@@ -355,6 +367,19 @@ fn the_socket_has_its_permissions_before_clients_can_connect() {
         .args(["sidecar", "--core", "127.0.0.1:1", "--socket-mode", "0660"])
         .output_in_time();
     assert_eq!(output.expect("it runs").status.code(), Some(64));
+}
+
+#[test]
+fn only_a_node_with_the_portable_implementation_warns_that_it_is_for_development() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    // A file cannot be a data directory, so the node ends by itself.
+    let arguments = ["core", "--node-id", "1", "--peers", "1=127.0.0.1:1"];
+    let mut node = sidelock();
+    node.args(arguments).arg("--data-dir").arg(file.path());
+    let log = text(&node.output_in_time().unwrap().stderr);
+    assert!(log.contains(path(file.path())), "{log}");
+    let warns = log.contains("for development only");
+    assert_eq!(warns, cfg!(feature = "portable"), "{log}");
 }
 
 #[test]

@@ -94,6 +94,18 @@ fn ctrl_c_reaches_the_command_once() {
 }
 
 #[test]
+fn the_lock_is_held_for_a_background_process_on_a_terminal() {
+    // The worker reads a line after its shell has exited. If `run` had ended too, the terminal would be closed.
+    let worker = "(while kill -0 $$ 2>&-; do sleep 0.05; done; echo alone; read line </dev/tty; echo got $line) &";
+    let mut terminal =
+        Terminal::start(&format!("exec $run sh -c 'trap \"\" HUP; {worker} exit 4'"));
+    terminal.wait_for("alone");
+    terminal.type_in("more\n");
+    terminal.wait_for("got more");
+    assert_eq!(terminal.end().1.code(), Some(4));
+}
+
+#[test]
 fn ctrl_c_ends_a_script_and_not_only_its_command() {
     let mut terminal = Terminal::start("bash -c '$run sh -c \"echo ready; read x\"; echo next'");
     terminal.wait_for("ready");

@@ -4,6 +4,7 @@ mod cached;
 mod client_streams;
 mod cuts;
 mod delegations;
+mod dev_defaults;
 mod drain;
 mod durable;
 mod hot_locks;

@@ -9,7 +9,7 @@ seed := $(or $(SEED),$(shell echo $$((RANDOM * 32768 + RANDOM))))
 
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-9s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@. scripts/env && echo "  (build output: $$CARGO_BUILD_BUILD_DIR)"
 
 .PHONY: setup
@@ -31,7 +31,8 @@ PREFIX ?= /usr/local
 .PHONY: install
 install: $(if $(SUDO_USER),,build) ## Install the binary: make install PREFIX=~/.local, or make build && sudo make install
 	@[ -x bin/sidelock ] || { echo "bin/sidelock is missing: run make build first, without sudo" >&2; exit 1; }
-	install -D -m 755 bin/sidelock "$(DESTDIR)$(PREFIX:~/%=$(HOME)/%)/bin/sidelock"
+	mkdir -p "$(DESTDIR)$(PREFIX:~/%=$(HOME)/%)/bin"
+	install -m 755 bin/sidelock "$(DESTDIR)$(PREFIX:~/%=$(HOME)/%)/bin/sidelock"
 
 .PHONY: test
 test: setup ## Run all tests except the slow ones
@@ -84,11 +85,15 @@ demo: build ## Run a demo: twelve workers, a leader that is killed, a late write
 release: build ## Build bin/sidelock-release, fully optimised (20 to 40 minutes; SIDELOCK_PGO=no halves that)
 	@scripts/release
 
+ARCHITECTURES ?= amd64 arm64
+
 .PHONY: dist
-dist: release ## Build everything that a release has into dist/, with checksums
+dist: build ## Build everything that a release has into dist/, with checksums: make dist ARCHITECTURES="amd64 arm64"
+	for architecture in $(ARCHITECTURES); do scripts/release $$architecture; done
 	rm -rf dist
-	scripts/packages-server dist
-	scripts/packages-image dist || [ $$? = 77 ]
+	. scripts/architectures; binaries=$$(for architecture in $(ARCHITECTURES); do release_binary $$architecture; done); \
+		for binary in $$binaries; do scripts/packages-server dist $$binary; done; \
+		scripts/packages-image dist $$binaries
 	for language in python typescript rust go java; do scripts/packages-$$language dist; done
 	cd dist && find . -type f ! -path ./SHA256SUMS -print0 | LC_ALL=C sort -z | xargs -0 sha256sum >SHA256SUMS
 
@@ -119,6 +124,15 @@ chart: build ## Test the Helm chart
 .PHONY: test-k8s
 test-k8s: build ## Run the manual's procedures in a real Kubernetes, as root: make test-k8s PARTS=all|ci|PART...
 	@scripts/k8s bin/sidelock $(or $(PARTS),all)
+
+.PHONY: test-cross
+test-cross: build ## Build the release for the other of amd64 and arm64, and test it in QEMU
+	@scripts/cross bin/sidelock
+
+.PHONY: portable
+portable: setup ## Test the implementation for macOS on Linux, and type-check Sidelock for macOS
+	@scripts/portable
+	@scripts/macos
 
 .PHONY: bench
 bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|contention|figures|full

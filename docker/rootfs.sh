@@ -1,7 +1,8 @@
 #!/bin/sh
 # Creates the files of the image: the binary, the libraries that it needs, a user, and directories for data.
 #   rootfs.sh IN ROOT WRITABLE EPOCH     IN contains sidelock and LICENSE; every file gets the time EPOCH
-# Runs in the stage `rootfs` of the Dockerfile.
+# Runs in the stage `rootfs` of the Dockerfile, and takes the libraries from that system. scripts/packages-image passes them in
+# IN/libraries instead, because they may be for another architecture.
 set -eu
 in=$1 root=$2 writable=$3 epoch=$4
 umask 022
@@ -11,19 +12,24 @@ install -m 755 "$in/sidelock" "$root/sidelock"
 install -m 644 "$in/LICENSE" "$root/usr/share/doc/sidelock/LICENSE"
 
 # The dynamic loader and the libraries, at the same paths as on Debian.
-loaded=$(ldd "$root/sidelock")
-case $loaded in
-    *"not found"*) echo "$loaded" >&2; exit 1 ;;
-esac
-for library in $(echo "$loaded" | grep -o '/[^ ]*'); do
-    cp --dereference --parents --preserve=mode "$library" "$root"
-    # Vulnerability scanners need the package's status, and the libraries' licences require the copyright file.
-    package=$(dpkg -S "$library" "/usr$library" 2>/dev/null | head -n 1 | cut -d : -f 1)
-    [ -n "$package" ] || { echo "$library belongs to no package" >&2; exit 1; }
-    dpkg -s "$package" >"$root/var/lib/dpkg/status.d/$package"
-    cp --dereference --parents --preserve=mode "/usr/share/doc/$package/copyright" "$root"
-done
-cp --dereference --parents --preserve=mode /etc/os-release "$root"
+copy_own_libraries() {
+    loaded=$(ldd "$root/sidelock")
+    case $loaded in
+        *"not found"*) echo "$loaded" >&2; exit 1 ;;
+    esac
+    for library in $(echo "$loaded" | grep -o '/[^ ]*'); do
+        cp --dereference --parents --preserve=mode "$library" "$root"
+        # Vulnerability scanners need the package's status, and the libraries' licences require the copyright file.
+        package=$(dpkg -S "$library" "/usr$library" 2>/dev/null | head -n 1 | cut -d : -f 1)
+        [ -n "$package" ] || { echo "$library belongs to no package" >&2; exit 1; }
+        dpkg -s "$package" >"$root/var/lib/dpkg/status.d/$package"
+        cp --dereference --parents --preserve=mode "/usr/share/doc/$package/copyright" "$root"
+    done
+    cp --dereference --parents --preserve=mode /etc/os-release "$root"
+    # Fails if a library is missing.
+    chroot "$root" /sidelock version
+}
+if [ -d "$in/libraries" ]; then cp -R "$in/libraries/." "$root"; else copy_own_libraries; fi
 
 cat >"$root/etc/passwd" <<'END'
 root:x:0:0:root:/:/sbin/nologin
@@ -40,8 +46,5 @@ mkdir -p "$writable"
 mkdir -m 700 "$writable/data" "$writable/state"
 mkdir -m 755 "$writable/certs"
 mkdir -m 1777 "$writable/tmp"
-
-# Fails if a library is missing.
-chroot "$root" /sidelock version
 
 find "$root" "$writable" -exec touch --no-dereference --date="@$epoch" {} +

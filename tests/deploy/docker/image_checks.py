@@ -118,13 +118,32 @@ def runs_without_privileges(world):
     assert usage.returncode == 0 and "Usage: sidelock" in usage.stdout, usage
 
 
+def listing(world, image):
+    """The mode and the owner of each file."""
+    container, archive = world.docker("create", image), f"{world.directory}/listed.tar"
+    try:
+        world.docker("export", "--output", archive, container)
+    finally:
+        world.docker("rm", container)
+    with tarfile.open(archive) as tar:
+        return {it.name: (it.mode, it.uid, it.gid) for it in tar.getmembers()}
+
+
 def is_released_as_an_archive(world):
-    """`scripts/packages-image` writes an archive. The image in it runs after `docker load`."""
+    """`scripts/packages-image` writes an archive. The image in it runs after `docker load`, and is like that of the Dockerfile."""
     command = [f"{os.path.dirname(__file__)}/../../../scripts/packages-image", world.directory, world.binary]
-    subprocess.run(command, env=world.docker.environment | {"BASE_IMAGE": world.base}, check=True, timeout=180, capture_output=True)
+    subprocess.run(command, check=True, timeout=400)
     [archive] = glob.glob(f"{world.directory}/sidelock-*-image-*.tar.gz")
     name = world.docker("load", "--input", archive).removeprefix("Loaded image: ")
     assert world.docker("run", "--rm", name, "version").startswith("sidelock "), name
+    released, built = (listing(world, image) for image in (name, world.image))
+    assert released == built, released.items() ^ built.items()
+    released, built = (world.docker.inspect(image)["Config"] for image in (name, world.image))
+    for config in (released, built):
+        config.pop("ArgsEscaped", None)  # only Windows reads it
+        for label in ("version", "revision"):
+            del config["Labels"][f"org.opencontainers.image.{label}"]
+    assert released == built, (released, built)
 
 
 def checks_its_health(world):

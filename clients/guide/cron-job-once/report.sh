@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 set -euo pipefail
 url=${SIDELOCK_URL:-http://127.0.0.1:5625}
-id=$(cat /proc/sys/kernel/random/uuid) # a new claim id for each attempt
+id=$(openssl rand -hex 16) # a new claim id for each attempt
 
 answer=$(curl -sS -X PUT "$url/v1/claims/$id" -H 'content-type: application/json' \
     -d '{"lock": "cron/report", "ttl_ms": 300000, "min_hold_ms": 30000}')

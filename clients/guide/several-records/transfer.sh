@@ -2,7 +2,7 @@
 # Moves an amount from one account to another: transfer FROM TO AMOUNT
 set -euo pipefail
 url=${SIDELOCK_URL:-http://127.0.0.1:5625} from=$1 to=$2 amount=$3
-claim=$url/v1/claims/$(cat /proc/sys/kernel/random/uuid) # a new claim id for each attempt
+claim=$url/v1/claims/$(openssl rand -hex 16) # a new claim id for each attempt
 
 answer=$(curl -sS -X PUT "$claim" -H 'content-type: application/json' \
     -d "{\"locks\": [{\"name\": \"$from\"}, {\"name\": \"$to\"}], \"wait_ms\": 30000, \"ttl_ms\": 20000}")

@@ -125,6 +125,11 @@ async fn check_rollback(lost_transfers: usize) {
     cluster.leader().await;
     assert_eq!(claim(&pod, "again", "49").await, 503);
     pod.until_logged(ADVICE).await;
+    // The new leader may reuse a lost term. Its first entries then have the ids of lost ones, and the witness could take over.
+    for _ in 0..10 {
+        let commits = async || cluster.commits(cluster.leader().await).await.then_some(());
+        cluster.until("a commit of the two", commits).await;
+    }
 
     cluster.start(witness, &[]);
     let has_refused = async |node| {

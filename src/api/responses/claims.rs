@@ -88,7 +88,7 @@ pub(crate) struct ClaimBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 9650)]
     safe_for_ms: Option<u64>,
-    /// The end of `safe_for_ms`, in milliseconds of this machine's CLOCK_BOOTTIME.
+    /// The end of `safe_for_ms`, in milliseconds of this machine's CLOCK_BOOTTIME (CLOCK_MONOTONIC on macOS).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 86409650)]
     safe_until_boottime_ms: Option<u64>,

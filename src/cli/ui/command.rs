@@ -21,7 +21,7 @@ use crate::ui::is_loopback_host;
 /// Open the cluster's web page in a browser, with your certificate
 ///
 /// Serves the leader's page on this machine until Ctrl-C, and prints its URL. The URL contains a secret: with it, any user of
-/// this machine can read and break locks with your rights. The browser is $BROWSER, or else xdg-open.
+/// this machine can read and break locks with your rights. The browser is $BROWSER, or else the default browser.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Reach the Helm chart's nodes in this namespace through kubectl, with their own certificate

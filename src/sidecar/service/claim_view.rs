@@ -28,7 +28,7 @@ pub struct ClaimView {
     pub expires_in: Option<Duration>,
     /// How long the claim certainly holds, even if the cluster does not answer any more. Only while granted.
     pub safe_for: Option<Duration>,
-    /// The same as an instant of this kernel's CLOCK_BOOTTIME. Only while granted.
+    /// The same as an instant of this machine's boot clock. Only while granted.
     pub safe_until: Option<Instant>,
     /// How long the claim has waited.
     pub waited: Duration,

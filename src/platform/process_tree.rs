@@ -9,7 +9,7 @@ use super::os::{OperatingSystem as _, Os, Process};
 /// The descendants of this process, which starts one command.
 #[derive(Debug)]
 pub struct ProcessTree {
-    /// Whether orphans become our children. Otherwise, only their group or an earlier search shows that they are the command's.
+    /// Whether orphans become our children. If not, an orphan is recognised by its process group, or by `last_found`.
     adopts_orphans: bool,
     last_found: Mutex<Vec<Process>>,
 }

@@ -175,7 +175,7 @@ impl Child {
 
     /// Also signals processes in other groups, such as those that timeout(1) starts.
     fn signal_all(&self, signal: Signal) {
-        // Once the signal has ended a parent, not every system shows whose its children are.
+        // List them first: on macOS, a child can no longer be traced once the signal has ended its parent.
         let processes = self.processes();
         self.signal(signal);
         for process in processes {

@@ -145,7 +145,7 @@ struct RaftGroupInner {
     timings: RaftTimings,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     has_diverged: AtomicBool,
-    /// This node's side of the latest contradiction.
+    /// This node's entry that another member has most recently contradicted.
     contradicted_entry: std::sync::Mutex<Option<LogId>>,
     log_sizes: LogSizes,
     commit_times: CommitTimes,

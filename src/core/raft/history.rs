@@ -46,8 +46,8 @@ impl<F: Fn(u64) -> Option<LogId>> CommittedLog<F> {
         }
     }
 
-    /// The entry that shows a contradiction to the member that has committed `other`. The last entry would not: if that member
-    /// has fewer entries and an earlier term, the last entry looks like one of a later leader.
+    /// This log's entry at the index of `other`, or its last one if it has none there. The member that has committed `other`
+    /// sees the contradiction in this entry. It could mistake our last entry for that of a later leader.
     pub fn counterpart_of(&self, other: LogId) -> Option<LogId> {
         let last = self.last?;
         (self.entry_at)(other.index.min(last.index)).or(Some(last))

@@ -17,11 +17,11 @@ pub struct Process {
     /// The process group; 0 if it is not known, as for a group outside of our container.
     pub group: i32,
     pub session: i32,
-    /// The time of its start, in a unit of the system. It tells the process from a later one with the same id.
+    /// The start time, in a unit that depends on the system. Distinguishes this process from a later one with the same id.
     pub started: u64,
 }
 
-/// Tells a file from its copies, and from a later file with the same inode.
+/// Distinguishes a file from its copies, and from a later file with the same inode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileIdentity {
     pub device: u64,
@@ -79,7 +79,8 @@ pub trait OperatingSystem {
     /// All visible processes, without those that have ended and only wait for their parent to collect the exit code.
     fn running_processes() -> Vec<Process>;
 
-    /// Those of these signals that this process ignores. It must have no handlers for them yet, and must not ignore SIGCHLD.
+    /// Returns the signals in `signals` that this process ignores. Call it before installing handlers for them, and not while
+    /// SIGCHLD is ignored.
     fn ignored_signals(signals: &[Signal]) -> Vec<Signal>;
 
     /// Whether this process's terminal has sent a signal, as for Ctrl-C. `is_from_kernel` is what its `siginfo` reports.

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
-use rustix::process::{Pid, Signal, getpgid, getpid, kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use rustix::time::ClockId;
 use sysctl::{Ctl, Sysctl};
 use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
@@ -140,14 +140,13 @@ fn describe(process: &sysinfo::Process) -> Option<Process> {
     }
     let number = |id: sysinfo::Pid| id.as_u32().cast_signed();
     let id = Pid::from_raw(number(process.pid()))?;
-    let session = process.session_id().map_or(0, number);
-    // Without a session, the group's id may be 0, which `Pid` cannot hold.
-    let group = (session != 0).then(|| getpgid(Some(id)).ok()).flatten();
+    // A group that comes from the kernel or from another PID namespace has the id 0, which rustix's `getpgid` cannot return.
+    let group = nix::unistd::getpgid(Some(nix::unistd::Pid::from_raw(id.as_raw_pid())));
     Some(Process {
         id,
         parent: process.parent().map_or(0, number),
-        group: Pid::as_raw(group),
-        session,
+        group: group.map_or(0, nix::unistd::Pid::as_raw),
+        session: process.session_id().map_or(0, number),
         started: process.start_time(),
     })
 }

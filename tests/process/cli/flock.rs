@@ -1,6 +1,7 @@
 //! Compares `sidelock run` with flock(1): what the command inherits, what it leaves behind, how it ends.
 
 use std::io::Write;
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Signal, kill_process, test_kill_process};
@@ -205,6 +206,8 @@ fn the_lock_is_held_until_all_that_the_command_has_started_has_ended() {
         let mut run = sidecar
             .run()
             .args(["--ttl", "500ms", "x", "--", "sh", "-c", &script])
+            // As a shell starts a job. If the tests have a terminal, the portable build finds orphans by this group.
+            .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

@@ -56,6 +56,12 @@ class Stages(InFolder):
                         "echo 0 passed, 1 failed, 0 ignored"):
             self.expect(self.stage(command), 1, "FAILED", "end\n0 passed, 1 failed")
 
+    def test_the_summary_names_the_first_failure_of_a_long_log(self):
+        for failure in ("1.0 s  FAILED  a check", "a thread panicked at a line"):
+            stage = self.stage(f"echo '{failure}'; seq 100; exit 1")
+            self.expect(stage, 1, f"--- name\n{failure}\n1\n2\n3\n4\n5\nend\n")
+        self.expect(self.stage("seq 100; exit 1"), 1, "--- name\n95\n", "100\nend\n")
+
     def script(self, lines):
         return ["bash", "-uc", f'. "$0"; begin_stages "$1"; {lines}; end_stages end', ROOT / "scripts/stages", self.folder]
 

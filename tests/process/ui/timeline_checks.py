@@ -7,6 +7,7 @@ import functools
 import json
 import re
 import subprocess
+import time
 import urllib.parse
 
 from browser import open_page, wait_until_equal
@@ -14,10 +15,11 @@ from checks import check, disruptive_check, replay_of_backup
 from incident import CART, CART_GRANTS, ORDER, REFUSED_TRIES, STOCK, TRACE_URL
 from pykit import lock_path
 from pykit.production import NAME_PREFIX
-from workload import hold
+from workload import hold, release
 
 # On a slow machine, the incident leaves the last five minutes.
 ALL = "#last=1h"
+LATE_SECONDS = 4
 ORDER_LANES = {
     "billing · month-end": ["break", "cycle", "hold", "wait"],
     "checkout": ["hold", "wait"],
@@ -37,6 +39,17 @@ READ_CENTER = """
   lane.scrollIntoView({block: 'nearest'});
   const box = lane.querySelector(`.bar.${kind}`).getBoundingClientRect();
   return [box.x + box.width / 2, box.y + box.height / 2];
+}
+"""
+# Once `window.delayed` is a list, each response with records of the table waits there until its function is called.
+DELAY_HISTORY = """
+{
+  const plain = window.fetch;
+  window.fetch = async (url, ...options) => {
+    const response = await plain(url, ...options);
+    if (window.delayed && /source=table/.test(url) && !/cluster=/.test(url)) await new Promise((go) => window.delayed.push(go));
+    return response;
+  };
 }
 """
 
@@ -154,6 +167,27 @@ def holder_is_named_with_process_and_call_site(env):
 
 
 @check
+def hold_does_not_grow_while_the_history_is_late(env):
+    sidecar = env.incident().a
+    with open_page(env.browser, sidecar, "#lock=payroll", script=DELAY_HISTORY) as ui:
+        hold(sidecar, "p-1", "payroll", owner="salaries")
+        click_bar(ui, "payroll", "salaries", "hold")
+        ui.page.evaluate("window.delayed = []")
+        wait_until_equal(1, lambda: ui.page.evaluate("window.delayed.length"))
+        release(sidecar, "p-1")
+        time.sleep(LATE_SECONDS)
+        ui.page.evaluate("window.delayed[0]()")
+        # The page draws before it loads again.
+        wait_until_equal(2, lambda: ui.page.evaluate("window.delayed.length"))
+        assert "still holds it" in ui.text("#timeline-sentence")
+        shown_ms = ui.rows("#timeline-details")[0][2]
+        ui.page.evaluate("window.delayed[1](); window.delayed = null")
+        wait_until_equal(True, lambda: "then released" in ui.text("#timeline-sentence"))
+        held_ms = ui.rows("#timeline-details")[0][2]
+        assert shown_ms < held_ms + LATE_SECONDS * 1000 / 2, (shown_ms, held_ms)
+
+
+@check
 def invalid_trace_url_is_refused(env):
     for url, cause in (("javascript:show('{trace_id}')", "http://"), ("https://traces.example.com/", "must contain")):
         done = run_command(env, "replay", "no-such-file", "--trace-url", url)
@@ -217,6 +251,6 @@ def nodes_agree_on_times_after_one_has_lagged(env):
     hold(env.sidecar_2, "late-1", "late", wait_ms=30_000)
     node.start()
     node.wait_until_ready()
-    [time] = times(env.sidecar_2, "late")
-    assert time is not None
-    wait_until_equal([time], lambda: times(node, f"{NAME_PREFIX}late"))
+    [granted] = times(env.sidecar_2, "late")
+    assert granted is not None
+    wait_until_equal([granted], lambda: times(node, f"{NAME_PREFIX}late"))

@@ -50,6 +50,8 @@ export class TimelinePanel {
   #range = { from: 0, to: 1 };
   /** By the server's clock. In a replay, the time of its revision. */
   #now = 0;
+  /** The time that the loaded records describe. Bars end here at the latest, because a later end may not be loaded yet. */
+  #loadedUntil = 0;
   #dueAt = 0;
   #showDetails = createDetails(part('details'));
 
@@ -58,7 +60,7 @@ export class TimelinePanel {
     followPointer({ lanes: part('lanes'), axis: part('axis'), brush: part('brush') }, {
       select: (span) => this.#select(span),
       zoom: (left, right) => this.#zoom(left, right),
-      describe: (span) => describeSpan(span, this.#now),
+      describe: (span) => describeSpan(span, this.#loadedUntil),
     });
     addEventListener('hashchange', () => this.#followUrl());
     // Drawing can add a scroll bar, which must not happen during the observer's call.
@@ -127,12 +129,15 @@ export class TimelinePanel {
     }
     const feed = this.#feed;
     if (feed.isLoading) return;
-    await feed.load(this.#overview.mode !== undefined, this.#now);
+    let until = this.#now;
+    await feed.load(this.#overview.mode !== undefined, until);
     if (feed !== this.#feed) return;
     const began = performance.now();
     this.#history = buildSpans(feed);
     // Records can be newer than the last overview, and the leader's clock can be ahead.
-    for (const { start, end } of this.#history.spans) this.#now = Math.max(this.#now, end === Infinity ? start : end);
+    for (const { start, end } of this.#history.spans) until = Math.max(until, end === Infinity ? start : end);
+    this.#now = Math.max(this.#now, until);
+    this.#loadedUntil = Math.min(until, feed.lagsAt);
     this.#draw();
     this.#dueAt = began + Math.min(PAUSE_MAX_MS, (performance.now() - began) * PAUSE_PER_DRAWING_TIME);
   }
@@ -140,7 +145,7 @@ export class TimelinePanel {
   #draw() {
     if (!this.#overview) return;
     const { lock, prefix = '', span: id } = readUrlState();
-    const now = this.#now;
+    const now = this.#loadedUntil;
     const spans = this.#history.spans.filter((span) => (lock ? span.lock === lock : span.lock.startsWith(prefix)));
     const wanted = this.#wantedRange();
     const range = this.#range = wanted.period ? withoutEmptyStart(wanted, spans) : wanted;
@@ -161,7 +166,7 @@ export class TimelinePanel {
     }
     part('period').value = wanted.period;
     part('now').disabled = wanted.period !== '';
-    setText(part('range'), now ? `${formatTime(range.from).slice(0, 10)} UTC, ${formatDuration(range.to - range.from)}` : '');
+    setText(part('range'), this.#now ? `${formatTime(range.from).slice(0, 10)} UTC, ${formatDuration(range.to - range.from)}` : '');
     this.#showRemarks(total - shown.length);
   }
 
@@ -173,7 +178,7 @@ export class TimelinePanel {
     setText(part('status'), problems.join(' '));
     part('status').hidden = problems.length === 0;
     part('empty').hidden = this.#groups.length > 0 || problems.length > 0;
-    setText(part('empty'), isLoaded ? 'The history has no claims in this time.' : 'Loading the history…');
+    setText(part('empty'), isLoaded && !isBehind ? 'The history has no claims in this time.' : 'Loading the history…');
     part('blameless').hidden = this.#groups.length === 0 || part('ranking').children.length > 0;
     const { lock, prefix = '' } = readUrlState();
     setText(part('remarks'), [

@@ -43,6 +43,8 @@ export class HistoryFeed {
    * @type {{locks: LockState[], before: number}}
    */
   census = { locks: [], before: -Infinity };
+  /** The time of the last loaded record of the log that lags most. Infinity if no claim's end is left to load. */
+  lagsAt = Infinity;
   isBehind = false;
   isLoaded = false;
   isLoading = false;
@@ -88,6 +90,7 @@ export class HistoryFeed {
   async load(isSidecar, now) {
     this.isLoading = true;
     this.isBehind = false;
+    this.lagsAt = Infinity;
     await this.#loadLocks(now);
     const loadCluster = async (/** @type {string} */ cluster) => {
       try {
@@ -145,5 +148,7 @@ export class HistoryFeed {
       if (page.next_cursor === undefined) return;
     }
     this.isBehind = true;
+    const newest = source === 'table' ? Date.parse([...log.items.values()].at(-1)?.time ?? '') : NaN;
+    if (newest < this.lagsAt) this.lagsAt = newest;
   }
 }

@@ -281,7 +281,7 @@ impl Proposer {
                 biased;
                 changed = leadership.wait_for(|it| it.serving != serving) => changed.is_err(),
                 () = self.propose_entries(&group, &mut unproposed), if serving => false,
-                () = self.reject_commands(), if !serving => false,
+                () = self.reject_commands(&group), if !serving => false,
             };
             for reply_to in unproposed.receivers {
                 reply_to.fail(ProposeError::NotLeader);
@@ -363,8 +363,10 @@ impl Proposer {
         }
     }
 
-    async fn reject_commands(&self) {
-        loop {
+    /// Returns once this node serves. A stream can learn that and queue a request before the notification reaches this task.
+    async fn reject_commands(&self, group: &RaftGroup) {
+        let leadership = group.leadership();
+        while !leadership.borrow().serving {
             self.reject_all();
             self.wait_for_commands().await;
         }

@@ -19,11 +19,11 @@ use super::policy_sender::PolicySender;
 use super::proposer::{RequestFailure, RequestOrigin};
 use super::queries;
 use super::replicated_table::ReplicatedTable;
-use super::replies::error_reply;
+use super::replies::{error_reply, needs_leader};
 use super::running_queries::{QueryTurn, RunningQueries};
 use super::stream_outbox::{StreamEnd, StreamOutbox};
 use super::stream_permits::StreamPermit;
-use super::stream_timers::StreamTimers;
+use super::stream_timers::{DueFrame, StreamTimers};
 use crate::auth::access::Rights;
 use crate::auth::access_watch::{AccessChange, AccessWatch};
 use crate::auth::holder_rights::sidecar_label;
@@ -179,6 +179,8 @@ impl SidecarStream {
             if self.leader_due || self.trust_bundle_due {
                 return Ok(Some(self.leader_frame()));
             }
+            // A sidecar that waits for its session would take a repeated status for a failed open.
+            let may_invite = self.pending_open.is_none();
             tokio::select! {
                 biased;
                 changed = self.leadership.changed() => match changed {
@@ -204,7 +206,10 @@ impl SidecarStream {
                     Some(frame) => self.receive_frame(frame?).await?,
                     None => return Ok(None),
                 },
-                () = self.timers.heartbeat_due() => return Ok(Some(self.empty_frame())),
+                due = self.timers.frame_due(may_invite) => match due {
+                    DueFrame::Heartbeat => return Ok(Some(self.empty_frame())),
+                    DueFrame::RetryInvitation => self.leader_due = self.leadership.borrow().serving,
+                },
                 turn = self.reads.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
             }
         }
@@ -729,6 +734,13 @@ impl SidecarStream {
         };
         match filled {
             Ok(has_messages) => {
+                // A sidecar sends a refused request to this node again only after its next status. A leader refuses some too,
+                // for example after one slow round of heartbeats, and its status may then not change for days.
+                if let Some(refusal) = frame.queries.iter().find(|it| needs_leader(it)) {
+                    let (identity, is_leader) = (&*self.identity, self.leadership.borrow().serving);
+                    tracing::debug!(identity, is_leader, error = ?refusal.reply, "request refused");
+                    self.timers.record_refusal();
+                }
                 redact::frame(&self.sidecar.rights, &mut frame);
                 Ok(has_messages.then_some(frame))
             }

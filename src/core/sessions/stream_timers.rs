@@ -1,13 +1,25 @@
-//! The times of one stream: when it owes a heartbeat, and whether a renewal can wait for the next log entry.
+//! The times of one stream: when it owes a heartbeat or an invitation to retry, and whether a renewal can wait for the next log entry.
 
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::proposer::RENEWAL_DELAY_MAX;
 use crate::timings::timer_now;
 use sidelock_wire::HEARTBEAT_INTERVAL;
+
+/// From a refusal to the invitation to retry. It bounds how often a request is repeated if the cause lasts.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A frame that a stream sends because time has passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DueFrame {
+    Heartbeat,
+    /// The leader's status, at which the sidecar sends refused requests again.
+    RetryInvitation,
+}
 
 #[derive(Debug)]
 pub struct StreamTimers {
@@ -15,6 +27,7 @@ pub struct StreamTimers {
     wants_heartbeats: bool,
     /// May be due earlier than the heartbeat, so that a busy stream does not set it for each frame.
     heartbeat: Option<Pin<Box<Sleep>>>,
+    retry: Option<Pin<Box<Sleep>>>,
     /// Until then, the next renewal is early. `None` before the first renewal of an attached session.
     early_until: Option<Instant>,
     session_ttl: Duration,
@@ -26,6 +39,7 @@ impl StreamTimers {
             sent_at: timer_now(),
             wants_heartbeats: false,
             heartbeat: None,
+            retry: None,
             early_until: None,
             session_ttl: Duration::ZERO,
         }
@@ -39,18 +53,31 @@ impl StreamTimers {
         self.wants_heartbeats = wants_heartbeats;
     }
 
+    /// Later refusals do not postpone the invitation.
+    pub fn record_refusal(&mut self) {
+        self.retry
+            .get_or_insert_with(|| Box::pin(sleep_until(timer_now() + RETRY_PAUSE)));
+    }
+
     /// Returns when the stream must send a frame. Safe to cancel.
-    pub async fn heartbeat_due(&mut self) {
-        if !self.wants_heartbeats {
-            return std::future::pending().await;
+    pub async fn frame_due(&mut self, may_invite: bool) -> DueFrame {
+        let (timer, due) = (&mut self.heartbeat, self.sent_at + HEARTBEAT_INTERVAL);
+        let heartbeat = async {
+            let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
+            timer.as_mut().await;
+            timer.as_mut().reset(due);
+            timer.await;
+        };
+        let retry = OptionFuture::from(self.retry.as_mut().filter(|_| may_invite));
+        tokio::select! {
+            biased;
+            Some(()) = retry => {
+                self.retry = None;
+                DueFrame::RetryInvitation
+            }
+            () = heartbeat, if self.wants_heartbeats => DueFrame::Heartbeat,
+            else => std::future::pending().await,
         }
-        let due = self.sent_at + HEARTBEAT_INTERVAL;
-        let timer = self
-            .heartbeat
-            .get_or_insert_with(|| Box::pin(sleep_until(due)));
-        timer.as_mut().await;
-        timer.as_mut().reset(due);
-        timer.await;
     }
 
     pub fn record_attach(&mut self, session_ttl: Duration) {

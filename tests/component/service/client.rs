@@ -222,6 +222,15 @@ impl Client {
         self.reply(seq).await
     }
 
+    /// Waits for a status of the node that follows all frames read so far.
+    pub async fn next_status(&mut self) -> v1::Leader {
+        self.leaders.clear();
+        while self.leaders.is_empty() {
+            self.read().await.expect("a leader frame");
+        }
+        self.leaders.remove(0)
+    }
+
     pub async fn event(&mut self) -> v1::event::Event {
         while self.events.is_empty() {
             self.read().await.expect("an event");

@@ -432,3 +432,32 @@ async fn waiters_tries_and_reads_do_not_wait_until_the_sweep_reaches_their_lock(
         "{reply:?}"
     );
 }
+
+#[tokio::test]
+async fn a_leader_repeats_its_status_after_each_refusal_so_that_the_sidecar_retries() {
+    let cluster = cluster().await;
+    let mut client = Client::connect(&cluster).await;
+    let v1::operation::Operation::Acquire(acquire) = acquire_operation(1, "a", false) else {
+        panic!("not a claim");
+    };
+    let take = Query::Durable(v1::DurableRequest {
+        request: Some(v1::durable_request::Request::Take(v1::TakeDurable {
+            acquire: Some(acquire),
+            attempt: 1,
+            ttl_ms: LONG_MS,
+            ..v1::TakeDurable::default()
+        })),
+    });
+    for _ in 0..2 {
+        // The stream has no session yet.
+        let id = client.query(true, take.clone()).await;
+        let refusal = Reply::Error(v1::QueryError::NotLeader.into());
+        assert_eq!(client.answer(id).await.reply, Some(refusal));
+        let status = client.next_status().await;
+        assert!(status.serving && !status.open_failed, "{status:?}");
+    }
+    client.attach(1, LONG_MS).await;
+    let id = client.query(true, take).await;
+    let reply = client.answer(id).await.reply;
+    assert!(matches!(reply, Some(Reply::Durable(_))), "{reply:?}");
+}

@@ -1,6 +1,7 @@
 //! `sidelock run`: exit codes, environment, signals, and the end of the command when the lock is lost.
 
 use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
@@ -182,6 +183,8 @@ fn signals_are_forwarded_to_the_command() {
         let script = format!("trap 'exit 5' {name}; echo ready; while :; do sleep 0.05; done");
         let mut run = with_default_signals(&sidecar.run())
             .args(["x", "--", "sh", "-c", &script])
+            // In the foreground of a terminal, the portable build would take SIGINT for Ctrl-C.
+            .process_group(0)
             .stdout(Stdio::piped())
             .spawn()
             .expect("it starts");

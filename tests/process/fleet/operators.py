@@ -227,7 +227,8 @@ def unread_bytes(pipe):
 
 class Interruptions(FleetTest):
     def test_a_signal_stops_a_rebalance_only_while_every_slot_is_served(self):
-        command = [BINARY, "fleet", "rebalance", *self.main.arguments()]
+        # In the background of a script, SIGINT is ignored, and the command would inherit that.
+        command = ["env", "--default-signal", BINARY, "fleet", "rebalance", *self.main.arguments()]
         # The command stops at a full pipe. With room for a few lines, slots are left for all rounds, however late the signal comes.
         pipe_bytes, filler = 4096, b"." * 3900
         for _ in range(5):

@@ -363,7 +363,7 @@ impl Proposer {
         }
     }
 
-    /// Returns once this node serves. A stream can learn that and queue a request before the notification reaches this task.
+    /// Returns once this node serves. A stream may see the new leadership, and queue a request, before this task is notified.
     async fn reject_commands(&self, group: &RaftGroup) {
         let leadership = group.leadership();
         while !leadership.borrow().serving {

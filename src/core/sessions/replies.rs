@@ -26,7 +26,7 @@ pub(super) fn error_reply(id: u64, error: v1::QueryError) -> v1::QueryReply {
     }
 }
 
-/// Whether the sidecar keeps the request, for a leader with a quorum.
+/// Whether this is a refusal that the sidecar retries at a leader with a quorum.
 pub(super) fn needs_leader(reply: &v1::QueryReply) -> bool {
     let errors = [v1::QueryError::NotLeader, v1::QueryError::NoQuorum];
     matches!(reply.reply, Some(Reply::Error(code)) if errors.map(i32::from).contains(&code))

@@ -179,8 +179,8 @@ impl SidecarStream {
             if self.leader_due || self.trust_bundle_due {
                 return Ok(Some(self.leader_frame()));
             }
-            // A sidecar that waits for its session would take a repeated status for a failed open.
-            let may_invite = self.pending_open.is_none();
+            // While a sidecar waits for its session, it treats a repeated status as a failed open.
+            let may_repeat_status = self.pending_open.is_none();
             tokio::select! {
                 biased;
                 changed = self.leadership.changed() => match changed {
@@ -206,9 +206,9 @@ impl SidecarStream {
                     Some(frame) => self.receive_frame(frame?).await?,
                     None => return Ok(None),
                 },
-                due = self.timers.frame_due(may_invite) => match due {
+                due = self.timers.frame_due(may_repeat_status) => match due {
                     DueFrame::Heartbeat => return Ok(Some(self.empty_frame())),
-                    DueFrame::RetryInvitation => self.leader_due = self.leadership.borrow().serving,
+                    DueFrame::LeaderStatus => self.leader_due = self.leadership.borrow().serving,
                 },
                 turn = self.reads.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
             }
@@ -734,8 +734,7 @@ impl SidecarStream {
         };
         match filled {
             Ok(has_messages) => {
-                // A sidecar sends a refused request to this node again only after its next status. A leader refuses some too,
-                // for example after one slow round of heartbeats, and its status may then not change for days.
+                // The sidecar retries at this node only after the node's next status, and a stable leader would send none: rule S16.
                 if let Some(refusal) = frame.queries.iter().find(|it| needs_leader(it)) {
                     let (identity, is_leader) = (&*self.identity, self.leadership.borrow().serving);
                     tracing::debug!(identity, is_leader, error = ?refusal.reply, "request refused");

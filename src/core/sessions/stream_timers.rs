@@ -1,4 +1,4 @@
-//! The times of one stream: when it owes a heartbeat or an invitation to retry, and whether a renewal can wait for the next log entry.
+//! The times of one stream: when it owes a heartbeat or the leader's status, and whether a renewal can wait for the next log entry.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use super::proposer::RENEWAL_DELAY_MAX;
 use crate::timings::timer_now;
 use sidelock_wire::HEARTBEAT_INTERVAL;
 
-/// From a refusal to the invitation to retry. It bounds how often a request is repeated if the cause lasts.
+/// The leader repeats its status this long after a refusal. If the cause lasts, this limits the rate of retries.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A frame that a stream sends because time has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DueFrame {
     Heartbeat,
-    /// The leader's status, at which the sidecar sends refused requests again.
-    RetryInvitation,
+    /// Makes the sidecar send refused requests again: rule S16.
+    LeaderStatus,
 }
 
 #[derive(Debug)]
@@ -53,14 +53,14 @@ impl StreamTimers {
         self.wants_heartbeats = wants_heartbeats;
     }
 
-    /// Later refusals do not postpone the invitation.
+    /// Schedules [`DueFrame::LeaderStatus`]. Later refusals do not postpone it.
     pub fn record_refusal(&mut self) {
         self.retry
             .get_or_insert_with(|| Box::pin(sleep_until(timer_now() + RETRY_PAUSE)));
     }
 
     /// Returns when the stream must send a frame. Safe to cancel.
-    pub async fn frame_due(&mut self, may_invite: bool) -> DueFrame {
+    pub async fn frame_due(&mut self, may_repeat_status: bool) -> DueFrame {
         let (timer, due) = (&mut self.heartbeat, self.sent_at + HEARTBEAT_INTERVAL);
         let heartbeat = async {
             let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
@@ -68,12 +68,12 @@ impl StreamTimers {
             timer.as_mut().reset(due);
             timer.await;
         };
-        let retry = OptionFuture::from(self.retry.as_mut().filter(|_| may_invite));
+        let retry = OptionFuture::from(self.retry.as_mut().filter(|_| may_repeat_status));
         tokio::select! {
             biased;
             Some(()) = retry => {
                 self.retry = None;
-                DueFrame::RetryInvitation
+                DueFrame::LeaderStatus
             }
             () = heartbeat, if self.wants_heartbeats => DueFrame::Heartbeat,
             else => std::future::pending().await,

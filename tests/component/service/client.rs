@@ -222,7 +222,7 @@ impl Client {
         self.reply(seq).await
     }
 
-    /// Waits for a status of the node that follows all frames read so far.
+    /// Waits for the node's next status. Ignores those that were read before.
     pub async fn next_status(&mut self) -> v1::Leader {
         self.leaders.clear();
         while self.leaders.is_empty() {

@@ -183,7 +183,7 @@ fn signals_are_forwarded_to_the_command() {
         let script = format!("trap 'exit 5' {name}; echo ready; while :; do sleep 0.05; done");
         let mut run = with_default_signals(&sidecar.run())
             .args(["x", "--", "sh", "-c", &script])
-            // In the foreground of a terminal, the portable build would take SIGINT for Ctrl-C.
+            // In the foreground of a terminal, the portable build would treat SIGINT as Ctrl-C, and not forward it.
             .process_group(0)
             .stdout(Stdio::piped())
             .spawn()

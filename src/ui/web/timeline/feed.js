@@ -43,7 +43,7 @@ export class HistoryFeed {
    * @type {{locks: LockState[], before: number}}
    */
   census = { locks: [], before: -Infinity };
-  /** The time of the last loaded record of the log that lags most. Infinity if no claim's end is left to load. */
+  /** The time up to which all clusters' records of claims are loaded. Infinity if the feed has caught up with them. */
   lagsAt = Infinity;
   isBehind = false;
   isLoaded = false;

@@ -38,7 +38,8 @@ async fn redis(address: &str, command: &str) -> String {
 
 /// Opens long polls until the sidecar refuses reads.
 async fn fill_with_polls(pod: &Pod) -> Vec<UnixStream> {
-    let poll = "GET /v1/locks/watched?wait_revision=1000000&wait_ms=60000 HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    // On a busy machine, opening all polls takes minutes. A poll that has ended would only occupy a connection.
+    let poll = "GET /v1/locks/watched?wait_revision=1000000&wait_ms=3600000 HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let mut polls = Vec::new();
     // The reads that look for the refusal can take the place of a poll.
     let is_full = async || {

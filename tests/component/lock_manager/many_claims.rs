@@ -7,13 +7,22 @@ use rand::{Rng, SeedableRng};
 
 use crate::test_bench::{Bench, request};
 
-/// Renews a million claims in random order, and then each once more. Every claim must end exactly with its lease.
 #[test]
+fn forty_thousand_live_claims() {
+    check_leases(40_000);
+}
+
+#[test]
+#[ignore = "slow: two minutes of one core"]
 fn a_million_live_claims() {
-    const CLAIMS: u64 = 1_000_000;
+    check_leases(1_000_000);
+}
+
+/// Renews claims in random order, and then each once more. Every claim must end exactly with its lease.
+fn check_leases(count: u64) {
     const BATCH: u64 = 4_000;
     let mut bench = Bench::open();
-    for batch in 0..CLAIMS / BATCH {
+    for batch in 0..count / BATCH {
         for n in 0..BATCH {
             let name = format!("c{}", batch * BATCH + n);
             let mut claim_request = request("a");
@@ -36,24 +45,24 @@ fn a_million_live_claims() {
         }
         bench.responses.clear();
     }
-    assert_eq!(bench.manager.live_claims(), CLAIMS);
+    assert_eq!(bench.manager.live_claims(), count);
     let mut rng = StdRng::seed_from_u64(1);
-    for _ in 0..CLAIMS / 5 {
-        let name = format!("c{}", rng.random_range(0..CLAIMS));
+    for _ in 0..count / 5 {
+        let name = format!("c{}", rng.random_range(0..count));
         let claim = crate::test_bench::id(&name);
         let ttl = Duration::from_millis(rng.random_range(5_000..3_600_000));
         bench.step(|manager, now| manager.renew_claim(now, &claim, Some(ttl), None));
     }
-    assert_eq!(bench.manager.live_claims(), CLAIMS);
-    for n in 0..CLAIMS {
+    assert_eq!(bench.manager.live_claims(), count);
+    for n in 0..count {
         let claim = crate::test_bench::id(&format!("c{n}"));
         let ttl = Duration::from_millis(5_000 + n % 4_000);
         bench.step(|manager, now| manager.renew_claim(now, &claim, Some(ttl), None));
     }
     bench.pass(4_999);
-    assert_eq!(bench.manager.live_claims(), CLAIMS);
+    assert_eq!(bench.manager.live_claims(), count);
     bench.pass(2_000);
-    assert_eq!(bench.manager.live_claims(), CLAIMS / 2);
+    assert_eq!(bench.manager.live_claims(), count / 2);
     bench.pass(2_000);
     assert_eq!(bench.manager.live_claims(), 0);
 }

@@ -87,6 +87,8 @@ mutants! {
     RepliesNotKept by "model",
     /// After a broken stream, the sidecar does not resend its unanswered operations.
     NotSentAgain by "sim",
+    /// While the leader lists a session's claims, it misses changes of those that it has already read.
+    ListedClaimsStale by "model",
     /// A restarted sidecar process releases claims that its predecessor still held.
     TakeoverFreesHeld by "sim",
     /// The record of a claim names an operation that was never applied.

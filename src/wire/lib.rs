@@ -25,6 +25,8 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_200);
 pub const SESSION_KEY_HEADER: &str = "sidelock-session-key";
 /// The header of a stream in which a sidecar states its name prefix, for the requests that need no session.
 pub const NAME_PREFIX_HEADER: &str = "sidelock-name-prefix-bin";
+/// The header of a stream with the `fleet_digest` that the sidecar has received last from this cluster, in hexadecimal.
+pub const FLEET_DIGEST_HEADER: &str = "sidelock-fleet-digest";
 
 /// The Raft group that messages and stored keys name. A cluster has only one, but the number stays in both formats, so that
 /// data and nodes of earlier versions remain usable.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
+use super::fleet_map::FleetMap;
 use sidelock_table::Table;
 use sidelock_table::apply::policy_set::POLICIES_MAX;
 use sidelock_table::command::Policy;
@@ -34,7 +35,7 @@ pub struct PolicyFeed {
     /// Removals up to this change are forgotten.
     forgotten_until: u64,
     closing_slots: Arc<[u32]>,
-    fleet: Option<Arc<v1::Fleet>>,
+    fleet: Option<Arc<FleetMap>>,
     /// Counts the changes of the fleet's clusters.
     clusters_version: u64,
     digests: BTreeMap<NameFilter, u64>,
@@ -146,7 +147,7 @@ impl PolicyFeed {
     }
 
     /// The same `Arc` for as long as the fleet and its slots stay the same.
-    pub fn fleet(&mut self, table: &Table) -> Option<Arc<v1::Fleet>> {
+    pub fn fleet(&mut self, table: &Table) -> Option<Arc<FleetMap>> {
         self.refresh_fleet(table);
         self.fleet.clone()
     }
@@ -281,7 +282,7 @@ impl PolicyFeed {
         }
         let slots = table.placement().closing_slots();
         self.closing_slots = slots.map(|(slot, _)| slot.number().into()).collect();
-        let fleet = encode_placement(table.placement());
+        let fleet = encode_placement(table.placement()).map(FleetMap::new);
         if fleet.as_ref() != self.fleet.as_deref() {
             self.fleet = fleet.map(Arc::new);
         }

@@ -1,9 +1,8 @@
 //! Puts into the frames of one stream what its sidecar lacks of the policies, the closures and the fleet.
 
-use std::sync::Arc;
-
 use prost::Message;
 
+use super::fleet_map::KnownFleet;
 use super::policy_feed::{FeedCursor, PolicyFeed};
 use sidelock_table::Table;
 use sidelock_table::id::LOCK_NAME_BYTES_MAX;
@@ -19,12 +18,19 @@ pub struct PolicySender {
     has_subscription: bool,
     /// Of the last whole list of policies.
     policy_digest: Option<u64>,
-    sent_fleet: Option<Arc<v1::Fleet>>,
+    known_fleet: KnownFleet,
     /// See [`PolicyFeed::clusters_version`]. `None` until the first frame after an attach.
     clusters_version: Option<u64>,
 }
 
 impl PolicySender {
+    pub fn new(known_fleet: KnownFleet) -> Self {
+        Self {
+            known_fleet,
+            ..Self::default()
+        }
+    }
+
     /// The sidecar has asked for its session.
     pub fn restart(&mut self, name_prefix: &str, subscription: Option<v1::PolicySubscription>) {
         self.has_subscription = subscription.is_some();
@@ -36,12 +42,11 @@ impl PolicySender {
         (self.policy_digest, self.clusters_version) = (None, None);
     }
 
-    /// The fleet, if it differs from the one that was sent last.
-    pub fn changed_fleet(&mut self, feed: &mut PolicyFeed, table: &Table) -> Option<v1::Fleet> {
-        let fleet = feed.fleet(table)?;
-        let sent = self.sent_fleet.replace(Arc::clone(&fleet));
-        let is_known = sent.is_some_and(|sent| Arc::ptr_eq(&sent, &fleet));
-        (!is_known).then(|| Arc::unwrap_or_clone(fleet))
+    /// Adds to a frame what the sidecar lacks of the fleet's map.
+    pub fn add_fleet(&mut self, feed: &mut PolicyFeed, table: &Table, frame: &mut v1::CoreFrame) {
+        if let Some(current) = feed.fleet(table) {
+            self.known_fleet.fill_frame(current, frame);
+        }
     }
 
     /// Adds the next changes to a frame. Returns whether more follow.
@@ -54,7 +59,7 @@ impl PolicySender {
         // A slot that has moved is no reason to send the map to all sidecars. Those that use the slot are redirected.
         let version = feed.clusters_version();
         if self.clusters_version.replace(version) != Some(version) {
-            frame.fleet = self.changed_fleet(feed, table);
+            self.add_fleet(feed, table, frame);
         }
         let Some(cursor) = &mut self.cursor else {
             return false;

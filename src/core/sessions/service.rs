@@ -7,6 +7,7 @@ use futures::stream::{BoxStream, StreamExt};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::fleet_map::KnownFleet;
 use super::replicated_table::CurrentTable;
 use super::sidecar_stream::{ConnectedSidecar, SidecarStream};
 use super::stream_permits::{StreamPermits, stated_team};
@@ -89,6 +90,7 @@ impl Cluster for SessionService {
             permit: Some(Arc::new(permit)),
             team,
             known_addresses: Some(self.known_addresses.clone()),
+            known_fleet: KnownFleet::of_headers(headers),
         };
         let stream = SidecarStream::new(table, sidecar, request.into_inner());
         let settings = self.settings.clone();

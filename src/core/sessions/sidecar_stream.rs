@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::calls::CallingSidecar;
 use super::claim_reports::ClaimReports;
+use super::fleet_map::KnownFleet;
 use super::leader_telemetry;
 use super::lost_rights::RightsReview;
 use super::policy_sender::PolicySender;
@@ -21,6 +22,7 @@ use super::queries;
 use super::replicated_table::ReplicatedTable;
 use super::replies::{error_reply, needs_leader};
 use super::running_queries::{QueryTurn, RunningQueries};
+use super::session_attach::{AttachStep, SessionAttach, find_or_open, repeat_leave_requests};
 use super::stream_outbox::{StreamEnd, StreamOutbox};
 use super::stream_permits::StreamPermit;
 use super::stream_timers::{DueFrame, StreamTimers};
@@ -34,11 +36,9 @@ use crate::raft::leadership::{Leadership, MemberList, Slowness};
 use crate::raft_codec::{log_id_from_proto, log_id_to_proto};
 use crate::raft_types::LogId;
 use sidelock_config::limits::{ATTEMPTS_REPORTED_MAX, SESSION_TTL_MAX, SIDECAR_NAME_BYTES_MAX};
-use sidelock_table::Table;
-use sidelock_table::command::{Command, OpenSession, Operation, Renewal, SequencedOperation};
+use sidelock_table::command::{OpenSession, Operation, Renewal, SequencedOperation};
 use sidelock_table::duration::millis_u32;
-use sidelock_table::effect::Effect;
-use sidelock_table::id::{Revision, SessionId, SessionKey};
+use sidelock_table::id::{SessionId, SessionKey};
 use sidelock_table::reply::{Reply, SequencedReply};
 use sidelock_table::team::Team;
 use sidelock_table::version::Feature;
@@ -50,9 +50,6 @@ use sidelock_tls::credentials::{CredentialChanges, Credentials};
 use sidelock_wire::convert::{self, ConvertError};
 use sidelock_wire::query_class::QueryClass;
 use sidelock_wire::{FRAME_FULL_BYTES, v1};
-
-/// Far below the number of unread messages that ends a stream.
-const REPEATED_EVENTS_MAX: usize = 65_536;
 
 /// The sidecar at the other end of a stream.
 #[derive(Default)]
@@ -70,6 +67,7 @@ pub struct ConnectedSidecar {
     pub team: Option<Team>,
     /// Where this node reaches other nodes.
     pub known_addresses: Option<watch::Receiver<KnownAddresses>>,
+    pub known_fleet: KnownFleet,
 }
 
 pub struct SidecarStream {
@@ -83,7 +81,7 @@ pub struct SidecarStream {
     incoming: BoxStream<'static, Result<v1::SidecarFrame, Status>>,
     outbox: Arc<StreamOutbox>,
     policy_sender: PolicySender,
-    /// The last frame had a part of a long list of policies.
+    /// The last frame had a part of a long list of policies or claims.
     has_sent_part: bool,
     timers: StreamTimers,
     leadership: watch::Receiver<Leadership>,
@@ -102,8 +100,12 @@ pub struct SidecarStream {
     claim_reports: ClaimReports,
     /// The session that this stream is attached to.
     session: Option<SessionId>,
-    /// A request to open a session that is not answered yet. No further frames are read meanwhile.
+    /// A request to open a session that is not answered yet.
     pending_open: Option<BoxFuture<'static, Result<Reply, RequestFailure>>>,
+    /// Follows the pending open. Lasts for several steps if the session has many claims.
+    pending_attach: Option<Box<SessionAttach>>,
+    /// Runs after an attach.
+    leave_repetition: Option<BoxFuture<'static, ()>>,
     /// Operations that came in the same frame as the pending open.
     parked_operations: Vec<(SequencedOperation, SpanHandle)>,
     /// Runs while the session may have waiters or delegations that its rights do not cover.
@@ -117,13 +119,13 @@ pub struct SidecarStream {
 impl SidecarStream {
     pub fn new(
         table: ReplicatedTable,
-        sidecar: ConnectedSidecar,
+        mut sidecar: ConnectedSidecar,
         incoming: impl Stream<Item = Result<v1::SidecarFrame, Status>> + Send + 'static,
     ) -> Self {
         Self {
             incoming: incoming.boxed(),
             outbox: Arc::default(),
-            policy_sender: PolicySender::default(),
+            policy_sender: PolicySender::new(std::mem::take(&mut sidecar.known_fleet)),
             has_sent_part: false,
             timers: StreamTimers::new(),
             leadership: table.group().leadership(),
@@ -141,6 +143,8 @@ impl SidecarStream {
             identity: Arc::from(""),
             session: None,
             pending_open: None,
+            pending_attach: None,
+            leave_repetition: None,
             parked_operations: Vec::new(),
             rights_review: None,
             calls: RunningQueries::default(),
@@ -180,7 +184,7 @@ impl SidecarStream {
                 return Ok(Some(self.leader_frame()));
             }
             // While a sidecar waits for its session, it treats a repeated status as a failed open.
-            let may_repeat_status = self.pending_open.is_none();
+            let is_opening = self.is_opening();
             tokio::select! {
                 biased;
                 changed = self.leadership.changed() => match changed {
@@ -198,15 +202,17 @@ impl SidecarStream {
                     self.pending_open = None;
                     self.finish_open(opened)?;
                 }
+                () = tokio::task::yield_now(), if self.pending_attach.is_some() => self.continue_attach()?,
+                () = wait_for(&mut self.leave_repetition) => self.leave_repetition = None,
                 () = self.outbox.ready() => if let Some(frame) = self.pending_frame()? {
                     return Ok(Some(frame));
                 },
                 turn = self.calls.next_turn(self.table.telemetry()) => self.finish_turn(turn).await,
-                frame = self.incoming.next(), if self.pending_open.is_none() => match frame {
+                frame = self.incoming.next(), if !is_opening => match frame {
                     Some(frame) => self.receive_frame(frame?).await?,
                     None => return Ok(None),
                 },
-                due = self.timers.frame_due(may_repeat_status) => match due {
+                due = self.timers.frame_due(!is_opening) => match due {
                     DueFrame::Heartbeat => return Ok(Some(self.empty_frame())),
                     DueFrame::LeaderStatus => self.leader_due = self.leadership.borrow().serving,
                 },
@@ -519,10 +525,20 @@ impl SidecarStream {
         reader.read(|table| table.has(Feature::NamePrefixes))
     }
 
+    /// No frames are read meanwhile.
+    fn is_opening(&self) -> bool {
+        self.pending_open.is_some() || self.pending_attach.is_some()
+    }
+
     fn finish_open(&mut self, opened: Result<Reply, RequestFailure>) -> Result<(), Status> {
-        let parked = std::mem::take(&mut self.parked_operations);
         match opened {
-            Ok(Reply::SessionOpened { session, .. }) => self.attach(session)?,
+            Ok(Reply::SessionOpened { session, .. }) => {
+                // Without a key, this node has lost its leadership meanwhile.
+                self.pending_attach = self.session_key.map(|key| {
+                    let (table, outbox) = (self.table.clone(), Arc::clone(&self.outbox));
+                    Box::new(SessionAttach::new(table, key, session, outbox))
+                });
+            }
             Ok(Reply::SessionTakenOver) => {
                 return Err(Status::aborted(
                     "a newer process of this sidecar has taken over the session",
@@ -538,64 +554,39 @@ impl SidecarStream {
                 self.open_failed = true;
             }
         }
+        self.continue_attach()
+    }
+
+    /// Does the next step of the attach, if there is one. Submits the parked operations after the last.
+    fn continue_attach(&mut self) -> Result<(), Status> {
+        match self.pending_attach.as_mut().map(|attach| attach.step()) {
+            Some(AttachStep::Unfinished) => return Ok(()),
+            Some(AttachStep::Attached { session, ttl }) => self.finish_attach(session, ttl),
+            Some(AttachStep::SessionEnded) => {
+                return Err(Status::aborted(
+                    "the session ended while the stream attached to it",
+                ));
+            }
+            Some(AttachStep::Detached) | None => {}
+        }
+        self.pending_attach = None;
         let serving = self.leadership.borrow().serving;
-        for (operation, span) in parked {
+        for (operation, span) in std::mem::take(&mut self.parked_operations) {
             self.submit_operation(serving, operation, span);
         }
         Ok(())
     }
 
-    /// Reads the session's claims and starts to receive its events, both under the table's lock.
-    fn attach(&mut self, session: SessionId) -> Result<(), Status> {
-        let Some(key) = self.session_key else {
-            return Ok(()); // this node has lost its leadership meanwhile
-        };
-        let streams = self.table.dispatcher().streams();
-        let attached = self.table.group().applied_table().read(|table, _| {
-            let snapshot = table.session_snapshot(session)?;
-            let is_attached = streams.attach(key, session, &self.outbox, (&snapshot).into());
-            self.repeat_leave_requests(table, session);
-            Some(is_attached.then_some(snapshot.ttl_ms))
-        });
-        match attached {
-            Some(Some(ttl_ms)) => {
-                self.session = Some(session);
-                self.table.dispatcher().record_attach(session);
-                self.timers
-                    .record_attach(Duration::from_millis(ttl_ms.into()));
-            }
-            Some(None) => {} // a newer stream has taken over, and the outbox ends this one
-            None => {
-                return Err(Status::aborted(
-                    "the session ended while the stream attached to it",
-                ));
-            }
-        }
+    fn finish_attach(&mut self, session: SessionId, ttl: Duration) {
+        self.session = Some(session);
+        self.table.dispatcher().record_attach(session);
+        self.timers.record_attach(ttl);
         tracing::info!(%session, identity = %self.identity, "sidecar attached");
         if self.lapse().is_some() {
             self.log_credential();
         }
+        self.leave_repetition = Some(repeat_leave_requests(self.table.clone(), session).boxed());
         self.rights_review = self.new_rights_review().map(|review| review.run().boxed());
-        Ok(())
-    }
-
-    /// Events of the time without a stream are lost. Revision 0 marks these as repetitions.
-    fn repeat_leave_requests(&self, table: &Table, session: SessionId) {
-        let requests = table.leave_requests_of(session).into_iter();
-        let events =
-            requests
-                .take(REPEATED_EVENTS_MAX)
-                .map(|(claim, request)| Effect::LeaveRequested {
-                    claim,
-                    revision: Revision(0),
-                    grace_ms: self
-                        .table
-                        .reader()
-                        .time_left(request.left_ms, request.since),
-                    reason: request.reason,
-                });
-        let events: Vec<Effect> = events.collect();
-        self.table.dispatcher().streams().send_events(&events);
     }
 
     fn submit_operation(&self, serving: bool, operation: SequencedOperation, span: SpanHandle) {
@@ -619,7 +610,7 @@ impl SidecarStream {
     }
 
     fn detach(&mut self) {
-        self.rights_review = None;
+        (self.rights_review, self.leave_repetition) = (None, None);
         if let Some(key) = self.session_key.take() {
             let session = self.session.take();
             if let Some(session) = session {
@@ -665,7 +656,7 @@ impl SidecarStream {
             false => None,
         };
         let origin = self.table.reader().read(|table| table.origin().clone());
-        v1::CoreFrame {
+        let mut frame = v1::CoreFrame {
             leader: Some(leader),
             trust_bundle: trust_bundle.unwrap_or_default(),
             members: self.changed_members(leadership.members),
@@ -676,7 +667,6 @@ impl SidecarStream {
                 .collect(),
             restored_at: origin.restored_at.0,
             socket_addresses: self.socket_addresses(),
-            fleet: self.changed_fleet(),
             region: self.sidecar.node_region.to_string(),
             identity: self
                 .sidecar
@@ -685,7 +675,9 @@ impl SidecarStream {
                 .map_or_else(String::new, ToString::to_string),
             lapsed_credential: self.lapse().unwrap_or_default().to_owned(),
             ..self.empty_frame()
-        }
+        };
+        self.add_fleet(&mut frame);
+        frame
     }
 
     /// For a sidecar whose name server has old addresses of the members.
@@ -701,10 +693,10 @@ impl SidecarStream {
             .collect()
     }
 
-    fn changed_fleet(&mut self) -> Option<v1::Fleet> {
+    fn add_fleet(&mut self, frame: &mut v1::CoreFrame) {
         let (sender, dispatcher) = (&mut self.policy_sender, self.table.dispatcher());
         let reader = self.table.reader();
-        reader.read(|table| sender.changed_fleet(&mut dispatcher.policy_feed(), table))
+        reader.read(|table| sender.add_fleet(&mut dispatcher.policy_feed(), table, frame));
     }
 
     /// The members, if they have changed since they were last sent.
@@ -740,6 +732,7 @@ impl SidecarStream {
                     tracing::debug!(identity, is_leader, error = ?refusal.reply, "request refused");
                     self.timers.record_refusal();
                 }
+                self.has_sent_part |= frame.attached.as_ref().is_some_and(|it| it.more);
                 redact::frame(&self.sidecar.rights, &mut frame);
                 Ok(has_messages.then_some(frame))
             }
@@ -789,27 +782,6 @@ impl Drop for SidecarStream {
         self.detach();
         self.outbox.end(StreamEnd::Gone);
     }
-}
-
-/// A process that returns to its session changes nothing, so a linearizable read replaces the log entry. After a change of the
-/// leader, that saves all sidecars one or two fsyncs before their next renewal. Operations of an older stream may still commit
-/// afterwards, like any whose outcome is unknown: the sidecar sends them again, and gets their replies then.
-async fn find_or_open(
-    table: ReplicatedTable,
-    open: OpenSession,
-    origin: RequestOrigin,
-) -> Result<Reply, RequestFailure> {
-    let find = || table.reader().read(|table| table.unchanged_by_open(&open));
-    if find().is_some()
-        && table.reader().ensure_linearizable().await.is_ok()
-        && let Some(reply) = find()
-    {
-        return Ok(reply);
-    }
-    table
-        .proposer()
-        .propose(Command::OpenSession(open), &origin)
-        .await
 }
 
 /// Waits for a change of the trusted certificate authorities.

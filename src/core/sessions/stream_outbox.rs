@@ -1,6 +1,6 @@
 //! Outgoing messages of each sidecar's stream, and the current stream of each session.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,8 @@ use prost::Message;
 use tokio::sync::Notify;
 
 use sidelock_table::effect::Effect;
-use sidelock_table::id::{SessionId, SessionKey};
+use sidelock_table::id::{Seq, SessionId, SessionKey};
+use sidelock_table::views::session_listing::ListedSession;
 use sidelock_wire::{FRAME_FULL_BYTES, FrameBudget, convert, v1};
 
 /// Unread messages after which a stream is closed: some seconds of full load. A sidecar that reads at all never gets there.
@@ -41,7 +42,8 @@ pub struct StreamOutbox {
 #[derive(Debug, Default)]
 struct PendingItems {
     end: Option<StreamEnd>,
-    attached: Option<PendingAttach>,
+    /// The part of an attach reply that is not sent yet.
+    attached: Option<ListedSession>,
     /// The sidecar may lack changes of the [`super::policy_feed::PolicyFeed`].
     is_feed_due: bool,
     renewals: VecDeque<v1::RenewalReply>,
@@ -50,28 +52,18 @@ struct PendingItems {
     query_replies: VecDeque<v1::QueryReply>,
 }
 
-/// The part of an attach reply that is not sent yet.
-#[derive(Debug)]
-struct PendingAttach {
-    /// The reply without its claims.
-    header: v1::Attached,
-    claims: VecDeque<v1::AttachedClaim>,
-}
-
-impl PendingAttach {
-    /// Takes as many claims as fit into one frame.
-    fn next_part(&mut self) -> v1::Attached {
-        let mut budget = FrameBudget {
-            items: usize::MAX,
-            bytes: FRAME_FULL_BYTES,
-        };
-        let claims = take_fitting(&mut self.claims, &mut budget);
-        v1::Attached {
-            claims,
-            more: !self.claims.is_empty(),
-            ..self.header.clone()
-        }
+/// Removes as many claims as fit into one frame.
+fn next_part(listed: &mut ListedSession) -> v1::Attached {
+    let (mut part, mut bytes) = (v1::Attached::from(&listed.header), 0);
+    while bytes < FRAME_FULL_BYTES
+        && let Some((_, claim)) = listed.claims.pop_first()
+    {
+        let claim = v1::AttachedClaim::from(&claim);
+        bytes += claim.encoded_len();
+        part.claims.push(claim);
     }
+    part.more = !listed.claims.is_empty();
+    part
 }
 
 impl PendingItems {
@@ -98,8 +90,10 @@ impl StreamOutbox {
         self.push(|pending| pending.is_feed_due = true);
     }
 
+    /// False while an attach reply is being sent.
     pub fn is_feed_due(&self) -> bool {
-        self.lock().is_feed_due
+        let pending = self.lock();
+        pending.is_feed_due && pending.attached.is_none()
     }
 
     /// Whether the changes of the feed may follow the frames so far; they are then no longer due. The end of a closure must not
@@ -121,12 +115,11 @@ impl StreamOutbox {
 
     /// Queues the list of the session's claims, which is sent before everything else. It replaces older events and replies:
     /// they can be those of an earlier session, and the sidecar sends all unanswered operations again.
-    fn attach(&self, mut header: v1::Attached) {
-        let claims = std::mem::take(&mut header.claims).into();
+    fn attach(&self, listed: ListedSession) {
         self.push(|pending| {
             pending.events.clear();
             pending.replies.clear();
-            pending.attached = Some(PendingAttach { header, claims });
+            pending.attached = Some(listed);
             pending.is_feed_due = true;
         });
     }
@@ -178,8 +171,8 @@ impl StreamOutbox {
             items: FRAME_ITEMS_MAX,
             bytes: FRAME_FULL_BYTES,
         };
-        if let Some(attach) = &mut pending.attached {
-            let part = attach.next_part();
+        if let Some(listed) = &mut pending.attached {
+            let part = next_part(listed);
             if !part.more {
                 pending.attached = None;
             }
@@ -227,6 +220,15 @@ pub struct SessionStreams(Mutex<CurrentStreams>);
 struct CurrentStreams {
     by_key: BTreeMap<SessionKey, Arc<StreamOutbox>>,
     by_session: BTreeMap<SessionId, Arc<StreamOutbox>>,
+    /// The stream that is listing a session's claims, and the claims that have changed since its last step.
+    listings: BTreeMap<SessionId, (Arc<StreamOutbox>, BTreeSet<Seq>)>,
+}
+
+impl CurrentStreams {
+    fn is_newest(&self, key: SessionKey, outbox: &Arc<StreamOutbox>) -> bool {
+        let newest = self.by_key.get(&key);
+        newest.is_some_and(|newest| Arc::ptr_eq(newest, outbox))
+    }
 }
 
 impl SessionStreams {
@@ -239,22 +241,46 @@ impl SessionStreams {
         }
     }
 
+    /// Returns the session's claims that effects have named since the previous call, and collects them until
+    /// [`Self::end_listing`]. Call it under the table's lock. `None` unless this is the newest stream for the session.
+    pub fn take_changed_claims(
+        &self,
+        key: SessionKey,
+        session: SessionId,
+        outbox: &Arc<StreamOutbox>,
+    ) -> Option<BTreeSet<Seq>> {
+        let mut current = self.lock();
+        if !current.is_newest(key, outbox) {
+            return None;
+        }
+        let listing = (Arc::clone(outbox), BTreeSet::new());
+        let before = current.listings.insert(session, listing);
+        Some(before.map(|(_, changed)| changed).unwrap_or_default())
+    }
+
+    pub fn end_listing(&self, session: SessionId, outbox: &Arc<StreamOutbox>) {
+        let mut current = self.lock();
+        let listing = current.listings.get(&session);
+        if listing.is_some_and(|(stream, _)| Arc::ptr_eq(stream, outbox)) {
+            current.listings.remove(&session);
+        }
+    }
+
     /// Sends the events of this session to this stream from now on. Call it under the table's lock with the current state
     /// of the session, so that no event is lost or sent twice. Returns false if there is a newer stream for the session.
     pub fn attach(
         &self,
         key: SessionKey,
-        session: SessionId,
         outbox: &Arc<StreamOutbox>,
-        attached: v1::Attached,
+        listed: ListedSession,
     ) -> bool {
         let mut current = self.lock();
-        let newest = current.by_key.get(&key);
-        if !newest.is_some_and(|newest| Arc::ptr_eq(newest, outbox)) {
+        if !current.is_newest(key, outbox) {
             return false;
         }
+        let session = listed.header.session;
         current.by_session.insert(session, Arc::clone(outbox));
-        outbox.attach(attached);
+        outbox.attach(listed);
         true
     }
 
@@ -310,6 +336,9 @@ impl SessionStreams {
             if let Some(outbox) = current.by_session.get(&session) {
                 outbox.push_event(event);
             }
+            if let Some((_, changed)) = current.listings.get_mut(&session) {
+                changed.extend(effect.claim().map(|claim| claim.seq));
+            }
             if let Effect::SessionEnded { session, .. } = effect {
                 current.by_session.remove(session);
             }
@@ -325,14 +354,51 @@ impl SessionStreams {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use sidelock_table::id::{ClaimRef, Generation, RenewalNumber, Revision};
+    use sidelock_table::views::session_snapshot::SessionSnapshot;
+
+    const KEY: SessionKey = SessionKey(1);
+    const SESSION: SessionId = SessionId(2);
+
+    fn empty_session() -> ListedSession {
+        let header = SessionSnapshot {
+            session: SESSION,
+            generation: Generation(1),
+            ttl_ms: 10_000,
+            last_seq: Seq(0),
+            last_renewal: RenewalNumber(0),
+            revision: Revision(1),
+            claims: Vec::new(),
+        };
+        let claims = BTreeMap::new();
+        ListedSession { header, claims }
+    }
+
+    #[test]
+    fn only_the_newest_stream_gets_the_changed_claims() {
+        let streams = SessionStreams::default();
+        let [older, newer] = [(); 2].map(|()| Arc::new(StreamOutbox::default()));
+        let take = |outbox| streams.take_changed_claims(KEY, SESSION, outbox);
+        streams.take_over(KEY, &older);
+        assert_eq!(take(&older), Some(BTreeSet::new()));
+        streams.take_over(KEY, &newer);
+        assert_eq!(take(&newer), Some(BTreeSet::new()));
+        let (session, seq, revision) = (SESSION, Seq(7), Revision(3));
+        let claim = ClaimRef { session, seq };
+        streams.send_events(&[Effect::BreakRequested { claim, revision }]);
+        assert_eq!(take(&older), None);
+        streams.end_listing(SESSION, &older);
+        assert_eq!(take(&newer), Some(BTreeSet::from([seq])));
+        streams.end_listing(SESSION, &newer);
+        assert!(streams.lock().listings.is_empty());
+    }
 
     #[test]
     fn a_new_session_gets_no_replies_of_the_one_before() {
         let (streams, outbox) = (SessionStreams::default(), Arc::new(StreamOutbox::default()));
         outbox.push_reply(v1::OperationReply::default());
-        let key = SessionKey(1);
-        streams.take_over(key, &outbox);
-        assert!(streams.attach(key, SessionId(2), &outbox, v1::Attached::default()));
+        streams.take_over(KEY, &outbox);
+        assert!(streams.attach(KEY, &outbox, empty_session()));
         outbox.push_renewal(v1::RenewalReply::default());
         let frames = [(); 2].map(|()| {
             let mut frame = v1::CoreFrame::default();

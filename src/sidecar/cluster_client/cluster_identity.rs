@@ -45,6 +45,8 @@ struct IdentityState {
     replacement: Option<Arc<str>>,
     /// The latest log entry that the cluster has reported as committed. A leader that lacks it refuses this sidecar.
     last_commit: v1::LogId,
+    /// Of the last map of the fleet that the sidecar has received from this cluster.
+    fleet_digest: Option<u64>,
 }
 
 /// The relation of a node to the sidecar's cluster.
@@ -83,6 +85,14 @@ impl ClusterIdentity {
         }
     }
 
+    pub fn fleet_digest(&self) -> Option<u64> {
+        self.lock().fleet_digest
+    }
+
+    pub fn set_fleet_digest(&self, digest: u64) {
+        self.lock().fleet_digest = Some(digest);
+    }
+
     /// Counts a cluster as related, even if no node of the present one has ever reported its lineage.
     pub fn expect_replacement(&self, id: Arc<str>) {
         self.lock().replacement = Some(id);
@@ -96,7 +106,7 @@ impl ClusterIdentity {
             state.own = ClusterLineage::of_frame(frame);
         }
         if origin == NodeOrigin::Successor {
-            state.last_commit = v1::LogId::default();
+            (state.last_commit, state.fleet_digest) = (v1::LogId::default(), None);
         }
         let commit = frame.last_commit.filter(|_| origin != NodeOrigin::Other);
         if let Some(commit) = commit.filter(|it| it.index > state.last_commit.index) {

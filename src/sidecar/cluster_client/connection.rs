@@ -33,7 +33,9 @@ use sidelock_table::id::SessionKey;
 use sidelock_tls::connector::Connector;
 use sidelock_wire::convert::policy::PolicyChangeParts;
 use sidelock_wire::v1::cluster_client::ClusterClient;
-use sidelock_wire::{FRAME_BYTES_MAX, NAME_PREFIX_HEADER, SESSION_KEY_HEADER, v1};
+use sidelock_wire::{
+    FLEET_DIGEST_HEADER, FRAME_BYTES_MAX, NAME_PREFIX_HEADER, SESSION_KEY_HEADER, v1,
+};
 
 /// A node that takes longer to accept a stream counts as unreachable.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -363,7 +365,11 @@ async fn receive_frames<H: StreamHost>(
             .and_then(|part| policy_parts.add_part(part));
         let named_leader = frame.leader.as_ref().map(|leader| leader.id);
         let is_large = frame.encoded_len() > LARGE_FRAME_BYTES;
+        let fleet_digest = frame.fleet_digest;
         host.receive_frame(stream, codec::decode(frame)?)?;
+        if fleet_digest != 0 {
+            host.cluster_identity().set_fleet_digest(fleet_digest);
+        }
         if is_large {
             // Its requests write their responses, and so free it, before the next frame is decoded.
             tokio::task::yield_now().await;
@@ -406,9 +412,12 @@ pub(super) async fn authorized_request<T>(
     request
         .metadata_mut()
         .insert_bin(NAME_PREFIX_HEADER, prefix);
+    if let Some(digest) = host.cluster_identity().fleet_digest() {
+        let digest = hexadecimal_header(digest);
+        request.metadata_mut().insert(FLEET_DIGEST_HEADER, digest);
+    }
     if options.connector.credentials().is_some() {
-        let key = AsciiMetadataValue::try_from(format!("{:x}", host.session_key().0));
-        let mut key = key.expect("digits are valid in a header");
+        let mut key = hexadecimal_header(host.session_key().0);
         key.set_sensitive(true);
         request.metadata_mut().insert(SESSION_KEY_HEADER, key);
     }
@@ -417,6 +426,10 @@ pub(super) async fn authorized_request<T>(
         request.metadata_mut().insert("authorization", token);
     }
     Ok(request)
+}
+
+fn hexadecimal_header(number: impl std::fmt::LowerHex) -> AsciiMetadataValue {
+    AsciiMetadataValue::try_from(format!("{number:x}")).expect("digits are valid in a header")
 }
 
 /// The value of the `authorization` header. It must not appear in logs.

@@ -9,7 +9,7 @@ use crate::claim::{EndCause, LockRequest};
 use crate::command::Closure;
 use crate::durable::view::LeaveRequest;
 use crate::effect::Effect;
-use crate::id::{ClaimRef, LockName, Revision, SessionId};
+use crate::id::{ClaimRef, LockName, Revision};
 use crate::reply::Refusal;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimStage, HistoryEvent, StoredKey, Table};
@@ -123,15 +123,22 @@ impl Table {
         })
     }
 
-    /// The holders of a session that are asked to leave, for a sidecar that may have missed the events.
-    pub fn leave_requests_of(&self, session: SessionId) -> Vec<(ClaimRef, LeaveRequest)> {
+    /// The holders that are asked to leave among the next `count` claims of a session, for a sidecar that may have missed the
+    /// events. Also returns the claim at which the next page begins.
+    pub fn leave_requests_from(
+        &self,
+        from: ClaimRef,
+        count: usize,
+    ) -> (Vec<(ClaimRef, LeaveRequest)>, Option<ClaimRef>) {
         if self.closures.is_empty() && self.placement.closing_slots().next().is_none() {
-            return Vec::new();
+            return (Vec::new(), None);
         }
-        self.claims_of(session)
+        let mut claims = self.claims_from(from);
+        let requests = (claims.by_ref().take(count))
             .filter(|(_, claim)| matches!(claim.stage, ClaimStage::Holding { .. }))
             .filter_map(|(name, claim)| Some((name, self.leave_request(&claim.locks)?)))
-            .collect()
+            .collect();
+        (requests, claims.next().map(|(name, _)| name))
     }
 
     /// Refuses the waiting claims of a closed lock, and asks its holders to leave. Returns false if the budget of the command

@@ -576,10 +576,18 @@ impl Table {
 
     /// The live claims that its operations have made, by seq. Durable claims are not among them.
     pub fn claims_of(&self, session: SessionId) -> impl Iterator<Item = (ClaimRef, &ClaimRecord)> {
-        let from = ClaimRef {
+        self.claims_from(ClaimRef {
             session,
             seq: Seq(0),
-        };
+        })
+    }
+
+    /// The part of [`Self::claims_of`] that begins at this seq, which must not be that of a durable claim.
+    pub(crate) fn claims_from(
+        &self,
+        from: ClaimRef,
+    ) -> impl Iterator<Item = (ClaimRef, &ClaimRecord)> {
+        let session = from.session;
         let to = ClaimRef {
             session,
             seq: Seq(DURABLE_SEQS - 1),

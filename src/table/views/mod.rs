@@ -3,5 +3,6 @@ pub mod diagnostics;
 pub mod held_locks;
 pub mod locks;
 pub mod name_filter;
+pub mod session_listing;
 pub mod session_snapshot;
 pub mod verify_token;

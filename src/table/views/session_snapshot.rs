@@ -3,7 +3,7 @@
 use crate::id::TokenBlock;
 use crate::id::{ClaimId, ClaimRef, Generation, RenewalNumber, Revision, Seq, SessionId, Token};
 use crate::state::delegation_state::{DelegationState, Recall};
-use crate::state::lock_table::{ClaimStage, Table};
+use crate::state::lock_table::{ClaimRecord, ClaimStage, Table};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionSnapshot {
@@ -53,26 +53,27 @@ impl Table {
         }
     }
 
-    /// `None` if the session does not exist or has ended.
-    pub fn session_snapshot(&self, id: SessionId) -> Option<SessionSnapshot> {
-        let session = self.session(id)?;
-        let claims = self.claims_of(id).map(|(name, claim)| {
-            let (tokens, break_requested) = match &claim.stage {
-                ClaimStage::Waiting { .. } => (Vec::new(), false),
-                ClaimStage::Holding {
-                    tokens,
-                    break_requested,
-                    ..
-                } => (tokens.to_vec(), *break_requested),
-            };
-            ClaimSnapshot {
-                claim: name,
-                claim_id: claim.info.claim_id.clone(),
+    pub(super) fn claim_snapshot(&self, name: ClaimRef, claim: &ClaimRecord) -> ClaimSnapshot {
+        let (tokens, break_requested) = match &claim.stage {
+            ClaimStage::Waiting { .. } => (Vec::new(), false),
+            ClaimStage::Holding {
                 tokens,
                 break_requested,
-                delegation: self.delegation_snapshot(name),
-            }
-        });
+                ..
+            } => (tokens.to_vec(), *break_requested),
+        };
+        ClaimSnapshot {
+            claim: name,
+            claim_id: claim.info.claim_id.clone(),
+            tokens,
+            break_requested,
+            delegation: self.delegation_snapshot(name),
+        }
+    }
+
+    /// The snapshot without its claims.
+    pub(super) fn session_header(&self, id: SessionId) -> Option<SessionSnapshot> {
+        let session = self.session(id)?;
         Some(SessionSnapshot {
             session: id,
             generation: session.generation,
@@ -80,7 +81,19 @@ impl Table {
             last_seq: session.last_seq,
             last_renewal: session.last_renewal,
             revision: self.counters().revision,
+            claims: Vec::new(),
+        })
+    }
+
+    /// `None` if the session does not exist or has ended. The leader uses a [`super::session_listing::SessionListing`]
+    /// instead, because this reads all claims at once.
+    pub fn session_snapshot(&self, id: SessionId) -> Option<SessionSnapshot> {
+        let header = self.session_header(id)?;
+        let claims = self.claims_of(id);
+        let claims = claims.map(|(name, claim)| self.claim_snapshot(name, claim));
+        Some(SessionSnapshot {
             claims: claims.collect(),
+            ..header
         })
     }
 }

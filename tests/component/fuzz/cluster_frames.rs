@@ -44,6 +44,7 @@ pub fn frame(dice: &mut Dice, received: &mut ReceivedFrames) -> v1::CoreFrame {
         members: None,
         policies: None,
         policy_changes: None,
+        fleet_digest: 0,
         sidecar_count: 0,
         overloaded: false,
         predecessors: Vec::new(),

@@ -101,7 +101,18 @@ impl Client {
     }
 
     pub async fn attach(&mut self, key: u8, ttl_ms: u32) -> v1::Attached {
+        self.attach_with(key, ttl_ms, Vec::new()).await
+    }
+
+    /// Sends the operations in the frame that opens the session.
+    pub async fn attach_with(
+        &mut self,
+        key: u8,
+        ttl_ms: u32,
+        operations: Vec<v1::Operation>,
+    ) -> v1::Attached {
         self.send(v1::SidecarFrame {
+            operations,
             open: Some(v1::OpenSession {
                 key: vec![key; 16],
                 ttl_ms,

@@ -1,10 +1,12 @@
 //! Messages of the greatest size that the API permits. A stream ends if it gets a frame of more than 4 MiB.
 
+use serde_json::json;
 use sidelock::core::raft::network::MESSAGE_BYTES_MAX;
 use sidelock::core::sessions::command_bytes::ENTRY_BYTES_MAX;
 use sidelock::sidecar::cluster_client::codec::SessionSnapshotParts;
 use sidelock::wire::v1;
 use sidelock::wire::v1::diagnostic_query::Query as DiagnosticQuery;
+use sidelock::wire::v1::event::Event;
 use sidelock::wire::v1::operation::Operation;
 use sidelock::wire::v1::operation_reply::Outcome;
 use sidelock::wire::v1::query::Query;
@@ -12,7 +14,7 @@ use sidelock::wire::v1::query_reply::Reply;
 use sidelock::wire::{FRAME_BYTES_MAX, FRAME_FULL_BYTES, FrameBudget, ITEM_BYTES_MAX};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
-use crate::client::{Client, acquire_operation, cluster};
+use crate::client::{Client, acquire_operation, cluster, cluster_with, release_operation};
 
 const LONG_MS: u32 = 600_000;
 const HOLDERS: u64 = 1_200;
@@ -196,6 +198,35 @@ async fn an_attach_lists_very_many_claims_in_several_frames() {
         newer.release(CLAIMS + 1, 1).await,
         Outcome::Ended(_)
     ));
+}
+
+#[tokio::test]
+async fn an_attach_asks_holders_on_all_pages_to_leave_and_then_serves_the_operations_of_its_frame()
+{
+    const CLAIMS: u64 = 2_500;
+    let cluster = cluster_with(true).await;
+    let (mut one, _) = Client::open(&cluster, 1, LONG_MS).await;
+    let is_closed = |n: &u64| n % 1_200 == 1;
+    let claim = |n| match is_closed(&n) {
+        true => acquire_operation(n, &format!("closed/{n}"), true),
+        false => acquire_operation(n, &format!("open/{n}"), true),
+    };
+    operate(&mut one, 1, (1..=CLAIMS).map(claim).collect()).await;
+    let release = one.operation(CLAIMS + 1, release_operation(2));
+    one.close().await;
+    let closure = json!({ "prefix": "closed/", "reason": "test" });
+    let (status, body) = cluster.post(1, "/v1/closures", &closure).await;
+    assert!(status < 300, "{body}");
+
+    let mut newer = Client::connect(&cluster).await;
+    let attached = newer.attach_with(1, LONG_MS, vec![release]).await;
+    assert_eq!(attached.claims.len() as u64, CLAIMS);
+    for expected in (1..=CLAIMS).filter(is_closed) {
+        let event = newer.event().await;
+        let is_request = matches!(&event, Event::LeaveRequested(it) if it.claim == expected);
+        assert!(is_request, "{event:?}");
+    }
+    assert!(matches!(newer.reply(CLAIMS + 1).await, Outcome::Ended(_)));
 }
 
 #[test]

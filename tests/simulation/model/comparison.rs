@@ -16,6 +16,7 @@ use sidelock_table::reply::{
 use sidelock_table::state::lock_table::{ClaimStage, LockDelay, StoredKey, StoredObject};
 
 use super::durable_schedule::command;
+use super::listings::Listings;
 use super::outcome::{ComparedEffect, Outcome, history_event, plain};
 use super::reference_model::ReferenceModel;
 use super::schedule::Profile;
@@ -36,6 +37,7 @@ pub struct Run {
     /// Updated only now and then, as on a real node, so that objects come and go in between.
     stored_by_replica: BTreeMap<StoredKey, StoredObject>,
     index: u64,
+    listings: Listings,
     pub outcome_counts: OutcomeCounts,
 }
 
@@ -88,6 +90,9 @@ impl Run {
             "the replica gave another result"
         );
         store_changes(&mut self.table, &mut self.stored);
+        if self.listings.step(&self.table, &effects) > 0 {
+            *self.outcome_counts.entry("listed in steps").or_default() += 1;
+        }
         if self.index.is_multiple_of(23) {
             store_changes(&mut self.replica, &mut self.stored_by_replica);
         }

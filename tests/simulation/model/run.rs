@@ -11,6 +11,7 @@ mod deadlock;
 mod durable_claims;
 mod durable_comparison;
 mod durable_schedule;
+mod listings;
 mod lock_order;
 mod outcome;
 mod reference_model;
@@ -66,6 +67,7 @@ const OUTCOMES: &[&str] = &[
     "release requested",
     "broken by force",
     "promoted",
+    "listed in steps",
     "history trimmed",
     "orders inverted",
     "durable: awaits consent",

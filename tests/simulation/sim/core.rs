@@ -39,6 +39,7 @@ impl World {
         };
         let (reply, effects) = self.table.apply(self.index, command);
         entry_effects.extend_from_slice(&effects);
+        self.listings.step(&self.table, &effects);
         let proposed_at = self.hot_locks.proposed_at(&self.table);
         self.waits
             .apply_effects(at(self.now), &self.table, &effects, proposed_at);

@@ -9,6 +9,8 @@ mod core;
 mod durable_apps;
 mod durable_core;
 mod hot_locks;
+#[path = "../model/listings.rs"]
+mod listings;
 mod loaded_cluster;
 mod network;
 mod queue_order;

@@ -123,6 +123,7 @@ pub struct World {
     pub rng: StdRng,
     pub table: Table,
     pub index: u64,
+    pub listings: crate::listings::Listings,
     pub pods: Vec<Pod>,
     /// Frames of killed processes that have not arrived yet.
     pub stale_frames: Vec<(u64, v1::SidecarFrame)>,
@@ -209,6 +210,7 @@ impl World {
             waits: WaitTimes::default(),
             hot_locks: HotLocks::default(),
             entry_effects: None,
+            listings: Default::default(),
             term: 1,
             next_tick: 0,
             stalled_until: 0,

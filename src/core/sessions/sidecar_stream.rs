@@ -751,8 +751,12 @@ impl SidecarStream {
     fn fill_with_feed(&mut self, frame: &mut v1::CoreFrame) -> Result<bool, StreamEnd> {
         let (sender, outbox) = (&mut self.policy_sender, &self.outbox);
         let (empty_bytes, dispatcher) = (frame.encoded_len(), self.table.dispatcher());
+        // A list of claims is encoded without the lock.
+        frame.attached = outbox.take_attach_part();
         self.has_sent_part = self.table.reader().read(|table| {
-            outbox.fill_frame(frame)?;
+            if frame.attached.is_none() {
+                outbox.fill_frame(frame)?;
+            }
             let has_turn = frame.encoded_len() < FRAME_FULL_BYTES && outbox.take_feed_turn();
             Ok(has_turn && sender.fill_frame(&mut dispatcher.policy_feed(), table, frame))
         })?;

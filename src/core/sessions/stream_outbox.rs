@@ -52,23 +52,25 @@ struct PendingItems {
     query_replies: VecDeque<v1::QueryReply>,
 }
 
-/// Removes as many claims as fit into one frame.
-fn next_part(listed: &mut ListedSession) -> v1::Attached {
-    let (mut part, mut bytes) = (v1::Attached::from(&listed.header), 0);
-    while bytes < FRAME_FULL_BYTES
-        && let Some((_, claim)) = listed.claims.pop_first()
-    {
-        let claim = v1::AttachedClaim::from(&claim);
-        bytes += claim.encoded_len();
-        part.claims.push(claim);
-    }
-    part.more = !listed.claims.is_empty();
-    part
-}
-
 impl PendingItems {
     fn count(&self) -> usize {
         self.renewals.len() + self.replies.len() + self.events.len() + self.query_replies.len()
+    }
+
+    /// Takes as many claims as fit into one frame.
+    fn take_attach_part(&mut self) -> Option<v1::Attached> {
+        let mut listed = self.attached.take()?;
+        let (mut part, mut bytes) = (v1::Attached::from(&listed.header), 0);
+        while bytes < FRAME_FULL_BYTES
+            && let Some((_, claim)) = listed.claims.pop_first()
+        {
+            let claim = v1::AttachedClaim::from(&claim);
+            bytes += claim.encoded_len();
+            part.claims.push(claim);
+        }
+        part.more = !listed.claims.is_empty();
+        self.attached = part.more.then_some(listed);
+        Some(part)
     }
 }
 
@@ -90,10 +92,8 @@ impl StreamOutbox {
         self.push(|pending| pending.is_feed_due = true);
     }
 
-    /// False while an attach reply is being sent.
     pub fn is_feed_due(&self) -> bool {
-        let pending = self.lock();
-        pending.is_feed_due && pending.attached.is_none()
+        self.lock().is_feed_due
     }
 
     /// Whether the changes of the feed may follow the frames so far; they are then no longer due. The end of a closure must not
@@ -157,6 +157,11 @@ impl StreamOutbox {
         }
     }
 
+    /// The next part of the attach reply, if one is being sent.
+    pub fn take_attach_part(&self) -> Option<v1::Attached> {
+        self.lock().take_attach_part()
+    }
+
     /// Moves pending messages into a frame until it is full, renewals first. While an attach reply is being sent, its
     /// frames contain nothing else.
     ///
@@ -171,12 +176,8 @@ impl StreamOutbox {
             items: FRAME_ITEMS_MAX,
             bytes: FRAME_FULL_BYTES,
         };
-        if let Some(listed) = &mut pending.attached {
-            let part = next_part(listed);
-            if !part.more {
-                pending.attached = None;
-            }
-            frame.attached = Some(part);
+        frame.attached = pending.take_attach_part();
+        if frame.attached.is_some() {
             return Ok(());
         }
         frame.renewals = take_fitting(&mut pending.renewals, &mut budget);

@@ -39,6 +39,7 @@ pub struct Client {
     pub cluster_id: String,
     pub node: u64,
     pub attached: Vec<v1::Attached>,
+    pub policies: Vec<v1::Policies>,
     pub renewals: Vec<v1::RenewalReply>,
     pub replies: Vec<v1::OperationReply>,
     pub events: Vec<v1::event::Event>,
@@ -81,6 +82,7 @@ impl Client {
             cluster_id: String::new(),
             node: 0,
             attached: Vec::new(),
+            policies: Vec::new(),
             renewals: Vec::new(),
             replies: Vec::new(),
             events: Vec::new(),
@@ -157,6 +159,7 @@ impl Client {
         self.node = frame.from;
         self.leaders.extend(frame.leader);
         self.attached.extend(frame.attached);
+        self.policies.extend(frame.policies);
         self.renewals.extend(frame.renewals);
         self.replies.extend(frame.replies);
         let events = frame.events.into_iter();

@@ -194,6 +194,7 @@ async fn an_attach_lists_very_many_claims_in_several_frames() {
         listed += part.claims.len();
     }
     assert_eq!(listed as u64, CLAIMS);
+    assert_eq!(newer.policies.len(), 1, "they come with the last part");
     assert!(matches!(
         newer.release(CLAIMS + 1, 1).await,
         Outcome::Ended(_)

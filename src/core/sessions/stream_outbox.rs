@@ -62,6 +62,7 @@ impl PendingItems {
         let mut listed = self.attached.take()?;
         let (mut part, mut bytes) = (v1::Attached::from(&listed.header), 0);
         while bytes < FRAME_FULL_BYTES
+            && part.claims.len() < FRAME_ITEMS_MAX
             && let Some((_, claim)) = listed.claims.pop_first()
         {
             let claim = v1::AttachedClaim::from(&claim);

@@ -104,7 +104,7 @@ pub struct SidecarStream {
     pending_open: Option<BoxFuture<'static, Result<Reply, RequestFailure>>>,
     /// Follows the pending open. Lasts for several steps if the session has many claims.
     pending_attach: Option<Box<SessionAttach>>,
-    /// Runs after an attach.
+    /// Runs after an attach, if one page of claims was not enough.
     leave_repetition: Option<BoxFuture<'static, ()>>,
     /// Operations that came in the same frame as the pending open.
     parked_operations: Vec<(SequencedOperation, SpanHandle)>,
@@ -585,7 +585,10 @@ impl SidecarStream {
         if self.lapse().is_some() {
             self.log_credential();
         }
-        self.leave_repetition = Some(repeat_leave_requests(self.table.clone(), session).boxed());
+        // Usually no lock is closed, or one page is enough.
+        let mut repetition = repeat_leave_requests(self.table.clone(), session).boxed();
+        let is_finished = repetition.as_mut().now_or_never().is_some();
+        self.leave_repetition = (!is_finished).then_some(repetition);
         self.rights_review = self.new_rights_review().map(|review| review.run().boxed());
     }
 

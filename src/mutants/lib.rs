@@ -322,6 +322,8 @@ mutants! {
     JoinsTakeEntries by "sim a_hand_over_takes_one_entry",
     /// Every waiter of an overloaded lock joins the cluster's queue.
     AllWaitersJoin by "sim thousands_of_attempts_a_second_cost_the_cluster_few_commands",
+    /// All deferred waiters that outlast the others join the cluster's queue at once.
+    OutlastingWaitersFlood by "sim apps_that_fall_behind_do_not_flood_the_cluster",
     /// The table confirms a durable grant for a sidecar that may be dead.
     SilentSidecarConfirmed by "rules only_a_ready_sidecar_gets_a_confirmed_grant",
     /// The quick check for deadlocks skips waiters that also wait for another lock.

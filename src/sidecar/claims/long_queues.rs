@@ -25,6 +25,10 @@ const JOINS_PER_S_MIN: f32 = 8.0;
 /// Each grant lets so many more join, so that a fast lock stays overloaded too.
 const JOINS_PER_GRANT: u8 = 2;
 const CREDIT_MAX: f32 = 16.0;
+/// A claim that has outlasted the others but may not join yet is checked again after this time.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// At this age, or at twice the age by which the others give up, a claim joins without credit.
+const DEFERRAL_MAX: Duration = Duration::from_millis(5_900);
 /// While waiters are deferred, at least so many others from this sidecar are in the queue.
 const JOINED_MIN: usize = 4;
 /// Grants and give-ups count in the current period and in the one before it.
@@ -76,8 +80,11 @@ struct LongQueue {
     deferred: BTreeSet<(Instant, ClaimKey)>,
     /// The age by which the last deferred claim was expected to give up.
     patience: Duration,
-    /// How many claims may join now.
-    credit: f32,
+    /// How many new claims may join now.
+    new_credit: f32,
+    /// The same for claims that have outlasted the others. If apps or this sidecar fall behind, all claims do so. They must
+    /// neither flood the nodes nor displace the new claims, which alone can still use a grant.
+    outlasting_credit: f32,
     credited_at: Instant,
     period_start: Instant,
     current: Outcomes,
@@ -124,6 +131,22 @@ impl LongQueues {
             }
             _ => Admission::Join(Vec::new()),
         }
+    }
+
+    /// A claim is due to join the queue. Returns a later time if it is deferred, and it is not its turn yet.
+    pub fn postpone_join(
+        &mut self,
+        now: Instant,
+        key: ClaimKey,
+        request: &ClaimRequest,
+        requested_at: Instant,
+    ) -> Option<Instant> {
+        self.find_map(request, |queue| {
+            let must_wait = queue.deferred.contains(&(requested_at, key))
+                && !queue.admit_outlasting(now, key, requested_at)
+                && !mutants::is_active(Mutant::OutlastingWaitersFlood);
+            must_wait.then_some(now + RECHECK_INTERVAL)
+        })
     }
 
     /// A claim that may have been deferred joins the queue.
@@ -212,18 +235,14 @@ impl LongQueue {
         self.advance_period(now);
         let timeouts = self.usual_wait(|it| it.timeouts);
         let departures = self.usual_wait(|it| it.departures);
-        let is_overloaded = timeouts.max(departures).is_some_and(|longest| {
-            let attempts_per_s = self.report.claims_ahead as f32 / longest.as_secs_f32();
-            !self.deferred.is_empty() || attempts_per_s > ATTEMPTS_PER_S_MAX
-        });
         // A stated wait is exact. The time at which an app leaves is not.
         let timeout = timeouts
             .map(|it| it + WAIT_TOLERANCE)
             .filter(|it| wait <= *it);
         let patience = timeout.max(departures.map(|it| it + it / 8));
         let earlier = match patience {
-            _ if !is_overloaded => self.deferred.iter().map(|(_, key)| *key).collect(),
-            Some(patience) if self.joined.len() >= JOINED_MIN && !self.take_credit(now) => {
+            _ if !self.is_overloaded() => self.deferred.iter().map(|(_, key)| *key).collect(),
+            Some(patience) if self.joined.len() >= JOINED_MIN && !self.admit_new(now) => {
                 self.patience = patience;
                 self.deferred.insert((now, key));
                 return Admission::Defer(now + patience, self.report.clone());
@@ -243,18 +262,46 @@ impl LongQueue {
         (is_usual && !longest.is_zero() && longest <= PATIENCE_MAX).then_some(longest)
     }
 
-    fn take_credit(&mut self, now: Instant) -> bool {
+    fn is_overloaded(&self) -> bool {
+        let timeouts = self.usual_wait(|it| it.timeouts);
+        let departures = self.usual_wait(|it| it.departures);
+        timeouts.max(departures).is_some_and(|longest| {
+            let attempts_per_s = self.report.claims_ahead as f32 / longest.as_secs_f32();
+            !self.deferred.is_empty() || attempts_per_s > ATTEMPTS_PER_S_MAX
+        })
+    }
+
+    fn admit_new(&mut self, now: Instant) -> bool {
+        self.refill_credits(now);
+        let has_credit = self.new_credit >= 1.0;
+        self.new_credit -= f32::from(has_credit);
+        has_credit
+    }
+
+    /// The credit goes to the oldest deferred claims.
+    fn admit_outlasting(&mut self, now: Instant, key: ClaimKey, requested_at: Instant) -> bool {
+        self.advance_period(now);
+        if !self.is_overloaded() || now.since(requested_at) >= DEFERRAL_MAX.min(self.patience * 2) {
+            return true;
+        }
+        self.refill_credits(now);
+        let mut oldest = self.deferred.iter().take(self.outlasting_credit as usize);
+        let has_credit = oldest.any(|(_, it)| *it == key);
+        self.outlasting_credit -= f32::from(has_credit);
+        has_credit
+    }
+
+    fn refill_credits(&mut self, now: Instant) {
         let share = self.joined.len() as f32 / self.report.claims_ahead.max(1) as f32;
         let joins_per_s = (JOINS_PER_S * share.min(1.0)).max(JOINS_PER_S_MIN);
         self.add_credit(joins_per_s * now.since(self.credited_at).as_secs_f32());
         self.credited_at = now;
-        let has_credit = self.credit >= 1.0;
-        self.credit -= f32::from(has_credit);
-        has_credit
     }
 
     fn add_credit(&mut self, joins: f32) {
-        self.credit = (self.credit + joins).min(CREDIT_MAX);
+        for credit in [&mut self.new_credit, &mut self.outlasting_credit] {
+            *credit = (*credit + joins).min(CREDIT_MAX);
+        }
     }
 
     /// `waited` is the time in the cluster's queue, and `None` for a deferred claim.

@@ -56,6 +56,18 @@ impl LockManager {
         self.claims.set_withdrawal(key, Withdrawal::Deferred(until));
     }
 
+    /// A deferred claim is due to join the queue.
+    pub(super) fn join_in_turn(&mut self, now: Instant, key: ClaimKey) {
+        let later = self.claims.get(key).and_then(|claim| {
+            self.long_queues
+                .postpone_join(now, key, &claim.request, claim.requested_at)
+        });
+        match later {
+            Some(at) => self.claims.set_withdrawal(key, Withdrawal::Deferred(at)),
+            None => self.join_queue(now, key),
+        }
+    }
+
     /// Requests a claim that waits outside of the cluster's queue.
     pub(super) fn join_queue(&mut self, now: Instant, key: ClaimKey) {
         if let Some(claim) = self.claims.get(key) {

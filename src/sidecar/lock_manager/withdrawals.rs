@@ -28,14 +28,15 @@ impl LockManager {
 
     /// Takes the step of [`Withdrawal::next_step`].
     pub(super) fn advance_withdrawal(&mut self, now: Instant, key: ClaimKey) {
-        if let Some(Withdrawal::Applied(_) | Withdrawal::Deferred(_)) =
-            self.claims.get(key).map(Claim::withdrawal)
-        {
-            return self.join_queue(now, key);
+        match self.claims.get(key).map(Claim::withdrawal) {
+            Some(Withdrawal::Applied(_)) => self.join_queue(now, key),
+            Some(Withdrawal::Deferred(_)) => self.join_in_turn(now, key),
+            _ => {
+                let sent = self.send_withdrawal(now, key);
+                self.claims
+                    .set_withdrawal(key, sent.unwrap_or(Withdrawal::Unplanned));
+            }
         }
-        let sent = self.send_withdrawal(now, key);
-        self.claims
-            .set_withdrawal(key, sent.unwrap_or(Withdrawal::Unplanned));
     }
 
     /// `None` if the cluster does not know the claim, or cannot decide.

@@ -171,6 +171,37 @@ fn a_deferred_claim_joins_if_a_repeated_request_extends_its_wait() {
 }
 
 #[test]
+fn claims_that_outlast_the_others_join_gradually_and_oldest_first() {
+    let mut overload = Overload::start(2_000);
+    let mut patient = Vec::new();
+    for _ in 0..100 {
+        overload.bench.pass(1);
+        overload.defer_one();
+        let name = format!("c{}", overload.claims);
+        overload.bench.claim_later(&name, waiting("hot", 60_000));
+        patient.push(name);
+    }
+    let joined = |overload: &Overload| {
+        let operations = overload.bench.operations.iter();
+        let ids = operations.filter_map(|(_, operation)| match operation {
+            Operation::Acquire(it) => Some(it.info.claim_id.as_str().to_owned()),
+            _ => None,
+        });
+        ids.filter(|id| patient.contains(id)).collect::<Vec<_>>()
+    };
+    let mut continue_for = |duration_ms| {
+        for _ in 0..duration_ms {
+            overload.bench.pass(1);
+            overload.claim(waiting("hot", WAIT_MS));
+        }
+        joined(&overload)
+    };
+    let first = continue_for(WAIT_MS + 20);
+    assert!((1..50).contains(&first.len()), "{first:?}");
+    assert_eq!(continue_for(WAIT_MS + 120), patient);
+}
+
+#[test]
 fn deferred_claims_learn_of_refusals_before_their_waits_end() {
     let mut overload = Overload::start(2_000);
     let caller = overload.defer_one();

@@ -379,6 +379,28 @@ fn thousands_of_attempts_a_second_cost_the_cluster_few_commands() {
     }
 }
 
+/// On a machine without spare CPU, each cancellation comes later than the one before, so all waiters outlast the earlier ones.
+#[test]
+fn apps_that_fall_behind_do_not_flood_the_cluster() {
+    for (kind, give_up) in [
+        (Kind::Session, GiveUp::HangUp),
+        (Kind::Durable, GiveUp::Delete),
+    ] {
+        let mut workers = Workers::start(Load {
+            workers: 2_500,
+            ..overload(kind, give_up)
+        });
+        let (claims_before, mut joins) = (workers.claims, 0);
+        for _ in 0..100 {
+            workers.load.patience_ms += 5;
+            joins += workers.run(10).joins;
+        }
+        let claims = workers.claims - claims_before;
+        println!("{kind:?}: {joins} of {claims} claims have joined");
+        assert!(joins * 2 < claims);
+    }
+}
+
 #[test]
 fn an_overload_with_deferred_waiters_ends_with_its_cause() {
     let mut workers = Workers::start(Load {

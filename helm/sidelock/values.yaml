@@ -178,7 +178,7 @@ injector:
     outbound: ""
     # -- The same for inbound ports
     inbound: ""
-    # -- Give pods Linkerd's lists of skipped ports. Use false if namespaces have such lists, which those of a pod would hide
+    # -- Set Linkerd's skip-ports annotations on pods. Use false if your namespaces set them, because a pod's annotations override the namespace's
     linkerdPorts: true
   # -- `requests` and `limits` of `cpu` and `memory` for sidecars. Default: requests of 10m and 32Mi, and a limit of 128Mi. Annotations of a pod override them
   sidecarResources: {}
@@ -273,7 +273,7 @@ drill:
       memory: 3Gi
 
 restore:
-  # -- Backup for empty nodes: a volume claim, or `CLAIM/PATH`. Of a directory, the newest confirmed backup. A running cluster stays as it is
+  # -- Backup to restore into empty nodes: a volume claim, or `CLAIM/PATH`. For a directory, the newest confirmed backup is used. A running cluster is not changed
   from: ""
   # -- How long the restored cluster grants no locks, such as 10m. Default: the longest session TTL in the backup
   quarantine: ""

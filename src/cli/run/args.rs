@@ -21,8 +21,8 @@ Exit codes:
 /// The command gets the environment variables SIDELOCK_NAME, SIDELOCK_FENCING_TOKEN and SIDELOCK_CLAIM. If the lock is lost,
 /// the command is stopped with SIGTERM, then SIGKILL.
 ///
-/// The lock is released when the command and all processes that it started have ended, in the background too. Only daemons
-/// do not count: processes in a session of their own (setsid) whose parent has ended.
+/// The lock is released when the command and all processes that it started have exited, including those in the background.
+/// `run` does not wait for daemons, which are processes in a session of their own (setsid) whose parent has exited.
 ///
 /// Signals are forwarded to the process group of the command. Under systemd, set KillMode=mixed; otherwise the command gets
 /// each SIGTERM twice. Ctrl-C and Ctrl-Z work as without `sidelock run`, but a command that was stopped for longer than its

@@ -140,7 +140,7 @@ pub struct Args {
     )]
     token_audience: String,
     /// Stay ready without --token-issuer although the other nodes accept tokens. Use it to turn tokens off, one node after
-    /// the other. With --token-issuer, stay ready while the cluster has no keys of it
+    /// the other. With --token-issuer, stay ready even if the cluster has no keys from that issuer
     #[arg(long, env = "SIDELOCK_ALLOW_NO_TOKENS", value_parser = BoolishValueParser::new())]
     allow_no_tokens: bool,
     /// How many history records the cluster keeps, up to 1000000. Use the same value on all nodes: the leader's value applies.

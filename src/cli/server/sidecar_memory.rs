@@ -21,8 +21,8 @@ pub struct MemoryArgs {
     /// memory limit, also after a change of it, or else none
     #[arg(long, value_name = "SIZE", env = "SIDELOCK_MEMORY_BUDGET", value_parser = byte_size::parse_limit)]
     memory_budget: Option<ByteLimit>,
-    /// Set this if apps share the cgroup's memory limit, as in a pod with resources of its own. The sidecar then takes this
-    /// size for its limit, but at most a quarter of the cgroup's
+    /// Set this if apps share the cgroup's memory limit, as in a pod with resources of its own. The sidecar then treats this
+    /// size as its memory limit, capped at a quarter of the cgroup's limit
     #[arg(long, value_name = "SIZE", env = "SIDELOCK_MEMORY_SHARE", value_parser = byte_size::parse_limit)]
     memory_share: Option<ByteLimit>,
 }

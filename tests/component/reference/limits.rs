@@ -26,7 +26,7 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("table", "CYCLE_EDGES_MAX", "Claims that a deadlock lists"),
     ("table", "APP_TEXT_BYTES_MAX", "Bytes that are kept of each text in the `app` of a claim"),
     ("table", "CLUSTERS_MAX", "Clusters of a fleet"),
-    ("core", "GRPC_CONNECTIONS_BASE", "Connections of sidecars and nodes to one node, or one for each 44 KiB of its memory limit if that is more"),
+    ("core", "GRPC_CONNECTIONS_BASE", "Connections to one node from sidecars and other nodes. A node with more memory accepts one for each 44 KiB of its memory limit"),
     ("sidecar/lock_manager", "CLAIMS_MAX", "Live claims of a sidecar"),
     ("sidecar", "READS_MAX", "Reads of a sidecar that wait for the cluster"),
     ("sidecar", "DURABLE_REQUESTS_MAX", "Requests of a sidecar for new durable claims and Redis keys that wait for the cluster"),

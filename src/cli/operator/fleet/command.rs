@@ -42,13 +42,13 @@ enum Command {
         /// Only print the moves
         #[arg(long)]
         dry_run: bool,
-        /// Also move slots that `move` has put where they are
+        /// Also move slots that `fleet move` has pinned
         #[arg(long)]
         all: bool,
         #[command(flatten)]
         options: MoveOptions,
     },
-    /// Move a slot to another cluster, where a rebalancing leaves it
+    /// Move a slot to another cluster and pin it there, so that `fleet rebalance` skips it
     Move {
         /// A {tag}, a lock name, or the number of a slot
         slot: String,

@@ -32,7 +32,7 @@ pub struct Args {
     #[arg(long, default_value = "bin/sidelock")]
     sidelock: PathBuf,
     /// Folder for the images
-    #[arg(long, default_value = "docs/images")]
+    #[arg(long, default_value = "target/flame")]
     out: PathBuf,
 }
 

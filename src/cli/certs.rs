@@ -20,7 +20,7 @@ pub struct Args {
     /// Directory for the files, created if it does not exist
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Host names and IP addresses at which nodes are called
+    /// Host names and IP addresses at which the nodes are reached
     #[arg(
         long,
         value_name = "NAME,...",
@@ -28,7 +28,8 @@ pub struct Args {
         default_value = "localhost,127.0.0.1,::1"
     )]
     host: Vec<String>,
-    /// Identities of sidecars and operators. The last part names the files: till for spiffe://example.org/ns/shop/sa/till
+    /// Identities of sidecars and operators. The files are named after the last part of the identity:
+    /// spiffe://example.org/ns/shop/sa/till gets till.pem and till-key.pem
     #[arg(
         long,
         value_name = "IDENTITY,...",

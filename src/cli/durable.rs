@@ -29,7 +29,7 @@ Exit codes:
 
 /// Take a lock that outlives this process
 ///
-/// Prints the claim id. The lock is held until `sidelock release ID`, or until TIME has passed since the last `sidelock renew ID`, whatever happens to this machine.
+/// Prints the claim id. The lock is held until `sidelock release ID`, or until the lease (--ttl) expires, whatever happens to this machine. `sidelock renew ID` starts the lease again.
 /// Each sidecar of the cluster can renew and release it. The id is a key to the lock, so keep it secret.
 ///
 ///     id=$(sidelock acquire deploy/prod --ttl 30m --wait 5m)
@@ -56,7 +56,8 @@ pub struct AcquireArgs {
 pub struct RenewArgs {
     #[command(flatten)]
     sidecar: SidecarEndpoint,
-    /// Lease from now on, 500ms to 31d. It never ends earlier than before. Default: as long as before
+    /// New length of the lease, counted from now, 500ms to 31d. A renewal never makes the lease end sooner. Default: the
+    /// previous length
     #[arg(long, value_name = "TIME", value_parser = duration::parse_durable_lease)]
     ttl: Option<Duration>,
     /// Print the whole claim as JSON
@@ -68,7 +69,7 @@ pub struct RenewArgs {
 
 /// Release a lock that `sidelock acquire` took
 ///
-/// Exit code 0 also if it was released before, and 75 if it had been lost.
+/// Exits with 0 even if the lock was already released, and with 75 if the lock had been lost.
 #[derive(Debug, clap::Args)]
 pub struct ReleaseArgs {
     #[command(flatten)]

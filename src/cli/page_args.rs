@@ -6,7 +6,7 @@ pub const TRACE_URL_VARIABLE: &str = "SIDELOCK_TRACE_URL";
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct PageArgs {
-    /// Where the web page links traces to, such as `https://jaeger.example.com/trace/{trace_id}`; up to 2048 bytes
+    /// URL template for the web page's links to traces, such as `https://jaeger.example.com/trace/{trace_id}`; up to 2048 bytes
     #[arg(long, value_name = "URL", env = TRACE_URL_VARIABLE)]
     trace_url: Option<TraceUrl>,
 }

@@ -19,7 +19,8 @@ pub struct TlsArgs {
     /// Private key of the certificate, PEM
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TLS_KEY", global = true)]
     tls_key: Option<PathBuf>,
-    /// CA certificates that this process trusts, PEM. Turns TLS on. To replace a CA, list both for a while
+    /// CA certificates that this process trusts, PEM. Turns TLS on. To replace a CA, keep both the old and the new one in the
+    /// file for a while
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TLS_CA", global = true)]
     tls_ca: Option<PathBuf>,
 }

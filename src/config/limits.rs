@@ -17,9 +17,10 @@ pub const OPEN_SLOT_BODY_BYTES_MAX: usize = 256 * 1024;
 /// Bytes of the request line and all headers: twice what browsers and proxies commonly send. A lock name of 512 bytes takes
 /// 1.5 KiB of it when it is percent-encoded.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;
-/// Time from the first to the last byte of a request's head. Local clients need microseconds.
+/// Time that a client has to send the request line and all headers, counted from the first byte. Local clients need
+/// microseconds.
 pub const HEAD_READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time from the head of a request to the last byte of its body. Local clients need microseconds.
+/// Time that a client has to send the body, counted from the end of the headers. Local clients need microseconds.
 pub const BODY_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection may be idle between requests. Claims with common TTLs (10 s to 5 min) are renewed more often, so
 /// clients keep their connection.
@@ -48,9 +49,9 @@ pub const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 pub const LINGER_BYTES_MAX: usize = 1024 * 1024;
 /// Connections at the same time. Others wait in the kernel's backlog.
 pub const CONNECTIONS_MAX: usize = 16_384;
-/// What an HTTP connection takes of a sidecar's memory budget: its buffers, and a waiting call or a stream.
+/// Memory that each HTTP connection counts against a sidecar's memory budget: its buffers, and a waiting call or a stream.
 pub const CONNECTION_BYTES: usize = 28 * 1024;
-/// What a connection of a Redis client takes of that budget.
+/// Memory that each Redis connection counts against that budget.
 pub const REDIS_CONNECTION_BYTES: usize = 20 * 1024;
 /// How long requests may continue after a shutdown has started.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
@@ -67,13 +68,14 @@ pub const DURABLE_TTL_MS_MAX: u64 = 2_678_400_000;
 pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(10);
 /// Longest lease of a session. The cluster enforces the limit, too.
 pub const SESSION_TTL_MAX: Duration = Duration::from_mins(5);
-/// Bytes of a sidecar's name, which the cluster stores with the session and sends with each of its claims.
+/// Bytes of a sidecar's name (`--identity`), which the cluster stores with the session and sends with each of the sidecar's
+/// claims.
 pub const SIDECAR_NAME_BYTES_MAX: usize = 256;
 /// Tunnels that a node carries for one connection of a sidecar. A sidecar uses one, and tries several while it searches.
 pub const TUNNELS_PER_CONNECTION_MAX: usize = 4;
 /// Bytes of one message in a tunnel: about one TLS record. A node holds one such message for each direction.
 pub const TUNNEL_CHUNK_BYTES: usize = 16 * 1024;
-/// Tunnels of each node that `GET /v1/cluster` lists. It counts all of them.
+/// Tunnels (sidecar connections that a node relays) that `GET /v1/cluster` lists for each node. It counts all of them.
 pub const TUNNELS_LISTED_MAX: usize = 100;
 /// Longest `wait_ms`: one hour. Proxies and people give up earlier; others send `wait_forever`.
 pub const WAIT_MS_MAX: u64 = 3_600_000;
@@ -81,13 +83,14 @@ pub const WAIT_MS_MAX: u64 = 3_600_000;
 pub const MIN_HOLD_MS_MAX: u64 = TTL_MS_MAX;
 /// Longest `max_hold_ms` of a claim or a policy: 30 days.
 pub const MAX_HOLD_MS_MAX: u64 = 2_592_000_000;
-/// Wait of a long poll that names a revision but no time, in milliseconds. Common HTTP clients give up after 30 to 60 s.
+/// How long a long poll waits if it sets `wait_revision` but not `wait_ms`, in milliseconds. Common HTTP clients give up after
+/// 30 to 60 s.
 pub const LONG_POLL_MS_DEFAULT: u64 = 25_000;
 /// How long a cluster node waits for a change before it answers a read. The sidecar repeats the read for longer waits.
 pub const NODE_LONG_POLL_MAX: Duration = Duration::from_secs(60);
 /// Locks in one claim. Each takes a place in a wait queue and in the search for deadlocks.
 pub const LOCKS_MAX: usize = CLAIM_LOCKS_MAX;
-/// Claim ids in one renewal of a client. So many ids of 32 characters fill half a body.
+/// Claim ids in one `POST /v1/clients/{client_id}/renew`. So many ids of 32 characters fill half a body.
 pub const CLIENT_RENEWAL_IDS_MAX: usize = 1_000;
 /// Events that wait until a client reads its stream.
 pub const CLIENT_EVENTS_MAX: usize = 256;
@@ -112,8 +115,8 @@ pub const REASON_BYTES_MAX: usize = 512;
 pub const REDIS_REQUEST_BYTES_MAX: usize = BODY_BYTES_MAX;
 /// Arguments of a request of a Redis client, or of all requests between `MULTI` and `EXEC`.
 pub const REDIS_ARGUMENTS_MAX: usize = 1_024;
-/// Memory of the commands that one Redis connection runs at once, and at most a quarter of the budget. Further commands wait in
-/// the socket.
+/// Memory for the commands that one Redis connection runs concurrently (or a quarter of the sidecar's memory budget, if that is
+/// less). Further commands wait in the socket.
 pub const REDIS_PIPELINE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Databases for Redis clients, as in Redis.
 pub const REDIS_DATABASES: i64 = 16;
@@ -121,7 +124,7 @@ pub const REDIS_DATABASES: i64 = 16;
 pub const REDIS_SUBSCRIPTIONS_MAX: usize = 1_024;
 /// Redis clients of a sidecar that wait in `BLPOP`.
 pub const REDIS_BLOCKED_CLIENTS_MAX: usize = 1_024;
-/// Locks whose Redis waiters a sidecar wakes at once. It reads further locks once a second.
+/// Locks that a sidecar watches, so that it can wake waiting Redis clients without delay. It reads further locks once a second.
 pub const REDIS_WATCHED_LOCKS_MAX: usize = 4_096;
 /// Cursors of `SCAN` that a sidecar remembers. The oldest is forgotten first.
 pub const REDIS_CURSORS_MAX: usize = 1_024;
@@ -130,8 +133,8 @@ pub const REDIS_PATTERN_BYTES_MAX: usize = 1_024;
 /// Locks that one `KEYS` command examines.
 pub const REDIS_LISTED_KEYS_MAX: usize = 10_000;
 
-/// Bytes of a file with options, rules, policies, certificates or a token, with YAML aliases expanded. Twice as much as a
-/// Kubernetes ConfigMap holds.
+/// Bytes of a file with settings, access rules, policies, certificates or an authentication token, after YAML aliases are
+/// expanded. Twice as much as a Kubernetes ConfigMap holds.
 pub const FILE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Bytes of log lines that wait for the reader of stderr, about 1,000 lines. Beyond that, the oldest ones are dropped.
 pub const LOG_QUEUE_BYTES_MAX: usize = 256 * 1024;
@@ -140,9 +143,9 @@ pub const YAML_DEPTH_MAX: usize = 32;
 /// Keys and values in a YAML file: 200 for each of the most policies that a cluster can have.
 pub const YAML_VALUES_MAX: usize = 200_000;
 
-/// Default number of items in a page.
+/// Default number of items in one page of a list.
 pub const PAGE_DEFAULT: u64 = 100;
-/// Most items in a page. A page of locks with full queues has some megabytes.
+/// Most items in one page of a list. A page of locks with full queues has some megabytes.
 pub const PAGE_MAX: u64 = locks::PAGE_MAX as u64;
 /// The default and the maximum, for the code that parses queries.
 pub const PAGE_LIMITS: (u64, u64) = (PAGE_DEFAULT, PAGE_MAX);

@@ -58,18 +58,18 @@ pub const METRICS: &[Metric] = &[
     metric(Both, "sidelock_export_failures", Counter, &[], "Exports of traces, metrics or log records that did not reach the collector, or that it refused"),
     metric(Sidecar, "sidelock_http_requests", Counter, &["route", "method", "status"], "Requests that the local API answered"),
     metric(Sidecar, "sidelock_redis_commands", Counter, &["command", "outcome"], "Commands of Redis clients, by what they returned: ok, null or error"),
-    metric(Sidecar, "sidelock_redis_refusals", Counter, &["command", "reason"], "Commands of Redis clients that Sidelock does not support: unsupported, overwrite, value_too_large, ttl_too_long, invalid_name, own_value, or a harmless probe"),
+    metric(Sidecar, "sidelock_redis_refusals", Counter, &["command", "reason"], "Redis commands that the sidecar refused. The reason is `unsupported`, `overwrite`, `value_too_large`, `ttl_too_long`, `invalid_name`, `own_value` or `probe`; a probe is harmless"),
     metric(Sidecar, "sidelock_decisions", Counter, &["outcome"], "Claims by outcome: granted, refused, failed (no decision was possible) or late (decided more than 1 s after the wait ended)"),
-    metric(Sidecar, "sidelock_grants", Counter, &[], "Claims granted in the response to their request; claims that were queued with `queue` are not counted"),
+    metric(Sidecar, "sidelock_grants", Counter, &[], "Claims that were granted in the response to their request. Not counted are claims that set the field `queue` and were granted later"),
     metric(Sidecar, "sidelock_local_grants", Counter, &[], "Claims that the sidecar granted under a delegation, without calling the cluster"),
-    metric(Sidecar, "sidelock_claims", Gauge, &["state"], "Claims of this sidecar that hold (granted) or wait (queued)"),
+    metric(Sidecar, "sidelock_claims", Gauge, &["state"], "Claims of this sidecar, by state: granted or queued"),
     metric(Sidecar, "sidelock_claims_ended", Counter, &["state"], "Claims that have ended: released, expired, lost, cancelled, revoked"),
-    metric(Both, "sidelock_wait_seconds", Traced, &[], "How long claims that had to wait were in the queue until their grant"),
-    metric(Sidecar, "sidelock_wait_budget_exceeded", Counter, &["policy"], "Waits beyond `wait_budget_ms` of a policy, with or without a grant; the label is the prefix of the policy"),
+    metric(Both, "sidelock_wait_seconds", Traced, &[], "Time that a claim spent in the queue before its grant; only for claims that had to wait"),
+    metric(Sidecar, "sidelock_wait_budget_exceeded", Counter, &["policy"], "Waits that exceeded the `wait_budget_ms` of a policy, whether or not the claim was granted; the label is the prefix of the policy"),
     metric(Sidecar, "sidelock_hold_seconds", Histogram, &[], "Time from the grant of a claim to its end"),
     metric(Both, "sidelock_hand_over_seconds", Traced, &[], "Time for which a lock was free although claims waited for it"),
     metric(Sidecar, "sidelock_deferred_waiters", Counter, &[], "Claims that waited at the sidecar instead of joining the queue of an overloaded lock"),
-    metric(Both, "sidelock_undelivered_grants", Counter, &[], "Grants that reached nobody, because the app had given up. A sidecar counts only the grants of its delegations"),
+    metric(Both, "sidelock_undelivered_grants", Counter, &[], "Grants that reached nobody, because the app had given up. A sidecar counts only the grants that it made itself, under a delegation"),
     metric(Both, "sidelock_recalls", Counter, &[], "Delegations that the cluster recalled"),
     metric(Sidecar, "sidelock_delegations", Gauge, &[], "Delegations of this sidecar"),
     metric(Sidecar, "sidelock_jeopardy", Counter, &[], "Times that the session passed its safe deadline without a confirmed renewal"),
@@ -80,9 +80,9 @@ pub const METRICS: &[Metric] = &[
     metric(Sidecar, "sidelock_core_operations_sent", Counter, &[], "Operations sent to the cluster, including repeated ones"),
     metric(Sidecar, "sidelock_core_frames_sent", Counter, &[], "Frames sent to nodes; a frame can contain several operations"),
     metric(Sidecar, "sidelock_core_operations_in_flight", Gauge, &[], "Operations that the cluster has not answered yet"),
-    metric(Sidecar, "sidelock_core_answer_seconds", Histogram, &[], "Time until the cluster first answered a claim"),
+    metric(Sidecar, "sidelock_core_answer_seconds", Histogram, &[], "Time from sending a claim to the cluster until the first response"),
     metric(Sidecar, "sidelock_memory_budget_bytes", Gauge, &[], "The memory budget; 0 if there is none"),
-    metric(Sidecar, "sidelock_memory_used_bytes", Gauge, &["use"], "Estimated memory of claims, connections, requests, redis and caches"),
+    metric(Sidecar, "sidelock_memory_used_bytes", Gauge, &["use"], "Estimated memory, by what it is used for: `claims`, `connections`, `requests`, `redis` or `caches`"),
     metric(Sidecar, "sidelock_memory_refusals", Counter, &["use"], "Claims, connections and requests that were refused because the memory budget had no room"),
     metric(Core, "sidelock_core_formed", Gauge, &[], "1 if this node belongs to a cluster, else 0"),
     metric(Core, "sidelock_raft_term", Gauge, &[], "Current Raft term"),
@@ -98,25 +98,25 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_raft_replica_lag_entries", Gauge, &["node"], "Log entries that another node does not have yet; only on the leader"),
     metric(Core, "sidelock_raft_voters", Gauge, &[], "Voters in the cluster"),
     metric(Core, "sidelock_raft_learners", Gauge, &[], "Learners in the cluster"),
-    metric(Core, "sidelock_setting_differences", Gauge, &["setting"], "Other nodes that answer and have another value of a setting that all must agree on"),
+    metric(Core, "sidelock_setting_differences", Gauge, &["setting"], "Number of reachable nodes that differ from this node in the given setting. Covers only the settings that must be the same on all nodes"),
     metric(Core, "sidelock_may_lead", Gauge, &[], "1 if this node's settings let it become the leader, else 0"),
-    metric(Core, "sidelock_tunnels_carried", Gauge, &[], "Connections of sidecars that this node carries to another node"),
+    metric(Core, "sidelock_tunnels_carried", Gauge, &[], "Sidecar connections that this node relays to another node"),
     metric(Core, "sidelock_elections", Counter, &[], "Times that this node followed a new leader"),
     metric(Core, "sidelock_leader_handovers", Counter, &[], "Times that this node gave up the leadership because its disk or network was clearly slower than another node's"),
-    metric(Core, "sidelock_raft_lost_logs", Counter, &[], "Times that a follower of this node lacked entries that it had confirmed, as after a start from an older disk image"),
+    metric(Core, "sidelock_raft_lost_logs", Counter, &[], "Times that this node, as the leader, found that a follower had lost acknowledged entries, for example by starting from an old disk image"),
     metric(Core, "sidelock_log_syncs", Counter, &[], "Syncs of the log to disk"),
     metric(Core, "sidelock_log_sync_seconds", Histogram, &[], "Duration of a sync of the log to disk"),
     metric(Core, "sidelock_entry_commands", Histogram, &[], "Commands in one log entry"),
     metric(Core, "sidelock_commit_seconds", Traced, &[], "Time from the proposal of a log entry to its result; only on the leader"),
-    metric(Core, "sidelock_operations", Counter, &["kind"], "Operations of sidecars that were applied; only on the leader"),
+    metric(Core, "sidelock_operations", Counter, &["kind"], "Operations that sidecars sent and the cluster applied; only on the leader"),
     metric(Core, "sidelock_core_grants", Counter, &[], "Granted claims and delegations; only on the leader"),
     metric(Core, "sidelock_core_refusals", Counter, &["code"], "Refused claims; only on the leader"),
     metric(Core, "sidelock_locks", Gauge, &[], "Locks in the lock table: held, waited for, or kept because of their fencing tokens"),
-    metric(Core, "sidelock_core_claims", Gauge, &["state"], "Claims in the lock table that hold (granted) or wait (queued)"),
+    metric(Core, "sidelock_core_claims", Gauge, &["state"], "Claims in the lock table, by state: granted or queued"),
     metric(Core, "sidelock_core_delegations", Gauge, &[], "Delegations in the lock table"),
-    metric(Core, "sidelock_table_quota_bytes", Gauge, &[], "The quota for live claims that is in force; 0 if there is none"),
+    metric(Core, "sidelock_table_quota_bytes", Gauge, &[], "The current memory quota for live claims; 0 if there is none"),
     metric(Core, "sidelock_table_claim_bytes", Gauge, &[], "Estimated memory of live claims"),
-    metric(Core, "sidelock_table_largest_identity_bytes", Gauge, &[], "Estimated memory of the live claims of the identity that uses most"),
+    metric(Core, "sidelock_table_largest_identity_bytes", Gauge, &[], "The most memory that any one identity uses for its live claims, as an estimate"),
     metric(Core, "sidelock_table_history_bytes", Gauge, &[], "Estimated memory of the history"),
     metric(Core, "sidelock_table_ended_id_bytes", Gauge, &[], "Estimated memory of the ids of ended durable claims"),
     metric(Core, "sidelock_sessions", Gauge, &[], "Sessions of sidecars"),
@@ -129,22 +129,22 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_history_records_lost", Counter, &[], "History records that were not exported as log records, because the collector did not accept them in time"),
     metric(Core, "sidelock_audit_records_lost", Counter, &[], "Records of the audit trail that were not exported as log records, because the collector did not accept them in time"),
     metric(Core, "sidelock_storage_failed", Gauge, &[], "1 if a write or a sync has failed, else 0; the node then accepts no more writes"),
-    metric(Core, "sidelock_disk_pending_seconds", Gauge, &[], "Age of the oldest write or sync of the data directory that has not finished, else 0; it grows while the disk hangs"),
+    metric(Core, "sidelock_disk_pending_seconds", Gauge, &[], "Age of the oldest unfinished write or sync in the data directory, or 0 if there is none; it grows while the disk hangs"),
     metric(Core, "sidelock_disk_free_bytes", Gauge, &[], "Free space in the file system of the data directory"),
     metric(Core, "sidelock_disk_size_bytes", Gauge, &[], "Size of the file system of the data directory"),
     metric(Core, "sidelock_backup_last_success_seconds", Gauge, &[], "Unix time of the last complete and confirmed backup that this node has written; 0 if there was none"),
-    metric(Core, "sidelock_drill_last_success_seconds", Gauge, &[], "Unix time of the last successful `sidelock drill` with a backup of this node; 0 if there was none"),
+    metric(Core, "sidelock_drill_last_success_seconds", Gauge, &[], "Unix time of the last successful `sidelock drill` that used a backup written by this node; 0 if there was none"),
     metric(Core, "sidelock_rules_load_failed", Gauge, &[], "1 while the file with the access rules is invalid or unreadable, else 0; the node keeps its previous rules"),
-    metric(Core, "sidelock_claims_outside_namespace", Counter, &[], "Requests for locks outside the sidecar's namespace that were allowed only by the access rule for all identities and all locks"),
-    metric(Core, "sidelock_token_keys_age_seconds", Gauge, &[], "Time since this node's keys for tokens were fetched from the issuer, or since its start if it has none; 0 without OIDC discovery"),
-    metric(Core, "sidelock_tokens_refused", Counter, &[], "Times that this node could not verify the token of a sidecar, because of its key, issuer, audience or form"),
-    metric(Both, "sidelock_certificate_valid_seconds", Gauge, &[], "Time until the certificate, or one of those that sign it, expires; only with TLS"),
+    metric(Core, "sidelock_claims_outside_namespace", Counter, &[], "Requests in which a sidecar claimed a lock outside its Kubernetes namespace. Counts a request only if the catch-all access rule (all identities, all locks) was the only rule to allow it"),
+    metric(Core, "sidelock_token_keys_age_seconds", Gauge, &[], "Time since the keys that verify the sidecars' authentication tokens were fetched from the issuer. If this node has no keys, the time since the node started. 0 without OIDC discovery"),
+    metric(Core, "sidelock_tokens_refused", Counter, &[], "Times that this node could not verify a sidecar's authentication token, because of the token's signing key, issuer, audience or format"),
+    metric(Both, "sidelock_certificate_valid_seconds", Gauge, &[], "Time until the certificate expires, or until one of its issuers' certificates does, if that is sooner; only with TLS"),
     metric(Core, "sidelock_memory_limit_bytes", Gauge, &[], "The present memory limit of the node's cgroup; 0 if there is none"),
     metric(Core, "sidelock_memory_anonymous_bytes", Gauge, &[], "Resident memory of the node that the kernel cannot reclaim"),
-    metric(Core, "sidelock_timer_corrections", Counter, &[], "Times that this node, after catching up, took an earlier start for leases and other timers from another node"),
-    metric(Core, "sidelock_stalls", Counter, &[], "Late timer ticks, and periods in which sidelock_edge_delay_seconds exceeded 0.25 s. After such a stall, no session expires for a while"),
+    metric(Core, "sidelock_timer_corrections", Counter, &[], "Times that this node corrected its leases and other timers after catching up, because another node reported that they had started earlier"),
+    metric(Core, "sidelock_stalls", Counter, &[], "Stalls of this node. A stall is a late timer tick, or a period in which sidelock_edge_delay_seconds exceeded 0.25 s. For a while after a stall, the node lets no session expire"),
     metric(Core, "sidelock_edge_delay_seconds", Histogram, &[], "Time that a message or a TLS handshake waits for the threads that serve sidecars; sampled 4 to 20 times a second"),
-    metric(Core, "sidelock_raft_connections", Counter, &[], "Connections from other nodes that Raft's own thread has accepted. Connections from older releases or proxies use the threads that serve sidecars"),
+    metric(Core, "sidelock_raft_connections", Counter, &[], "Connections from other nodes that were accepted on the thread reserved for Raft. Connections that come from older releases or through proxies use the threads that serve sidecars instead"),
     metric(Core, "sidelock_clock_rate_error_ppm", Gauge, &[], "Difference in rate between the clock for leases and the raw hardware clock, over the last minute"),
 ];
 
@@ -185,33 +185,33 @@ attributes! {
     LOCK_MODE = "lock.mode", "string", "lock.acquire, lock.hold, log records", "exclusive, shared or semaphore";
     LOCK_CLAIM_ID = "lock.claim.id", "string", "lock.acquire, lock.long_wait, lock.hold, lock.wait, log records", "Id of the claim";
     LOCK_OWNER = "lock.owner", "string", "lock.acquire, lock.long_wait, log records", "Owner, if the claim names one";
-    LOCK_OUTCOME = "lock.outcome", "string", "lock.acquire, lock.long_wait, lock.wait", "granted, queued, the code of the problem that the app received, or why a wait ended";
+    LOCK_OUTCOME = "lock.outcome", "string", "lock.acquire, lock.long_wait, lock.wait", "One of: `granted`, `queued`, the error code that the app received, or the reason why the wait ended";
     LOCK_TOKEN = "lock.token", "int", "lock.acquire, lock.hold, log records", "Fencing token of the first lock";
     LOCK_CACHED = "lock.cached", "boolean", "lock.acquire", "Whether the sidecar granted the claim under a delegation, without calling the cluster";
     LOCK_CONTENDED = "lock.contended", "boolean", "lock.acquire", "Whether another claim was in the way";
     LOCK_WAIT_DURATION = "lock.wait.duration", "double", "lock.acquire, lock.long_wait, log records", "Seconds from the request to the decision";
-    LOCK_WAIT_OMITTED = "lock.wait.omitted", "int", "lock.long_wait", "Similar waits since the previous span that the rate limit left out";
+    LOCK_WAIT_OMITTED = "lock.wait.omitted", "int", "lock.long_wait", "Number of waits of similar length that got no span because of the rate limit, counted since the previous such span";
     LOCK_QUEUE_POSITION = "lock.queue.position", "int", "lock.acquire, lock.long_wait, lock.wait", "Number of claims ahead in the queue when the claim was queued";
     LOCK_QUEUE_WAITERS = "lock.queue.waiters", "int", "lock.acquire", "Number of waiting claims, if this one was refused";
-    LOCK_HOLDER_CLAIM_ID = "lock.holder.claim.id", "string", "lock.acquire, lock.long_wait, lock.wait", "A claim that was in the way when the request arrived; the span links to its span, if that is sampled";
-    LOCK_HOLDER_IDENTITY = "lock.holder.identity", "string", "lock.acquire, lock.long_wait, lock.wait", "Identity of the sidecar of that claim";
-    LOCK_HOLDER_OWNER = "lock.holder.owner", "string", "lock.acquire, lock.long_wait, lock.wait", "Owner of that claim";
-    LOCK_HOLDER_SERVICE = "lock.holder.service", "string", "lock.acquire, lock.long_wait, lock.wait", "Service that made that claim";
-    LOCK_HOLDER_CALL_SITE = "lock.holder.call_site", "string", "lock.acquire, lock.long_wait, lock.wait", "Call site of that claim";
+    LOCK_HOLDER_CLAIM_ID = "lock.holder.claim.id", "string", "lock.acquire, lock.long_wait, lock.wait", "Id of a claim that blocked the request when it arrived. If the blocking claim is sampled, this span links to that claim's `lock.hold` span";
+    LOCK_HOLDER_IDENTITY = "lock.holder.identity", "string", "lock.acquire, lock.long_wait, lock.wait", "Identity of the blocking claim's sidecar";
+    LOCK_HOLDER_OWNER = "lock.holder.owner", "string", "lock.acquire, lock.long_wait, lock.wait", "Owner of the blocking claim";
+    LOCK_HOLDER_SERVICE = "lock.holder.service", "string", "lock.acquire, lock.long_wait, lock.wait", "Service that made the blocking claim";
+    LOCK_HOLDER_CALL_SITE = "lock.holder.call_site", "string", "lock.acquire, lock.long_wait, lock.wait", "Call site of the blocking claim";
     LOCK_RECALL = "lock.recall", "boolean", "lock.hold", "Whether the lock was recalled while the claim held it; the span links to the spans of the waiting claims";
     LOCK_HOLD_DURATION = "lock.hold.duration", "double", "lock.hold, log records", "Seconds from the grant to the end";
     LOCK_END_STATE = "lock.end.state", "string", "lock.hold", "released, expired, lost, cancelled or revoked";
-    LOCK_END_REASON = "lock.end.reason", "string", "lock.hold, log records", "Why the claim ended; in spans, unless the app released it";
-    LOCK_EVENT = "lock.event", "string", "log records", "What happened: queued, granted, ended, left, deadlocked or break-asked";
+    LOCK_END_REASON = "lock.end.reason", "string", "lock.hold, log records", "Why the claim ended. A span omits this attribute if the app released the claim";
+    LOCK_EVENT = "lock.event", "string", "log records", "What happened: queued, granted, ended, left (the claim ended while it waited), deadlocked or break-asked (an operator asked to break the lock)";
     LOCK_REVISION = "lock.revision", "int", "log records", "Revision of the history record";
     LOCK_NAMES = "lock.names", "string[]", "log records", "Names of all locks, if the claim has several";
     LOCK_IDENTITY = "lock.identity", "string", "log records", "Identity of the sidecar of the claim";
-    LOCK_NOTE = "lock.note", "string", "log records", "The operator and the reason of a break, or a remark about a delegation";
+    LOCK_NOTE = "lock.note", "string", "log records", "If an operator broke the lock, who did so and why. Can also be a remark about a delegation";
     LOCK_SESSION = "lock.session", "int", "lock.operation", "Id of the sidecar's session";
     LOCK_OPERATION = "lock.operation", "string", "lock.operation", "Kind of the operation, such as acquire, delegate, release or return";
     LOCK_ENTRY_COMMANDS = "lock.entry.commands", "int", "raft.entry", "Number of commands in the log entry";
     LOCK_ENTRY_INDEX = "lock.entry.index", "int", "lock.apply", "Index of the log entry";
-    AUDIT_SEQUENCE = "lock.audit.sequence", "int", "audit records", "Counts the records of the process, from 1";
+    AUDIT_SEQUENCE = "lock.audit.sequence", "int", "audit records", "Sequence number of the record; each process starts at 1";
     AUDIT_CALLER = "lock.audit.caller", "string", "audit records", "Verified identity of the caller";
     AUDIT_ADDRESS = "lock.audit.address", "string", "audit records", "IP address and port from which the request came";
     AUDIT_VIA = "lock.audit.via", "string", "audit records", "The sidecar or node that passed the request on";

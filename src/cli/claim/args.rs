@@ -24,8 +24,8 @@ pub struct ClaimArgs {
         conflicts_with = "wait"
     )]
     pub nonblock: bool,
-    /// Fail after waiting this long, up to 24h. Default: wait for the lock for ever, or as long as its policy allows, but not
-    /// for a sidecar that is down
+    /// Fail after waiting this long, up to 24h. Default: wait for as long as the lock's policy allows, or else for ever.
+    /// Without this option, the command does not wait for a sidecar that is down
     #[arg(short = 'w', long, visible_alias = "timeout", value_name = "TIME", value_parser = duration::parse)]
     pub wait: Option<Duration>,
     /// Share the lock with other readers
@@ -42,12 +42,12 @@ pub struct ClaimArgs {
         default_value_t = 1
     )]
     pub conflict_exit_code: u8,
-    /// Keep the lock for at least this time, up to 24h (`acquire`: 31d), even if it is released earlier. For a job that
-    /// starts on several machines at about the same time and must run only once
+    /// Keep the lock for at least this time, up to 24h (`acquire`: 31d), even if it is released earlier. Use this for a job
+    /// that starts on several machines at about the same time and must run only once
     #[arg(long, value_name = "TIME", value_parser = duration::parse_min_hold)]
     pub min_hold: Option<Duration>,
-    /// Lose the lock after this time, 500ms to 30d, however often it is renewed. `run` stops the command before that. For a job
-    /// that may hang
+    /// Lose the lock after this time, 500ms to 30d, however often it is renewed. `run` stops the command before that. Use this
+    /// for a job that may hang
     #[arg(long, value_name = "TIME", value_parser = duration::parse_max_hold)]
     pub max_hold: Option<Duration>,
     /// Text that others can read while the lock is held, such as the address of a leader; at most 4096 bytes

@@ -31,10 +31,11 @@ const KEEP_ANNOTATIONS: [(&str, &str); 3] = [
 
 #[derive(Debug, clap::Args)]
 pub struct CertificateArgs {
-    /// Secret with the authority, as ca.crt and ca.key. Created if it is missing
+    /// Secret with the certificate authority, as ca.crt and ca.key. Created if it is missing
     #[arg(long, value_name = "NAME", env = "SIDELOCK_KEEPER_CA_SECRET")]
     ca_secret: Option<String>,
-    /// Secret that gets a certificate of this authority, with its common name and hosts. Can be repeated
+    /// Issue a certificate from this authority for the common name NAME and the given hosts, and store it in the secret SECRET.
+    /// Can be repeated
     #[arg(long, value_name = "SECRET=NAME,HOST,...", env = "SIDELOCK_KEEPER_CERTIFICATE", value_parser = parse_certificate)]
     certificate: Vec<(String, Subject)>,
     /// MutatingWebhookConfiguration whose webhooks are to trust this authority

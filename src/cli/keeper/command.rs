@@ -31,11 +31,11 @@ use crate::platform::clock::{BootClock, Clock};
 pub struct Args {
     #[command(subcommand)]
     command: Command,
-    /// Time between two attempts while something is left to do
+    /// How long the keeper waits between attempts while it has work left
     #[arg(long, value_name = "TIME", env = "SIDELOCK_KEEPER_PERIOD", global = true, default_value = "5s",
           value_parser = duration::parse)]
     period: Duration,
-    /// When to give up. `keeper run` never does
+    /// How long the keeper tries before it gives up. `keeper run` never gives up
     #[arg(long, value_name = "TIME", env = "SIDELOCK_KEEPER_TIMEOUT", global = true, default_value = "3m",
           value_parser = duration::parse)]
     timeout: Duration,
@@ -45,14 +45,16 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Add and remove nodes, guard rollouts, and renew token keys and certificates, until a signal stops it
+    /// Run until stopped: add and remove nodes, pause unsafe rollouts, and renew certificates and the keys that verify service
+    /// account tokens
     Run {
         #[command(flatten)]
         objects: KubernetesArgs,
         #[command(flatten)]
         volumes: VolumeArgs,
     },
-    /// Before an upgrade: get certificates and token keys, remove the nodes that will stop, and pause an unsafe rollout
+    /// Before an upgrade: get certificates and the keys that verify service account tokens, remove the nodes beyond --replicas,
+    /// and pause an unsafe rollout
     Prepare {
         #[command(flatten)]
         objects: KubernetesArgs,
@@ -72,9 +74,10 @@ enum Command {
         #[arg(value_name = "HOST:PORT", value_parser = address::parse_host_port)]
         join: String,
     },
-    /// Send a backup to empty nodes with --await-restore. Changes nothing if a cluster runs
+    /// Send a backup to empty nodes that were started with --await-restore. Changes nothing if a cluster is already running
     Restore {
-        /// A backup, or a directory of `sidelock backup --keep`, whose newest confirmed backup is used
+        /// A backup file, or a directory that `sidelock backup --keep` writes to. From a directory, the newest confirmed backup
+        /// is used
         path: PathBuf,
         #[command(flatten)]
         size: SizeArgs,

@@ -26,7 +26,8 @@ const FETCH_ADVICE: &str =
 
 #[derive(Debug, clap::Args)]
 pub struct TokenArgs {
-    /// Config map that gets the issuer and the keys of this Kubernetes cluster's service account tokens
+    /// Config map in which the keeper stores the issuer and the public keys for this Kubernetes cluster's service account
+    /// tokens
     #[arg(long, value_name = "NAME", env = "SIDELOCK_KEEPER_TOKENS_CONFIG_MAP")]
     tokens_config_map: Option<String>,
     /// Time between two fetches of the keys. With 0s, only `prepare` fetches them

@@ -16,7 +16,8 @@ pub struct VolumeArgs {
     /// Delete the volume claim of a node that has left the cluster
     #[arg(long, env = "SIDELOCK_KEEPER_DELETE_REMOVED", value_parser = BoolishValueParser::new())]
     delete_removed: bool,
-    /// Raise the nodes' volume claims to this size, such as 16Gi. Kubernetes cannot change the StatefulSet's template for them
+    /// Enlarge the nodes' volume claims to this size, such as 16Gi. This is needed because a StatefulSet's volume claim
+    /// template cannot be changed
     #[arg(long, value_name = "SIZE", env = "SIDELOCK_KEEPER_VOLUME_SIZE")]
     volume_size: Option<String>,
 }

@@ -23,21 +23,23 @@ use crate::platform::private_files;
 
 /// Copy the state of the cluster to a file
 ///
-/// The cluster works on meanwhile. The file contains the locks, claims, policies and history, and the log of their changes.
-/// Any node can write the backup. Without TLS, a node accepts this only from its own machine. To restore it, see `sidelock
-/// core --restore`.
+/// The cluster keeps working meanwhile. The file contains the locks, claims, policies and history, and the log of their
+/// changes. Any node can write the backup. Without TLS, a node accepts the request only from its own machine. To restore a
+/// backup, see `sidelock core --restore`.
 ///
-/// Only its owner can read the file. A node that reaches no quorum writes an unconfirmed backup, which replaces no other.
+/// Only the file's owner can read it. If the node reaches no quorum, it marks the backup as unconfirmed. Such a backup never
+/// replaces a confirmed one.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     /// File to write, or - for standard output. An existing file is replaced when the backup is complete and confirmed
     #[arg(long, value_name = "FILE", required = true)]
     out: Option<PathBuf>,
-    /// Add a backup to the directory --out, check it, and then delete all but the newest N
+    /// Treat --out as a directory: add a backup to it, check that backup, and then delete all but the newest N
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
-    /// Back up each cluster of the fleet into the directory --out: as NAME.backup, or with --keep in a directory NAME
+    /// Back up each cluster of the fleet into the directory that --out names. Each cluster gets the file NAME.backup, or the
+    /// subdirectory NAME if you pass --keep
     #[arg(long)]
     all_clusters: bool,
     #[command(flatten)]

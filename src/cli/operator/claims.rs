@@ -22,7 +22,7 @@ pub struct ListClaimsArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
-    /// Most claims to list
+    /// Maximum number of claims to list
     #[arg(long, default_value = "1000")]
     limit: NonZeroUsize,
 }

@@ -27,16 +27,17 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub struct CloseArgs {
     /// Start of the lock names
     prefix: String,
-    /// The reason, which refused callers see. Up to 512 bytes
+    /// Reason, which is shown to callers whose claims are refused. Up to 512 bytes
     #[arg(long)]
     reason: String,
-    /// How long holders may stay, up to 24h
+    /// How long current holders may keep their locks, up to 24h
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration::parse)]
     grace: Duration,
-    /// Take the locks away after that time. Otherwise the command waits until their holders release them
+    /// Take the locks away when --grace has passed. Without this option, the command waits until the holders release them
     #[arg(long)]
     revoke: bool,
-    /// Free the locks at once after that time, without waiting for their leases. Holders may still be working
+    /// With --revoke, free the locks as soon as --grace has passed, without waiting for their leases to expire. Holders may
+    /// still be working
     #[arg(long, requires = "revoke")]
     force: bool,
     /// Only show who holds how many of the locks

@@ -75,7 +75,7 @@ enum Command {
         #[arg(value_parser = clap::value_parser!(u16).range(1..))]
         node: Option<u16>,
     },
-    /// End an upgrade: switch on what the new version adds. From then on, no node can go back to the version before
+    /// End an upgrade: switch on what the new version adds. From then on, no node can go back to the previous version
     Finalize,
 }
 

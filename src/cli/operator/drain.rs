@@ -14,8 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Stop a sidecar after apps have released their locks
 ///
-/// The sidecar refuses new claims and lets holders finish. Locks that are still held after its --drain-timeout stay locked
-/// until its session expires. In Kubernetes, use this command as the preStop hook of the sidecar container.
+/// The sidecar refuses new claims and lets holders finish. Locks that are still held after the sidecar's --drain-timeout stay
+/// locked until the sidecar's session expires. In Kubernetes, use this command as the preStop hook of the sidecar container.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]

@@ -25,7 +25,7 @@ pub struct Args {
     /// Show only records newer than this, such as 1h. Records of unknown age are shown, too
     #[arg(long, value_name = "TIME", value_parser = duration::parse_history_age)]
     since: Option<Duration>,
-    /// Show only the history of this cluster, if several share their locks
+    /// In a fleet, show only the history of this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// Keep printing new records. With --json, each record is a line

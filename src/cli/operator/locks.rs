@@ -41,7 +41,7 @@ pub struct ListLocksArgs {
     /// List only locks in this state: held, contended or closed
     #[arg(long)]
     state: Option<String>,
-    /// Most locks to list
+    /// Maximum number of locks to list
     #[arg(long, default_value = "1000")]
     limit: NonZeroUsize,
 }

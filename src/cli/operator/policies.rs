@@ -26,8 +26,9 @@ use crate::views::policies::{OrderRule, PolicyBody, PolicyList, PolicyReplacemen
 
 /// Show and set rules for locks by name prefix
 ///
-/// The longest matching prefix applies to a lock, as a whole. Changes need the right `admin`. `list` and `get` ask a sidecar
-/// if you pass --url, or if there is no node.
+/// A lock follows only the policy with the longest matching prefix, and inherits nothing from shorter prefixes. Changes need
+/// the right `admin`. `list` and `get` ask a sidecar if you pass --url, or if no node listens at the default --core-url and you
+/// name no other.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -57,8 +58,8 @@ enum Command {
     },
     /// Replace the policies of all clusters with those in a YAML file, and print the differences
     ///
-    /// The file has the key `policies` with a list. Each item has a `prefix`, and the rules. Policies that the file does not
-    /// have are deleted. In each cluster, all policies change at once, or none does.
+    /// The file has a list under the key `policies`. Each item has a `prefix` and the rules for that prefix. Policies that are
+    /// not in the file are deleted. In each cluster, all policies change at once, or none does.
     Apply {
         /// YAML file, or `-` for the standard input
         file: PathBuf,

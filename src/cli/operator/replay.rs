@@ -48,7 +48,7 @@ pub struct Args {
     /// Print each event and each lock as a line of JSON
     #[arg(long, conflicts_with = "http")]
     json: bool,
-    /// Serve the web page and the reads of the HTTP API at this address instead, such as localhost:5640
+    /// Instead of printing, serve the web page and a read-only HTTP API at this address, such as localhost:5640
     #[arg(long, value_name = "ADDR")]
     http: Option<ListenAddress>,
     /// Allow an address that other machines can reach. Every client that reaches it can read the whole backup

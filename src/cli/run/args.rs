@@ -25,12 +25,12 @@ Exit codes:
 /// `run` does not wait for daemons, which are processes in a session of their own (setsid) whose parent has exited.
 ///
 /// Signals are forwarded to the process group of the command. Under systemd, set KillMode=mixed; otherwise the command gets
-/// each SIGTERM twice. Ctrl-C and Ctrl-Z work as without `sidelock run`, but a command that was stopped for longer than its
-/// lease (--ttl) is ended when it continues.
+/// each SIGTERM twice. Ctrl-C and Ctrl-Z work as usual. But if the command was suspended for longer than its lease (--ttl), it
+/// is terminated when it resumes.
 ///
-/// With -w, `run` also waits for a sidecar that has not started yet, or that has no quorum. Without -w, it then exits with 69
-/// at once, so that a wrong URL does not block a script for ever. But once the claim is queued, `run` waits up to a minute
-/// for a sidecar that restarts.
+/// With -w, `run` also waits for a sidecar that has not started yet, or that has no quorum. Without -w, `run` exits with 69 at
+/// once in both cases, so that a wrong URL does not block a script for ever. But if the sidecar restarts while the claim is
+/// already queued, `run` waits up to a minute for the sidecar to return.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP, after_long_help = format!("{}\n\n{EXIT_CODES}", duration::HELP))]
 pub struct Args {

@@ -44,9 +44,9 @@ const SENT_BACKUP_FILE: &str = "restore.backup";
 
 /// Run a node of the cluster that stores the locks
 ///
-/// To create a cluster, start all nodes with empty data directories and the same `--peers`. To add a node to a cluster,
-/// start it with `--join`, then run `sidelock cluster add`. A node with data continues where it stopped. Then it takes only
-/// its own address from `--peers`.
+/// To create a cluster, start all nodes with empty data directories and the same `--peers`. To add a node to a cluster, start
+/// it with `--join`, then run `sidelock cluster add`. A node that already has data continues where it stopped, and uses
+/// `--peers` only to find its own address.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of this node in the cluster, 1 to 65535. `auto` takes it from the host name: core-0 is node 1
@@ -71,18 +71,19 @@ pub struct Args {
     /// logs a warning
     #[arg(long, value_name = "FILE", env = "SIDELOCK_RESTORE")]
     restore: Option<PathBuf>,
-    /// Form no new cluster with the --peers, but wait until `sidelock keeper restore` sends a backup. A node that has data, or
-    /// finds a running cluster, ignores this
+    /// Instead of forming an empty cluster with the --peers, wait until `sidelock keeper restore` sends a backup. A node that
+    /// has data, or finds a running cluster, ignores this
     #[arg(long, env = "SIDELOCK_AWAIT_RESTORE", value_parser = BoolishValueParser::new())]
     await_restore: bool,
-    /// How long the restored cluster grants no locks, because sidecars may still rely on the old one. Default: the longest
-    /// session TTL in the backup. Durable claims that were taken after the backup can last for up to 31d
+    /// How long a restored cluster waits before it grants locks, because sidecars may still rely on the old cluster. Default:
+    /// the longest session TTL in the backup. That may be too short if durable claims were taken after the backup, since they
+    /// can last for up to 31d
     #[arg(long, value_name = "TIME", env = "SIDELOCK_QUARANTINE",
           value_parser = duration::parse_min_hold)]
     quarantine: Option<Duration>,
-    /// All tokens of a new or restored cluster are greater than this number, up to 8000000000000000. Without it, they start at
-    /// 1, or after a restore depend on the clock. Pass the same number to all nodes. A node of an existing cluster with smaller
-    /// tokens logs an error
+    /// Start the fencing tokens of a new or restored cluster above this number, which can be at most 8000000000000000. By
+    /// default, tokens start at 1 in a new cluster, and are derived from the clock after a restore. Pass the same number to all
+    /// nodes. If an existing cluster has smaller tokens, the node only logs an error
     #[arg(long, value_name = "TOKEN", env = "SIDELOCK_TOKEN_FLOOR",
           value_parser = clap::value_parser!(u64).range(..=OPERATOR_FLOOR_MAX))]
     token_floor: Option<u64>,
@@ -98,37 +99,39 @@ pub struct Args {
     /// Where this node runs, such as eu-west-1. Sidecars with the same --region read from it
     #[arg(long, value_name = "TEXT", env = "SIDELOCK_REGION", default_value = "")]
     region: String,
-    /// Name of this cluster when `sidelock fleet add` joins a second one to it. Use the same value on all nodes. Default: main
+    /// Name that this cluster gets when `sidelock fleet add` first joins another cluster to it. Use the same value on all
+    /// nodes. Default: main
     #[arg(long, value_name = "NAME", env = "SIDELOCK_FLEET_NAME", value_parser = parse_cluster_name)]
     fleet_name: Option<String>,
-    /// Lead the cluster when this node is caught up. Set it on all nodes of the region where most sidecars are
+    /// Prefer this node as the leader, once it has caught up. Set it on all nodes of the region where most sidecars are
     #[arg(long, env = "SIDELOCK_PREFER_LEADER", value_parser = BoolishValueParser::new())]
     prefer_leader: bool,
     /// Time between two heartbeats of the leader, 10ms to 1s. Use the same value on all nodes
     #[arg(long, value_name = "TIME", env = "SIDELOCK_HEARTBEAT_INTERVAL", default_value = "100ms",
           value_parser = duration::parse_heartbeat_interval)]
     heartbeat_interval: Duration,
-    /// A silent leader is replaced after about three such timeouts, 50ms to 10s. Set at least three heartbeat intervals, and
-    /// twice the round trip between the most distant nodes. Use the same value on all nodes
+    /// Raft's election timeout, 50ms to 10s. A silent leader is replaced after about three such timeouts. Set it to at least
+    /// three heartbeat intervals, and to at least twice the round trip between the most distant nodes. Use the same value on
+    /// all nodes
     #[arg(long, value_name = "TIME", env = "SIDELOCK_ELECTION_TIMEOUT", default_value = "400ms",
           value_parser = duration::parse_election_timeout)]
     election_timeout: Duration,
     #[command(flatten)]
     tls: TlsArgs,
-    /// Access rules, YAML, reloaded when the file changes. All nodes need the same. Without rules, every client with a
-    /// certificate may take locks, but none may break locks or change the cluster
+    /// Access rules, YAML, reloaded when the file changes. All nodes need the same rules. Without rules, every client with a
+    /// valid certificate or token may take locks, but none may break locks or change the cluster
     #[arg(long, value_name = "FILE", env = "SIDELOCK_RULES")]
     rules: Option<PathBuf>,
-    /// Public keys for sidecar tokens, a JSON Web Key Set, reloaded when the file changes. Sidecars can then identify
-    /// themselves with a Kubernetes service account token instead of a certificate. A list `issuers` in the file adds to
-    /// --token-issuer
+    /// JSON Web Key Set with the public keys that verify the sidecars' authentication tokens, reloaded when the file changes.
+    /// Sidecars can then identify themselves with a Kubernetes service account token instead of a certificate. If the file has
+    /// a list named `issuers`, the node accepts those issuers as well as --token-issuer
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TOKEN_JWKS")]
     token_jwks: Option<PathBuf>,
     /// Issuer (`iss`) that the tokens must have. Without --token-jwks, the node gets the keys from this URL by OIDC discovery
     #[arg(long, value_name = "URL", env = "SIDELOCK_TOKEN_ISSUER")]
     token_issuer: Option<String>,
-    /// Certificate authorities (PEM) of the issuer's server, if no public one has signed its certificate. Reloaded when the file
-    /// changes
+    /// CA certificates (PEM) for the issuer's server. Needed if the server's certificate is not from a public CA. Reloaded when
+    /// the file changes
     #[arg(long, value_name = "FILE", env = "SIDELOCK_TOKEN_ISSUER_CA")]
     token_issuer_ca: Option<PathBuf>,
     /// Audience (`aud`) that the tokens must have
@@ -139,8 +142,9 @@ pub struct Args {
         default_value = "sidelock"
     )]
     token_audience: String,
-    /// Stay ready without --token-issuer although the other nodes accept tokens. Use it to turn tokens off, one node after
-    /// the other. With --token-issuer, stay ready even if the cluster has no keys from that issuer
+    /// Keep this node ready even if it has no --token-issuer while the other nodes accept authentication tokens. Use this to
+    /// turn such tokens off, one node after the other. If you do pass --token-issuer, this flag keeps the node ready even if no
+    /// node has keys from that issuer
     #[arg(long, env = "SIDELOCK_ALLOW_NO_TOKENS", value_parser = BoolishValueParser::new())]
     allow_no_tokens: bool,
     /// How many history records the cluster keeps, up to 1000000. Use the same value on all nodes: the leader's value applies.
@@ -159,7 +163,8 @@ pub struct Args {
     /// Accept connections from other machines without TLS. Every client that reaches the node can then take and release every lock
     #[arg(long, env = "SIDELOCK_INSECURE_PLAINTEXT", value_parser = BoolishValueParser::new())]
     insecure_plaintext: bool,
-    /// Without TLS, accept changes of nodes, policies and the fleet, and requests for backups, from other machines too
+    /// Without TLS, let other machines request backups and change the nodes, the policies and the fleet. By default, only this
+    /// machine may do so
     #[arg(long, env = "SIDELOCK_INSECURE_ADMIN", value_parser = BoolishValueParser::new())]
     insecure_admin: bool,
     #[command(flatten)]

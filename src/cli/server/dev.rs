@@ -40,8 +40,9 @@ const OPERATOR_PORT: u16 = 5627;
 
 /// Run a cluster and a sidecar on this machine, to try Sidelock out
 ///
-/// On the default ports, commands such as `sidelock cluster status` need no flags. `--nodes 3` runs a real cluster, whose nodes you can stop and pause. In production, run `sidelock core` on three machines
-/// and `sidelock sidecar` next to each app. Apps may also break locks here.
+/// On the default ports, commands such as `sidelock cluster status` need no flags. `--nodes 3` runs a real cluster, whose nodes
+/// you can stop and pause. In production, run `sidelock core` on three machines and `sidelock sidecar` next to each app. With
+/// `sidelock dev`, apps are also allowed to break locks.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP)]
 pub struct Args {

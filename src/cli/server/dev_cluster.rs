@@ -39,7 +39,7 @@ pub struct SizeArgs {
     /// Number of nodes: 1, 3 or 5. Several nodes run in processes of their own, which you can stop and pause
     #[arg(long, value_name = "N", default_value = "1", value_parser = parse_nodes)]
     nodes: u16,
-    /// Number of sidecars, 1 to 10. The first one listens at --http, and each other one 10 ports higher
+    /// Number of sidecars, 1 to 10. The first one listens at --http. Each further sidecar uses a port that is higher by 10
     #[arg(long, value_name = "N", default_value = "1",
           value_parser = clap::value_parser!(u16).range(1..=10))]
     sidecars: u16,

@@ -28,9 +28,8 @@ const SHUTDOWN_DELAY: Duration = Duration::from_secs(3);
 
 /// Run the Kubernetes webhook that adds sidecars to pods
 ///
-/// Needs Kubernetes 1.29 or newer. A pod gets a sidecar if it or its namespace has the label
-/// `sidelock.dev/inject: "true"`. The webhook refuses no pod: if it cannot add a sidecar, the pod starts without one, and
-/// its creator sees a warning.
+/// Needs Kubernetes 1.29 or newer. A pod gets a sidecar if it or its namespace has the label `sidelock.dev/inject: "true"`. The
+/// webhook never rejects a pod: if it cannot add a sidecar, the pod starts without one, and its creator sees a warning.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Address for the Kubernetes API server
@@ -72,7 +71,8 @@ pub struct Args {
         conflicts_with = "ca_config_map"
     )]
     ca_file: Option<PathBuf>,
-    /// Config map with these authorities as `ca.crt`. It must exist in each namespace with sidecars
+    /// Config map that has the CA certificates for the nodes under the key `ca.crt`. It must exist in each namespace with
+    /// sidecars
     #[arg(long, value_name = "NAME", env = "SIDELOCK_CA_CONFIG_MAP",
           value_parser = clap::builder::NonEmptyStringValueParser::new())]
     ca_config_map: Option<String>,
@@ -87,7 +87,8 @@ pub struct Args {
     /// Version of Kubernetes, such as 1.33. Default: the version that the API server reports
     #[arg(long, value_name = "1.N", env = "SIDELOCK_KUBERNETES_VERSION")]
     kubernetes_version: Option<KubernetesVersion>,
-    /// Outbound ports that the service mesh ignores by default. They stay ignored in pods that have no list of their own
+    /// Outbound ports that the service mesh excludes by default. If the injector creates a pod's list of excluded ports, it
+    /// adds these, because that list replaces the mesh's default
     #[arg(
         long,
         value_name = "PORTS",
@@ -95,7 +96,7 @@ pub struct Args {
         default_value = ""
     )]
     mesh_outbound: String,
-    /// Inbound ports that the service mesh ignores by default. They stay ignored in pods that have no list of their own
+    /// Inbound ports that the service mesh excludes by default. The injector treats them like those of --mesh-outbound
     #[arg(
         long,
         value_name = "PORTS",
@@ -103,7 +104,7 @@ pub struct Args {
         default_value = ""
     )]
     mesh_inbound: String,
-    /// Create no lists of ports for Linkerd in pods, so that those of the namespace apply
+    /// Do not create Linkerd's skip-ports annotations on pods, so that the annotations of the namespace apply
     #[arg(long, env = "SIDELOCK_NO_LINKERD_PORTS", value_parser = BoolishValueParser::new())]
     no_linkerd_ports: bool,
     /// Leave the seccomp profile of sidecars to the pod or the platform
@@ -115,7 +116,7 @@ pub struct Args {
     /// An OpenTelemetry variable for sidecars, such as OTEL_EXPORTER_OTLP_ENDPOINT=URL. Can be repeated
     #[arg(long, value_name = "NAME=VALUE", env = "SIDELOCK_OTEL", value_parser = parse_otel_variable)]
     otel: Vec<(String, String)>,
-    /// Secret in the namespace of each pod, whose key `headers` has the headers for the collector
+    /// Secret that has the headers for the collector under the key `headers`. It is read from each pod's own namespace
     #[arg(long, value_name = "NAME", env = "SIDELOCK_OTLP_SECRET", value_parser = parse_secret_name)]
     otlp_secret: Option<String>,
     /// CA certificates for the collector, PEM, read at the start. Each pod gets a copy
@@ -124,7 +125,8 @@ pub struct Args {
     /// The --trace-url of sidecars
     #[arg(long, value_name = "URL", env = "SIDELOCK_TRACE_URL", value_parser = parse_trace_url)]
     trace_url: Option<String>,
-    /// Warn of pods with hostNetwork, because the nodes' network policy does not admit the addresses of machines
+    /// Warn about pods with hostNetwork. Set this if the network policy of the Sidelock nodes blocks the machines' addresses,
+    /// which such pods use
     #[arg(long, env = "SIDELOCK_HOST_NETWORK_BLOCKED", value_parser = BoolishValueParser::new())]
     host_network_blocked: bool,
     #[command(flatten)]

@@ -37,7 +37,7 @@ use crate::wire::queries::NamePrefix;
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP)]
 pub struct Args {
-    /// Nodes of the cluster. One that answers is enough: it reports the others
+    /// Nodes of the cluster. One reachable node is enough, because the sidecar learns the others from it
     #[arg(long, value_name = "HOST:PORT,...", env = "SIDELOCK_CORE",
           required = true, value_parser = address::parse_host_ports)]
     core: Vec<List<String>>,
@@ -66,7 +66,7 @@ pub struct Args {
     #[arg(long, value_name = "TIME", env = "SIDELOCK_SESSION_TTL", default_value = "10s",
           value_parser = duration::parse_session_ttl)]
     session_ttl: Duration,
-    /// Directory for the state with which a restarted sidecar keeps its claims
+    /// Directory in which the sidecar saves its state, so that its claims survive a restart
     #[arg(long, value_name = "DIR", env = "SIDELOCK_STATE_DIR")]
     state_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -84,7 +84,8 @@ pub struct Args {
         value_parser = prefix::parse_name_prefix
     )]
     name_prefix: String,
-    /// Lock names that start with this get no --name-prefix, so that teams can share the locks. Several can follow, with commas
+    /// Lock names that start with this get no --name-prefix, so that teams can share these locks. Separate several prefixes
+    /// with commas
     #[arg(
         long = "shared-prefix",
         value_name = "TEXT",
@@ -99,7 +100,8 @@ pub struct Args {
     #[arg(long, value_name = "TIME", env = "SIDELOCK_DRAIN_TIMEOUT", default_value = "20s",
           value_parser = duration::parse)]
     drain_timeout: Duration,
-    /// Where the sidecar runs, such as eu-west-1. It reads from nodes with the same --region if the app accepts cached results
+    /// Where the sidecar runs, such as eu-west-1. If an app accepts cached results, the sidecar reads from nodes with the same
+    /// --region
     #[arg(long, value_name = "TEXT", env = "SIDELOCK_REGION", default_value = "")]
     region: String,
     /// Second address that serves only /livez, /readyz and /metrics

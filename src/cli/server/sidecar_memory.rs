@@ -18,10 +18,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub struct MemoryArgs {
     /// Memory that claims, connections and requests may use, such as 80Mi, or `none`. Default: about two thirds of the cgroup's
-    /// memory limit, also after a change of it, or else none
+    /// memory limit, or `none` if there is no limit. The default follows changes of that limit
     #[arg(long, value_name = "SIZE", env = "SIDELOCK_MEMORY_BUDGET", value_parser = byte_size::parse_limit)]
     memory_budget: Option<ByteLimit>,
-    /// Set this if apps share the cgroup's memory limit, as in a pod with resources of its own. The sidecar then treats this
+    /// Set this if apps share the cgroup's memory limit, as in a pod that sets `spec.resources`. The sidecar then treats this
     /// size as its memory limit, capped at a quarter of the cgroup's limit
     #[arg(long, value_name = "SIZE", env = "SIDELOCK_MEMORY_SHARE", value_parser = byte_size::parse_limit)]
     memory_share: Option<ByteLimit>,

@@ -24,7 +24,7 @@ use crate::ui::is_loopback_host;
 /// this machine can read and break locks with your rights. The browser is $BROWSER, or else the default browser.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Reach the Helm chart's nodes in this namespace through kubectl, with their own certificate
+    /// Reach the Helm chart's nodes in this namespace through kubectl, and authenticate with the nodes' own certificate
     #[arg(long, value_name = "NAMESPACE")]
     kubernetes: Option<String>,
     /// Pod of any node, for --kubernetes

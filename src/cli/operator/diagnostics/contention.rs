@@ -19,7 +19,7 @@ pub struct Args {
     /// Count the waits at all sidecars, or only at this one
     #[arg(long, default_value = "cluster", value_parser = ["cluster", "pod"])]
     scope: String,
-    /// Most locks to list, up to 100
+    /// Maximum number of locks to list, up to 100
     #[arg(long, default_value_t = CONTENDED_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(CONTENDED_MAX)))]
     limit: u32,

@@ -13,12 +13,13 @@ use crate::views::claim_name::claim_name;
 
 /// List recent deadlocks, grouped by cycle
 ///
-/// Shows the newest deadlock of each cycle, with its call sites, and how many of the last 1000 had this cycle.
+/// Shows the newest deadlock of each cycle, with its call sites, and counts how many of the last 1000 deadlocks had the same
+/// cycle.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
-    /// Most cycles to list, up to 100
+    /// Maximum number of cycles to list, up to 100
     #[arg(long, default_value_t = DEADLOCKS_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(DEADLOCKS_MAX)))]
     limit: u32,

@@ -8,7 +8,8 @@ use crate::config::duration;
 
 /// Share locks among several clusters, and move them
 ///
-/// Most installations need only one cluster. Locks move in 1,024 hash slots. A lock's slot is the hash of the {tag} in its name, or of the whole name if it has no tag.
+/// Most installations need only one cluster. Locks are divided into 1,024 hash slots, and move between clusters one whole slot
+/// at a time. A lock's slot is the hash of the {tag} in its name, or of the whole name if it has no tag.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP)]
 pub struct Args {
@@ -33,7 +34,8 @@ enum Command {
         /// Name of the cluster, and the operator addresses of its nodes
         #[arg(value_name = "NAME=HOST:PORT,...", value_parser = parse_cluster)]
         cluster: NamedCluster,
-        /// Name of the present cluster, if it belongs to no fleet yet. Default: the --fleet-name of its nodes, else main
+        /// Name to give the existing cluster (the one at --core-url), if it belongs to no fleet yet. Default: the --fleet-name
+        /// of its nodes, else main
         #[arg(long, value_name = "NAME")]
         own_name: Option<String>,
     },

@@ -6,13 +6,14 @@ use crate::config::{address, duration};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct MoveOptions {
-    /// How long a slot may be closed until its holders have finished. After that it stays where it is. Up to 1m
+    /// How long a slot may stay closed to new claims while its holders finish, up to 1m. If they take longer, the slot is not
+    /// moved
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration::parse)]
     pub max_closed: Duration,
-    /// Also move slots whose locks are claimed together with locks that stay. Such claims are then refused
+    /// Move a slot even if that separates locks that apps take in one claim. Such claims are then refused
     #[arg(long)]
     pub split_claims: bool,
-    /// Also move slots to a cluster with other policies or closures, which then apply to their locks
+    /// Move a slot even if the target cluster has different policies or closed prefixes. These then apply to the moved locks
     #[arg(long)]
     pub allow_other_rules: bool,
 }

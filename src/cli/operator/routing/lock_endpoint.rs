@@ -12,7 +12,8 @@ use crate::cli::tls_args::TlsArgs;
 pub struct EndpointOptions {
     #[command(flatten)]
     sidecar: SidecarEndpoint,
-    /// Operator address of a node. Pass the flag to force a query to a node. The environment variable alone may still use the sidecar
+    /// Operator address of a node. With this flag, the command always asks the node. If you set only the environment variable,
+    /// it may ask the sidecar instead
     #[arg(long, value_name = "URL", env = "SIDELOCK_CORE_URL")]
     core_url: Option<String>,
     #[command(flatten)]

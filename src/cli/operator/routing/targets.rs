@@ -20,7 +20,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
 pub struct ClusterChoice {
-    /// Cover only this cluster of a fleet. Default: all
+    /// In a fleet, apply the command only to this cluster. Default: all clusters
     #[arg(long, value_name = "NAME", global = true)]
     pub only_cluster: Option<String>,
 }

@@ -4,7 +4,7 @@
 
 # -- Replaces the chart's name in the names of all objects
 nameOverride: ""
-# -- Replaces release and chart name in the names of all objects
+# -- Replaces both the release's name and the chart's name in the names of all objects
 fullnameOverride: ""
 # -- DNS domain of the Kubernetes cluster, used in the nodes' names and certificates
 clusterDomain: cluster.local
@@ -12,7 +12,7 @@ clusterDomain: cluster.local
 labels: {}
 
 image:
-  # -- Image of all pods and of the sidecars. Its entrypoint must be `/sidelock`
+  # -- Image of the chart's pods and of the injected sidecars. Its entrypoint must be `/sidelock`
   repository: ghcr.io/sidelock/sidelock
   # -- Image tag. Default: the chart's appVersion
   tag: ""
@@ -30,7 +30,7 @@ security:
 core:
   # -- Number of nodes: 1, 3, 5, 7 or 9. See "Growing and shrinking"
   replicas: 3
-  # -- Address that the ports listen on. `[::]` means every address, also on machines without IPv6
+  # -- Address that the nodes listen on. `[::]` means every address, and works even on machines without IPv6
   listen: '[::]'
   # -- Log filter of the nodes, such as `info,sidelock::core=debug`
   log: ""
@@ -43,18 +43,18 @@ core:
       memory: 1Gi
   # -- Memory for live claims in the lock table, such as 256Mi, or `none`. Default: a quarter of the nodes' memory limit
   tableQuota: ""
-  # -- All tokens of a new cluster are greater than this number. It does not change a cluster that exists
+  # -- All fencing tokens of a new cluster are greater than this number. Has no effect on an existing cluster
   tokenFloor: ""
   persistence:
     # -- Store the data on a volume. Required with more than one node
     enabled: true
     # -- Size of the volume. If you raise it, the keeper enlarges the existing volumes
     size: 8Gi
-    # -- The first `size` of this release. Only Argo CD and `helm template` need it, when you raise `size`
+    # -- The `size` that this release was first installed with. Needed only if you raise `size` with Argo CD or `helm template`
     initialSize: ""
     # -- Storage class of the volume. Default: the Kubernetes cluster's default class. `-` sets an empty class
     storageClass: ""
-    # -- Annotations of the volume claims
+    # -- Annotations of the nodes' PVCs
     annotations: {}
     # -- Let the keeper delete the volume of a removed node. The Sidelock cluster never accepts that volume again
     deleteRemoved: true
@@ -86,9 +86,9 @@ core:
     annotations: {}
 
 tls:
-  # -- Use mutual TLS for all traffic with the nodes, and HTTPS for operators. Turn it off only for a trial
+  # -- Use mutual TLS for all traffic with the nodes, and HTTPS for the operators' API. Turn it off only for a trial
   enabled: true
-  # -- Source of the certificates: selfSigned (Helm creates them), keeper (it creates and renews them), certManager, or secret (you provide them)
+  # -- Source of the certificates: selfSigned (Helm creates them), keeper (the keeper creates and renews them), certManager, or secret (you provide them)
   source: selfSigned
   selfSigned:
     # -- Lifetime in days of certificates from Helm or the keeper
@@ -107,10 +107,10 @@ tls:
       group: cert-manager.io
     # -- Lifetime of a certificate
     duration: 2160h
-    # -- How long before its end a certificate is renewed
+    # -- How long before its expiry a certificate is renewed
     renewBefore: 720h
   secret:
-    # -- Secret with tls.crt, tls.key and ca.crt of the nodes. Must be valid for the core Service, each node and localhost
+    # -- Secret with the nodes' tls.crt, tls.key and ca.crt. The certificate must be valid for the nodes' Service, each node and localhost
     core: ""
     # -- Identity in the nodes' certificate: its SPIFFE id, or else its common name
     identity: ""
@@ -119,31 +119,31 @@ tls:
     # -- CA of the injector's certificate, as PEM
     injectorCa: ""
 
-# -- Each pod may read and claim only the locks of its namespace, and `sharedPrefixes`. Off by default, so that no upgrade narrows access
+# -- Each pod may read and claim only the locks of its namespace and those under `sharedPrefixes`. Off by default, so that upgrades keep existing access
 ownNamespace: false
 
-# -- Prefixes of locks that all namespaces share, such as `shared/`. Injected sidecars put no namespace before such names
+# -- Prefixes of locks that all namespaces share, such as `shared/`. Injected sidecars do not put their namespace before such lock names
 sharedPrefixes: []
 
-# -- Access rules in addition to the others, with `identities`, `prefixes` or `own_namespace`, and `may`
+# -- Additional access rules. Each has the fields `identities` and `may`, and also `prefixes` or `own_namespace`
 extraRules: []
 
-# -- Access rules that replace the default, by which every authenticated sidecar may read and claim all
+# -- Access rules that replace the default rule. The default lets every authenticated sidecar read and claim all locks
 rules: []
 
-# -- Rules for locks by prefix, as in the file of `sidelock policies apply`. Default: the chart changes no policies
+# -- Policies for the locks under a prefix, in the format that `sidelock policies apply` reads. Default: the chart changes no policies
 policies: []
 
 fleet:
-  # -- Name of this Sidelock cluster among several that share their locks, such as eu-1
+  # -- Name of this Sidelock cluster in a fleet, such as eu-1. See "Several clusters"
   name: ""
-  # -- Operators' address (HOST:PORT) of a Sidelock cluster that this one joins. Default: it stands alone
+  # -- Address (HOST:PORT) of the operators' API of another Sidelock cluster, whose fleet this cluster joins. Default: it joins none
   join: ""
 
 tokens:
   # -- Sidecars authenticate with a service account token. Needs `tls.enabled`
   enabled: true
-  # -- Source of the keys that verify tokens: cluster (the keeper gets them from Kubernetes), discovery (nodes ask the issuer), values, or configMap
+  # -- Source of the keys that verify service account tokens: cluster (the keeper gets them from Kubernetes), discovery (nodes ask the issuer), values, or configMap
   source: cluster
   # -- Required audience of the tokens
   audience: sidelock
@@ -157,24 +157,24 @@ tokens:
   refreshSeconds: 5
 
 injector:
-  # -- Install the webhook that adds a sidecar to pods with the label `sidelock.dev/inject: "true"` (pod or namespace)
+  # -- Install the webhook that adds a sidecar to a pod if the pod or its namespace has the label `sidelock.dev/inject: "true"`
   enabled: true
   # -- Number of injector pods
   replicas: 2
-  # -- Port of the injector pods. A private GKE cluster lets the API server reach only 10250 by default
+  # -- Port of the injector pods. By default, the API server of a private GKE cluster can reach only port 10250
   port: 8443
   # -- What happens to new pods while no injector answers: Fail (they are created later) or Ignore (they start without a sidecar)
   failurePolicy: Fail
   # -- Seconds that the API server waits for the injector
   timeoutSeconds: 5
-  # -- Ignored namespaces, in addition to kube-system and the release's own
+  # -- Namespaces that the injector ignores, in addition to kube-system and the release's namespace
   excludedNamespaces: [kube-public, kube-node-lease]
   # -- Give sidecars the seccomp profile RuntimeDefault. Use false where the platform assigns it (OpenShift)
   seccompProfile: true
   # -- Log filter of the injector
   log: ""
   mesh:
-    # -- Outbound ports that your mesh excludes by default. The injector keeps them excluded
+    # -- Outbound ports that bypass your service mesh by default. The injector keeps them in each pod's list of excluded ports
     outbound: ""
     # -- The same for inbound ports
     inbound: ""
@@ -207,13 +207,13 @@ injector:
 keeper:
   # -- Run the keeper. See "The keeper"
   enabled: true
-  # -- Deprecated and ignored: the keeper runs from `image`
+  # -- Deprecated and ignored: the keeper uses the top-level `image`
   image: {}
   # -- Seconds between two checks of the Sidelock cluster
   periodSeconds: 5
-  # -- Pause rollouts while a node is down. For that, the keeper may patch the StatefulSet and delete its pods
+  # -- Pause rollouts while a node is down. This gives the keeper permission to patch the StatefulSet and delete its pods
   guardRollouts: true
-  # -- Time limit in seconds of the hook before an upgrade, which removes nodes. Above 270, raise Helm's `--timeout` too
+  # -- Time limit, in seconds, for the hook that removes nodes before an upgrade. If you set more than 270, raise Helm's `--timeout` too
   shrinkSeconds: 180
   # -- Resources of the keeper
   resources:
@@ -234,7 +234,7 @@ keeper:
   podLabels: {}
 
 backup:
-  # -- Back up the Sidelock cluster to a volume, at once and on a schedule. Needs `tls.enabled`
+  # -- Back up the Sidelock cluster to a volume, once right away and then on a schedule. Needs `tls.enabled`
   enabled: false
   # -- When to create a backup, as a cron schedule in UTC
   schedule: "0 2 * * *"
@@ -243,13 +243,13 @@ backup:
   # -- Hours without a successful backup before an alert fires. Use a little more than the time between two backups
   overdueHours: 26
   persistence:
-    # -- Size of the volume. It needs room for one backup more than `backup.keep`
+    # -- Size of the volume. It needs room for `backup.keep` backups, plus one
     size: 8Gi
     # -- Storage class of the volume. Default: the Kubernetes cluster's default class. `-` sets an empty class
     storageClass: ""
-    # -- Name of your own volume claim. Default: the chart creates one, which `helm uninstall` keeps
+    # -- Name of your own PVC. Default: the chart creates one, which `helm uninstall` keeps
     existingClaim: ""
-  # -- Resources of a backup. To check the backup, it needs about as much memory as a node
+  # -- Resources of the backup job. To check a backup, the job needs about as much memory as a node
   resources:
     requests:
       cpu: 100m
@@ -258,7 +258,7 @@ backup:
       memory: 1Gi
 
 drill:
-  # -- Restore a new backup into a throw-away cluster and check it, at once and on a schedule. Needs `tls.enabled`
+  # -- Test that a new backup can be restored into a throw-away cluster, once right away and then on a schedule. Needs `tls.enabled`
   enabled: false
   # -- When to run a drill, as a cron schedule in UTC
   schedule: "0 3 * * 0"
@@ -273,21 +273,21 @@ drill:
       memory: 3Gi
 
 restore:
-  # -- Backup to restore into empty nodes: a volume claim, or `CLAIM/PATH`. For a directory, the newest confirmed backup is used. A running cluster is not changed
+  # -- Backup to restore into empty nodes: the name of a PVC, or `PVC/PATH`. If that is a directory, its newest confirmed backup is used. Has no effect on a running cluster
   from: ""
   # -- How long the restored cluster grants no locks, such as 10m. Default: the longest session TTL in the backup
   quarantine: ""
-  # -- All tokens of the restored cluster are greater than this number. Default: they depend on the clock
+  # -- All fencing tokens of the restored cluster are greater than this number. Default: the first token is derived from the clock
   tokenFloor: ""
 
 mesh:
-  # -- Put all pods but the injector into Istio's ambient mesh, and admit its port 15008. Default: they stay out of all meshes
+  # -- Put the chart's pods, except the injector, into Istio's ambient mesh, and allow Istio's port 15008. Default: the pods stay out of all meshes
   ambient: false
 
 networkPolicy:
-  # -- Allow only these connections: sidecars and nodes to port 5626, nodes, keeper, jobs and `operators` to 5627, the API server to the webhook
+  # -- Allow only these connections: to port 5626 from sidecars and nodes; to port 5627 from nodes, keeper, jobs and `operators`; to the webhook from the API server
   enabled: true
-  # -- Additional peers that may call port 5626. Pods with a sidecar may always call it, but those with hostNetwork need an ipBlock for their machines
+  # -- Additional peers that may call port 5626. Pods with an injected sidecar need no entry, unless they use hostNetwork: then add an ipBlock for their machines
   sidecars: []
   # -- Peers that may call port 5627, such as Prometheus
   operators:
@@ -314,7 +314,7 @@ monitoring:
     labels: {}
     # -- Namespaces with sidecars. Default: all
     namespaces: []
-    # -- Create the PodMonitor and the alerts in each of `namespaces`, for a Prometheus that ignores namespace selectors (OpenShift)
+    # -- Create the PodMonitor and the alerts in each namespace that `namespaces` lists. Use this if Prometheus ignores namespace selectors (OpenShift)
     perNamespace: false
   prometheusRule:
     # -- Create a PrometheusRule with the alerts
@@ -335,19 +335,19 @@ telemetry:
   otlpEndpoint: ""
   # -- OTLP protocol: grpc or http/protobuf
   otlpProtocol: http/protobuf
-  # -- Secret whose key `headers` has `name=value,...` for the collector. Each pod reads it from its own namespace
+  # -- Secret with the headers to send to the collector, as `name=value,...` under the key `headers`. Each pod reads the secret from its own namespace
   headersSecret: ""
-  # -- Authorities of the collector's certificate, as PEM. Default: the public ones
+  # -- CAs that verify the collector's certificate, as PEM. Default: the public CAs
   ca: ""
-  # -- More `OTEL_` variables by name, such as `OTEL_TRACES_SAMPLER`
+  # -- Additional `OTEL_` variables, such as `OTEL_TRACES_SAMPLER`, as a map from name to value
   env: {}
-  # -- Give these settings to injected sidecars too. Annotations of a pod override them
+  # -- Give the `telemetry` settings to injected sidecars too. Annotations of a pod override them
   sidecars: true
-  # -- Link from the web page to a trace, such as `https://jaeger.example.com/trace/{trace_id}`
+  # -- URL template with which Sidelock's web page links to a trace, such as `https://jaeger.example.com/trace/{trace_id}`
   traceUrl: ""
 
 tests:
   # -- Create the pod of `helm test`, which takes and releases a lock
   enabled: true
-  # -- Resources of each of its two containers. Default: requests of 10m and 16Mi, and a limit of 64Mi
+  # -- Resources of each of the test pod's two containers. Default: requests of 10m and 16Mi, and a limit of 64Mi
   resources: {}

@@ -74,7 +74,7 @@ micro: setup ## Compare single functions with the stored baseline: make micro ST
 .PHONY: flame
 flame: build ## Draw flame graphs of sidecar, leader and follower (target/flame/flame-*.svg)
 	@scripts/setup flame
-	. scripts/env && cargo run --locked --package sidelock-loadtest -- flame --sidelock bin/sidelock --out target/flame
+	. scripts/env && cargo run --locked --package sidelock-loadtest -- flame --sidelock bin/sidelock
 
 .PHONY: demo
 demo: build ## Run a demo: twelve workers, a leader that is killed, a late write that is refused

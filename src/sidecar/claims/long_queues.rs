@@ -27,8 +27,8 @@ const JOINS_PER_GRANT: u8 = 2;
 const CREDIT_MAX: f32 = 16.0;
 /// A claim that has outlasted the others but may not join yet is checked again after this time.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// At this age, or at twice the age by which the others give up, a claim joins without credit.
-const DEFERRAL_MAX: Duration = Duration::from_millis(5_900);
+/// At this age, or at twice the age by which the others give up, a claim joins without credit. The manual promises 6 s.
+const DEFERRAL_MAX: Duration = Duration::from_secs(6).saturating_sub(RECHECK_INTERVAL);
 /// While waiters are deferred, at least so many others from this sidecar are in the queue.
 const JOINED_MIN: usize = 4;
 /// Grants and give-ups count in the current period and in the one before it.
@@ -50,7 +50,7 @@ pub struct QueueReport {
 pub enum Admission {
     /// The claim joins the queue, after these deferred claims.
     Join(Vec<ClaimKey>),
-    /// The claim joins at this time if it still waits.
+    /// The claim asks to join at this time if it still waits.
     Defer(Instant, QueueReport),
 }
 
@@ -82,8 +82,8 @@ struct LongQueue {
     patience: Duration,
     /// How many new claims may join now.
     new_credit: f32,
-    /// The same for claims that have outlasted the others. If apps or this sidecar fall behind, all claims do so. They must
-    /// neither flood the nodes nor displace the new claims, which alone can still use a grant.
+    /// How many claims may join now because they have waited longer than expected. When apps fall behind, every deferred claim
+    /// does that, and then gives up. With one credit for both, these claims would displace the new ones, which can still use a grant.
     outlasting_credit: f32,
     credited_at: Instant,
     period_start: Instant,
@@ -133,7 +133,7 @@ impl LongQueues {
         }
     }
 
-    /// A claim is due to join the queue. Returns a later time if it is deferred, and it is not its turn yet.
+    /// Returns when to ask again if a deferred claim may not join yet. `None` lets the claim join, and may use up credit.
     pub fn postpone_join(
         &mut self,
         now: Instant,

@@ -22,7 +22,7 @@ pub enum Withdrawal {
     Sent(Instant),
     /// The claim has left the queue, for a wait that ends at this time.
     Applied(Instant),
-    /// The claim has not joined the queue, and does so at this time (rule H5).
+    /// The claim has not joined the queue, and asks to join at this time (rule H5).
     Deferred(Instant),
 }
 

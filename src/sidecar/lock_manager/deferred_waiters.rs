@@ -56,7 +56,7 @@ impl LockManager {
         self.claims.set_withdrawal(key, Withdrawal::Deferred(until));
     }
 
-    /// A deferred claim is due to join the queue.
+    /// Requests a deferred claim whose timer has fired, or sets the timer again if too many claims are joining.
     pub(super) fn join_in_turn(&mut self, now: Instant, key: ClaimKey) {
         let later = self.claims.get(key).and_then(|claim| {
             self.long_queues

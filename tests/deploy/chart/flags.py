@@ -24,7 +24,7 @@ class Help:
         if command not in self.kept:
             done = subprocess.run([self.sidelock, *command.split(), "--help"], capture_output=True, text=True, timeout=30)
             text = done.stdout if done.returncode == 0 else ""
-            self.kept[command] = set(re.findall(r"--[a-z][a-z-]*", text)), set(re.findall(r"\[env: (\w+)=", text))
+            self.kept[command] = set(re.findall(r"--[a-z][a-z-]*", text)), set(re.findall(r"\[env:\s+(\w+)=", text))
         return self.kept[command]
 
 

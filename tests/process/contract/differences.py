@@ -48,7 +48,7 @@ class Difference:
 
     def row(self):
         titles = [TITLES.get(name, name) for name in self.promises]
-        return f"| {', '.join(self.kinds)} | {', '.join(titles)} | {self.text} |"
+        return f"| {', '.join(self.kinds)} | {'; '.join(titles)} | {self.text} |"
 
 
 NOT_UNDER_QUOTA = Difference(
@@ -79,8 +79,8 @@ OUTLIVES_SIDECAR = Difference(
     " ends with the sidecar's session.")
 NOT_SAVED = Difference(
     ["durable", "Redis"], ["sidecar restart"],
-    "The claim survives a restart, because the cluster stores it. The sidecar does not save it in `--state-dir`, so at"
-    " first the restarted sidecar does not list it in `GET /v1/claims`.")
+    "The claim survives a restart, because the cluster stores it. However, it is missing from `GET /v1/claims` right after"
+    " the restart, because the sidecar does not save it in `--state-dir`.")
 SECRET_ID = Difference(
     ["durable", "Redis"], ["lists", "spans"],
     "Lists and trace spans show only part of the claim id, because the full id lets a caller renew or release the claim.")
@@ -100,32 +100,34 @@ ID_CROSSES_PREFIXES = Difference(
     " through a sidecar with another name prefix. Access rules can forbid this.")
 PUBLIC_VALUE = Difference(
     ["Redis"], ["lists"],
-    "The value of the Redis key appears as the holder's `value`. Anybody who can read the lock sees it, as they would"
-    " with the Redis command `GET`.")
+    "Lists show the value of the Redis key in the holder's field `value`. Anybody who may read the lock can see this"
+    " value, just as `GET` would show it in Redis.")
 NO_IDS = Difference(
     ["Redis"], ["ids", "repeats"],
-    "A Redis client identifies its lock by key and value, not by a claim id, and it can use the same value again. If it"
-    " repeats a successful `SET NX` or release, the second command changes nothing and reports failure.")
+    "A Redis client identifies its lock by key and value, not by a claim id. Unlike a claim id, a value may be reused. If"
+    " the client repeats a `SET NX` or a release that has already succeeded, the repeated command changes nothing and"
+    " reports failure.")
 NEVER_WAITS = Difference(
     ["Redis"],
     ["queue order", "wait timeout", "abandoned waiters", "queue limit", "deadlock", "large deadlock", "waited_ms"],
-    "These features do not apply, because a Redis client never joins the wait queue. If the lock is taken, `SET NX` fails"
-    " at once. It never overtakes a waiting claim.")
+    "A Redis client never joins the wait queue, so none of these features applies to it. If the lock is taken, `SET NX`"
+    " fails at once. `SET NX` never gets a lock ahead of a waiting claim.")
 CLOSED_IS_TAKEN = Difference(
     ["Redis"], ["closure"],
     "If an operator has [closed the lock](../operate/maintenance.md#closing-locks), `SET NX` responds as if the lock were"
     " taken, so that Redis libraries try again.")
 NO_REASONS = Difference(
     ["Redis"], ["lease timeout", "break", "break in last lease", "forced break", "closure notice"],
-    "A Redis client does not learn why it lost a lock, but you can find the reason in the history. The client also gets"
-    " no request to release a lock that an operator has closed.")
+    "When its lease expires or an operator breaks its lock, a Redis client is not told why it lost the lock. You can find"
+    " the reason in the history. When an operator closes a lock, Sidelock asks the holder to release it, unless the holder"
+    " is a Redis client.")
 NO_COMMON_OWNER = Difference(
     ["Redis"], ["lock order"],
-    "Sidelock does not record the order in which a Redis client takes its locks. Several threads can share one"
-    " connection, so each key counts as a separate owner.")
+    "Sidelock does not record the order in which a Redis client takes its locks. Several threads can share one connection,"
+    " so Sidelock cannot tell which locks belong to the same job. It treats each Redis lock as having its own owner.")
 NO_OWN_HOLD_LIMIT = Difference(
     ["Redis"], ["longest hold", "last lease", "break in last lease"],
-    "A Redis client cannot set a maximum hold time. Only a policy can, with `max_hold_ms`.")
+    "A Redis client cannot ask for a maximum hold time. A Redis lock has one only if its policy sets `max_hold_ms`.")
 
 DIFFERENCES = [value for value in list(globals().values()) if isinstance(value, Difference)]
 

@@ -515,19 +515,12 @@ impl RaftGroup {
     /// Resolves with the reason when the group stops by itself, for example after a storage failure.
     pub async fn stopped(&self) -> Arc<str> {
         let metrics = self.0.raft.metrics();
-        // The server metrics change rarely, and end when openraft stops. The full metrics change with every entry.
-        let mut server = self.0.raft.server_metrics();
-        loop {
-            if let Err(fatal) = &metrics.borrow_watched().running_state {
-                return fatal_reason(fatal);
-            }
-            if server.changed().await.is_err() {
-                let last = metrics.borrow_watched();
-                return match &last.running_state {
-                    Err(fatal) => fatal_reason(fatal),
-                    Ok(()) => "the Raft group ended".into(),
-                };
-            }
+        // The vote changes rarely, and its channel closes when openraft stops. All kinds of metrics change with every entry.
+        let mut vote = self.0.raft.watch_vote_progress();
+        while vote.changed().await.is_ok() {}
+        match &metrics.borrow_watched().running_state {
+            Err(fatal) => fatal_reason(fatal),
+            Ok(()) => "the Raft group ended".into(),
         }
     }
 

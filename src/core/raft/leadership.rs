@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::async_runtime::watch::RecvError;
+use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Instant as _, RaftState, ServerState};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, timeout};
@@ -111,19 +114,21 @@ pub(super) async fn publish_leadership(
     };
     let mut last_contact = loaded;
     loop {
+        let server_now = server.borrow_watched().clone();
         let contact_age = last_contact
             .filter(|_| last_contact != loaded)
+            .max(server_now.last_leader_contact.map(|at| *at))
             .map(|at| at.elapsed());
-        let server_now = server.borrow_watched().clone();
         let mut now =
             leadership_from_metrics(&server_now, &metrics.borrow_watched(), timings, contact_age);
         let ServingState { permit, slowness } = *state.borrow_and_update();
         now.serving &= permit.covers(now.term);
         now.slowness = slowness.filter(|_| now.serving);
         let is_new_leader = server_now.state == ServerState::Leader && !now.serving;
+        let has_leader = now.leader.is_some();
         publish_change(&sender, now);
         tokio::select! {
-            changed = server.changed() => if changed.is_err() {
+            changed = wait_for_change(&mut server, server_now, has_leader) => if changed.is_err() {
                 break;
             },
             // The whole metrics change with every entry. Only a leader that has not applied an entry of its term yet
@@ -141,6 +146,23 @@ pub(super) async fn publish_leadership(
             Ok(None) => break,
             // openraft waits for the fsync of a vote.
             Err(_elapsed) => {}
+        }
+    }
+}
+
+/// Waits until the server metrics differ from `known`. A follower's time of contact changes with every append, so it counts only
+/// while no leader is known.
+async fn wait_for_change(
+    server: &mut WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    mut known: RaftServerMetrics<TypeConfig>,
+    has_leader: bool,
+) -> Result<(), RecvError> {
+    loop {
+        server.changed().await?;
+        let now = server.borrow_watched();
+        known.last_leader_contact = now.last_leader_contact;
+        if !has_leader || *now != known {
+            return Ok(());
         }
     }
 }
@@ -176,7 +198,7 @@ fn publish_change(sender: &watch::Sender<Leadership>, now: Leadership) {
 
 /// `contact_age` is the time since the last message of another leader, or since this node was elected.
 fn leadership_from_metrics(
-    server: &openraft::metrics::RaftServerMetrics<TypeConfig>,
+    server: &RaftServerMetrics<TypeConfig>,
     metrics: &openraft::RaftMetrics<TypeConfig>,
     timings: RaftTimings,
     contact_age: Option<Duration>,

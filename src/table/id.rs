@@ -86,8 +86,22 @@ text_id!(
 );
 text_id!(
     /// The app's id of a claim: `[A-Za-z0-9._~-]{1,128}`, unique within a sidecar and new for each attempt.
-    ClaimId, CLAIM_ID_BYTES_MAX, |c| c.is_ascii_alphanumeric() || "._~-".contains(c)
+    ClaimId, CLAIM_ID_BYTES_MAX, is_id_character
 );
+
+/// A lookup, because the processor mispredicts every other range check on random hexadecimal digits.
+fn is_id_character(character: char) -> bool {
+    static ALLOWED: [bool; 128] = {
+        let (mut allowed, mut byte) = ([false; 128], 0_u8);
+        while byte < 128 {
+            allowed[byte as usize] =
+                byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'~' | b'-');
+            byte += 1;
+        }
+        allowed
+    };
+    ALLOWED.get(character as usize) == Some(&true)
+}
 
 /// An owner never uses two of its claims at the same time. By default, each claim is its own owner.
 ///
@@ -150,6 +164,9 @@ impl OwnerId {
 
     /// The text for the wire and the disk.
     pub fn stored(&self) -> &str {
+        if !self.0.starts_with(Self::ESCAPED) {
+            return &self.0;
+        }
         self.0
             .split_once('\0')
             .map_or(&*self.0, |(stored, _)| stored)
@@ -337,7 +354,9 @@ impl TokenBlock {
 
     /// The tokens, in ascending order.
     pub fn tokens(self) -> impl Iterator<Item = Token> {
-        (self.first..self.first + self.len).filter_map(Token::new)
+        // With `map`, the length is known, so collecting them takes one allocation.
+        let numbers = self.first..self.first + self.len;
+        numbers.map(|number| Token::new(number).expect("a block has only valid tokens"))
     }
 
     pub fn len(self) -> u64 {

@@ -49,6 +49,7 @@ fn has_same_host(url: &HeaderValue, headers: &HeaderMap) -> bool {
 }
 
 /// Whether the value of a `Host` header names this machine, with any port.
+#[inline] // Every request is checked, and `make build` does not optimise this crate.
 pub fn is_loopback_host(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,

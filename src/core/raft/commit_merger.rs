@@ -15,6 +15,8 @@ use crate::raft_types::{LogId, TypeConfig};
 
 /// How long a commit waits for the next entries. The followers of an idle cluster lag by this time.
 pub const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
+/// How long a follower of a busy cluster gathers commits. Applying them takes a tenth of that time, which a failover may have to wait.
+const APPLY_INTERVAL: Duration = Duration::from_millis(20);
 
 type AppendRequest = AppendEntriesRequest<TypeConfig>;
 
@@ -76,7 +78,7 @@ impl CommitMerger {
     }
 }
 
-/// Lets a follower learn of commits once in [`COMMIT_DELAY_MAX`] while entries keep coming. It then applies several entries for
+/// Lets a follower learn of commits once in [`APPLY_INTERVAL`] while entries keep coming. It then applies several entries for
 /// each wake-up of its apply thread. The last commit of a series arrives without entries, and is not held back.
 #[derive(Default)]
 pub(super) struct CommitPacer {
@@ -86,7 +88,7 @@ pub(super) struct CommitPacer {
 impl CommitPacer {
     pub(super) fn pace(&mut self, now: Instant, append: &mut AppendRequest) {
         match self.passed {
-            Some((at, commit)) if !append.entries.is_empty() && now < at + COMMIT_DELAY_MAX => {
+            Some((at, commit)) if !append.entries.is_empty() && now < at + APPLY_INTERVAL => {
                 append.leader_commit = append.leader_commit.min(commit);
             }
             _ => self.passed = Some((now, append.leader_commit)),
@@ -161,7 +163,9 @@ mod tests {
     #[test]
     fn a_follower_learns_of_commits_in_batches_and_of_the_last_one_at_once() {
         let (mut pacer, start) = (CommitPacer::default(), crate::timings::timer_now());
-        for (ms, commit, last, passed) in [(0, 1, 2, 1), (4, 2, 3, 1), (5, 3, 4, 3), (6, 4, 4, 4)] {
+        for (ms, commit, last, passed) in
+            [(0, 1, 2, 1), (19, 2, 3, 1), (20, 3, 4, 3), (21, 4, 4, 4)]
+        {
             let mut append = append(commit, last, commit);
             pacer.pace(start + Duration::from_millis(ms), &mut append);
             assert_eq!(append.leader_commit, Some(log_id(passed)));

@@ -135,7 +135,7 @@ impl StateMachine {
             listener.before_apply();
         }
         let mut replies = Vec::with_capacity(commands.len());
-        let mut effects = Vec::new();
+        let mut effects = Vec::with_capacity(commands.len());
         for command in commands {
             let (reply, command_effects) = shared.table.apply_at(index, unix_ms, command);
             replies.push(reply);

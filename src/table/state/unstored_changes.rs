@@ -99,7 +99,9 @@ impl Table {
     /// Removes the early records from a table that is being loaded. The next write deletes those that the log has not brought back.
     pub(super) fn discard_early_records(&mut self) {
         let newest = self.counters.revision;
-        self.early_records = EarlyRecords::starting_after(newest);
+        // No write has shown the pace of this table yet. Assume the longest period, or a replay would write every record.
+        let dropped = UNSTORED_REVISIONS_MAX.saturating_sub(self.history_limit().into());
+        self.early_records = EarlyRecords::starting_after(Revision(newest.0 + dropped));
         for (at, record) in self.history.split_off(&Revision(newest.0 + 1)) {
             self.history_by_team
                 .remove(&record.team, &at, record.footprint());

@@ -16,14 +16,14 @@ impl From<&ClaimInfo> for v1::ClaimInfo {
     fn from(info: &ClaimInfo) -> Self {
         let is_own_owner = info.owner.stored() == info.claim_id.as_str();
         Self {
-            claim_id: info.claim_id.to_string(),
+            claim_id: info.claim_id.as_str().to_owned(),
             owner: if is_own_owner {
                 String::new()
             } else {
                 info.owner.stored().to_owned()
             },
             priority: info.priority.into(),
-            trace_id: info.trace_id.to_string(),
+            trace_id: String::from(&*info.trace_id),
             app: info.app.as_deref().map(|app| Box::new(app.into())),
         }
     }

@@ -325,6 +325,8 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
             }
         }
         order_transactions(&mut taken);
+        entry.commands.reserve(taken.len());
+        entry.receivers.reserve(taken.len());
         for (_, queued) in taken {
             entry.commands.push(queued.request);
             entry.receivers.push(queued.receiver);

@@ -174,7 +174,7 @@ injector:
   # -- Log filter of the injector
   log: ""
   mesh:
-    # -- Outbound ports that bypass your service mesh by default. The injector keeps them in each pod's list of excluded ports
+    # -- Outbound ports that your service mesh excludes by default. A pod's own list of excluded ports replaces that default, so the injector adds these ports to the list
     outbound: ""
     # -- The same for inbound ports
     inbound: ""
@@ -273,7 +273,7 @@ drill:
       memory: 3Gi
 
 restore:
-  # -- Backup to restore into empty nodes: the name of a PVC, or `PVC/PATH`. If that is a directory, its newest confirmed backup is used. Has no effect on a running cluster
+  # -- Backup to restore into empty nodes: the name of a PVC, or `PVC/PATH`. From a directory, the chart restores the newest confirmed backup. This value has no effect on a running cluster
   from: ""
   # -- How long the restored cluster grants no locks, such as 10m. Default: the longest session TTL in the backup
   quarantine: ""

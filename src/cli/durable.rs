@@ -30,7 +30,7 @@ Exit codes:
 /// Take a lock that outlives this process
 ///
 /// Prints the claim id. The lock is held until `sidelock release ID`, or until the lease (--ttl) expires, whatever happens to this machine. `sidelock renew ID` starts the lease again.
-/// Each sidecar of the cluster can renew and release it. The id is a key to the lock, so keep it secret.
+/// You can renew and release the lock through any sidecar. Anybody who knows the id can do so, so keep it secret.
 ///
 ///     id=$(sidelock acquire deploy/prod --ttl 30m --wait 5m)
 ///     sidelock renew "$id" --ttl 30m

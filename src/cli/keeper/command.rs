@@ -25,7 +25,7 @@ use crate::platform::clock::{BootClock, Clock};
 
 /// Keep a cluster in Kubernetes in line with its StatefulSet
 ///
-/// The Helm chart runs these commands. They need the right `admin` at the nodes.
+/// The Helm chart runs these commands. They need the `admin` right on the nodes.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP)]
 pub struct Args {

@@ -14,7 +14,7 @@ use crate::views::claim_name::claim_name;
 /// How often `--follow` asks for new records.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Show who held which lock, when, and why it ended
+/// Show who held which lock, when, and why each claim ended
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP)]
 pub struct Args {

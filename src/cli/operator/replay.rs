@@ -31,7 +31,7 @@ use crate::views::history::HistoryItemBody;
 use crate::wire::queries::Query;
 use crate::wire::queries::explanation::ExplainLock;
 
-/// Show from a backup what happened, and the locks at any revision
+/// Replay a backup: show its events, and the locks at any revision
 ///
 /// Needs no cluster. Prints each event, and then the locks that were in use.
 #[derive(Debug, clap::Args)]

@@ -142,7 +142,7 @@ pub struct Args {
         default_value = "sidelock"
     )]
     token_audience: String,
-    /// Keep this node ready even if it has no --token-issuer while the other nodes accept authentication tokens. Use this to
+    /// Keep this node ready when other nodes accept authentication tokens but this node has no --token-issuer. Use this to
     /// turn such tokens off, one node after the other. If you do pass --token-issuer, this flag keeps the node ready even if no
     /// node has keys from that issuer
     #[arg(long, env = "SIDELOCK_ALLOW_NO_TOKENS", value_parser = BoolishValueParser::new())]

@@ -256,7 +256,7 @@ fn welcome(url: &str, operator: SocketAddr, redis: Option<String>, keeps_data: b
          Take your first lock, for 60 seconds:\n\
          \n  \
            curl -s {url}/v1/claims -H 'content-type: application/json' \\\n    \
-             -d '{{\"lock\": \"orders/42\", \"ttl_ms\": 60000}}'\n\
+             -d '{{\"lock\": \"orders/1\", \"ttl_ms\": 60000}}'\n\
          \n\
          Press Ctrl-C to stop.{after_stop}\n"
     )

@@ -72,6 +72,19 @@ fn a_busy_table_writes_its_history_in_small_parts_and_skips_most_of_it() {
 }
 
 #[test]
+fn a_loaded_table_writes_no_record_that_its_first_write_would_drop() {
+    let (mut test, prod, _) = two_teams(4);
+    test.apply(limit_history(500));
+    let mut disk = Disk::default();
+    disk.write_changes(&mut test.table);
+    test.table = disk.load();
+    test.churn((prod, "prod/"), 1_000);
+    assert_eq!(disk.write_early_records(&mut test.table), 0);
+    assert_eq!(disk.write_changes(&mut test.table), 500);
+    assert!(disk.load() == test.table);
+}
+
+#[test]
 fn a_crash_after_early_records_leaves_the_table_of_the_last_write() {
     let (mut test, prod, staging) = two_teams(4);
     test.apply(limit_history(100));

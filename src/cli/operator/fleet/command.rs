@@ -6,7 +6,7 @@ use crate::cli::exit::CommandResult;
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::config::duration;
 
-/// Share locks among several clusters, and move them
+/// Spread locks over several clusters, and move locks between them
 ///
 /// Most installations need only one cluster. Locks are divided into 1,024 hash slots, and move between clusters one whole slot
 /// at a time. A lock's slot is the hash of the {tag} in its name, or of the whole name if it has no tag.

@@ -10,7 +10,7 @@ pub struct MoveOptions {
     /// moved
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration::parse)]
     pub max_closed: Duration,
-    /// Move a slot even if that separates locks that apps take in one claim. Such claims are then refused
+    /// Move a slot even if apps claim its locks together with locks that stay behind. Such claims are then refused
     #[arg(long)]
     pub split_claims: bool,
     /// Move a slot even if the target cluster has different policies or closed prefixes. These then apply to the moved locks

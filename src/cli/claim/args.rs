@@ -25,7 +25,7 @@ pub struct ClaimArgs {
     )]
     pub nonblock: bool,
     /// Fail after waiting this long, up to 24h. Default: wait for as long as the lock's policy allows, or else for ever.
-    /// Without this option, the command does not wait for a sidecar that is down
+    /// Without this option, sidelock fails at once if the sidecar is down
     #[arg(short = 'w', long, visible_alias = "timeout", value_name = "TIME", value_parser = duration::parse)]
     pub wait: Option<Duration>,
     /// Share the lock with other readers

@@ -23,7 +23,7 @@ use crate::cli::server::shutdown::ShutdownSignals;
 use crate::config::{address, duration};
 use crate::platform::clock::{BootClock, Clock};
 
-/// Keep a cluster in Kubernetes in line with its StatefulSet
+/// On Kubernetes, keep a cluster's membership in step with its StatefulSet
 ///
 /// The Helm chart runs these commands. They need the `admin` right on the nodes.
 #[derive(Debug, clap::Args)]
@@ -31,7 +31,7 @@ use crate::platform::clock::{BootClock, Clock};
 pub struct Args {
     #[command(subcommand)]
     command: Command,
-    /// How long the keeper waits between attempts while it has work left
+    /// How long `sidelock keeper` waits between attempts while it has work left
     #[arg(long, value_name = "TIME", env = "SIDELOCK_KEEPER_PERIOD", global = true, default_value = "5s",
           value_parser = duration::parse)]
     period: Duration,
@@ -76,8 +76,8 @@ enum Command {
     },
     /// Send a backup to empty nodes that were started with --await-restore. Changes nothing if a cluster is already running
     Restore {
-        /// A backup file, or a directory that `sidelock backup --keep` writes to. From a directory, the newest confirmed backup
-        /// is used
+        /// A backup file, or a directory that `sidelock backup --keep` writes to. From a directory, the keeper takes the newest
+        /// confirmed backup: one that was made while the node had a quorum
         path: PathBuf,
         #[command(flatten)]
         size: SizeArgs,

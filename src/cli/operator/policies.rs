@@ -27,7 +27,7 @@ use crate::views::policies::{OrderRule, PolicyBody, PolicyList, PolicyReplacemen
 /// Show and set rules for locks by name prefix
 ///
 /// A lock follows only the policy with the longest matching prefix, and inherits nothing from shorter prefixes. Changes need
-/// the right `admin`. `list` and `get` ask a sidecar if you pass --url. They also do so if you set no --core-url and no node
+/// the `admin` right. `list` and `get` ask a sidecar if you pass --url. They also do so if you set no --core-url and no node
 /// listens at its default address.
 #[derive(Debug, clap::Args)]
 pub struct Args {

@@ -23,7 +23,7 @@ use crate::cli::server::shutdown::ShutdownSignals;
 use crate::config::{address, duration};
 use crate::platform::clock::{BootClock, Clock};
 
-/// On Kubernetes, keep a cluster's membership in step with its StatefulSet
+/// Match the members of a cluster to its Kubernetes StatefulSet
 ///
 /// The Helm chart runs these commands. They need the `admin` right on the nodes.
 #[derive(Debug, clap::Args)]

@@ -26,7 +26,7 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("table", "CYCLE_EDGES_MAX", "Claims that are listed in the report of a deadlock"),
     ("table", "APP_TEXT_BYTES_MAX", "Bytes that Sidelock keeps of each string in a claim's field `app`"),
     ("table", "CLUSTERS_MAX", "Clusters of a fleet"),
-    ("core", "GRPC_CONNECTIONS_BASE", "Connections to one node from sidecars and other nodes. If its memory limit divided by 44 KiB is greater, the node accepts that many"),
+    ("core", "GRPC_CONNECTIONS_BASE", "Connections to one node from sidecars and other nodes. The node accepts one connection for each 44 KiB of its memory limit, but never fewer than this number"),
     ("sidecar/lock_manager", "CLAIMS_MAX", "Live claims of a sidecar"),
     ("sidecar", "READS_MAX", "Reads for which one sidecar awaits the cluster's response"),
     ("sidecar", "DURABLE_REQUESTS_MAX", "New durable claims and Redis locks for which one sidecar awaits the cluster's response"),

@@ -12,6 +12,7 @@
 //! | 2 | 0.2.0 | the features that [`Feature::since`] lists |
 //! | 3 | 0.3.0 | the features that [`Feature::since`] lists |
 //! | 4 | 0.4.0 | the features that [`Feature::since`] lists |
+//! | 5 | 0.5.0 | the features that [`Feature::since`] lists |
 //!
 //! From version 1 on, a node refuses a log entry, a snapshot or a table whose version is above its [`NEWEST`]. So a new
 //! version needs no new storage format.
@@ -19,7 +20,7 @@
 use crate::state::lock_table::Table;
 
 /// The newest version that this program can apply.
-pub const NEWEST: u32 = 4;
+pub const NEWEST: u32 = 5;
 
 /// A change of what commands do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +101,12 @@ pub enum Feature {
     Sweeps,
     /// The stored history can be ahead of the stored table. No command changes, but earlier releases would load these records.
     EarlyRecords,
+    /// A slot is given away only to the cluster that the command names, and opens only there.
+    AddressedHandovers,
+    /// A policy's `max_claims` also counts the claims that await consent.
+    CountedConsents,
+    /// A renewal of a durable claim also applies while the claim waits, and a shorter `ttl_ms` is remembered for later renewals.
+    RenewedTerms,
 }
 
 impl Feature {
@@ -140,6 +147,7 @@ impl Feature {
             | Self::NestedClosures
             | Self::Sweeps
             | Self::EarlyRecords => 4,
+            Self::AddressedHandovers | Self::CountedConsents | Self::RenewedTerms => 5,
         }
     }
 }

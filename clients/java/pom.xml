@@ -17,7 +17,7 @@
   </modules>
 
   <properties>
-    <revision>0.4.0</revision>
+    <revision>0.5.0</revision>
     <!-- Of all files in the jars, so that each build makes the same bytes. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -154,7 +154,7 @@
 
   <profiles>
     <profile>
-      <!-- `mvn install` also installs each jar as 0.3.0, 0.2.0 and the deprecated 0-SNAPSHOT, on which older apps depend. -->
+      <!-- `mvn install` also installs each jar as 0.4.0, 0.3.0, 0.2.0 and the deprecated 0-SNAPSHOT, on which older apps depend. -->
       <id>earlier-versions</id>
       <activation>
         <file>
@@ -224,6 +224,17 @@
                 <configuration>
                   <file>${project.build.directory}/${project.build.finalName}.jar</file>
                   <pomFile>${project.build.directory}/relocations/0.3.0.xml</pomFile>
+                </configuration>
+              </execution>
+              <execution>
+                <id>alias-0.4.0</id>
+                <phase>install</phase>
+                <goals>
+                  <goal>install-file</goal>
+                </goals>
+                <configuration>
+                  <file>${project.build.directory}/${project.build.finalName}.jar</file>
+                  <pomFile>${project.build.directory}/relocations/0.4.0.xml</pomFile>
                 </configuration>
               </execution>
             </executions>

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
 ---
@@ -27,9 +27,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
 ---
@@ -45,9 +45,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 data:
   ca.crt: <made by Helm>
   ca.key: <made by Helm>
@@ -65,9 +65,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     sidelock.dev/certificate-id: "<made by Helm>"
     sidelock.dev/valid-until: "<made by Helm>"
@@ -88,9 +88,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -124,9 +124,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -153,9 +153,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -186,9 +186,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -212,9 +212,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 1
   selector:
@@ -262,14 +262,14 @@ spec:
                     app.kubernetes.io/component: injector
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.4.0
+          image: ghcr.io/sidelock/sidelock:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.4.0
+            - --image=ghcr.io/sidelock/sidelock:0.5.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             # If tokens are disabled, this must be empty. Without the flag, the injector would add tokens that no node checks.
@@ -336,9 +336,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 1
   serviceName: sidelock-nodes
@@ -387,7 +387,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.4.0
+          image: ghcr.io/sidelock/sidelock:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -479,9 +479,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -570,9 +570,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -592,8 +592,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: sidelock-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: sidelock-0.5.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -619,7 +619,7 @@ spec:
       type: RuntimeDefault
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.4.0
+      image: ghcr.io/sidelock/sidelock:0.5.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -648,7 +648,7 @@ spec:
           drop: [ALL]
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.4.0
+      image: ghcr.io/sidelock/sidelock:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - run

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -98,9 +98,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -125,9 +125,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -149,9 +149,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -173,9 +173,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -197,9 +197,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -221,9 +221,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -245,9 +245,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -269,9 +269,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   minAvailable: 1
   selector:
@@ -292,9 +292,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
 ---
@@ -309,9 +309,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
 ---
@@ -326,9 +326,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
 ---
@@ -343,9 +343,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -387,9 +387,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 data:
   rules.yaml: |
     rules:
@@ -426,9 +426,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
     grafana_dashboard: "1"
 data:
   sidelock.json: |
@@ -447,9 +447,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -470,9 +470,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -519,9 +519,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -543,9 +543,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -574,9 +574,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -609,9 +609,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -635,9 +635,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 3
   selector:
@@ -683,14 +683,14 @@ spec:
                   app.kubernetes.io/component: injector
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.4.0
+          image: ghcr.io/sidelock/sidelock:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.4.0
+            - --image=ghcr.io/sidelock/sidelock:0.5.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -771,9 +771,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 1
   strategy:
@@ -813,7 +813,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.4.0
+          image: ghcr.io/sidelock/sidelock:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -871,9 +871,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -940,7 +940,7 @@ spec:
               app.kubernetes.io/component: core
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.4.0
+          image: ghcr.io/sidelock/sidelock:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1080,9 +1080,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1117,7 +1117,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: backup
-          image: ghcr.io/sidelock/sidelock:0.4.0
+          image: ghcr.io/sidelock/sidelock:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - backup
@@ -1172,9 +1172,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1209,7 +1209,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: drill
-          image: ghcr.io/sidelock/sidelock:0.4.0
+          image: ghcr.io/sidelock/sidelock:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - drill
@@ -1260,9 +1260,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   schedule: "0 2 * * *"
   timeZone: Etc/UTC
@@ -1302,7 +1302,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: ghcr.io/sidelock/sidelock:0.4.0
+              image: ghcr.io/sidelock/sidelock:0.5.0
               imagePullPolicy: IfNotPresent
               args:
                 - backup
@@ -1356,9 +1356,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   schedule: "0 3 * * 0"
   timeZone: Etc/UTC
@@ -1398,7 +1398,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: drill
-              image: ghcr.io/sidelock/sidelock:0.4.0
+              image: ghcr.io/sidelock/sidelock:0.5.0
               imagePullPolicy: IfNotPresent
               args:
                 - drill
@@ -1448,9 +1448,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -1539,9 +1539,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -1573,9 +1573,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   commonName: sidelock-core
   secretName: sidelock-core-tls
@@ -1617,9 +1617,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   commonName: sidelock-injector
   secretName: sidelock-injector-tls
@@ -1654,9 +1654,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   selfSigned: {}
 
@@ -1672,9 +1672,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   ca:
     secretName: sidelock-ca
@@ -1691,9 +1691,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: sidecar
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1727,9 +1727,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   <files/rules.yaml>
 
@@ -1757,9 +1757,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   selector:
     matchLabels:
@@ -1801,9 +1801,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
 spec:
   selector:
     matchLabels:
@@ -1842,9 +1842,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1934,9 +1934,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1955,9 +1955,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1976,9 +1976,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2015,9 +2015,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2044,8 +2044,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: sidelock-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: sidelock-0.5.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -2071,7 +2071,7 @@ spec:
       type: RuntimeDefault
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.4.0
+      image: ghcr.io/sidelock/sidelock:0.5.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -2112,7 +2112,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.4.0
+      image: ghcr.io/sidelock/sidelock:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -2161,9 +2161,9 @@ metadata:
     app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.4.0
+    helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -2213,7 +2213,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.4.0
+          image: ghcr.io/sidelock/sidelock:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

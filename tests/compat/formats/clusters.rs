@@ -161,3 +161,8 @@ async fn a_cluster_of_60998d2_continues() {
 async fn a_cluster_of_72a9a6a_continues() {
     cluster_continues("72a9a6a").await;
 }
+
+#[tokio::test]
+async fn a_cluster_of_edb67f6_continues() {
+    cluster_continues("edb67f6").await;
+}

@@ -97,7 +97,7 @@ async fn a_new_node_can_install_the_migrated_snapshot() {
 /// An operator can go back to these releases.
 #[test]
 fn directories_of_later_releases_are_not_rewritten() {
-    for name in ["7d63024", "da611dc", "60998d2", "72a9a6a"] {
+    for name in ["7d63024", "da611dc", "60998d2", "72a9a6a", "edb67f6"] {
         let fixture = Fixture::unpack(name);
         for dir in NODES.map(|node| fixture.data_dir(node)) {
             let before = dump(&dir);

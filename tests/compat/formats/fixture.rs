@@ -11,13 +11,14 @@ use sidelock::table::state::delegation_state::DelegationState;
 use sidelock_testkit::cluster::child::TimedCommand;
 use tempfile::TempDir;
 
-pub const ALL: [&str; 6] = [
+pub const ALL: [&str; 7] = [
     "30decd0",
     "30decd0-snapshot",
     "7d63024",
     "da611dc",
     "60998d2",
     "72a9a6a",
+    "edb67f6",
 ];
 pub const NODES: [u16; 3] = [2, 3, 4];
 pub const TRACE_ID: &str = "0af7651916cd43dd8448eb211c80319c";

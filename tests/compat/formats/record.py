@@ -45,6 +45,7 @@ FIXTURES = {
     "da611dc": Fixture(11_060, durable=True, backup=True),
     "60998d2": Fixture(11_080, durable=True, backup=True),
     "72a9a6a": Fixture(11_100, durable=True, backup=True),
+    "edb67f6": Fixture(11_120, durable=True, backup=True),
 }
 SNAPSHOT_ENTRIES = 100_000  # no release has a setting for this
 HOUR_MS = 3_600_000

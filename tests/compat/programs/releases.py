@@ -89,4 +89,5 @@ RELEASES = [
     Release("da611dc", readme="README.md", sources=SOURCES_SINCE_DA611DC),
     Release("60998d2", readme="README.md", sources=SOURCES_SINCE_DA611DC),
     Release("72a9a6a", readme="README.md", sources=SOURCES_SINCE_DA611DC),
+    Release("edb67f6", readme="README.md", sources=SOURCES_SINCE_DA611DC),
 ]

@@ -1,8 +1,7 @@
 """Apps that use locks through two sidecars all the time. They record every claim that fails, every lease that is lost and
 every token that does not rise.
 
-An app only repeats a request, with the same claim id, if the connection breaks: its sidecar may just restart. A restarted
-sidecar of release 7d63024 also refuses requests until the cluster has confirmed its session."""
+An app only repeats a request, with the same claim id, if the connection breaks: its sidecar may just restart."""
 
 import collections
 import http.client
@@ -27,7 +26,6 @@ class Apps:
     def __init__(self, sidecars):
         self.sidecars = sidecars
         self.failures = []
-        self.retries_jeopardy = False  # for sidecars of release 7d63024
         self.counts = collections.Counter()
         self.newest = collections.defaultdict(int)  # the greatest token of each lock
         self.holders = collections.Counter()
@@ -90,9 +88,7 @@ class Apps:
                 connection.request(method, path, json.dumps(body) if body else None, headers)
                 answer = connection.getresponse()
                 text = answer.read()
-                result = json.loads(text) if text else {}
-                if not (self.retries_jeopardy and result.get("code") == "jeopardy"):
-                    return answer.status, result
+                return answer.status, json.loads(text) if text else {}
             except (OSError, http.client.HTTPException) as error:
                 problem = error
             finally:

@@ -77,7 +77,7 @@ def teams(binary, directory):
         shop, bank = (cluster.add_pod(team, "--shared-prefix", "shared/", team=team) for team in ("shop", "bank"))
         cluster.start()
         node = cluster.wait_for_leader()
-        wait_for("the newest table version", lambda: cluster.status().get("table_version", 0) >= 4)
+        node.wait_for_table_version()
         paste("teams", directory, lambda _: {**variables(node, shop), "SHOP": shop.url, "BANK": bank.url})
         held = [lock["name"] for lock in node.get("/v1/locks?state=held&consistency=linearizable")["items"]]
         if held != ["shared/db"]:

@@ -110,14 +110,6 @@ class Images:
             run("objcopy", "--strip-all", binary, root / "usr/bin/sidelock")
             put_libraries(root, python, binary, *library.glob("lib-dynload/*.so"))
 
-    def kubectl(self):
-        """A shell and kubectl, for the keeper of chart 0.2.0."""
-        with self.building(f"{REGISTRY}/kubectl:1") as root:
-            self.put_busybox(root)
-            put(root, self.tools / "bin/kubectl", "/usr/bin/kubectl")
-            # kubectl needs the loader, although ldd calls it static.
-            put_libraries(root, "/bin/true")
-
     @contextlib.contextmanager
     def building_with_iptables(self, name, *variables, **config):
         libraries, extensions = os.environ["LD_LIBRARY_PATH"], Path(os.environ["XTABLES_LIBDIR"])

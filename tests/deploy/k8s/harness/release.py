@@ -34,8 +34,8 @@ class Release(Namespace):
         self.ensure(RESTRICTED)
         arguments = shlex.join([*as_options(values), *options, "--namespace", self.name, "--wait"])
         command = readme_command("helm install sidelock")
-        # --set would override the values, and the chart of an earlier release lacks this one.
-        if checkout or "ownNamespace" in values:
+        # --set would override the values.
+        if "ownNamespace" in values:
             command = command.replace("--set ownNamespace=true", "")
         shell(f"{command} {arguments}", checkout or self.checkout)
 

@@ -74,8 +74,7 @@ def upgrade_and_roll_back(world):
         return
     run("tar", "--extract", "--file=chart.tar", cwd=checkout)
     world.images.sidelock(binary, checkout / "helm/sidelock")
-    world.images.kubectl()
-    release = world.install({"keeper": {"image": {"repository": f"{REGISTRY}/kubectl", "tag": "1"}}}, checkout)
+    release = world.install({}, checkout)
     authority = release.secret("sidelock-ca")
     for name, command, source in (("upgrade", "helm upgrade", world.checkout), ("rollback", "helm rollback", checkout)):
         with world.contended(name):

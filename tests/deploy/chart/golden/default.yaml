@@ -1325,7 +1325,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-09a03b8b
+  name: sidelock-test-b3507fb0
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1443,7 +1443,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-00b8a72b
+  name: sidelock-hook-d510c145
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock

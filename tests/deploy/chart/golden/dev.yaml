@@ -584,7 +584,7 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-da4ec437
+  name: sidelock-test-c55a6fda
   namespace: locks
   labels:
     app.kubernetes.io/component: test

@@ -1073,7 +1073,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-backup-2b13187f
+  name: sidelock-backup-a8070245
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -1165,7 +1165,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-drill-9133061a
+  name: sidelock-drill-44803845
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock
@@ -2036,7 +2036,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-09a03b8b
+  name: sidelock-test-b3507fb0
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -2154,7 +2154,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-32746313
+  name: sidelock-hook-408d861c
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock

@@ -1466,7 +1466,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-c8815805
+  name: sidelock-test-259232c2
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1579,7 +1579,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-ac40e45c
+  name: sidelock-hook-34522294
   namespace: locks
   labels:
     app.kubernetes.io/name: sidelock

@@ -116,6 +116,7 @@ docker: build ## Build the image and test docker/compose.yaml while nodes are ki
 .PHONY: guide
 guide: build ## Run every program of the guides in docs/
 	@scripts/guide bin/sidelock
+	@scripts/proxies bin/sidelock
 
 .PHONY: chart
 chart: build ## Test the Helm chart

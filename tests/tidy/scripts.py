@@ -75,7 +75,7 @@ class Stages(InFolder):
 
     def test_the_main_stages_are_never_skipped_for_time(self):
         always = re.findall(r"^ *(?:beside \S+ )?stage (\S+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
-        for name in ("test", "slow", "properties", "sim", "quorum", "mutants", "contract", "upgrade", "gray"):
+        for name in ("test", "slow", "properties", "sim", "quorum", "mutants", "contract", "upgrade", "proxies", "gray"):
             self.assertIn(name, always)
 
     def test_a_killed_lane_fails_the_run(self):

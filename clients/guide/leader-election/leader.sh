@@ -11,7 +11,7 @@ while true; do
     exec 3< <(exec curl -sSN "$url/v1/claims" -H 'accept: text/event-stream' -H 'content-type: application/json' \
         -d "{\"lock\": \"leader/scheduler\", \"wait_ms\": 3600000, \"value\": \"$address\"}")
     stream=$! worker='' event=''
-    while IFS= read -r -t 6 line <&3; do
+    while IFS= read -r -t 4 line <&3; do # also ends after 4 s of silence, and with the stream
         case $line in
             'event: '*) event=${line#event: } ;;
             'data: '*)

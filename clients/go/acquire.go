@@ -39,7 +39,7 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 	for {
 		c := a.keeper.newClaim(a.request, a.reentry)
 		a.stream, a.mayExist = nil, false
-		granted, err := a.awaitGrant(waiting, c.id)
+		granted, err := a.awaitGrant(waiting, c)
 		if err == nil {
 			granted, err = a.refresh(waiting, granted)
 		}
@@ -83,11 +83,11 @@ func (a *acquisition) limit(ctx context.Context) (context.Context, context.Cance
 }
 
 // awaitGrant sends the claim, and repeats it while the sidecar restarts.
-func (a *acquisition) awaitGrant(ctx context.Context, id string) (claimState, error) {
+func (a *acquisition) awaitGrant(ctx context.Context, c *claim) (claimState, error) {
 	patience := min(cmp.Or(a.request.TTL, restartMax), restartMax)
 	var broke time.Time
 	for {
-		granted, status, err := a.send(ctx, id)
+		granted, status, err := a.send(ctx, c)
 		switch {
 		case err == nil:
 			a.mayExist = true
@@ -95,7 +95,7 @@ func (a *acquisition) awaitGrant(ctx context.Context, id string) (claimState, er
 		case status == noAnswer:
 			a.mayExist, broke = true, time.Now()
 		case CodeOf(err) == CodeNotFound && !a.stream.isOld:
-			a.keeper.disconnect(a.stream)
+			a.keeper.retire(a.stream)
 			broke = cmp.Or(broke, time.Now())
 		case status != notSent && status != http.StatusServiceUnavailable, !isRetryable(err), broke.IsZero():
 			return granted, err
@@ -106,15 +106,15 @@ func (a *acquisition) awaitGrant(ctx context.Context, id string) (claimState, er
 	}
 }
 
-func (a *acquisition) send(ctx context.Context, id string) (granted claimState, status int, err error) {
-	request, from, path := a.request, a.origin, claimPath(id)
+func (a *acquisition) send(ctx context.Context, c *claim) (granted claimState, status int, err error) {
+	request, from, path := a.request, a.origin, claimPath(c.id)
 	if a.isRepeat && request.Wait > 0 && request.Wait <= waitMax {
 		request.Wait = max(request.Wait-time.Since(a.began), time.Millisecond)
 	}
 	a.isRepeat = true
 	// A repeat must have the same fields, even if the sidecar was upgraded meanwhile.
 	if a.stream == nil || !a.stream.isOld {
-		s, err := a.keeper.connect(ctx)
+		s, err := a.keeper.connect(ctx, c)
 		if err != nil {
 			return granted, notSent, err
 		}

@@ -30,9 +30,9 @@ type claim struct {
 	deadline       time.Time
 	alarm          *time.Timer // at the deadline; nil until the grant
 	due, halfDue   time.Time   // for an extension of the deadline
-	stream         *stream
-	needsStream    bool   // counts in keeper.unreleased
-	closeOwnStream func() // only at an old sidecar
+	stream         *stream     // of the last request or renewal
+	needsStream    bool        // counts in keeper.unreleased
+	closeOwnStream func()      // only at an old sidecar
 }
 
 func (c *claim) is(other *claim) bool { return c == other }

@@ -34,6 +34,11 @@ func (k *keeper) closeUnusedStream() {
 // closeStream would end all claims of the stream. The caller holds the mutex, so no new claim can find it.
 func (k *keeper) closeStream() {
 	k.stream.hangUp()
+	k.forgetStream()
+}
+
+// forgetStream leaves the stream open. The caller holds the mutex.
+func (k *keeper) forgetStream() {
 	k.stream.idle.Stop()
 	k.stream, k.abandoned = nil, nil
 }

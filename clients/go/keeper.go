@@ -100,7 +100,7 @@ func (k *keeper) round() {
 	defer k.endRound()
 	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
 	defer cancel()
-	s, err := k.connect(ctx)
+	s, err := k.connect(ctx, nil)
 	if err != nil {
 		return
 	}
@@ -189,7 +189,7 @@ func (k *keeper) renewBatch(s *stream, claims, abandon []string) error {
 	sent := time.Now()
 	if err := k.sidecar.ask(context.Background(), "POST", "/v1/clients/"+s.clientID+"/renew", body, &answer); err != nil {
 		if CodeOf(err) == CodeNotFound {
-			k.disconnect(s)
+			k.retire(s)
 		}
 		return err
 	}

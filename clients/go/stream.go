@@ -18,12 +18,13 @@ const streamBeginMax = 2 * time.Second
 // stream is the connection to which the claims of this process are bound. The sidecar reports losses on it, and takes its
 // end for the death of the process.
 type stream struct {
-	clientID string
-	hangUp   func()
-	idle     *time.Timer   // guarded by the keeper's mutex
-	opened   chan struct{} // closed once the fields below are set
-	err      error
-	isOld    bool // the sidecar has no such streams, so each claim needs its own
+	clientID   string
+	connection context.Context // ends with hangUp
+	hangUp     func()
+	idle       *time.Timer   // guarded by the keeper's mutex
+	opened     chan struct{} // closed once the fields below are set
+	err        error
+	isOld      bool // the sidecar has no such streams, so each claim needs its own
 }
 
 // newID returns an id that nobody can guess.
@@ -35,16 +36,20 @@ func newID() string {
 	return hex.EncodeToString(id[:])
 }
 
-// connect returns the stream, and opens one if there is none. The stream outlives ctx.
-func (k *keeper) connect(ctx context.Context) (*stream, error) {
+// connect returns the stream, and opens one if there is none. The stream outlives ctx. Unless toSend is nil, the caller
+// will request that claim under the stream.
+func (k *keeper) connect(ctx context.Context, toSend *claim) (*stream, error) {
 	k.mutex.Lock()
 	if k.stream == nil {
 		connection, hangUp := context.WithCancel(context.Background())
-		k.stream = &stream{clientID: newID(), hangUp: hangUp, opened: make(chan struct{})}
+		k.stream = &stream{clientID: newID(), connection: connection, hangUp: hangUp, opened: make(chan struct{})}
 		k.watchIdle(k.stream, idleMax)
-		go k.follow(connection, k.stream)
+		go k.follow(k.stream)
 	}
 	s := k.stream
+	if toSend != nil {
+		toSend.stream = s
+	}
 	k.mutex.Unlock()
 	select {
 	case <-s.opened:
@@ -54,8 +59,8 @@ func (k *keeper) connect(ctx context.Context) (*stream, error) {
 	}
 }
 
-func (k *keeper) follow(connection context.Context, s *stream) {
-	events, err := k.sidecar.openClientStream(connection, s.clientID)
+func (k *keeper) follow(s *stream) {
+	events, err := k.sidecar.openClientStream(s.connection, s.clientID)
 	if CodeOf(err) == CodeNotFound {
 		s.isOld = true
 		time.AfterFunc(probeEvery, func() { k.disconnect(s) })
@@ -65,9 +70,16 @@ func (k *keeper) follow(connection context.Context, s *stream) {
 	}
 	close(s.opened)
 	if err == nil {
-		readEvents(events, func(event claimState) { k.report(event.ClaimID, event.loss()) })
+		k.readUntilEnd(events)
 		k.disconnect(s)
 	}
+}
+
+// readUntilEnd reports losses, and returns only when the stream has ended: an earlier close would free its locks.
+func (k *keeper) readUntilEnd(events io.ReadCloser) {
+	defer events.Close()
+	readEvents(io.NopCloser(events), func(event claimState) { k.report(event.ClaimID, event.loss()) })
+	io.Copy(io.Discard, events) // after a line that is too long, the renewals report the losses
 }
 
 // openClientStream fails if the sidecar answers other requests while the stream does not begin. For a sidecar that hangs,
@@ -89,15 +101,20 @@ func (s *sidecar) openClientStream(connection context.Context, clientID string) 
 	return events, err
 }
 
-// disconnect discards a stream that has broken. That is not a loss: the next round binds the claims to a new one.
+// disconnect discards a stream that has ended or never begun. That is not a loss: the next round binds the claims to a new one.
 func (k *keeper) disconnect(s *stream) {
 	s.hangUp()
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	if k.stream == s {
-		k.closeStream()
-		k.wakeBy(time.Now().Add(retryEvery / 10)) // soon: a sidecar that still runs has ended the claims
+		k.replaceStream()
 	}
+}
+
+// replaceStream plans the round that binds the claims to a new stream. The caller holds the mutex.
+func (k *keeper) replaceStream() {
+	k.forgetStream()
+	k.wakeBy(time.Now().Add(retryEvery / 10)) // soon: a sidecar that still runs may have ended the claims
 }
 
 // openOwnStream binds a claim at an old sidecar, also after each restart. The channel closes after the first attempt.
@@ -113,7 +130,7 @@ func (c *claim) openOwnStream() <-chan struct{} {
 				close(tried)
 			}
 			if c.keeper.report(c.id, claimError(err)); err == nil {
-				readEvents(events, func(event claimState) { c.keeper.report(event.ClaimID, event.loss()) })
+				c.keeper.readUntilEnd(events)
 			}
 		}
 	}()

@@ -74,6 +74,7 @@ export class Acquisition {
     signal?.throwIfAborted();
     this.#sentAt = Infinity;
     const clientId = (this.#clientId = renewer.clientId ?? (await unlessAborted(renewer.openForClient(), signal)));
+    claim.clientId = clientId;
     this.#keeper.expect(claim, Number(this.#fields.ttl_ms));
     this.#mayExist = true;
     const asked = (this.#sentAt = monotonic());
@@ -116,7 +117,7 @@ export class Acquisition {
     const [now, wasGranted] = [monotonic(), this.#claim.tokens.size > 0];
     const status = error instanceof LockLost ? 500 : Number(error.problem.status ?? 500);
     const streamIsGone = error instanceof LockLost && error.reason === "not-found" && !wasGranted;
-    if (streamIsGone && this.#clientId) this.#keeper.renewer.broke(this.#clientId);
+    if (streamIsGone && this.#clientId) this.#keeper.renewer.retire(this.#clientId);
     if (streamIsGone || error instanceof NoAnswer) {
       if (this.#brokeAt === undefined || now - this.#sentAt > 1000) this.#brokeAt = now; // else this is still the same outage
     } else if (this.#brokeAt === undefined || status !== 503) {

@@ -30,6 +30,8 @@ export class Claim {
   readonly id: string;
   readonly durable: boolean;
   readonly tokens = new Map<string, number>();
+  /** Of the last request for the claim. */
+  clientId: string | undefined;
   deadline = 0;
   leaseMs = 0;
   timer: NodeJS.Timeout | undefined;

@@ -3,6 +3,7 @@ import type { Claim } from "./claim.js";
 import { clearTimeout, monotonic, setImmediate, setTimeout } from "./clock.js";
 import { LockLost } from "./errors.js";
 import { RenewerLink } from "./renewer-link.js";
+import { RetiredStreams } from "./retired.js";
 import { delayUntil, Sidecar } from "./sidecar.js";
 
 /** Only the grant shows the lease, which a policy may set. Until then, a claim is renewed as if its lease were at most this. */
@@ -22,19 +23,23 @@ export class Keeper {
   readonly sidecar: Sidecar;
   readonly renewer: RenewerLink;
   readonly #bound = new Map<string, Claim>();
+  readonly #retired: RetiredStreams;
 
   constructor(sidecar: Sidecar) {
     this.sidecar = sidecar;
     this.renewer = new RenewerLink(sidecar, {
       extended: (claimId, asked, safeForMs) => this.#bound.get(claimId)?.extend(asked, safeForMs),
       ended: (claimId, lost) => this.#ended(claimId, lost),
+      retired: (clientId) => this.#retired.add(clientId, this.#bound.values()),
     });
+    this.#retired = new RetiredStreams(this.renewer, (claim) => this.#bound.has(claim.id));
   }
 
   /** Call this before the request: the event of a loss can overtake the grant, and the event loop may be busy at the grant. */
   expect(claim: Claim, ttlMs: number): void {
     if (claim.durable) return;
     this.#bound.set(claim.id, claim);
+    this.#retired.expect(claim);
     this.renewer.table.set({ id: claim.id, leaseMs: ttlMs > 0 ? Math.min(ttlMs, ASSUMED_LEASE_MS) : ASSUMED_LEASE_MS, safeForMs: 0 });
   }
 
@@ -64,7 +69,8 @@ export class Keeper {
     if (claim.lost || claim.released) return;
     this.forget(claim);
     claim.report(lost);
-    if (lost.reason === "deadline-passed") this.abandon(claim);
+    // `not-found` can come from a new sidecar, while the old one still has the claim, perhaps with a stream of its own.
+    if (lost.reason === "deadline-passed" || lost.reason === "not-found") this.abandon(claim);
     this.renewer.idle.unpin(claim);
   }
 

@@ -253,7 +253,7 @@ export class Lock {
     try {
       if (claim.lost) await cleanUp(sidecar, path);
       else await sidecar.insist("DELETE", renewer.clientId ? `${path}?client=${renewer.clientId}` : path, { headers });
-      if (!renewer.clientId) renewer.send({ kind: "close", claimId: claim.id }); // the claim may have a stream of its own
+      if (!renewer.clientId) renewer.send({ kind: "close", streamId: claim.id }); // the claim may have a stream of its own
     } catch (error) {
       if (error instanceof LockLost) throw error;
       this.#released = undefined;

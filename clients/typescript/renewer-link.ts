@@ -12,6 +12,7 @@ import type { Attachment, Envelope } from "./worker.js";
 interface Listener {
   extended(claimId: string, asked: number, safeForMs: number): void;
   ended(claimId: string, lost: LockLost): void;
+  retired(clientId: string): void;
 }
 
 interface Opening {
@@ -57,10 +58,11 @@ export class RenewerLink implements ThreadUser {
     await this.#open(claimId);
   }
 
-  /** The sidecar does not know this stream any more. */
-  broke(clientId: string): void {
+  /** A sidecar does not know this stream. */
+  retire(clientId: string): void {
     if (this.#clientId === clientId) this.#clientId = undefined;
-    this.send({ kind: "broke", clientId });
+    this.#sidecar.closeIdle(); // they may lead to another sidecar than new connections do
+    this.send({ kind: "retire", clientId });
   }
 
   send(command: Command): void {
@@ -133,6 +135,10 @@ export class RenewerLink implements ThreadUser {
     switch (report.kind) {
       case "stream":
         this.#clientId = report.clientId;
+        break;
+      case "retired":
+        this.#sidecar.closeIdle();
+        this.#listener.retired(report.clientId);
         break;
       case "extended":
         for (const [claimId, safeForMs] of Object.entries(report.safeForMs)) this.#listener.extended(claimId, report.asked, safeForMs);

@@ -18,14 +18,16 @@ export type Command =
   | { kind: "scan"; words: Int32Array }
   /** Opens the stream of the claim, or else that of the client, and reports `opened`. */
   | { kind: "open"; call: number; claimId?: string }
-  | { kind: "close"; claimId: string }
-  | { kind: "broke"; clientId: string }
+  | { kind: "close"; streamId: string }
+  | { kind: "retire"; clientId: string }
   | { kind: "rebind" }
   | { kind: "abandon"; claimId: string; leaseMs: number };
 
 export type Report =
   | { kind: "opened"; call: number; clientId?: string; error?: PlainError }
   | { kind: "stream"; clientId: string | undefined }
+  /** The stream stays open until a `close`. */
+  | { kind: "retired"; clientId: string }
   | { kind: "extended"; asked: number; safeForMs: Record<string, number> }
   | { kind: "ended"; claimId: string; reason: string; problem?: Record<string, unknown> };
 
@@ -93,6 +95,7 @@ export class Renewer {
     this.#report = report;
     this.#streams = new Streams(sidecar, requireRenewals, {
       changed: (clientId) => report({ kind: "stream", clientId }),
+      retired: (clientId) => report({ kind: "retired", clientId }),
       ended: (claimId, reason) => report({ kind: "ended", claimId, reason }),
       rebind: () => this.#rebind(),
     });
@@ -105,9 +108,9 @@ export class Renewer {
       case "open":
         return void this.#open(command.call, command.claimId);
       case "close":
-        return this.#streams.close(command.claimId);
-      case "broke":
-        return this.#streams.broke(command.clientId);
+        return this.#streams.close(command.streamId);
+      case "retire":
+        return this.#streams.retire(command.clientId);
       case "rebind":
         return this.#rebind();
       case "abandon":
@@ -237,7 +240,7 @@ export class Renewer {
     try {
       return await this.#sidecar.request<Renewal>("POST", `/v1/clients/${clientId}/renew`, { body });
     } catch (error) {
-      if (error instanceof LockLost) this.#streams.broke(clientId); // 404
+      if (error instanceof LockLost) this.#streams.retire(clientId); // 404
       throw error;
     }
   }

@@ -190,10 +190,19 @@ export async function* eventsOf<T>(answer: http.IncomingMessage): AsyncGenerator
       const lines = (rest + part).split("\n");
       rest = lines.pop() ?? "";
       for (const line of lines) {
-        if (line.startsWith("data:")) yield JSON.parse(line.slice(5)) ?? {};
+        if (line.startsWith("data:")) yield parseEvent<T>(line.slice(5));
       }
     }
   } catch {
     // The connection broke.
+  }
+}
+
+/** Empty unless the data is JSON. An exception would close the stream, and so free its locks. */
+function parseEvent<T>(data: string): Partial<T> {
+  try {
+    return JSON.parse(data) ?? {};
+  } catch {
+    return {};
   }
 }

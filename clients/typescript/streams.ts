@@ -10,6 +10,7 @@ const ASK_AGAIN_MS = 10_000;
 
 interface Listener {
   changed(clientId: string | undefined): void;
+  retired(clientId: string): void;
   ended(claimId: string, reason: string): void;
   rebind(): void;
 }
@@ -63,9 +64,22 @@ export class Streams {
     for (const id of this.#open.keys()) this.close(id);
   }
 
-  broke(id: string): void {
+  /** Replaces a stream whose id a sidecar does not know. The address may lead to a new sidecar, while the old one has the stream. */
+  retire(clientId: string): void {
+    if (clientId !== this.clientId) return;
+    this.#clientId = "";
+    this.#sidecar.closeIdle(); // they may lead to the old sidecar
+    this.#listener.retired(clientId);
+    this.#replace();
+  }
+
+  #broke(id: string): void {
     if (!this.isOpen(id)) return;
     this.close(id);
+    this.#replace();
+  }
+
+  #replace(): void {
     this.#unsupportedUntil = 0;
     this.#listener.changed(this.clientId);
     this.#listener.rebind();
@@ -94,6 +108,6 @@ export class Streams {
       this.#listener.ended(event.claim_id, reason);
       this.close(event.claim_id);
     }
-    this.broke(id);
+    this.#broke(id);
   }
 }

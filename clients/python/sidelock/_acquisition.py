@@ -63,9 +63,11 @@ class Acquisition:
     async def _attempt(self) -> None:
         io, claim, pool, keeper = self._io, self.claim, self._link.pool, self._link.keeper
         keeper.idle.pin(claim.id)
-        client_id = self._client_id = await keeper.streams.client_id(io)
-        path, query = f"/v1/claims/{claim.id}", f"?client={client_id}" if client_id else ""
+        claim.client_id = None
         keeper.expect(claim)
+        client_id = self._client_id = await keeper.streams.client_id(io)
+        claim.client_id = client_id or ""
+        path, query = f"/v1/claims/{claim.id}", f"?client={client_id}" if client_id else ""
         self._may_exist = True
         asked = self._sent_at = monotonic()
         claim.accept(asked, await pool.request(io, "PUT", path + query, self._fields(), self._timeout(), self._headers))
@@ -116,7 +118,7 @@ class Acquisition:
             return
         stream_is_gone = is_not_found(error) and not self.claim.tokens
         if stream_is_gone and self._client_id:
-            self._link.keeper.streams.broke(self._client_id)
+            self._link.keeper.retire(self._client_id)
         if stream_is_gone or isinstance(error, NoAnswer):
             if self._broke_at is None or now - self._sent_at > 1:  # else this is still the same outage
                 self._broke_at = now

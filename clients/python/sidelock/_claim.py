@@ -18,6 +18,7 @@ class Claim:
 
     def __init__(self, claim_id: str, durable: bool) -> None:
         self.id, self.durable = claim_id, durable
+        self.client_id: str | None = None  # of the last request for the claim; None while the request has yet to get its stream
         self.tokens: dict[str, int] = {}
         self.deadline = 0.0
         self.lease = 0.0  # seconds

@@ -66,6 +66,9 @@ class Connection:
 
     __del__ = close  # a cancelled task does not collect the connection that a thread has opened for it
 
+    def is_closed(self) -> bool:
+        return self._socket.fileno() < 0
+
     async def _until(self, io: IO, separator: bytes, timeout: float | None) -> bytes:
         while separator not in self._buffer:
             if not await self._fill(io, timeout):

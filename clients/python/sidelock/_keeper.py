@@ -14,6 +14,7 @@ from ._gevent import NativeAlarm
 from ._idle import IdleWatch
 from ._io import BLOCKING, run
 from ._pool import Pool
+from ._retired import RetiredStreams
 from ._streams import Streams
 from ._threads import Alarm, spawn
 
@@ -29,6 +30,7 @@ class Keeper:
         self._bound: dict[str, Claim] = {}
         self._timed: set[Claim] = set()
         self._abandoned: list[str] = []
+        self._retired = RetiredStreams(lambda claim: claim.id in self._bound)
         # Two threads, so that a sidecar that hangs cannot delay the report of a loss.
         self._renewals = Alarm("renewals", self._renew_due)
         self._deadlines = Alarm("deadlines", self._expire_due)
@@ -87,7 +89,8 @@ class Keeper:
             self.forget(claim)
         for listener in claim.listeners.copy():
             listener(lost)
-        if reason == "deadline-passed":
+        # `not-found` can come from a new sidecar, while the old one still has the claim and its stream.
+        if reason == "deadline-passed" or (reason == "not-found" and self.streams.is_open(claim.id)):
             self.abandon(claim)
         self.idle.unpin(claim.id)
 
@@ -103,6 +106,14 @@ class Keeper:
             if claim.due < math.inf:
                 claim.ripe = claim.due = 0.0
         self._renewals.set(0)
+
+    def retire(self, client_id: str) -> None:
+        """Replaces a stream whose id a sidecar does not know. The address may lead to a new sidecar, while the old one has the stream."""
+        with self._mutex:  # else a claim could be lost and forgotten in between
+            if not (connection := self.streams.detach(client_id)):
+                return
+            self._retired.add(client_id, connection, self._bound.copy().values())
+        self.rebind()
 
     def _close(self) -> None:
         self.streams.close_all()
@@ -168,7 +179,7 @@ class Keeper:
         try:
             answer = self._extend(self._pool, client_id, {field: claim_ids})
         except LockLost:  # 404
-            self.streams.broke(client_id)
+            self.retire(client_id)
             raise
         for claim_id, reason in answer.get("ended", {}).items():
             self._ended(claim_id, reason)

@@ -1,12 +1,13 @@
 """The event streams to which claims are bound. When a stream closes, the sidecar ends its claims."""
 
 import contextlib
+import json
 import secrets
 import threading
 from collections.abc import Callable
 
 from ._clock import monotonic
-from ._connection import Connection
+from ._connection import Connection, Json
 from ._durations import ANSWER_MAX
 from ._errors import LockLost, end_reason
 from ._idle import IdleWatch
@@ -57,12 +58,13 @@ class Streams:
         for stream_id in self._open.copy():
             self.close(stream_id)
 
-    def broke(self, stream_id: str) -> None:
-        if self.is_open(stream_id) and not self._pool.inherited:
-            self.close(stream_id)
+    def detach(self, stream_id: str) -> Connection | None:
+        """Stops using a stream, and leaves it open. None if that has happened before."""
+        connection = None if self._pool.inherited else self._open.pop(stream_id, None)
+        if connection:
             self._unsupported_until = 0.0
             self._pool.close_idle()
-            self._on_break()
+        return connection
 
     def _open_for_client(self) -> str | None:
         until = monotonic() + ANSWER_MAX  # at a sidecar that hangs, the callers' waits must not add up
@@ -83,11 +85,19 @@ class Streams:
         spawn("events", lambda: self._read(stream_id, connection))
 
     def _read(self, stream_id: str, connection: Connection) -> None:
-        with contextlib.suppress(OSError, ValueError):
+        """Closes only a connection that has ended. After any other failure, the stream stays in use, and renewals report the losses."""
+        try:
             while True:
-                event = run(connection.event(BLOCKING, None))
-                if "claim_id" in event and "state" in event and (reason := end_reason(event)):
-                    self._on_end(event["claim_id"], reason)
-                    self.close(event["claim_id"])
-        self.broke(stream_id)
-        connection.close()
+                with contextlib.suppress(json.JSONDecodeError, UnicodeDecodeError):
+                    self._handle(run(connection.event(BLOCKING, None)))
+        except OSError:
+            if self.detach(stream_id):
+                self._on_break()
+            connection.close()
+        except ValueError:
+            return
+
+    def _handle(self, event: Json) -> None:
+        if "claim_id" in event and "state" in event and (reason := end_reason(event)):
+            self._on_end(event["claim_id"], reason)
+            self.close(event["claim_id"])

@@ -77,7 +77,7 @@ final class Acquisition {
         notSent = null;
         try {
             // A repeat must have the same fields, even if the sidecar was upgraded meanwhile.
-            opening = stream != null && stream.isOld() ? stream : keeper.stream();
+            opening = stream != null && stream.isOld() ? stream : claim.chooseStream();
             return opening.whenOpen();
         } catch (LockException error) {
             notSent = error;
@@ -142,7 +142,7 @@ final class Acquisition {
         if (answer.status() == Transport.NO_ANSWER) {
             broke = System.nanoTime();
         } else if (error.isNotFound() && !stream.isOld()) {
-            keeper.disconnect(stream);
+            keeper.retireStream(stream);
             if (broke == null) broke = System.nanoTime();
         } else if (broke == null || !error.retryable || answer.status() != Transport.NOT_SENT && answer.status() != 503) {
             throw error;

@@ -16,8 +16,10 @@ final class ClaimEvents {
         this.id = id;
     }
 
+    void start() { Pool.newStreamThread(this::follow).start(); }
+
     /** Binds the claim, also after each restart of the sidecar. */
-    void follow() {
+    private void follow() {
         try {
             for (bind(); keeper.keeps(id); bind()) Thread.sleep(Sidecar.RETRY.toMillis());
         } catch (InterruptedException interrupted) {
@@ -25,18 +27,21 @@ final class ClaimEvents {
         }
     }
 
+    /** An {@link Error} leaves the connection open, because the process and its work can outlive it. */
     private void bind() throws InterruptedException {
-        try (var next = keeper.sidecar.transport.open()) {
-            connection = next;
-            if (closed) return;
-            keeper.sidecar.transport.openEvents(next, Sidecar.claimPath(id) + "/events?bind=true");
-            tried.countDown();
-            Transport.readEvents(next, keeper::onEvent);
+        try {
+            connection = keeper.sidecar.transport.open();
+            if (!closed) {
+                keeper.sidecar.transport.openEvents(connection, Sidecar.claimPath(id) + "/events?bind=true");
+                tried.countDown();
+                Transport.readUntilEnd(connection, keeper::onEvent);
+            }
         } catch (LockException error) {
             if (error.isLoss()) keeper.lose(id, error); // else the deadline decides
         } finally {
             tried.countDown();
         }
+        if (connection != null) connection.close();
     }
 
     void awaitFirstAttempt() { Threads.uninterruptibly(() -> tried.await(Sidecar.ANSWER_MAX.toNanos(), TimeUnit.NANOSECONDS)); }

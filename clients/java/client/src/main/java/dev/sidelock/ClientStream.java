@@ -3,12 +3,13 @@ package dev.sidelock;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
 /**
  * The connection to which the claims of this process are bound. The sidecar reports losses on it, and takes its end for the
- * death of the process. Only its own thread uses it, so no interrupt of a caller closes it.
+ * death of the process. Only its own thread uses it, so no interrupt closes it.
  */
 final class ClientStream {
     /** How often the client checks whether an old sidecar was upgraded. */
@@ -23,7 +24,7 @@ final class ClientStream {
     private final Connection connection;
     /** Has null, or why the stream did not open. */
     private final CompletableFuture<LockException> opened = new CompletableFuture<>();
-    private final CompletableFuture<Void> ended = new CompletableFuture<>();
+    private final Thread reader = Pool.newStreamThread(this::follow);
     private volatile boolean isOld;
 
     ClientStream(Keeper keeper) {
@@ -34,26 +35,41 @@ final class ClientStream {
     /** Whether the sidecar has no such streams, so that each claim needs {@link ClaimEvents}. */
     boolean isOld() { return isOld; }
 
-    /** Opens the stream, and reads it until it ends. */
-    void follow() {
-        var diagnosis = Threads.after(OPEN_SLOW.toNanos(), this::detectBuffering);
+    void start() { reader.start(); }
+
+    /** Has no {@code finally} that closes the stream, because the process and its work can outlive an {@link Error} here. */
+    private void follow() {
+        if (!open()) return;
+        Transport.readUntilEnd(connection, keeper::onEvent);
+        keeper.disconnect(this);
+    }
+
+    /** Returns whether claims can be bound to the stream. */
+    private boolean open() {
+        Future<?> diagnosis = null;
         LockException failure = null;
-        try (connection) {
+        boolean hasBegun = false;
+        try {
+            diagnosis = Threads.after(OPEN_SLOW.toNanos(), this::detectBuffering);
             keeper.sidecar.transport.openEvents(connection, "/v1/clients/" + clientId + "/events", REQUIRE_RENEWALS);
-            diagnosis.cancel(false);
-            if (opened.complete(null)) Transport.readEvents(connection, keeper::onEvent);
+            hasBegun = true;
         } catch (LockException error) {
             isOld = error.isNotFound();
             if (!isOld) failure = error;
         } catch (InterruptedException interrupted) {
             failure = LockException.unreachable("the thread of the event stream was interrupted");
         } finally {
-            diagnosis.cancel(false);
-            if (isOld) Threads.TIMER.schedule(() -> keeper.disconnect(this), PROBE_EVERY.toNanos(), TimeUnit.NANOSECONDS);
-            else keeper.disconnect(this);
+            if (!hasBegun) discard();
             opened.complete(failure);
-            ended.complete(null);
+            if (diagnosis != null) diagnosis.cancel(false);
         }
+        return hasBegun;
+    }
+
+    private void discard() {
+        connection.close();
+        if (isOld) Threads.TIMER.schedule(() -> keeper.disconnect(this), PROBE_EVERY.toNanos(), TimeUnit.NANOSECONDS);
+        else keeper.disconnect(this);
     }
 
     /** Gives the stream up if it does not open although other requests are answered. */
@@ -83,6 +99,14 @@ final class ClientStream {
 
     void close() { connection.close(); }
 
-    /** Completes when {@link #follow} needs its thread no more. */
-    CompletableFuture<Void> whenEnded() { return ended; }
+    boolean isClosed() { return connection.isClosed(); }
+
+    /** Waits for the end of the stream's thread. An interrupt does not end the wait. */
+    void awaitEnd(Duration patience) {
+        long end = System.nanoTime() + patience.toNanos();
+        Threads.uninterruptibly(() -> {
+            TimeUnit.NANOSECONDS.timedJoin(reader, end - System.nanoTime());
+            return null;
+        });
+    }
 }

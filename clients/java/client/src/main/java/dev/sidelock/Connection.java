@@ -27,7 +27,7 @@ final class Connection implements Closeable {
     private final ByteBuffer received = ByteBuffer.allocate(4096).flip();
     /** Of the present answer; -1 if its head has none. */
     private int length;
-    private boolean isChunked, isLast, wasConnected;
+    private boolean isChunked, isLast, wasConnected, hasEnded;
     private long answeredAt;
     /** The unread bytes of the present chunk. */
     private int chunkLeft;
@@ -97,6 +97,7 @@ final class Connection implements Closeable {
         var line = new ByteArrayOutputStream();
         while (true) {
             if (chunkLeft == 0) chunkLeft = nextChunkSize();
+            hasEnded |= chunkLeft == 0;
             if (chunkLeft == 0 || !fill()) throw new EOFException("the stream has ended");
             chunkLeft--;
             if (received.get(received.position()) == '\n') break;
@@ -142,14 +143,25 @@ final class Connection implements Closeable {
 
     private boolean fill() throws IOException {
         if (!received.hasRemaining()) {
-            socket.read(received.clear());
-            received.flip();
+            try {
+                hasEnded |= socket.read(received.clear()) < 0;
+            } catch (IOException broken) {
+                hasEnded = true;
+                throw broken;
+            } finally {
+                received.flip();
+            }
         }
         return received.hasRemaining();
     }
 
     /** If not, no request has reached the sidecar. */
     boolean wasConnected() { return wasConnected; }
+
+    /** Whether a read has found the end of the connection, or of a streamed body. */
+    boolean hasEnded() { return hasEnded || isClosed(); }
+
+    boolean isClosed() { return !socket.isOpen(); }
 
     boolean isReusable() { return !isLast && socket.isOpen(); }
 

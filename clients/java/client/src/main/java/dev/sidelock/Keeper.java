@@ -22,6 +22,7 @@ final class Keeper {
     /** So many releases of asynchronous calls can wait for the cluster at once. */
     private static final int WORKERS_MAX = 16;
     private static final Duration CLOSE_WAIT_MAX = Duration.ofSeconds(1);
+    private static final Duration RETIRED_CHECK_EVERY = Duration.ofSeconds(1);
     /** Many programs make a client for each lock. */
     private static final Map<Endpoint, Keeper> SHARED = new ConcurrentHashMap<>();
 
@@ -61,7 +62,7 @@ final class Keeper {
 
     private synchronized ClientStream adopt(ClientStream fresh) {
         if (stream == null) {
-            Threads.POOL.execute(fresh::follow);
+            fresh.start();
             stream = fresh;
         } else {
             fresh.close();
@@ -69,14 +70,36 @@ final class Keeper {
         return stream;
     }
 
-    /** Discards a stream that has broken. That is not a loss: the next round binds the claims to a new one. */
+    /** Discards a stream that has ended or never begun. That is not a loss: the next round binds the claims to a new one. */
     synchronized void disconnect(ClientStream broken) {
         broken.close();
-        if (stream != broken) return;
+        if (stream == broken) replaceStream();
+    }
+
+    /**
+     * Replaces a stream whose id a sidecar does not know. The address may lead to a new sidecar while the old one still has the
+     * stream, so the stream stays open as long as a claim needs it.
+     */
+    synchronized void retireStream(ClientStream unknown) {
+        if (stream != unknown) return;
+        var wasGranted = new HashMap<KeptClaim, Boolean>();
+        for (var claim : claims.values()) wasGranted.put(claim, claim.isGranted());
+        replaceStream();
+        closeWhenUnused(unknown, wasGranted);
+    }
+
+    /** Gets the claims from the time at which the stream was retired. A renewal may have bound each granted one to it. */
+    private synchronized void closeWhenUnused(ClientStream retired, Map<KeptClaim, Boolean> wasGranted) {
+        boolean isNeeded = wasGranted.keySet().stream().anyMatch(it -> (wasGranted.get(it) || it.mayUse(retired)) && it.needsStream());
+        if (!isNeeded || retired.isClosed()) retired.close();
+        else Threads.TIMER.schedule(() -> closeWhenUnused(retired, wasGranted), RETIRED_CHECK_EVERY.toNanos(), TimeUnit.NANOSECONDS);
+    }
+
+    private void replaceStream() {
         stream = null;
         abandoned.clear();
         sidecar.transport.closeIdle();
-        wakeBy(System.nanoTime() + Sidecar.RETRY.toNanos() / 10); // soon: a sidecar that still runs has ended the claims
+        wakeBy(System.nanoTime() + Sidecar.RETRY.toNanos() / 10); // soon: a sidecar that still runs may have ended the claims
     }
 
     synchronized boolean isCurrent(ClientStream other) { return stream == other; }
@@ -126,7 +149,7 @@ final class Keeper {
             closeStream();
         }
         sidecar.transport.closeIdle();
-        if (closed != null) Threads.await(closed.whenEnded(), CLOSE_WAIT_MAX);
+        if (closed != null) closed.awaitEnd(CLOSE_WAIT_MAX);
         Threads.await(Poller.endIfIdle(), CLOSE_WAIT_MAX);
         Pool.endIdleThreads(List.of(workers, cleaners, Threads.POOL, Threads.TIMER));
     }
@@ -214,7 +237,7 @@ final class Keeper {
                 Json.object(answer.get("ended")).forEach((id, reason) -> lose(id, LockException.lost((String) reason)));
                 Json.object(answer.get("safe_for_ms")).forEach((id, ms) -> extend(id, current, sent + Claim.nanos(ms)));
             } catch (LockException error) {
-                if (error.isNotFound()) disconnect(current);
+                if (error.isNotFound()) retireStream(current);
                 throw error;
             }
         }

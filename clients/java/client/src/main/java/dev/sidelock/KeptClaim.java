@@ -40,6 +40,7 @@ final class KeptClaim {
     /** Whether the app never got the lock, so that no minimum hold applies. */
     private volatile boolean isUnused;
     private Future<?> alarm;
+    /** Of the last request or renewal; null while a request has yet to get its stream. */
     private ClientStream stream;
     /** Only at an old sidecar. */
     private volatile ClaimEvents ownStream;
@@ -50,6 +51,17 @@ final class KeptClaim {
         isDurable = request.isDurable();
         isAsyncRelease = request.isAsyncRelease();
         this.reentry = reentry;
+    }
+
+    /** Returns the stream under which to request the claim. That stream stays open for the claim, even if it is retired meanwhile. */
+    ClientStream chooseStream() {
+        synchronized (keeper) {
+            stream = null;
+        }
+        var chosen = keeper.stream();
+        synchronized (keeper) {
+            return stream = chosen;
+        }
     }
 
     /** Returns the lock of a claim that was granted under this stream. */
@@ -188,6 +200,13 @@ final class KeptClaim {
 
     List<Lock> locks() { return List.copyOf(locks.keySet()); }
 
+    boolean isGranted() { return granted != null; }
+
+    boolean mayUse(ClientStream other) { return stream == null || stream == other; }
+
+    /** Whether the claim waits, is held, or has a deadline in the future. */
+    boolean needsStream() { return keeper.keeps(id) || isGranted() && deadline - System.nanoTime() > 0; }
+
     boolean hasOwnStream() { return ownStream != null; }
 
     long nanosUntilDue(ClientStream current, long now) {
@@ -212,7 +231,7 @@ final class KeptClaim {
 
     private void openOwnStream() {
         ownStream = new ClaimEvents(keeper, id);
-        Threads.POOL.execute(ownStream::follow);
+        ownStream.start();
     }
 
     private void setDeadline(long next) {

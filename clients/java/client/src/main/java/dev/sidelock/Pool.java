@@ -11,16 +11,18 @@ import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.Function;
 
 /** Daemon threads that end when idle. All callers share them, so they have nothing of the caller that happened to start them. */
 final class Pool extends ThreadPoolExecutor {
     /** Longer than the pause between two renewals of a default lease. */
     private static final Duration KEEP_ALIVE = Duration.ofSeconds(5);
     private static final Duration END_WAIT_MAX = Duration.ofSeconds(1);
+    private static final String NAME = "sidelock";
     private static final ClassLoader LOADER = Pool.class.getClassLoader();
 
     private Pool(int coreThreads, int threads, BlockingQueue<Runnable> queue) {
-        super(coreThreads, threads, KEEP_ALIVE.toNanos(), TimeUnit.NANOSECONDS, queue, Pool::newThread);
+        super(coreThreads, threads, KEEP_ALIVE.toNanos(), TimeUnit.NANOSECONDS, queue, Pool::newPoolThread);
         allowCoreThreadTimeOut(true);
     }
 
@@ -32,7 +34,7 @@ final class Pool extends ThreadPoolExecutor {
 
     /** Its thread stays while a task is planned. */
     static ScheduledThreadPoolExecutor timer() {
-        var timer = new ScheduledThreadPoolExecutor(1, Pool::newThread);
+        var timer = new ScheduledThreadPoolExecutor(1, Pool::newPoolThread);
         timer.setRemoveOnCancelPolicy(true); // else a released lock stays in memory until its deadline
         timer.setKeepAliveTime(KEEP_ALIVE.toNanos(), TimeUnit.NANOSECONDS);
         timer.allowCoreThreadTimeOut(true);
@@ -53,17 +55,26 @@ final class Pool extends ThreadPoolExecutor {
         return pool.getQueue().isEmpty() && pool.getPoolSize() > pool.getActiveCount();
     }
 
-    /** Before Java 24, a new thread also keeps the class loaders of all code on its creator's stack, up to a privileged call. */
-    @SuppressWarnings("removal")
-    private static Thread newThread(Runnable work) {
-        if (Runtime.version().feature() >= 24) return inheritingNothing(work);
-        return AccessController.doPrivileged((PrivilegedAction<Thread>) () -> inheritingNothing(work));
+    /** A thread outside all pools, not yet started, that ignores interrupts: an interrupt closes the channel that a thread reads. */
+    static Thread newStreamThread(Runnable work) {
+        return newThread(group -> new Thread(group, work, NAME, 0, false) {
+            @Override public void interrupt() { /* ignored */ }
+        });
     }
 
-    private static Thread inheritingNothing(Runnable work) {
+    private static Thread newPoolThread(Runnable work) { return newThread(group -> new Thread(group, work, NAME, 0, false)); }
+
+    /** Before Java 24, a new thread also keeps the class loaders of all code on its creator's stack, up to a privileged call. */
+    @SuppressWarnings("removal")
+    private static Thread newThread(Function<ThreadGroup, Thread> make) {
+        if (Runtime.version().feature() >= 24) return inheritingNothing(make);
+        return AccessController.doPrivileged((PrivilegedAction<Thread>) () -> inheritingNothing(make));
+    }
+
+    private static Thread inheritingNothing(Function<ThreadGroup, Thread> make) {
         var group = Thread.currentThread().getThreadGroup();
         while (group.getParent() != null) group = group.getParent();
-        var thread = new Thread(group, work, "sidelock", 0, false);
+        var thread = make.apply(group);
         thread.setContextClassLoader(LOADER);
         thread.setPriority(Thread.NORM_PRIORITY);
         thread.setDaemon(true);

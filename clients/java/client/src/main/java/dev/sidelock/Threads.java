@@ -11,7 +11,7 @@ import java.util.concurrent.TimeUnit;
 final class Threads {
     /** So long after their last use, connections are closed. Threads follow, and then nothing refers to the package's classes. */
     static final Duration IDLE_MAX = Duration.ofSeconds(10);
-    /** For each sidecar, one reads the stream and one extends deadlines. Others run the app's callbacks, which may block. */
+    /** For each sidecar, one extends deadlines. Others run the app's callbacks, which may block. */
     static final Pool POOL = Pool.unbounded();
     /** Never waits for anything, so that each deadline is noticed in time. */
     static final ScheduledThreadPoolExecutor TIMER = Pool.timer();

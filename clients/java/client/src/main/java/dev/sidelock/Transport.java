@@ -10,6 +10,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 
@@ -18,6 +19,8 @@ final class Transport {
     /** What an {@link Answer} has in place of an HTTP status. */
     static final int NOT_SENT = -1, NO_ANSWER = 0;
 
+    /** Keeps the reader of a stream from spinning while the heap is full. */
+    private static final long FAILURE_PAUSE_NANOS = 50_000_000;
     private static final String UNIX = "unix:";
     private static final Pattern HTTP = Pattern.compile("http://([^/:]+|\\[[^]/]+])(?::(\\d{1,5}))?/?");
 
@@ -156,6 +159,20 @@ final class Transport {
             }
         } catch (IOException ended) {
             Threads.throwIfInterrupted();
+        }
+    }
+
+    /**
+     * Reads a stream to which claims are bound, and returns only when it has ended: an earlier close would free their locks. A
+     * failure, such as a full heap, can skip an event. The next renewal then reports that loss.
+     */
+    static void readUntilEnd(Connection connection, Consumer<Map<String, Object>> handle) {
+        while (!connection.hasEnded()) {
+            try {
+                readEvents(connection, handle);
+            } catch (InterruptedException | RuntimeException | Error failure) {
+                LockSupport.parkNanos(FAILURE_PAUSE_NANOS);
+            }
         }
     }
 

@@ -99,7 +99,7 @@ class ThreadsTest {
             var streamOfWaiter = Keeper.shared(relay.url(), null).stream();
             relay.client().lock(Request.of(name + "/short")).release();
             awaitCollection(deploy(Deployment.load(entry -> true)));
-            assertFalse(streamOfWaiter.whenEnded().isDone());
+            assertFalse(streamOfWaiter.isClosed());
             first.release();
             waiter.get().release();
         }
@@ -146,7 +146,7 @@ class ThreadsTest {
             assertSame(stream, keeper.stream());
             first.release();
             waiter.get().close();
-            while (!stream.whenEnded().isDone()) own.close();
+            while (!stream.isClosed()) own.close();
             own.withLockAsync(request, CompletableFuture::completedFuture).get();
         }
     }

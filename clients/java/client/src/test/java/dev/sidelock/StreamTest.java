@@ -1,0 +1,72 @@
+package dev.sidelock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Nothing that happens to the thread of a stream closes that stream: neither the client's, nor that of one claim. */
+@Timeout(120)
+class StreamTest {
+    /** Its parser throws a real {@link Error}, at a point that a test can choose. */
+    private static final String TOO_DEEP = "{\"a\":" + "[".repeat(1_000_000);
+
+    private final String name = "stream/" + UUID.randomUUID();
+    /** The relay sends these chunks once, before the next keep-alive comment of a stream. */
+    private final AtomicReference<String> added = new AtomicReference<>("");
+
+    @Test void an_error_on_its_thread_leaves_the_stream_open() throws Exception { assertReadsOn(false, this::overflowStack); }
+
+    @Test void an_interrupt_leaves_the_stream_open() throws Exception { assertReadsOn(false, this::interruptReaders); }
+
+    @Test void an_error_leaves_the_stream_of_one_claim_open() throws Exception { assertReadsOn(true, this::overflowStack); }
+
+    @Test void an_interrupt_leaves_the_stream_of_one_claim_open() throws Exception { assertReadsOn(true, this::interruptReaders); }
+
+    private String overflowStack() {
+        assertThrows(StackOverflowError.class, () -> Json.read(TOO_DEEP));
+        return chunk(TOO_DEEP);
+    }
+
+    private String interruptReaders() {
+        var readers = List.of(ClientStream.class.getName(), ClaimEvents.class.getName());
+        var threads = Thread.getAllStackTraces().entrySet().stream()
+            .filter(it -> Arrays.stream(it.getValue()).anyMatch(frame -> readers.contains(frame.getClassName())))
+            .map(it -> it.getKey())
+            .toList();
+        assertFalse(threads.isEmpty());
+        threads.forEach(Thread::interrupt);
+        return "";
+    }
+
+    /** The fault returns chunks for the stream. An event follows them that only the stream can bring, and the sidecar knows nothing of. */
+    private void assertReadsOn(boolean isOldSidecar, Threads.Call<String> fault) throws Exception {
+        try (var relay = relay(isOldSidecar)) {
+            var lock = relay.client().lock(Request.of(name).ttl(Duration.ofMinutes(5)));
+            added.set(fault.run() + chunk("{\"claim_id\":\"" + lock.claimId() + "\",\"state\":\"expired\",\"reason\":\"witness\"}"));
+            assertEquals("witness", lock.lost().get(1, TimeUnit.MINUTES).reason);
+            assertTrue(new Client().verify(name, lock.token()));
+        }
+    }
+
+    private Relay relay(boolean isOldSidecar) throws IOException {
+        return new Relay(
+            request -> isOldSidecar ? request.replace("/v1/clients/", "/v1/unknown/") : request,
+            answer -> answer.matches("(?s)\\p{XDigit}+\r\n:.*") ? added.getAndSet("") + answer : answer);
+    }
+
+    private static String chunk(String data) {
+        var event = "data: " + data + "\n\n";
+        return Integer.toHexString(event.length()) + "\r\n" + event + "\r\n";
+    }
+}

@@ -62,7 +62,7 @@ impl Acquisition {
             body.remove("wait_ms");
         }
         let hold = Arc::new(Hold::new(&random_id()));
-        session.register(&hold);
+        session.register(&hold, is_durable(&body));
         Self {
             session,
             hold,
@@ -116,7 +116,7 @@ impl Acquisition {
         self.session.discard(&self.hold.claim_id(), true);
         self.hold.replace_claim(&random_id());
         self.is_in_doubt = false;
-        self.session.register(&self.hold);
+        self.session.register(&self.hold, is_durable(&self.body));
     }
 
     /// Repeats the request while the sidecar restarts.
@@ -138,7 +138,9 @@ impl Acquisition {
 
     /// `None` if the wait continues with another request.
     async fn request(&mut self, broke_at: &mut Option<Instant>) -> Result<Option<Grant>, LockError> {
+        self.hold.set_client_id(None);
         let client_id = self.session.client_id().await?;
+        self.hold.set_client_id(client_id.clone());
         let connection = self.session.pool.connection().await?;
         let query = client_id.as_ref().map(|id| format!("?client={id}")).unwrap_or_default();
         let target = format!("PUT /v1/claims/{}{query}", self.hold.claim_id());
@@ -164,7 +166,7 @@ impl Acquisition {
                 self.replace_claim();
                 return Ok(None);
             }
-            (_, Some(client_id)) if error.is_not_found() => self.session.forget_stream(&client_id),
+            (_, Some(client_id)) if error.is_not_found() => self.session.retire_stream(&client_id),
             _ => {}
         }
         Err(error)
@@ -184,6 +186,10 @@ impl Acquisition {
         }
         body.into()
     }
+}
+
+fn is_durable(body: &Map<String, Value>) -> bool {
+    body.get("durable") == Some(&Value::Bool(true))
 }
 
 impl Drop for Acquisition {

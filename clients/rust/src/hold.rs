@@ -20,6 +20,8 @@ const BLOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Hold {
     /// Changes only before the grant.
     claim_id: Mutex<Arc<str>>,
+    /// Of the last request for the claim. `None` while that request has no stream.
+    client_id: Mutex<Option<String>>,
     state: watch::Sender<State>,
 }
 
@@ -40,11 +42,20 @@ struct State {
 
 impl Hold {
     pub(crate) fn new(claim_id: &str) -> Self {
-        Self { claim_id: Mutex::new(claim_id.into()), state: watch::Sender::default() }
+        Self { claim_id: Mutex::new(claim_id.into()), client_id: Mutex::default(), state: watch::Sender::default() }
     }
 
     pub(crate) fn claim_id(&self) -> Arc<str> {
         locked(&self.claim_id).clone()
+    }
+
+    pub(crate) fn set_client_id(&self, client_id: Option<String>) {
+        *locked(&self.client_id) = client_id;
+    }
+
+    /// Whether the last request for the claim has named this stream, or may still do so.
+    pub(crate) fn may_use(&self, client_id: &str) -> bool {
+        locked(&self.client_id).as_deref().is_none_or(|own| own == client_id)
     }
 
     /// Stands for a new claim, after one that the app never got. A resignation stays in force.

@@ -13,6 +13,7 @@ mod lock;
 mod lock_state;
 mod real_time;
 mod request;
+mod retired;
 mod session;
 mod sidecar;
 mod task;

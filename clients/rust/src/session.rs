@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex as AsyncMutex, Notify};
+use tokio::sync::{oneshot, Mutex as AsyncMutex, Notify};
 use tokio::time::timeout_at;
 
 use crate::error::end_reason;
@@ -18,6 +18,7 @@ use crate::events::Events;
 use crate::hold::{race, Hold};
 use crate::keeper_thread::KeeperThread;
 use crate::real_time::{sleep, timeout};
+use crate::retired::RetiredStream;
 use crate::sidecar::{locked, segment, Pool, Sidecar, ANSWER_MAX, RETRY};
 use crate::LockError;
 
@@ -70,6 +71,8 @@ enum Stream {
     Closed,
     Open {
         client_id: String,
+        /// Dropping this closes the stream.
+        open: oneshot::Sender<()>,
     },
     /// The sidecar is of an earlier release.
     Missing {
@@ -84,6 +87,8 @@ struct KeptClaim {
     /// From when the claim joins the renewal of others, and when it needs one. `None` before the grant.
     renewal: Option<(Instant, Instant)>,
     has_own_stream: bool,
+    /// Such a claim is here only until its grant.
+    is_durable: bool,
 }
 
 /// A printed lock must not show the ids of other claims.
@@ -157,8 +162,10 @@ impl Session {
             let id = random_id();
             match self.pool.sidecar.events(&format!("/v1/clients/{id}/events"), REQUIRE_RENEWALS).await {
                 Ok(events) => {
-                    locked(&self.state).stream = Stream::Open { client_id: id.clone() };
-                    tokio::spawn(read_stream(Arc::downgrade(&self), id.clone(), events));
+                    let (open, closed) = oneshot::channel();
+                    locked(&self.state).stream = Stream::Open { client_id: id.clone(), open };
+                    let read = read_stream(Arc::downgrade(&self), id.clone(), events);
+                    tokio::spawn(race(read, async { closed.await.unwrap_or_default() }));
                     Ok(Some(id))
                 }
                 Err(error) if error.is_not_found() => {
@@ -175,22 +182,35 @@ impl Session {
         })?
     }
 
-    /// A stream has broken. The next renewal binds all claims to a new one.
-    pub(crate) fn forget_stream(&self, client_id: &str) {
+    /// Replaces a stream that has ended, or whose id a sidecar does not know. The next renewal binds all claims to a new one.
+    /// The address may lead to a new sidecar while the old one still has the stream, so it stays open for its claims.
+    pub(crate) fn retire_stream(self: &Arc<Self>, client_id: &str) {
         let (mut state, soon) = (locked(&self.state), Instant::now() + RETRY);
-        if state.client_id() == Some(client_id) {
-            state.stream = Stream::Closed;
-            state.abandoned.clear();
-            for claim in state.claims.values_mut() {
-                claim.renewal = claim.renewal.and(Some((soon, soon)));
-            }
-            self.wake.notify_one();
+        if state.client_id() != Some(client_id) {
+            return;
         }
+        if let Stream::Open { client_id, open } = std::mem::replace(&mut state.stream, Stream::Closed) {
+            let holds = state.claims.values().filter(|claim| !claim.is_durable).map(|claim| claim.hold.clone());
+            let (retired, session) = (RetiredStream::new(client_id, open, holds), self.clone());
+            self.keeper_thread.runtime.spawn(async move {
+                retired.close_when_unused().await;
+                drop(session); // its end would have closed the stream
+            });
+        }
+        // They may lead to the old sidecar.
+        self.pool.close_idle();
+        self.keeper_pool.close_idle();
+        state.abandoned.clear();
+        for claim in state.claims.values_mut() {
+            claim.renewal = claim.renewal.and(Some((soon, soon)));
+        }
+        self.wake.notify_one();
     }
 
     /// Listens for the end of a claim, which can overtake the answer with its grant.
-    pub(crate) fn register(&self, hold: &Arc<Hold>) {
-        let claim = KeptClaim { hold: hold.clone(), lease: Duration::ZERO, renewal: None, has_own_stream: false };
+    pub(crate) fn register(&self, hold: &Arc<Hold>, is_durable: bool) {
+        let claim =
+            KeptClaim { hold: hold.clone(), lease: Duration::ZERO, renewal: None, has_own_stream: false, is_durable };
         locked(&self.state).claims.insert(hold.claim_id(), claim);
     }
 
@@ -331,7 +351,7 @@ impl Session {
         is_idle
     }
 
-    async fn abandon(&self) -> Result<(), LockError> {
+    async fn abandon(self: &Arc<Self>) -> Result<(), LockError> {
         let (client_id, ids) = {
             let mut state = locked(&self.state);
             (state.client_id().map(str::to_owned), std::mem::take(&mut state.abandoned))
@@ -361,7 +381,7 @@ impl Session {
         Ok(())
     }
 
-    async fn renew_together(&self, client_id: &str, holds: &[Arc<Hold>]) -> Result<(), LockError> {
+    async fn renew_together(self: &Arc<Self>, client_id: &str, holds: &[Arc<Hold>]) -> Result<(), LockError> {
         let ids: Vec<String> = holds.iter().map(|hold| hold.claim_id().to_string()).collect();
         let asked = Instant::now();
         let answer = self.send_renewal(client_id, &json!({ "claims": ids })).await?;
@@ -374,10 +394,10 @@ impl Session {
         Ok(())
     }
 
-    async fn send_renewal(&self, client_id: &str, body: &Value) -> Result<Value, LockError> {
+    async fn send_renewal(self: &Arc<Self>, client_id: &str, body: &Value) -> Result<Value, LockError> {
         let answer = self.keeper_pool.request(&format!("POST /v1/clients/{client_id}/renew"), Some(body)).await;
         if answer.as_ref().is_err_and(LockError::is_not_found) {
-            self.forget_stream(client_id);
+            self.retire_stream(client_id);
         }
         answer
     }
@@ -401,7 +421,7 @@ impl Session {
 impl State {
     fn client_id(&self) -> Option<&str> {
         match &self.stream {
-            Stream::Open { client_id } => Some(client_id),
+            Stream::Open { client_id, .. } => Some(client_id),
             Stream::Closed | Stream::Missing { .. } => None,
         }
     }
@@ -409,7 +429,7 @@ impl State {
     /// The result of [`Session::client_id`], unless that has to open a stream.
     fn known_client_id(&self) -> Option<Option<String>> {
         match &self.stream {
-            Stream::Open { client_id } => Some(Some(client_id.clone())),
+            Stream::Open { client_id, .. } => Some(Some(client_id.clone())),
             Stream::Missing { probed_at } if probed_at.elapsed() < PROBE_INTERVAL => Some(None),
             Stream::Missing { .. } | Stream::Closed => None,
         }
@@ -471,7 +491,7 @@ async fn read_stream(session: Weak<Session>, client_id: String, mut events: Even
         }
     }
     if let Some(session) = session.upgrade() {
-        session.forget_stream(&client_id);
+        session.retire_stream(&client_id);
     }
 }
 

@@ -103,6 +103,10 @@ impl Pool {
         }
     }
 
+    pub(crate) fn close_idle(&self) {
+        locked(&self.idle).clear();
+    }
+
     fn take_idle(&self) -> Option<Connection> {
         while self.is_of_this_runtime() {
             let mut connection = locked(&self.idle).pop()?;

@@ -59,6 +59,7 @@ class Driver:
     def __init__(self, language: str, command: str) -> None:
         self.language, self.command = language, command
         self.tokens: dict[str, int] = {}  # the last one of each lock object
+        self.deadline = 0.0  # of the step `note-deadline`, in time of `time.monotonic()`
         self.late_ms: list[float] = []
         self.process = subprocess.Popen(shlex.split(command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 

@@ -1,25 +1,54 @@
-"""A TCP relay in front of a sidecar, which counts connections and records releases."""
+"""A TCP relay in front of a sidecar. It counts connections, records releases, adds events, and can move to another sidecar."""
 
 import contextlib
 import re
 import socket
 import threading
+from collections.abc import Callable
 
 # A sidecar of an earlier release knows none of these. With another first letter, today's does not either.
 NEWER_WORDS = (b"clients/", b"client=", b"unused=", b'app":', b'implicit_owner":', b'wait_forever":')
 RELEASE = re.compile(rb"DELETE /v1/claims/.*?\r\n\r\n", re.DOTALL)
+STREAM = re.compile(rb"GET /v1/clients/\w+/events")
+CLAIM = re.compile(rb"PUT /v1/claims/(\w+)")
 PREFER = re.compile(rb"\r\nprefer: *([^\r]*)", re.IGNORECASE)
+
+
+class _Target:
+    """The sidecar that new connections reach."""
+
+    def __init__(self, sidecar: str, older: bool) -> None:
+        host, port = sidecar.split(":")
+        self.address, self.hidden = (host, int(port)), NEWER_WORDS if older else ()
+        self.not_found = 0
 
 
 class Relay:
     def __init__(self, sidecar: str, *, older: bool = False) -> None:
-        host, port = sidecar.split(":")
-        self._sidecar, self._hidden = (host, int(port)), NEWER_WORDS if older else ()
+        self._target = _Target(sidecar, older)
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
         self.connections = 0
         self._requests: list[bytearray] = []  # of each connection
+        self._stream: socket.socket | None = None  # the newest one of a client
+        self.last_claim_id = ""
         threading.Thread(target=self._accept, daemon=True).start()
+
+    @property
+    def not_found(self) -> int:
+        """The responses with status 404 since the last move."""
+        return self._target.not_found
+
+    def move(self, sidecar: str) -> None:
+        """Leads new connections to another sidecar, as a Service does. Streams and waiting requests go on at the old one.
+        Until the client has got a 404 from the new sidecar, a further request ends its old connection."""
+        self._target = _Target(sidecar, older=False)
+
+    def add_event(self, data: bytes) -> None:
+        """Sends an event on the client's stream, as if the sidecar had."""
+        assert self._stream
+        event = b"data: %s\n\n" % data
+        self._stream.sendall(b"%x\r\n%s\r\n" % (len(event), event))
 
     def take_preferences(self) -> set[str]:
         """The values of `Prefer` in the releases since the last call; "none" for a release without that header."""
@@ -37,21 +66,36 @@ class Relay:
             threading.Thread(target=self._serve, args=[client], daemon=True).start()
 
     def _serve(self, client: socket.socket) -> None:
-        with contextlib.suppress(OSError), client, socket.create_connection(self._sidecar) as sidecar:
-            answers = threading.Thread(target=_copy, args=[sidecar, client, (), bytearray()], daemon=True)
+        target, requests = self._target, bytearray()
+
+        def on_request(data: bytes) -> bytes:
+            if requests and self._target is not target and not self.not_found:
+                raise ConnectionAbortedError
+            requests.extend(data)
+            if STREAM.match(data):
+                self._stream = client
+            if claim := CLAIM.match(data):
+                self.last_claim_id = claim[1].decode()
+            for word in target.hidden:
+                data = data.replace(word, b"x" + word[1:])
+            return data
+
+        def on_response(data: bytes) -> bytes:
+            target.not_found += data.startswith(b"HTTP/1.1 404")
+            return data
+
+        with contextlib.suppress(OSError), client, socket.create_connection(target.address) as sidecar:
+            answers = threading.Thread(target=_copy, args=[sidecar, client, on_response], daemon=True)
             answers.start()
-            self._requests.append(requests := bytearray())
-            _copy(client, sidecar, self._hidden, requests)
+            self._requests.append(requests)
+            _copy(client, sidecar, on_request)
             answers.join()
 
 
-def _copy(source: socket.socket, target: socket.socket, hidden: tuple[bytes, ...], record: bytearray) -> None:
+def _copy(source: socket.socket, target: socket.socket, change: Callable[[bytes], bytes]) -> None:
     with contextlib.suppress(OSError):
         target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         while data := source.recv(65536):
-            record.extend(data)
-            for word in hidden:
-                data = data.replace(word, b"x" + word[1:])
-            target.sendall(data)
+            target.sendall(change(data))
     with contextlib.suppress(OSError):
         target.shutdown(socket.SHUT_RDWR)

@@ -11,6 +11,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -24,6 +25,7 @@ class StreamTest {
     private final String name = "stream/" + UUID.randomUUID();
     /** The relay sends these chunks once, before the next keep-alive comment of a stream. */
     private final AtomicReference<String> added = new AtomicReference<>("");
+    private final AtomicInteger streams = new AtomicInteger();
 
     @Test void an_error_on_its_thread_leaves_the_stream_open() throws Exception { assertReadsOn(false, this::overflowStack); }
 
@@ -55,13 +57,17 @@ class StreamTest {
             var lock = relay.client().lock(Request.of(name).ttl(Duration.ofMinutes(5)));
             added.set(fault.run() + chunk("{\"claim_id\":\"" + lock.claimId() + "\",\"state\":\"expired\",\"reason\":\"witness\"}"));
             assertEquals("witness", lock.lost().get(1, TimeUnit.MINUTES).reason);
+            assertEquals(1, streams.get());
             assertTrue(new Client().verify(name, lock.token()));
         }
     }
 
     private Relay relay(boolean isOldSidecar) throws IOException {
         return new Relay(
-            request -> isOldSidecar ? request.replace("/v1/clients/", "/v1/unknown/") : request,
+            request -> {
+                if (request.contains(isOldSidecar ? "/events?bind=true" : "/events")) streams.incrementAndGet();
+                return isOldSidecar ? request.replace("/v1/clients/", "/v1/unknown/") : request;
+            },
             answer -> answer.matches("(?s)\\p{XDigit}+\r\n:.*") ? added.getAndSet("") + answer : answer);
     }
 

@@ -14,7 +14,7 @@ class Release:
     commit: str
     readme: str  # in clients/LANGUAGE
     sources: dict  # language -> patterns in clients/LANGUAGE
-    # (file, old, new): only for the cases in CHANGELOG.md where two releases contradict each other.
+    # (file, old, new): only for the cases in CHANGELOG.md where two releases contradict each other, and for code that no app can have.
     edits: tuple = ()
     more_steps: tuple = ()  # for its drivers, after those of its scenario
 
@@ -89,5 +89,16 @@ RELEASES = [
     Release("da611dc", readme="README.md", sources=SOURCES_SINCE_DA611DC),
     Release("60998d2", readme="README.md", sources=SOURCES_SINCE_DA611DC),
     Release("72a9a6a", readme="README.md", sources=SOURCES_SINCE_DA611DC),
-    Release("edb67f6", readme="README.md", sources=SOURCES_SINCE_DA611DC),
+    Release(
+        "edb67f6",
+        readme="README.md",
+        # Without keep.go, which imports an internal package. Only a step about slow disks needs it, and those are left out.
+        sources=SOURCES_SINCE_DA611DC | {
+            "go": [*(f"internal/conformance/{name}.go" for name in ("blocks", "giveup", "leaders", "main", "work")), "examples/*/main.go"],
+        },
+        edits=(
+            ("clients/go/internal/conformance/main.go", '\tcase "keep":\n\t\treturn ok, keep(s)\n', ""),
+            ("clients/go/internal/conformance/main.go", '\tcase "kept":\n\t\treturn answer{"ok": true, "lost": countLost()}, nil\n', ""),
+        ),
+    ),
 ]

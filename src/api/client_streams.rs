@@ -9,8 +9,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::responses::claim_events::ClaimBinding;
 use crate::responses::claims::has_ended;
+use crate::stream_connection::StreamConnection;
 use sidelock_config::limits;
-use sidelock_http::server::ClientConnection;
 use sidelock_platform::memory_budget::{MemoryUse, Priority, Reservation};
 use sidelock_sidecar::service::{Binding, ClaimError, ClaimView, Sidecar, Unavailable};
 use sidelock_table::id::ClaimId;
@@ -29,7 +29,7 @@ pub(crate) struct ClientStreams(Arc<Mutex<HashMap<String, Arc<StreamClient>>>>);
 
 pub(crate) struct StreamClient {
     sidecar: Arc<dyn Sidecar>,
-    connection: Arc<ClientConnection>,
+    connection: StreamConnection,
     binding: Binding,
     ended: mpsc::Sender<Box<ClaimView>>,
     /// `None` once the stream has ended.
@@ -57,7 +57,7 @@ impl ClientStreams {
         &self,
         id: &str,
         sidecar: Arc<dyn Sidecar>,
-        connection: Arc<ClientConnection>,
+        connection: StreamConnection,
         binding: Binding,
     ) -> Result<OpenStream, Problem> {
         let mut clients = lock(&self.0);

@@ -20,6 +20,7 @@ mod responses;
 mod router;
 mod serve;
 mod spans;
+mod stream_connection;
 
 pub use context::Config;
 pub use metrics::collect_metrics;

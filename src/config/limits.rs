@@ -33,10 +33,6 @@ pub const HALF_CLOSED_GRACE: Duration = Duration::from_millis(100);
 /// Bytes that a client may send while its previous request is processed. Behind more data, the server could not see that
 /// the client has closed the connection, so it closes such a connection after two timeout checks.
 pub const PIPELINED_BYTES_MAX: usize = 64 * 1024;
-/// If a client closes its connection this soon after a grant was sent, with unread bytes, it has not read the grant.
-pub const UNREAD_GRANT_WINDOW: Duration = Duration::from_secs(1);
-/// How long to wait for the kernel of a closed client to reject the last response: some round trips within a rack.
-pub const RESET_WAIT: Duration = Duration::from_millis(20);
 /// How often to send a keep-alive to a silent client on another machine.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time before the server disconnects a remote client that does not respond to keep-alives. Together with the interval, the
@@ -172,5 +168,6 @@ pub const TRY_SERIES_GAP_MAX: Duration = Duration::from_secs(5);
 /// Web pages (`/ui`) that are updated live at the same time. Each reads the whole lock table several times per second.
 pub const LIVE_PAGES_MAX: usize = 16;
 
-/// How often an event stream sends a comment, so that both sides notice a broken connection.
-pub const SSE_COMMENT_INTERVAL: Duration = Duration::from_secs(5);
+/// How often an event stream sends a comment, so that both sides notice a broken connection. Some HTTP libraries close a stream
+/// after 5 s of silence.
+pub const SSE_COMMENT_INTERVAL: Duration = Duration::from_secs(2);

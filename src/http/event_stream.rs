@@ -1,4 +1,4 @@
-//! Server-sent events. Every stream sends a comment every 5 s, so that both sides notice a broken connection.
+//! Server-sent events. Every stream sends a comment every 2 s, so that both sides notice a broken connection.
 
 use std::convert::Infallible;
 

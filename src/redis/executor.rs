@@ -41,7 +41,7 @@ const ATTEMPTS_MAX: usize = 100;
 /// How often a script runs again after the cluster has refused a lease. The second run knows the limits, unless one of them
 /// is reached just then.
 const REFUSED_LEASES_MAX: usize = 2;
-/// Most client libraries wait 3 s for a reply.
+/// The time that a command has for all its transactions. Most client libraries wait 3 s for a reply.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A cluster that reports itself as slow gets this much more time, which makes two fsyncs of 2 s and a reserve. An early error would
 /// fail also the clients that wait longer.
@@ -50,8 +50,6 @@ const SLOW_CLUSTER_EXTENSION: Duration = Duration::from_secs(3);
 const SMALL_REPLY_BYTES: usize = 8 * 1_024;
 /// When to try again if the cluster has not answered.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// When to look again whether a key was given back.
-const GIVE_BACK_PAUSE: Duration = Duration::from_millis(20);
 /// When a command of a pipeline looks again whether the sidecar has room for it.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
@@ -349,15 +347,15 @@ impl Executor {
         Ok(keys.collect())
     }
 
-    /// Sends a transaction in its turn. After a timeout, the sidecar gives back the keys that it may have taken.
+    /// Sends a transaction in its turn, unless the time of its command is over.
     async fn transact(
         &self,
         turn: &Turn,
         transaction: Transaction,
         trace: TraceContext,
     ) -> Result<KeysReply, ClaimError> {
-        let is_read = transaction.changes.is_empty();
         let mark = turn.await_send(&transaction).await;
+        let deadline = turn.waits_since() + ANSWER_TIMEOUT;
         let send = async {
             loop {
                 match self
@@ -365,43 +363,45 @@ impl Executor {
                     .transact_traced(transaction.clone(), trace.clone())
                     .await
                 {
-                    // Nothing has changed, and the sidecar is about to give one of the keys back.
-                    Err(ClaimError::Conflict(_)) => sleep(GIVE_BACK_PAUSE).await,
                     // Nothing was sent. The connection's own commands may have used up the sidecar's limit.
                     Err(ClaimError::Unavailable(Unavailable::Overloaded { .. }))
                         if turn.is_pipelined() =>
                     {
                         sleep(OVERLOAD_PAUSE).await;
                     }
-                    result => {
-                        share_outcome(turn, mark, &transaction, &result);
-                        return result;
-                    }
+                    result => return result,
                 }
             }
         };
         let mut send = std::pin::pin!(send);
-        let mut reply = timeout(ANSWER_TIMEOUT, &mut send).await;
-        let is_slow = || {
-            self.sidecar
-                .mode_view()
-                .outage
-                .is_some_and(|it| it.kind() == OutageKind::Slow)
-        };
-        if reply.is_err() && is_slow() {
-            reply = timeout(SLOW_CLUSTER_EXTENSION, send).await;
+        let mut may_have_effect = false;
+        while let Some(left) = self.time_left(deadline) {
+            if let Ok(result) = timeout(left, &mut send).await {
+                share_outcome(turn, mark, &transaction, &result);
+                turn.set_answered(!matches!(result, Err(ClaimError::Unavailable(_))));
+                return result;
+            }
+            may_have_effect = !transaction.changes.is_empty();
         }
-        reply.unwrap_or_else(|_elapsed| {
-            let retry_after = RETRY_INTERVAL;
-            let error = match self.sidecar.mode_view().outage {
-                Some(cause) => Unavailable::Outage { cause, retry_after },
-                // The cluster answers other requests.
-                None => Unavailable::Overloaded { retry_after },
-            };
-            Err(match is_read {
-                true => error.into(),
-                false => error.with_unknown_outcome(None).into(),
-            })
+        turn.set_answered(false);
+        let retry_after = RETRY_INTERVAL;
+        let error = match self.sidecar.mode_view().outage {
+            Some(cause) => Unavailable::Outage { cause, retry_after },
+            // The cluster answers other requests.
+            None => Unavailable::Overloaded { retry_after },
+        };
+        Err(match may_have_effect {
+            true => error.with_unknown_outcome(None).into(),
+            false => error.into(),
+        })
+    }
+
+    /// The time until a command's deadline, or until the end of its extension. `None` once that is over.
+    fn time_left(&self, deadline: Instant) -> Option<Duration> {
+        let until = |end: Instant| Some(end.since(BootClock.now())).filter(|it| !it.is_zero());
+        until(deadline).or_else(|| {
+            let outage = self.sidecar.mode_view().outage?;
+            until(deadline + SLOW_CLUSTER_EXTENSION).filter(|_| outage.kind() == OutageKind::Slow)
         })
     }
 

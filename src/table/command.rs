@@ -151,11 +151,9 @@ pub struct Sweep {
 /// The leader's observations about waiters, which the table cannot make without a clock.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GrantHints {
-    /// Lets the leader recognise its own entry. The table ignores the value.
-    pub id: u64,
     /// Sorted by lock.
     pub leaving: Vec<LeavingWaiters>,
-    /// Sessions whose sidecars have confirmed their next durable grants in advance. Sorted.
+    /// Sessions whose sidecars have confirmed their next durable grants in advance. Sorted. Only a leader of 0.4.0 lists any.
     pub ready_sessions: Vec<SessionId>,
 }
 
@@ -225,6 +223,11 @@ pub struct LeaseRenewal {
     pub value: Option<Arc<str>>,
     /// Whether the maximum hold time ends with this lease.
     pub is_last: bool,
+    /// The `ttl_ms` that the app has asked for, which can be less than what is left of the lease. Needs
+    /// [`crate::version::Feature::RenewedTerms`].
+    pub requested_ttl_ms: Option<u32>,
+    /// Whether the sidecar confirms a grant that no app has seen. Needs [`crate::version::Feature::RepeatedConfirmations`].
+    pub is_confirmation: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

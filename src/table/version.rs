@@ -107,6 +107,8 @@ pub enum Feature {
     CountedConsents,
     /// A renewal of a durable claim also applies while the claim waits, and a shorter `ttl_ms` is remembered for later renewals.
     RenewedTerms,
+    /// The field [`crate::command::LeaseRenewal::is_confirmation`]. Before, a second confirmation kept a grant from being given back.
+    RepeatedConfirmations,
 }
 
 impl Feature {
@@ -147,7 +149,10 @@ impl Feature {
             | Self::NestedClosures
             | Self::Sweeps
             | Self::EarlyRecords => 4,
-            Self::AddressedHandovers | Self::CountedConsents | Self::RenewedTerms => 5,
+            Self::AddressedHandovers
+            | Self::CountedConsents
+            | Self::RenewedTerms
+            | Self::RepeatedConfirmations => 5,
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Follows the locks that change hands, and decides which hints a log entry gets and how long it may wait for the next release:
-//! rules H2 to H4 of `docs/internals/protocol.md`.
+//! rules H2 and H3 of `docs/internals/protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::command::{Command, GrantHints, LeavingWaiters};
 use sidelock_table::effect::Effect;
-use sidelock_table::id::{LockName, SessionId};
+use sidelock_table::id::LockName;
 use sidelock_table::state::lock_table::Table;
 use sidelock_table::version::Feature;
 
@@ -20,8 +20,6 @@ use sidelock_table::version::Feature;
 const LINGER_COMMITS: u32 = 4;
 const LINGER_MIN: Duration = Duration::from_millis(25);
 const LINGER_MAX: Duration = Duration::from_millis(80);
-/// How long a sidecar counts as ready for durable grants after it has reported so.
-const READY_TIME: Duration = Duration::from_millis(250);
 /// Entries in each of the maps. With the longest names, the hints of a log entry stay below 140 KiB.
 const TRACKED_MAX: usize = 256;
 
@@ -31,10 +29,8 @@ pub struct HotLocks {
     hand_overs: BTreeMap<LockName, Instant>,
     overloaded: BTreeMap<LockName, GiveUpAges>,
     arrivals: ArrivalTimes,
-    ready_since: BTreeMap<SessionId, Instant>,
     /// A moving average.
     commit_time: Duration,
-    last_hints_at: Option<Instant>,
 }
 
 impl HotLocks {
@@ -98,22 +94,8 @@ impl HotLocks {
         self.commit_time = (self.commit_time * 7 + took) / 8;
     }
 
-    /// A sidecar confirms its next durable grants in advance.
-    pub fn record_ready(&mut self, now: Instant, session: SessionId) {
-        if has_room(&self.ready_since, &session) {
-            self.ready_since.insert(session, now);
-        }
-    }
-
-    /// The stream of a sidecar has ended.
-    pub fn forget_ready(&mut self, session: SessionId) {
-        self.ready_since.remove(&session);
-    }
-
     /// The command that goes before the others in an entry that is proposed now.
-    pub fn hints(&mut self, now: Instant, table: &Table) -> Option<Command> {
-        self.ready_since
-            .retain(|_, since| now.since(*since) < READY_TIME);
+    pub fn hints(&self, now: Instant, table: &Table) -> Option<Command> {
         let leaving = self.overloaded.iter().filter_map(|(lock, ages)| {
             let ages = ages.leaving_ages(now, self.commit_time)?;
             Some(LeavingWaiters {
@@ -123,19 +105,11 @@ impl HotLocks {
             })
         });
         let hints = GrantHints {
-            id: hints_id(now),
             leaving: leaving.collect(),
-            ready_sessions: self.ready_since.keys().copied().collect(),
+            ready_sessions: Vec::new(),
         };
-        let is_empty = hints.leaving.is_empty() && hints.ready_sessions.is_empty();
-        self.last_hints_at = Some(now);
-        (!is_empty && table.has(Feature::GrantHints)).then_some(Command::Hint(hints))
-    }
-
-    /// When the last applied entry was proposed, if it has the last hints of this node.
-    pub fn proposed_at(&self, table: &Table) -> Option<Instant> {
-        let applied = table.grant_hints()?.id;
-        self.last_hints_at.filter(|at| hints_id(*at) == applied)
+        (!hints.leaving.is_empty() && table.has(Feature::GrantHints))
+            .then_some(Command::Hint(hints))
     }
 
     /// How much longer these commands may wait for the release of a hot lock. `None` if one of them is due.
@@ -170,11 +144,6 @@ fn names(locks: &[LockRequest]) -> impl Iterator<Item = &LockName> {
 
 fn has_room<K: Ord, V>(map: &BTreeMap<K, V>, key: &K) -> bool {
     map.len() < TRACKED_MAX || map.contains_key(key)
-}
-
-/// Nanoseconds since the boot, which the entries of two leaders do not share in practice.
-fn hints_id(at: Instant) -> u64 {
-    u64::try_from(at.since_boot().as_nanos()).unwrap_or(u64::MAX)
 }
 
 fn lingers() -> bool {

@@ -17,26 +17,12 @@ pub struct WaitTimes {
     /// When each waiting claim was requested.
     waiting: BTreeMap<ClaimRef, Instant>,
     /// How long claims waited that were granted or have ended since, by the revision of the request.
-    finished: BTreeMap<Revision, MeasuredWait>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct MeasuredWait {
-    total: Duration,
-    /// See [`WaitTimes::before_lease_ms`].
-    before_lease_ms: u32,
+    finished: BTreeMap<Revision, Duration>,
 }
 
 impl WaitTimes {
-    /// Updates the waits after an entry was applied. `table` is the state after the entry. `proposed_at` is known only for an
-    /// entry of this node.
-    pub fn apply_effects(
-        &mut self,
-        now: Instant,
-        table: &Table,
-        effects: &[Effect],
-        proposed_at: Option<Instant>,
-    ) {
+    /// Updates the waits after an entry was applied. `table` is the state after the entry.
+    pub fn apply_effects(&mut self, now: Instant, table: &Table, effects: &[Effect]) {
         for effect in effects {
             let Effect::DurableChanged(claim) = effect else {
                 continue;
@@ -44,8 +30,7 @@ impl WaitTimes {
             if table.is_durable_waiting(*claim) {
                 self.waiting.entry(*claim).or_insert(now);
             } else if let Some(since) = self.waiting.remove(claim) {
-                let before_lease = proposed_at.map_or(Duration::ZERO, |at| at.since(since));
-                self.finish(*claim, now.since(since), before_lease);
+                self.finish(*claim, now.since(since));
             }
         }
     }
@@ -64,7 +49,7 @@ impl WaitTimes {
                 Some(_) if self.finished.contains_key(&requested) => {}
                 Some(granted_at) => {
                     let waited = age.saturating_sub(applied.min_age(now, granted_at));
-                    self.finish(claim, waited, Duration::ZERO);
+                    self.finish(claim, waited);
                 }
             }
         }
@@ -72,31 +57,14 @@ impl WaitTimes {
 
     /// How long a durable claim has waited, up to its grant or its end.
     pub fn waited(&self, now: Instant, claim: ClaimRef) -> Duration {
-        let finished = || {
-            self.finished
-                .get(&claim.durable_revision())
-                .map(|it| it.total)
-        };
+        let finished = || self.finished.get(&claim.durable_revision()).copied();
         let waiting = self.waiting.get(&claim).map(|since| now.since(*since));
         waiting.or_else(finished).unwrap_or_default()
     }
 
-    /// The least time from the request of a granted claim to the start of its lease at any node, in milliseconds.
-    pub fn before_lease_ms(&self, claim: ClaimRef) -> u32 {
-        let wait = self.finished.get(&claim.durable_revision());
-        wait.map_or(0, |it| it.before_lease_ms)
-    }
-
-    fn finish(&mut self, claim: ClaimRef, total: Duration, before_lease: Duration) {
-        if !total.is_zero() {
-            let before_lease_ms = u32::try_from(before_lease.as_millis()).unwrap_or(0);
-            self.finished.insert(
-                claim.durable_revision(),
-                MeasuredWait {
-                    total,
-                    before_lease_ms,
-                },
-            );
+    fn finish(&mut self, claim: ClaimRef, waited: Duration) {
+        if !waited.is_zero() {
+            self.finished.insert(claim.durable_revision(), waited);
         }
         if self.finished.len() > WAITS_MAX {
             self.finished.pop_first();

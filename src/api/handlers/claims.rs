@@ -18,10 +18,10 @@ use crate::responses::claim_events::{ClaimBinding, claim_events_response};
 use crate::responses::claims::{ClaimBody, ClaimList, has_ended};
 use crate::responses::mode::{SIDELOCK_MODE, mode_value};
 use crate::spans::{ClaimSpan, RequestTrace, random_id};
+use crate::stream_connection::StreamConnection;
 use sidelock_config::limits;
 use sidelock_http::json::{ACCEPTED, CREATED, NO_CONTENT, OK, json_response};
 use sidelock_http::long_poll::long_poll;
-use sidelock_http::server::ClientConnection;
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_sidecar::service::{
     Binding, ClaimAnswer, ClaimError, ClaimRequest, ClaimView, ReleaseAnswer, Unavailable,
@@ -43,8 +43,8 @@ const SIDELOCK_CLAIM_ID: HeaderName = HeaderName::from_static("sidelock-claim-id
 ///
 /// The request is idempotent: if you repeat it with the same id and the same body, you get the same claim. The claim id
 /// identifies the holder, so use a new id for each attempt. While the claim waits (`wait_ms`), closing the connection
-/// cancels it, unless the request has `queue`. Read the whole response: if you close the connection before, the
-/// sidecar releases the claim.
+/// cancels it, unless the request has `queue`. Once the sidecar has sent a grant, the claim holds even if you never read
+/// the response. So if you give up on this request, release the claim with `unused=true`, and use a new id afterwards.
 ///
 /// With `client`, the claim is bound to that stream (`streamClientEvents`), unless it is durable. If a sidecar with a state
 /// directory restarts during the wait, repeat the request within 10 s: the claim has kept its place.
@@ -71,7 +71,6 @@ pub(crate) async fn put_claim(
     let id = claim_id(request.uri())?;
     let params = QueryParams::parse(request.uri(), &["client"])?;
     let trace = RequestTrace::of(&request);
-    let connection = ClientConnection::of(&request);
     let mut claim = parse_claim(&read_body(request).await?)?;
     let client = params
         .get("client")
@@ -80,9 +79,8 @@ pub(crate) async fn put_claim(
     claim.is_resumable = client.is_some() && !claim.queue;
     let answer = submit_claim(&state, id, claim, &trace).await?;
     if let Some(client) = client {
-        bind_to_client(client, &connection, &answer)?;
+        bind_to_client(&client, &answer)?;
     }
-    release_if_unread(&state, &connection, &answer);
     Ok(decision_response(&answer))
 }
 
@@ -108,7 +106,7 @@ pub(crate) async fn create_claim(
 ) -> Result<Response, Problem> {
     QueryParams::parse(request.uri(), &[])?;
     let trace = RequestTrace::of(&request);
-    let connection = ClientConnection::of(&request);
+    let connection = StreamConnection::of(&request);
     let is_stream = prefers_event_stream(request.headers());
     let mut claim = parse_claim(&read_body(request).await?)?;
     if is_stream && claim.is_durable {
@@ -118,7 +116,6 @@ pub(crate) async fn create_claim(
     claim.has_new_id = true;
     if !is_stream {
         let answer = submit_claim(&state, id.clone(), claim, &trace).await?;
-        release_if_unread(&state, &connection, &answer);
         let mut response = decision_response(&answer);
         let location = HeaderValue::try_from(format!("/v1/claims/{id}"));
         let location = location.expect("claim ids are ASCII");
@@ -173,32 +170,13 @@ async fn submit_claim(
     Ok(decision?)
 }
 
-fn bind_to_client(
-    client: Arc<StreamClient>,
-    connection: &ClientConnection,
-    answer: &ClaimAnswer,
-) -> Result<(), ClaimError> {
+fn bind_to_client(client: &Arc<StreamClient>, answer: &ClaimAnswer) -> Result<(), ClaimError> {
     let (ClaimAnswer::Granted(view)
     | ClaimAnswer::AlreadyGranted(view)
     | ClaimAnswer::Queued(view)) = answer;
-    if view.is_durable {
-        return Ok(());
-    }
-    client.bind(&view.claim_id, view.revision)?;
-    if let ClaimAnswer::Granted(_) = answer {
-        // The stream would keep a grant for ever that nobody knows of.
-        let id = view.claim_id.clone();
-        connection.on_unread(move || drop(client.remove(&id)));
-    }
-    Ok(())
-}
-
-/// A client that stops waiting may close its connection at the moment of the grant. Then nobody knows of the grant, and
-/// it must be released.
-fn release_if_unread(state: &AppState, connection: &ClientConnection, answer: &ClaimAnswer) {
-    if let ClaimAnswer::Granted(view) = answer {
-        let (sidecar, id) = (state.sidecar.clone(), view.claim_id.clone());
-        connection.on_unread(move || sidecar.release_unread_grant(&id));
+    match view.is_durable {
+        true => Ok(()),
+        false => client.bind(&view.claim_id, view.revision),
     }
 }
 
@@ -346,7 +324,7 @@ pub(crate) async fn release_claim(
 ///
 /// The first event reports the current state and has its name, such as `granted` or `queued`. Then come `granted`,
 /// `renewed`, `recall-requested` (a delegated lock is wanted, or the lock is closed), `jeopardy`, `safe`, `lost`, `released`, `expired`,
-/// `cancelled` and `revoked`. The data of each event is a `Claim`. The stream has a comment every 5 s.
+/// `cancelled` and `revoked`. The data of each event is a `Claim`. The stream has a comment every 2 s.
 ///
 /// With `bind=true`, the claim needs no renewal while the stream is open. If the app ends or closes the stream without
 /// releasing the claim, the claim expires at once. If the connection from another machine breaks, the claim keeps its
@@ -377,7 +355,7 @@ pub(crate) async fn stream_claim_events(
     // HEAD must have no effect.
     let bind = bind && request.method() != Method::HEAD;
     let after = last_event_id(request.headers())?;
-    let connection = ClientConnection::of(&request);
+    let connection = StreamConnection::of(&request);
     let shutdown = connection.shutdown_token();
     drop(request);
     let view = state.sidecar.claim_view(&id, None, Duration::ZERO).await?;

@@ -17,9 +17,9 @@ use crate::responses::claims::ClaimBody;
 use crate::responses::clients::ClientRenewalBody;
 use crate::responses::event_stream::event_stream_response;
 use crate::spans::LostClaims;
+use crate::stream_connection::StreamConnection;
 use sidelock_http::event_stream::json_event;
 use sidelock_http::json::{OK, json_response};
-use sidelock_http::server::ClientConnection;
 use sidelock_sidecar::service::{Binding, ClaimError};
 use sidelock_views::problem::Problem;
 use sidelock_views::query::path_name;
@@ -28,14 +28,14 @@ use sidelock_views::request_body::read_body;
 /// Open the stream of a client
 ///
 /// Claims that are taken with `client` need no renewal while this stream is open. If the app ends or closes the stream,
-/// they expire at once. If the connection from another machine breaks, or the sidecar restarts, they keep their `ttl_ms`:
-/// open a stream with a new id, and bind them with `renewClient`.
+/// they expire at once. If the connection from another machine breaks, a proxy closes it, or the sidecar restarts, they keep
+/// their `ttl_ms`: open a stream with a new id, and bind them with `renewClient`.
 ///
 /// With `Prefer: require-renewals`, a claim also expires if `renewClient` has not named it for its `ttl_ms`. A frozen app then
 /// loses its locks.
 ///
 /// The first event is `open`. When a bound claim ends, an event with the name of its state follows: `lost`, `expired`,
-/// `revoked`, `released` or `cancelled`. Its data is a `Claim`. The stream has a comment every 5 s.
+/// `revoked`, `released` or `cancelled`. Its data is a `Claim`. The stream has a comment every 2 s.
 #[utoipa::path(
     get, path = "/v1/clients/{client_id}/events", operation_id = "streamClientEvents", tag = "claims",
     params(
@@ -53,7 +53,7 @@ pub(crate) async fn stream_client_events(
 ) -> Result<Response, Problem> {
     let id = path_name(request.uri())?;
     QueryParams::parse(request.uri(), &[])?;
-    let connection = ClientConnection::of(&request);
+    let connection = StreamConnection::of(&request);
     let shutdown = connection.shutdown_token();
     let binding = match prefers_renewals(request.headers()) {
         true => Binding::NeedsRenewals,

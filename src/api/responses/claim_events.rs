@@ -1,8 +1,4 @@
 //! The event stream of a claim, and the binding that ends the claim together with its stream.
-//!
-//! A binding has to know how its stream ended. A FIN means that the app closed the connection or ended, even by
-//! `kill -9`. A reset within one machine means the same: the app left events unread. A reset by another machine, a client
-//! that stopped reading, and the end of this process mean that only the connection broke.
 
 use std::sync::Arc;
 
@@ -13,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::claims::{ClaimBody, event_name, has_ended};
 use super::event_stream::event_stream_response;
+use crate::stream_connection::StreamConnection;
 use sidelock_http::event_stream::json_event;
-use sidelock_http::server::ClientConnection;
 use sidelock_sidecar::service::{Binding, ClaimError, ClaimEvent, Sidecar};
 use sidelock_table::id::ClaimId;
 
@@ -22,7 +18,7 @@ use sidelock_table::id::ClaimId;
 pub(crate) struct ClaimBinding {
     sidecar: Arc<dyn Sidecar>,
     claim_id: ClaimId,
-    connection: Arc<ClientConnection>,
+    connection: StreamConnection,
     kind: Binding,
     /// Whether the stream has begun. Before that, no client knows the claim.
     is_bound: bool,
@@ -34,7 +30,7 @@ impl ClaimBinding {
     pub(crate) fn existing(
         sidecar: &Arc<dyn Sidecar>,
         claim_id: &ClaimId,
-        connection: Arc<ClientConnection>,
+        connection: StreamConnection,
         kind: Binding,
     ) -> Result<Self, ClaimError> {
         sidecar.bind_stream(claim_id, kind)?;
@@ -47,7 +43,7 @@ impl ClaimBinding {
     pub(crate) fn new(
         sidecar: &Arc<dyn Sidecar>,
         claim_id: &ClaimId,
-        connection: Arc<ClientConnection>,
+        connection: StreamConnection,
     ) -> Self {
         Self {
             sidecar: sidecar.clone(),
@@ -77,7 +73,7 @@ impl Drop for ClaimBinding {
         if self.has_claim_ended {
             return;
         }
-        let closed_by_app = !self.is_bound || self.connection.closed_by_client();
+        let closed_by_app = !self.is_bound || self.connection.is_closed_by_app();
         self.sidecar
             .unbind_stream(&self.claim_id, self.kind, closed_by_app);
     }

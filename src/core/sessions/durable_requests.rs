@@ -18,7 +18,7 @@ use sidelock_table::command::{
 use sidelock_table::durable::key_view::LONGEST_TTL_MS;
 use sidelock_table::durable::lease::LeaseState;
 use sidelock_table::durable::view::{DurableStage, DurableView};
-use sidelock_table::id::{ClaimId, Revision, SessionId};
+use sidelock_table::id::{ClaimId, RenewalNumber, Revision, SessionId};
 use sidelock_table::reply::{DurableReply, Refusal, RenewedLease, Reply as TableReply, VoteReply};
 use sidelock_table::team::{Team, TeamClaimId};
 use sidelock_table::version::Feature;
@@ -59,9 +59,15 @@ impl CallHandler {
                 let wait = Duration::from_millis(wait_ms.into());
                 self.get(&id, caller, (after_revision, wait)).await
             }
-            DurableRequest::Renew { id, ttl_ms, value } => {
+            DurableRequest::Renew {
+                id,
+                ttl_ms,
+                value,
+                is_confirmation,
+            } => {
                 let id = self.find_claim(&id, caller).await?;
-                self.renew(&id, ttl_ms, value).await
+                let ttl_ms = Some(ttl_ms).filter(|ms| *ms > 0);
+                self.renew(&id, ttl_ms, value, is_confirmation).await
             }
             DurableRequest::Release(release) => {
                 let team = self.find_claim(&release.id, caller).await?.team;
@@ -282,17 +288,20 @@ impl CallHandler {
     }
 
     /// A renewal never shortens a lease, so it gets at least the time that is left.
-    async fn renew(&self, id: &TeamClaimId, ttl_ms: u32, value: Option<Arc<str>>) -> DurableResult {
+    async fn renew(
+        &self,
+        id: &TeamClaimId,
+        requested_ttl_ms: Option<u32>,
+        value: Option<Arc<str>>,
+        is_confirmation: bool,
+    ) -> DurableResult {
         if self.is_at_other_cluster(id)? {
             return Ok(DurableReply::Unknown);
         }
         let Some(current) = self.reader.lease(id) else {
-            return Ok(self.reader.renewal_reply(id, None));
+            return self.renew_without_lease(id, requested_ttl_ms, value).await;
         };
-        let requested_ms = match ttl_ms {
-            0 => current.lease.ttl_ms,
-            ttl_ms => ttl_ms,
-        };
+        let requested_ms = requested_ttl_ms.unwrap_or(current.lease.default_ttl_ms());
         // The lease is renewed also if the table has no room for the value.
         let refusal = value.as_deref().and_then(|value| {
             self.reader
@@ -312,6 +321,8 @@ impl CallHandler {
             based_on: current.lease.number,
             value: value.filter(|_| refusal.is_none()),
             is_last: requested_ms >= hold_left_ms,
+            requested_ttl_ms,
+            is_confirmation,
         };
         // No promise reaches beyond the longest hold.
         let hold_after_lease =
@@ -335,10 +346,37 @@ impl CallHandler {
         let mut reply = self.reader.renewal_reply(id, renewed);
         // A sidecar reports `claim-lost` for a renewal with a value if the reply shows an ending.
         let is_published = keeps_end && has_value && hide_last_lease(&mut reply);
-        if let Some(refusal) = refusal.filter(|_| renewed.is_some() || is_published) {
+        let is_waiting = || self.reader.read(|it| it.is_durable_waiting(current.claim));
+        if let Some(refusal) = refusal.filter(|_| renewed.is_some() || is_published || is_waiting())
+        {
             return Ok(DurableReply::Refused(refusal));
         }
         Ok(with_queue_time(reply, queued.min(hold_after_lease)))
+    }
+
+    /// Of the claims without a lease, only one that awaits consent can be renewed.
+    async fn renew_without_lease(
+        &self,
+        id: &TeamClaimId,
+        requested_ttl_ms: Option<u32>,
+        value: Option<Arc<str>>,
+    ) -> DurableResult {
+        let claim = self.reader.read(|table| table.durable_claim(id));
+        let Some(claim) = claim.filter(|_| requested_ttl_ms.is_some() || value.is_some()) else {
+            return Ok(self.reader.renewal_reply(id, None));
+        };
+        let renewal = LeaseRenewal {
+            claim,
+            ttl_ms: 0,
+            based_on: RenewalNumber(0),
+            value,
+            is_last: false,
+            requested_ttl_ms,
+            is_confirmation: false,
+        };
+        let renewed = self.proposer.renew_lease(renewal, true, &self.origin);
+        let (renewed, _) = renewed.await.map_err(|error| proposal_error(&error))?;
+        Ok(self.reader.renewal_reply(id, renewed))
     }
 
     async fn release(&self, release: DurableRelease) -> DurableResult {

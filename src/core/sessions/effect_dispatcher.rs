@@ -189,9 +189,7 @@ impl EffectDispatcher {
     }
 
     pub fn record_detach(&self, session: SessionId) {
-        let mut timers = self.timers();
-        timers.expiry.record_detach(session);
-        timers.hot_locks.forget_ready(session);
+        self.timers().expiry.record_detach(session);
     }
 
     /// See [`ExpiryTimers::stall_count`].
@@ -364,14 +362,9 @@ impl EffectDispatcher {
         self.timers().waits.waited(now, claim)
     }
 
-    /// See [`WaitTimes::before_lease_ms`].
-    pub fn before_lease_ms(&self, claim: ClaimRef) -> u32 {
-        self.timers().waits.before_lease_ms(claim)
-    }
-
     /// `access` also gets the current time. It must not lock the table.
-    pub fn with_hot_locks<R>(&self, access: impl FnOnce(&mut HotLocks, Instant) -> R) -> R {
-        access(&mut self.timers().hot_locks, self.clock.now())
+    pub fn with_hot_locks<R>(&self, access: impl FnOnce(&HotLocks, Instant) -> R) -> R {
+        access(&self.timers().hot_locks, self.clock.now())
     }
 
     /// See [`RevisionAges::min_age`].
@@ -565,8 +558,7 @@ impl ReplicaTimers {
                 self.expiry.age_delay(now, table, lock, applied);
             }
         }
-        self.waits
-            .apply_effects(now, table, effects, self.hot_locks.proposed_at(table));
+        self.waits.apply_effects(now, table, effects);
         if effects.contains(&Effect::ClosuresChanged) {
             self.time_closures(now, table);
         }

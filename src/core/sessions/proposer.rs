@@ -408,7 +408,7 @@ impl Proposer {
     fn decide<R>(
         &self,
         group: &RaftGroup,
-        decide: impl FnOnce(&mut HotLocks, clock::Instant, &Table) -> R,
+        decide: impl FnOnce(&HotLocks, clock::Instant, &Table) -> R,
     ) -> R {
         let dispatcher = &self.0.dispatcher;
         group

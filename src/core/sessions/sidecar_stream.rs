@@ -293,11 +293,6 @@ impl SidecarStream {
             return Err(Status::unavailable(text));
         }
         let serving = self.leadership.borrow().serving;
-        if let Some(session) = self.session.filter(|_| frame.ready_for_grants) {
-            self.table
-                .dispatcher()
-                .with_hot_locks(|hot, now| hot.record_ready(now, session));
-        }
         for renewal in frame.renewals {
             self.renew(serving, renewal.into());
         }

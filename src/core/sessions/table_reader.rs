@@ -291,6 +291,19 @@ impl TableReader {
         self.0.group.applied_table().read(|table, _| read(table))
     }
 
+    /// Waits for a change, and returns whether there was one. A leader also gives up when it stops serving: its table may never
+    /// change again, and the caller's next request goes to the new leader.
+    async fn await_change(&self, watch: &mut ChangeWatch, deadline: Instant) -> bool {
+        let mut leadership = self.0.group.leadership();
+        let is_serving = leadership.borrow().serving;
+        let remaining = deadline.since(self.0.clock.now());
+        tokio::select! {
+            biased;
+            changed = tokio::time::timeout(remaining, watch.changed()) => changed.is_ok(),
+            _ = leadership.wait_for(|it| !it.serving), if is_serving => false,
+        }
+    }
+
     /// Returns when the lock has changed since revision `after`, at the latest after `wait`.
     pub async fn wait_for_change(&self, name: &LockName, after: Revision, wait: Duration) {
         let deadline = self.0.clock.now() + wait.min(NODE_LONG_POLL_MAX);
@@ -301,11 +314,7 @@ impl TableReader {
             self.0.dispatcher.watch(Watched::Lock(name.clone()))
         };
         while let Some(mut watch) = self.read(watch_unchanged) {
-            let remaining = deadline.since(self.0.clock.now());
-            if tokio::time::timeout(remaining, watch.changed())
-                .await
-                .is_err()
-            {
+            if !self.await_change(&mut watch, deadline).await {
                 return;
             }
         }
@@ -315,7 +324,6 @@ impl TableReader {
     fn with_time_left(&self, id: &TeamClaimId, mut view: DurableView) -> DurableView {
         if let Some(current) = self.lease(id) {
             view.left_ms = current.left_ms;
-            view.queued_ms = self.0.dispatcher.before_lease_ms(current.claim);
         }
         view
     }
@@ -341,7 +349,7 @@ impl TableReader {
         after: Revision,
         wait: Duration,
     ) -> Option<DurableView> {
-        let deadline = self.0.clock.now() + wait.min(NODE_LONG_POLL_MAX);
+        let mut deadline = self.0.clock.now() + wait.min(NODE_LONG_POLL_MAX);
         loop {
             let (view, watch) = self.0.group.applied_table().read(|table, _| {
                 let view = table.durable_view(id)?;
@@ -353,11 +361,8 @@ impl TableReader {
             let Some(mut watch) = watch.filter(|_| !remaining.is_zero()) else {
                 return Some(self.with_time_left(id, view));
             };
-            if tokio::time::timeout(remaining, watch.changed())
-                .await
-                .is_err()
-            {
-                tracing::trace!("a long poll has ended without a change");
+            if !self.await_change(&mut watch, deadline).await {
+                deadline = self.0.clock.now();
             }
         }
     }
@@ -610,10 +615,7 @@ impl TableReader {
                 return page;
             };
             (poll.query.after, poll.since) = (page.up_to, None);
-            if tokio::time::timeout(remaining, watch.changed())
-                .await
-                .is_err()
-            {
+            if !self.await_change(&mut watch, deadline).await {
                 return page;
             }
         }

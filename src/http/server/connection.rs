@@ -1,14 +1,12 @@
-//! The state of a client's connection, for handlers: whether the client closed it, and whether it read the response.
+//! The state of a client's connection, for handlers: who the client is, and whether it closed the connection.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::extract::Request;
 use tokio_util::sync::CancellationToken;
 
-use sidelock_config::limits;
-use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_platform::memory_budget::Priority;
 use sidelock_tls::connection::ConnectionInfo;
 
@@ -25,16 +23,9 @@ pub struct ClientConnection {
     /// Whether the client is a process on this machine.
     is_local: bool,
     closed_by_client: AtomicBool,
-    unread_responses: Mutex<Vec<UnreadResponse>>,
     /// Stored here, because cloning the server's own token for each request would take a lock that all connections
     /// share.
     shutdown: CancellationToken,
-}
-
-/// A response that the client may not have read yet.
-struct UnreadResponse {
-    sent_at: Instant,
-    on_unread: Box<dyn FnOnce() + Send>,
 }
 
 impl ClientConnection {
@@ -99,46 +90,13 @@ impl ClientConnection {
         ActiveRequest(self.clone())
     }
 
-    /// Calls `on_unread` if the client leaves without having read the response that is about to be sent.
-    pub fn on_unread(&self, on_unread: impl FnOnce() + Send + 'static) {
-        self.unread_responses().push(UnreadResponse {
-            sent_at: BootClock.now(),
-            on_unread: Box::new(on_unread),
-        });
-    }
-
-    pub(super) fn has_unread_responses(&self) -> bool {
-        !self.unread_responses().is_empty()
-    }
-
-    /// A client that sends the next request has read all earlier responses.
-    pub(super) fn mark_responses_read(&self) {
-        self.unread_responses().clear();
-    }
-
-    fn unread_responses(&self) -> MutexGuard<'_, Vec<UnreadResponse>> {
-        self.unread_responses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Decides whether the client caused an error of the socket.
     ///
-    /// Connections within one machine do not break: the kernel resets one because the client closed it with unread
-    /// bytes. A client on another machine is known to have closed only if its FIN came first; it then rejects what is
-    /// sent later. A timeout means that our kernel gave up on a client that reads nothing.
+    /// Connections within one machine do not break, so only the client can have reset one. A client on another machine is known
+    /// to have closed only if its FIN came. A timeout means that our kernel gave up on a client that reads nothing.
     pub(super) fn handle_socket_error(&self, error: &io::Error) {
-        let is_closed = self.is_local || self.closed_by_client();
-        if !is_closed || error.kind() == io::ErrorKind::TimedOut {
-            return;
-        }
-        self.set_closed_by_client();
-        let responses = std::mem::take(&mut *self.unread_responses());
-        let now = BootClock.now();
-        for response in responses {
-            if now.since(response.sent_at) < limits::UNREAD_GRANT_WINDOW {
-                (response.on_unread)();
-            }
+        if self.is_local && error.kind() != io::ErrorKind::TimedOut {
+            self.set_closed_by_client();
         }
     }
 }

@@ -20,6 +20,9 @@ use sidelock_config::limits;
 use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_platform::memory_budget::MemoryBudget;
 
+/// Every response begins with it.
+const FIRST_BYTE: &[u8] = b"H";
+
 /// See the module.
 pub(super) struct MonitoredSocket<S> {
     socket: S,
@@ -38,6 +41,10 @@ pub(super) struct MonitoredSocket<S> {
     /// Whether the client has sent a FIN.
     fin_received: bool,
     last_received: Instant,
+    /// The number of the last request during which bytes were sent.
+    answered_request: u32,
+    /// Whether [`FIRST_BYTE`] of the next response was sent ahead.
+    is_first_byte_sent: bool,
     /// The status of a rejected request that no handler has seen. The response is sent when the connection closes.
     rejected_status: Option<u16>,
 }
@@ -61,6 +68,8 @@ impl<S: ClientSocket> MonitoredSocket<S> {
             write_stalled: false,
             fin_received: false,
             last_received: Instant::default(),
+            answered_request: 0,
+            is_first_byte_sent: false,
             rejected_status: None,
         }
     }
@@ -70,31 +79,16 @@ impl<S: ClientSocket> MonitoredSocket<S> {
         self.rejected_status
     }
 
-    /// Sends the last bytes and closes the connection. Detects whether the client closed before it could read the last
-    /// response.
-    pub(super) async fn finish(mut self, last_bytes: &[u8]) -> io::Result<()> {
-        self.close_with_linger(last_bytes)
-            .await
-            .or_else(|error| self.report_error(error))?;
-        self.check_socket_error()?;
-        if self.fin_received && self.connection.has_unread_responses() {
-            sleep(limits::RESET_WAIT).await;
-            self.check_socket_error()?;
-        }
-        Ok(())
-    }
-
     fn report_error<T>(&self, error: io::Error) -> io::Result<T> {
         self.connection.handle_socket_error(&error);
         Err(error)
     }
 
-    /// Reads and drops what the client still sends. Otherwise the kernel would answer unread bytes with a reset, which
-    /// would destroy our last bytes.
-    async fn close_with_linger(&mut self, last_bytes: &[u8]) -> io::Result<()> {
-        if !last_bytes.is_empty() {
-            self.socket.write_all(last_bytes).await?;
-        }
+    /// Sends the last bytes and closes the connection. Reads and drops what the client still sends. Otherwise the kernel would
+    /// answer unread bytes with a reset, which would destroy our last bytes.
+    pub(super) async fn finish(mut self, last_bytes: &[u8]) -> io::Result<()> {
+        let unsent = last_bytes.get(usize::from(self.is_first_byte_sent)..);
+        self.socket.write_all(unsent.unwrap_or_default()).await?;
         self.socket.shutdown().await?;
         let mut dropped = 0;
         let mut buffer = [0; 4096];
@@ -107,10 +101,20 @@ impl<S: ClientSocket> MonitoredSocket<S> {
         Ok(())
     }
 
-    /// Fails if the kernel has recorded an error that no call has returned yet.
-    fn check_socket_error(&self) -> io::Result<()> {
-        let recorded = sockopt::socket_error(self.socket.descriptor())?;
-        recorded.or_else(|error| self.report_error(error.into()))
+    /// A FIN means that the client has left, or that it has closed only its sending side. So this sends the first byte of the
+    /// response ahead, and fails if the client's socket rejects that byte. The request then ends before it gets a grant.
+    fn probe_after_fin(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let request = self.connection.request_count();
+        if self.answered_request != request
+            && !self.write_stalled
+            && let Poll::Ready(written) = Pin::new(&mut self.socket).poll_write(cx, FIRST_BYTE)
+        {
+            (self.answered_request, self.is_first_byte_sent) = (request, written? > 0);
+        }
+        match self.is_first_byte_sent {
+            true => Ok(sockopt::socket_error(self.socket.descriptor())??),
+            false => Ok(()),
+        }
     }
 
     /// Reads from the socket, and updates what is known about the client.
@@ -118,7 +122,6 @@ impl<S: ClientSocket> MonitoredSocket<S> {
         let before = buf.filled().len();
         match ready!(Pin::new(&mut self.socket).poll_read(cx, buf)) {
             Ok(()) if buf.filled().len() > before => {
-                self.connection.mark_responses_read();
                 self.last_received = BootClock.now();
                 let (count, priority) = (
                     buf.filled().len() - before,
@@ -192,7 +195,7 @@ impl<S: ClientSocket> MonitoredSocket<S> {
         let ended = match self.fin_received {
             // Requests that the client sent before the FIN are answered, if that takes no longer than the grace period.
             true if !self.connection.is_request_active() => return Ok(()),
-            true => self.timer.as_mut().poll(cx).map(|()| Ok(())),
+            true => self.poll_half_closed(cx),
             false => self.poll_timeouts(cx),
         };
         match ended {
@@ -234,6 +237,7 @@ impl<S: ClientSocket> MonitoredSocket<S> {
     /// After a FIN, an active request has a short grace period, for clients that close only their sending side.
     fn poll_half_closed(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.connection.is_request_active() {
+            self.probe_after_fin(cx)?;
             ready!(self.timer.as_mut().poll(cx));
         }
         Poll::Ready(Ok(()))
@@ -280,6 +284,10 @@ impl<S: ClientSocket> AsyncWrite for MonitoredSocket<S> {
         }
         if this.rejected_status.is_some() {
             return Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum()));
+        }
+        this.answered_request = this.connection.request_count();
+        if std::mem::take(&mut this.is_first_byte_sent) {
+            return Poll::Ready(Ok(FIRST_BYTE.len()));
         }
         let written = Pin::new(&mut this.socket).poll_write_vectored(cx, bufs);
         this.write_stalled = written.is_pending();

@@ -190,7 +190,7 @@ impl Server {
                     debug!(%error, "client closed the connection first");
                 }
             }
-            () = slot.close_requested(), if !client.has_unread_responses() => {}
+            () = slot.close_requested() => {}
         }
     }
 }

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -75,6 +76,8 @@ impl Stage {
 struct KeyCommands {
     gate: Gate,
     last_report: Option<(SendMark, KeyReport)>,
+    /// When a command that the cluster has answered last finished.
+    last_answered: Option<Instant>,
 }
 
 /// What the cluster has replied to a transaction.
@@ -99,6 +102,8 @@ pub struct Turn {
     order: CommandOrder,
     number: u64,
     arrived: Instant,
+    /// Whether the cluster has answered the command's last transaction.
+    is_answered: AtomicBool,
 }
 
 impl CommandOrder {
@@ -129,6 +134,7 @@ impl CommandOrder {
             order: self.clone(),
             number,
             arrived: BootClock.now(),
+            is_answered: AtomicBool::new(false),
         }
     }
 
@@ -230,6 +236,19 @@ impl Turn {
         }
     }
 
+    /// The moment from which the command's deadline counts: its arrival, so that the timeouts of a pipeline do not add up. While
+    /// the cluster answers the earlier commands on its keys, the command only stands in line, and that time does not count.
+    pub fn waits_since(&self) -> Instant {
+        let state = self.order.state();
+        let keys = state.keys.get(&self.number).into_iter().flatten();
+        let answers = keys.filter_map(|key| state.by_key.get(key)?.last_answered);
+        answers.fold(self.arrived, Instant::max)
+    }
+
+    pub fn set_answered(&self, is_answered: bool) {
+        self.is_answered.store(is_answered, Ordering::Relaxed);
+    }
+
     /// Whether the connection has other unfinished commands.
     pub fn is_pipelined(&self) -> bool {
         self.order.state().stage(Stage::Unfinished).len() > 1
@@ -270,6 +289,8 @@ impl Drop for Turn {
                 commands.gate.forget(self.number);
                 if commands.gate.len() == 0 {
                     state.by_key.remove(&key);
+                } else if *self.is_answered.get_mut() {
+                    commands.last_answered = Some(BootClock.now());
                 }
             }
         }

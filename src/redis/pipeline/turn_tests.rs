@@ -128,3 +128,16 @@ async fn a_reply_is_shared_only_with_commands_that_came_before_its_request() {
     drop(last);
     assert!(after.shared_report(&key).is_none());
 }
+
+#[test]
+fn a_deadline_counts_from_the_arrival_unless_earlier_commands_on_the_key_are_answered() {
+    for is_answered in [false, true] {
+        let order = patient_order();
+        let [earlier, later, other] = ["a", "a", "b"].map(|key| order.push(&[lock(key)]));
+        earlier.set_answered(is_answered);
+        while BootClock.now() <= other.arrived {}
+        drop(earlier);
+        assert_eq!(later.waits_since() > later.arrived, is_answered);
+        assert_eq!(other.waits_since(), other.arrived);
+    }
+}

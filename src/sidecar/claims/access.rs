@@ -47,7 +47,7 @@ impl Claims {
         if claim.is_held() {
             self.touch(key, |claim| {
                 claim.attended_until = now + claim.ttl;
-                claim.delivered_grants = claim.delivered_grants.saturating_add(1);
+                claim.is_grant_shown = true;
             });
             return Ok(Repeat::Granted);
         }
@@ -132,7 +132,7 @@ impl Claims {
             let seq = claim.seq();
             if let ClaimPhase::Held { until, .. } = &mut claim.phase {
                 *until = now + claim.ttl;
-                claim.delivered_grants = claim.delivered_grants.saturating_add(1);
+                claim.is_grant_shown = true;
                 return seq.zip(value);
             }
             if value.is_some() {
@@ -192,34 +192,15 @@ impl Claims {
         is_last
     }
 
-    /// A caller has taken the grant that was sent to it.
-    pub fn confirm_delivery(&mut self, key: ClaimKey) {
-        self.touch(key, |claim| {
-            claim.undelivered_grants = claim.undelivered_grants.saturating_sub(1);
-            claim.delivered_grants = claim.delivered_grants.saturating_add(1);
-        });
+    /// A response shows the claim. If the claim holds, no caller that leaves can end it any more.
+    pub fn mark_shown(&mut self, key: ClaimKey) {
+        self.touch(key, |claim| claim.is_grant_shown |= claim.is_held());
     }
 
-    /// A response with the grant was sent, other than to the claim request.
-    pub fn count_delivery(&mut self, key: ClaimKey) {
+    /// A caller left before its response with the grant was written.
+    pub fn remove_granted_caller(&mut self, key: ClaimKey) {
         self.touch(key, |claim| {
-            if claim.is_held() {
-                claim.delivered_grants = claim.delivered_grants.saturating_add(1);
-            }
-        });
-    }
-
-    /// A caller left before it took the grant.
-    pub fn count_undelivered(&mut self, key: ClaimKey) {
-        self.touch(key, |claim| {
-            claim.undelivered_grants = claim.undelivered_grants.saturating_sub(1);
-        });
-    }
-
-    /// A caller took the grant, but left without reading it.
-    pub fn count_unread(&mut self, key: ClaimKey) {
-        self.touch(key, |claim| {
-            claim.delivered_grants = claim.delivered_grants.saturating_sub(1);
+            claim.granted_callers = claim.granted_callers.saturating_sub(1);
         });
     }
 }

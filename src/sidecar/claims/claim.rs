@@ -91,10 +91,10 @@ pub struct Claim {
     pub callers: Vec<WaitingCaller>,
     /// Calls that wait for any change.
     pub watchers: Vec<CallerId>,
-    /// Callers that were sent the grant and have not taken it yet.
-    pub undelivered_grants: u32,
-    /// Callers that were sent the grant, without those that left before they read it.
-    pub delivered_grants: u32,
+    /// Callers whose claim request was answered with the grant, without those that left before the response was written.
+    pub granted_callers: u32,
+    /// Whether any other response has shown the grant. An app may rely on it from then on.
+    pub is_grant_shown: bool,
     /// Open streams with which the claim ends.
     pub bound_streams: u32,
     /// How many of them keep the claim alive without renewals.
@@ -265,8 +265,8 @@ impl Claim {
             events,
             callers: Vec::new(),
             watchers: Vec::new(),
-            undelivered_grants: 0,
-            delivered_grants: 0,
+            granted_callers: 0,
+            is_grant_shown: false,
             bound_streams: 0,
             keeping_streams: 0,
             is_saved: false,
@@ -466,10 +466,7 @@ impl Claim {
 
     /// Whether an app knows that the claim was granted, or will find out.
     pub fn is_known_to_app(&self) -> bool {
-        self.delivered_grants > 0
-            || self.undelivered_grants > 0
-            || self.queue
-            || self.bound_streams > 0
+        self.is_grant_shown || self.granted_callers > 0 || self.queue || self.bound_streams > 0
     }
 
     /// Whether the claim holds its locks and the app knows.

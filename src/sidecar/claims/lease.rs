@@ -21,7 +21,7 @@ pub struct ClusterLease {
     pub attempt: Option<u64>,
     /// Whether the cluster has answered the request.
     pub is_taken: bool,
-    /// Whether an earlier request or process has made the attempt. Its give-back may still be under way.
+    /// Whether an earlier request or process has made the attempt, so that its lease may have begun at any time.
     pub is_inherited: bool,
     /// Whether the earlier request was granted. Its app may work under the lock, so the claim is never given back.
     pub was_granted_before: bool,
@@ -33,6 +33,9 @@ pub struct ClusterLease {
     pub seq: Option<Seq>,
     /// The last renewal that the cluster has reported.
     pub number: RenewalNumber,
+    /// Whether the cluster may lack the `ttl_ms` or the value with which the app has renewed the waiting claim. The confirmation
+    /// of the grant then carries them.
+    pub has_unsent_terms: bool,
     /// While the claim awaits consent: how many validators must agree, and who has agreed.
     pub consents: Option<(u32, Vec<Arc<str>>)>,
     /// Why renewals are refused.
@@ -58,13 +61,5 @@ impl ClaimLease {
             Self::Session => None,
             Self::Cluster(lease) => Some(lease),
         }
-    }
-}
-
-impl ClusterLease {
-    /// The renewal that a grant must have reached before an app learns of it. The first one confirms the grant. Only the
-    /// second one protects it from a give-back.
-    pub fn confirming_renewal(&self) -> RenewalNumber {
-        RenewalNumber(if self.is_inherited { 2 } else { 1 })
     }
 }

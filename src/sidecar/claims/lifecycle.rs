@@ -346,7 +346,7 @@ impl Claims {
     /// Takes all callers that wait for the claim. They are about to get a response.
     pub fn take_callers(&mut self, key: ClaimKey) -> Vec<CallerId> {
         let callers = self.touch(key, |claim| {
-            claim.undelivered_grants = u32::try_from(claim.callers.len()).unwrap_or(u32::MAX);
+            claim.granted_callers = u32::try_from(claim.callers.len()).unwrap_or(u32::MAX);
             std::mem::take(&mut claim.callers)
         });
         let callers = callers.into_iter().flatten();

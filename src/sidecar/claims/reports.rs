@@ -14,6 +14,7 @@ use crate::service::{
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{EndCause, LockRequest};
 use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, OwnerId, RenewalNumber, Token};
 use sidelock_table::reply::Refusal;
 use sidelock_wire::queries::NamePrefix;
@@ -35,6 +36,36 @@ impl Claims {
     pub fn start_attempt(&mut self, key: ClaimKey, attempt: u64) {
         self.touch(key, |claim| claim.requested_queueing = claim.would_wait());
         self.change_lease(key, |lease| lease.attempt = Some(attempt));
+        self.mark_terms_unsent(key);
+    }
+
+    /// The cluster may know only the claim's request, and none of its renewals.
+    pub fn mark_terms_unsent(&mut self, key: ClaimKey) {
+        let has_terms = |it: &Claim| it.ttl != it.request.ttl || it.unpublished_value.is_some();
+        let has_terms = self.get(key).is_some_and(has_terms);
+        self.change_lease(key, |lease| lease.has_unsent_terms |= has_terms);
+    }
+
+    /// An app has renewed a durable claim that waits. `report` is the cluster's reply to that renewal, if there is one.
+    pub fn renew_waiter(
+        &mut self,
+        now: Instant,
+        key: ClaimKey,
+        (ttl, value): (Option<Duration>, Option<Arc<str>>),
+        report: Option<&DurableView>,
+    ) {
+        let is_known = |report: &DurableView| {
+            ttl.is_none_or(|ttl| millis_u32(ttl) == report.ttl_ms)
+                && (value.is_none() || value == report.value)
+        };
+        let is_unsent = (ttl.is_some() || value.is_some()) && !report.is_some_and(is_known);
+        self.change_lease(key, |lease| lease.has_unsent_terms |= is_unsent);
+        self.change(key, |claim| {
+            claim.ttl = ttl.unwrap_or(claim.ttl);
+            claim.attended_until = now + claim.ttl;
+            claim.unpublished_value = value.or(claim.unpublished_value.take());
+        });
+        self.recharge(key);
     }
 
     /// Takes over all of a report but the phase.

@@ -62,7 +62,7 @@ pub fn encode(frame: &OutgoingFrame, to: u64) -> v1::SidecarFrame {
         renewals: frame.renewals.iter().map(Into::into).collect(),
         operations,
         queries: calls.chain(queries).collect(),
-        ready_for_grants: frame.is_ready_for_grants,
+        ready_for_grants: false,
         wants_heartbeats: frame.wants_heartbeats,
         policy_subscription: frame.policy_subscription.clone(),
         attempts: frame.attempts.iter().map(Into::into).collect(),

@@ -39,8 +39,6 @@ pub struct OutgoingFrame {
     pub queries: Vec<OutgoingQuery>,
     /// For the leader's statistics. They only travel with other messages.
     pub attempts: Vec<FailedAttempts>,
-    /// Whether the sidecar confirms its next durable grants in advance.
-    pub is_ready_for_grants: bool,
     /// See [`StreamExpectation::awaits_event`].
     pub wants_heartbeats: bool,
     /// Comes with `open_session`. The driver sets it.

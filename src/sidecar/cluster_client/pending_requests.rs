@@ -51,6 +51,13 @@ pub struct PendingRequest<L, T> {
     deadline: Instant,
 }
 
+impl<L, T> PendingRequest<L, T> {
+    /// A long poll that is sent again must not wait, or it would outlast its deadline. Its caller polls for the rest of the time.
+    pub fn may_wait(&self) -> bool {
+        self.times_sent <= 1
+    }
+}
+
 /// Requests of the type `T`. Until it is sent, each waits in a lane `L`.
 #[derive(Debug)]
 pub struct PendingRequests<L, T> {
@@ -174,8 +181,14 @@ impl<L: Copy + Ord, T> PendingRequests<L, T> {
 
     /// A stream has ended. Its requests go to other nodes.
     pub fn remove_stream(&mut self, stream: StreamRef) {
+        self.resend(|on, _| on == stream);
+    }
+
+    /// Sends again the requests that `is_stranded` selects by the stream on which they await their responses.
+    pub fn resend(&mut self, is_stranded: impl Fn(StreamRef, &PendingRequest<L, T>) -> bool) {
         for (id, pending) in &mut self.pending {
-            if pending.sent_on.take_if(|on| *on == stream).is_some() {
+            if pending.sent_on.is_some_and(|on| is_stranded(on, pending)) {
+                pending.sent_on = None;
                 self.unsent.insert((pending.lane, *id));
             }
         }

@@ -114,7 +114,13 @@ impl CallQueue {
         let mut ids: Vec<u64> = self.calls_for(stream, role).take(limit).collect();
         self.order_key_changes(&mut ids);
         let calls = ids.into_iter().filter_map(|id| {
-            let request = self.requests.mark_sent(id, stream)?.request.clone();
+            let call = self.requests.mark_sent(id, stream)?;
+            let mut request = call.request.clone();
+            if let CallRequest::Durable(DurableRequest::Get { wait_ms, .. }) = &mut request
+                && !call.may_wait()
+            {
+                *wait_ms = 0;
+            }
             Some(OutgoingCall { id, request })
         });
         calls.collect()
@@ -191,6 +197,17 @@ impl CallQueue {
 
     pub fn remove_stream(&mut self, stream: StreamRef) {
         self.requests.remove_stream(stream);
+    }
+
+    /// Calls that wait at an earlier leader go to this one. Breaks and votes stay, because a second copy has another effect.
+    pub fn follow_leader(&mut self, leader: StreamRef) {
+        self.requests.resend(|on, call| {
+            let is_repeatable = !matches!(
+                call.request,
+                CallRequest::Break { .. } | CallRequest::Durable(DurableRequest::Vote(_))
+            );
+            on != leader && is_repeatable
+        });
     }
 
     pub fn allow_retry_on(&mut self, stream: StreamRef) {

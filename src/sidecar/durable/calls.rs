@@ -1,6 +1,8 @@
 //! Requests about durable claims that the leader has not answered, each with its purpose.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use crate::ids::{CallerId, ClaimKey};
 use crate::service::TraceContext;
@@ -23,7 +25,7 @@ pub enum LeaseStep {
 }
 
 /// What an app wants of a claim that it names by its id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Access {
     /// A repeated claim request.
     Repeat,
@@ -34,7 +36,8 @@ pub enum Access {
         after: Option<u64>,
     },
     Renew {
-        has_value: bool,
+        ttl: Option<Duration>,
+        value: Option<Arc<str>>,
     },
     /// With the claim that this sidecar had under the id.
     Release(Option<ClaimKey>),

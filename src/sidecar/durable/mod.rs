@@ -3,5 +3,4 @@
 pub mod call_queue;
 pub mod calls;
 pub mod give_backs;
-pub mod grant_rate;
 pub mod promises;

@@ -131,12 +131,9 @@ impl Promises {
         self.by_id.get(id)
     }
 
-    /// The claim is about to be released. With an attempt, only a claim that this attempt made and that nobody has renewed.
+    /// The claim is about to be released. With an attempt, only a claim that this attempt made.
     pub fn withdraw(&mut self, id: &ClaimId, attempt: Option<u64>) {
-        let is_meant = |promise: &Promise| {
-            let (made_by, number) = (promise.claim.attempt, promise.claim.number);
-            attempt.is_none_or(|attempt| attempt == made_by && number <= RenewalNumber(1))
-        };
+        let is_meant = |promise: &Promise| attempt.is_none_or(|it| it == promise.claim.attempt);
         if self.last(id).is_some_and(is_meant) {
             self.forget(id);
         }
@@ -226,7 +223,7 @@ mod tests {
         for (number, attempt, is_kept) in [
             (1, Some(1), false),
             (1, Some(2), true),
-            (2, Some(1), true),
+            (2, Some(1), false),
             (2, None, false),
         ] {
             promises.record(&id("a"), renewed(number, 1_000), at(0), MARGIN);

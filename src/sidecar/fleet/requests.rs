@@ -101,10 +101,6 @@ impl Sidecar for FleetSidecar {
         }
     }
 
-    fn release_unread_grant(&self, id: &ClaimId) {
-        self.known_member(id).driver.release_unread_grant(id);
-    }
-
     async fn claim_view(
         &self,
         id: &ClaimId,

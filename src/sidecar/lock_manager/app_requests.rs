@@ -168,22 +168,14 @@ impl LockManager {
             Some(CallPurpose::Access(_, Access::Release(_)))
         ) {
             self.reads.cancel(caller);
-            self.abandon_call(now, caller);
+            self.remove_call(caller);
         }
     }
 
-    /// A caller has left at the moment of its response, so no app knows of the grants in it.
+    /// A caller has left at the moment of its response, so it does not know of a grant in it.
     pub fn discard_response(&mut self, now: Instant, response: &CallerResponse) {
-        match response {
-            CallerResponse::Claim(Ok(ClaimAnswer::Granted(view))) => {
-                self.release_undelivered_grant(now, &view.claim_id);
-            }
-            CallerResponse::Keys { taken, .. } => {
-                for id in taken {
-                    self.release_undelivered_grant(now, id);
-                }
-            }
-            _ => {}
+        if let CallerResponse::Claim(Ok(ClaimAnswer::Granted(view))) = response {
+            self.release_undelivered_grant(now, &view.claim_id);
         }
     }
 
@@ -312,10 +304,7 @@ impl LockManager {
         self.claims.place_at_local_lock(key, lock);
         self.process_local_locks(now);
         match self.responses.take_claim_result(caller) {
-            Some(result) => {
-                self.claims.confirm_delivery(key);
-                Completion::Ready(result)
-            }
+            Some(result) => Completion::Ready(result),
             None => Completion::Pending(caller),
         }
     }

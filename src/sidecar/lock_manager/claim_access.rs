@@ -37,7 +37,6 @@ impl LockManager {
             ClaimAnswer::Queued(view) => return Ok(ClaimAnswer::Queued(view)),
         };
         let key = self.expect_claim(now, &granted.claim_id)?;
-        self.claims.confirm_delivery(key);
         let mut view = self.view(now, key);
         view.replayed = granted.replayed;
         match view.state {
@@ -50,22 +49,13 @@ impl LockManager {
     pub fn read_claim(&mut self, now: Instant, id: &ClaimId) -> ViewResult {
         let key = self.expect_claim(now, id)?;
         self.claims.attend(now, key);
+        self.claims.mark_shown(key);
         Ok(self.view(now, key))
     }
 
     /// Whether this sidecar remembers a claim with this id, or has renewed one.
     pub fn has_claim(&mut self, now: Instant, id: &ClaimId) -> bool {
         self.find_claim(now, id).is_some() || self.promises.last(id).is_some()
-    }
-
-    /// As [`Self::read_claim`], for an app that may have missed the response to its request and acts on this one
-    /// instead.
-    pub fn read_claim_as_response(&mut self, now: Instant, id: &ClaimId) -> ViewResult {
-        let view = self.read_claim(now, id)?;
-        if let Some(key) = self.claims.key_of(id) {
-            self.claims.count_delivery(key);
-        }
-        Ok(view)
     }
 
     /// A caller that gets a response when the claim changes. `None` if there is no such claim, or if it has ended.
@@ -213,22 +203,25 @@ impl LockManager {
         self.process_local_locks(now);
     }
 
-    /// A caller has left before it took the response with a grant. If no other caller knows of the grant, the claim
-    /// ends.
+    /// A caller has left before its response with a grant was written. The claim ends, unless another response has the grant.
     pub fn release_undelivered_grant(&mut self, now: Instant, id: &ClaimId) {
-        if let Some(key) = self.find_claim(now, id) {
-            self.claims.count_undelivered(key);
-            self.release_if_unknown(now, key);
+        let Some(key) = self.find_claim(now, id) else {
+            return;
+        };
+        self.claims.remove_granted_caller(key);
+        let claim = self.claims.get(key);
+        if claim.is_none_or(|claim| claim.is_known_to_app() || !claim.is_held()) {
+            return;
         }
-    }
-
-    /// A caller has left without reading the response with a grant. If no other caller knows of the grant, the claim
-    /// ends.
-    pub fn release_unread_grant(&mut self, now: Instant, id: &ClaimId) {
-        if let Some(key) = self.find_claim(now, id) {
-            self.claims.count_unread(key);
-            self.release_if_unknown(now, key);
-        }
+        let how = EndOptions {
+            state: ClaimState::Cancelled,
+            reason: Some(ClaimReason::CallerGone),
+            cause: Some(EndCause::GrantTooLate),
+            id_used_up: false,
+            release_at: None,
+        };
+        self.end_claim(now, key, how);
+        self.process_local_locks(now);
     }
 
     /// Live claims by their shown id, after the cursor.
@@ -254,21 +247,13 @@ impl LockManager {
         }
     }
 
-    /// Ends a claim that holds although no app knows.
-    fn release_if_unknown(&mut self, now: Instant, key: ClaimKey) {
-        let claim = self.claims.get(key);
-        if claim.is_none_or(|claim| claim.is_known_to_app() || !claim.is_held()) {
-            return;
+    /// An app gets this page of [`Self::list_claims`], and may rely on the grants in it.
+    pub fn mark_listed(&mut self, page: &Page<ClaimView>) {
+        for view in &page.items {
+            if let Some(key) = self.claims.key_of(&view.claim_id) {
+                self.claims.mark_shown(key);
+            }
         }
-        let how = EndOptions {
-            state: ClaimState::Cancelled,
-            reason: Some(ClaimReason::CallerGone),
-            cause: Some(EndCause::GrantTooLate),
-            id_used_up: false,
-            release_at: None,
-        };
-        self.end_claim(now, key, how);
-        self.process_local_locks(now);
     }
 
     fn expect_claim(&mut self, now: Instant, id: &ClaimId) -> Result<ClaimKey, ClaimError> {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cluster_calls::{CallResult, LONG_POLL, get_request, plain_renewal};
+use super::cluster_calls::{CallResult, LONG_POLL, get_request};
 use super::responses::{CallerResponse, Completion, EventsResult, ReleaseResult, ViewResult};
 use super::state::LockManager;
 use crate::claims::claim::Claim;
@@ -43,10 +43,7 @@ impl LockManager {
         if !self.is_in_session(now, id) {
             return self.read_at_cluster(now, id, awaited, wait, Access::Read { after: awaited });
         }
-        let view = match after {
-            None => self.read_claim_as_response(now, id),
-            Some(_) => self.read_claim(now, id),
-        };
+        let view = self.read_claim(now, id);
         let is_old = view
             .as_ref()
             .is_ok_and(|view| Some(view.revision) <= awaited);
@@ -85,15 +82,14 @@ impl LockManager {
         if self.is_in_session(now, id) {
             return self.renew_claim(now, id, ttl, value);
         }
-        let access = Access::Renew {
-            has_value: value.is_some(),
-        };
-        let request = DurableRequest::Renew {
-            id: id.clone(),
-            ttl_ms: ttl.map_or(0, millis_u32),
-            value,
-        };
-        self.access_at_cluster(now, id, access, request)
+        if value.is_some() && self.waiting_key(id).is_some() {
+            let bytes = self.claims.bytes_for_value(value.as_deref());
+            if let Err(error) = self.check_memory(now, bytes) {
+                return Completion::Ready(Err(error));
+            }
+        }
+        let request = renewal_request(id, ttl, value.clone());
+        self.access_at_cluster(now, id, Access::Renew { ttl, value }, request)
     }
 
     /// See [`crate::service::Sidecar::release`], and [`DurableRelease::is_unused`].
@@ -199,7 +195,7 @@ impl LockManager {
         access: Access,
         result: CallResult,
     ) {
-        if let Some(request) = follow_up(id, access, &result) {
+        if let Some(request) = follow_up(id, &access, &result) {
             return self.call_cluster(
                 now,
                 caller,
@@ -218,12 +214,12 @@ impl LockManager {
                 .view_before_grant(now, id)
                 .ok_or_else(|| ClaimError::NotFound(id.clone())),
             Err(outage) => self
-                .view_in_outage(now, id, access)
+                .view_in_outage(now, id, &access)
                 .ok_or_else(|| outage.clone().into()),
         };
         // The app may rely on the grant from now on.
         if let Some(key) = key.filter(|_| view.as_ref().is_ok_and(|it| !it.tokens.is_empty())) {
-            self.claims.count_delivery(key);
+            self.claims.mark_shown(key);
         }
         let response = match access {
             Access::Repeat => CallerResponse::Claim(view.and_then(repeat_answer)),
@@ -237,9 +233,17 @@ impl LockManager {
                 Ok(view) if is_unchanged(&view, after) => CallerResponse::ClaimChanged,
                 view => CallerResponse::Events(view.map(|view| events_after(view, &result, after))),
             },
-            Access::Renew { has_value } => CallerResponse::Renew(
-                view.and_then(|view| renewal_answer(view, &result, has_value)),
-            ),
+            Access::Renew { ttl, value } => {
+                let answer = view.and_then(|view| renewal_answer(view, &result, value.is_some()));
+                let report = match &result {
+                    Ok(DurableReply::Found(report) | DurableReply::Renewed(report)) => Some(report),
+                    _ => None,
+                };
+                if let Some(key) = self.waiting_key(id).filter(|_| answer.is_ok()) {
+                    self.claims.renew_waiter(now, key, (ttl, value), report);
+                }
+                CallerResponse::Renew(answer)
+            }
             Access::Release(key) if matches!(result, Ok(DurableReply::Unknown)) => {
                 self.release_unknown_to_cluster(now, id, key)
             }
@@ -261,6 +265,11 @@ impl LockManager {
 
     fn local_claim(&self, id: &ClaimId) -> Option<&Claim> {
         self.claims.get(self.claims.key_of(id)?)
+    }
+
+    fn waiting_key(&self, id: &ClaimId) -> Option<ClaimKey> {
+        let key = self.claims.key_of(id)?;
+        self.claims.get(key)?.is_waiting().then_some(key)
     }
 
     fn read_at_cluster<T>(
@@ -331,7 +340,7 @@ impl LockManager {
     }
 
     /// The view that answers a request although the cluster does not.
-    fn view_in_outage(&self, now: Instant, id: &ClaimId, access: Access) -> Option<ClaimView> {
+    fn view_in_outage(&self, now: Instant, id: &ClaimId, access: &Access) -> Option<ClaimView> {
         let own = self
             .view_before_grant(now, id)
             .filter(|view| view.is_durable);
@@ -371,8 +380,17 @@ impl LockManager {
     }
 }
 
+fn renewal_request(id: &ClaimId, ttl: Option<Duration>, value: Option<Arc<str>>) -> DurableRequest {
+    DurableRequest::Renew {
+        id: id.clone(),
+        ttl_ms: ttl.map_or(0, millis_u32),
+        value,
+        is_confirmation: false,
+    }
+}
+
 /// The request that must follow before the app gets its answer.
-fn follow_up(id: &ClaimId, access: Access, result: &CallResult) -> Option<DurableRequest> {
+fn follow_up(id: &ClaimId, access: &Access, result: &CallResult) -> Option<DurableRequest> {
     match (access, result) {
         // A grant is an event once it is confirmed.
         (Access::Events { after: Some(_) }, Ok(DurableReply::Found(report)))
@@ -382,7 +400,7 @@ fn follow_up(id: &ClaimId, access: Access, result: &CallResult) -> Option<Durabl
         }
         // The app's renewal has only confirmed the grant, and the app will rely on it.
         (Access::Renew { .. }, Ok(DurableReply::Renewed(report))) if can_be_given_back(report) => {
-            Some(plain_renewal(id))
+            Some(renewal_request(id, None, None))
         }
         _ => None,
     }

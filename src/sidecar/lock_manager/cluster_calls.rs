@@ -130,15 +130,6 @@ impl LockManager {
         Some(call)
     }
 
-    /// The app that waited for a call has left.
-    pub(super) fn abandon_call(&mut self, now: Instant, caller: CallerId) {
-        let was_sent = self.call_queue.was_sent(caller);
-        let purpose = self.remove_call(caller).map(|call| call.purpose);
-        if let Some(CallPurpose::Transact(transaction, _)) = purpose {
-            self.settle_takes(now, &transaction, was_sent);
-        }
-    }
-
     fn finish_call(&mut self, now: Instant, caller: CallerId, call: Call, answer: CallAnswer) {
         let result = answer.and_then(|reply| match reply {
             CallReply::Durable(reply) => Ok(*reply),
@@ -201,14 +192,5 @@ pub(super) fn get_request(id: &ClaimId, after: Option<u64>, wait: Duration) -> D
         id: id.clone(),
         after_revision: Revision(after.unwrap_or(0)),
         wait_ms: after.map_or(0, |_| millis_u32(wait.min(LONG_POLL))),
-    }
-}
-
-/// Renews a claim for as long as before.
-pub(super) fn plain_renewal(id: &ClaimId) -> DurableRequest {
-    DurableRequest::Renew {
-        id: id.clone(),
-        ttl_ms: 0,
-        value: None,
     }
 }

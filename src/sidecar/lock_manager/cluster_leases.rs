@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::Rng;
 
-use super::cluster_calls::{CallResult, LONG_POLL, RETRY_INTERVAL, get_request, plain_renewal};
+use super::cluster_calls::{CallResult, LONG_POLL, RETRY_INTERVAL, get_request};
 use super::lock_effects::build_acquire;
 use super::node_responses::NOT_UNDERSTOOD;
 use super::state::LockManager;
@@ -17,7 +17,6 @@ use crate::claims::withdrawal::Withdrawal;
 use crate::durable::calls::{CallPurpose, LeaseStep};
 use crate::ids::ClaimKey;
 use crate::service::{ClaimError, ClaimReason, Unavailable};
-use crate::session::safe_deadline::safe_deadline;
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::Take;
@@ -140,15 +139,8 @@ impl LockManager {
                 self.watch_lease_later(now, key);
             }
             Ok(DurableReply::Found(report)) if Some(report.attempt) == attempt => {
-                let lease_from = match step {
-                    LeaseStep::Take => Some(sent),
-                    // The grant may have been confirmed in advance. If little of it is known to be safe, a renewal follows all the same.
-                    LeaseStep::AwaitGrant => {
-                        Some(claim.requested_at).filter(|at| self.is_mostly_safe(now, *at, &report))
-                    }
-                    LeaseStep::Lookup | LeaseStep::Confirm | LeaseStep::Watch => None,
-                };
-                self.update_waiter(now, key, report, lease_from.filter(|_| !is_inherited));
+                let has_begun_lease = step == LeaseStep::Take && !is_inherited;
+                self.update_waiter(now, key, report, has_begun_lease.then_some(sent));
             }
             Ok(DurableReply::Renewed(report)) if Some(report.attempt) == attempt => {
                 self.update_waiter(now, key, report, Some(sent));
@@ -158,6 +150,10 @@ impl LockManager {
             }
             Ok(DurableReply::Refused(refusal)) if step == LeaseStep::Take => {
                 self.end_reported(now, key, EndCause::Cancelled, Some(refusal));
+            }
+            // The table has no room for the value. The grant goes on without it.
+            Ok(DurableReply::Refused(_)) if step == LeaseStep::Confirm => {
+                self.send_confirmation(now, key);
             }
             Ok(DurableReply::Conflict) => {
                 self.forget_attempt(key);
@@ -180,13 +176,6 @@ impl LockManager {
             }
             Err(error) => self.handle_lease_failure(now, key, step, error),
         }
-    }
-
-    /// Whether two thirds of a lease are still safe, if it has begun `queued_ms` after `requested_at`.
-    fn is_mostly_safe(&self, now: Instant, requested_at: Instant, report: &DurableView) -> bool {
-        let [queued, ttl] =
-            [report.queued_ms, report.ttl_ms].map(|ms| Duration::from_millis(ms.into()));
-        safe_deadline(requested_at, queued + ttl, self.clock_margin) >= now + ttl * 2 / 3
     }
 
     /// Takes over what the cluster reports about a claim that holds.
@@ -311,12 +300,11 @@ impl LockManager {
         else {
             return;
         };
-        let (id, has_waited) = (claim.id.clone(), claim.queue_entry.is_some());
-        let promised_from = renewed_after.filter(|_| report.number >= lease.confirming_renewal());
+        let id = claim.id.clone();
+        let lacks_terms = lease.has_unsent_terms && ending.is_none();
+        let promised_from = renewed_after.filter(|_| report.number.0 > 0 && !lacks_terms);
         match (promised_from, ending) {
-            (None, None) => {
-                return self.call_for_lease(now, key, LeaseStep::Confirm, plain_renewal(&id));
-            }
+            (None, None) => return self.send_confirmation(now, key),
             // An operator has broken the lock before the grant was confirmed.
             (None, Some(_)) if report.number.0 == 0 => {
                 return self.cancel_claim(now, key, ClaimReason::Broken);
@@ -326,14 +314,27 @@ impl LockManager {
                 .promises
                 .record(&id, report.clone(), sent, self.clock_margin),
         }
-        if has_waited {
-            self.grant_rate.record_grant(now);
-        }
         self.give_backs.dismiss(&id);
         self.moving_claims.forget_slot(key);
         self.claims.apply_report(now, key, &report);
         self.grant_claim(now, key, tokens.clone());
         self.watch_lease_later(now, key);
+    }
+
+    /// Starts the lease of a grant anew, so that this sidecar knows a safe time. The claim can still be given back afterwards.
+    fn send_confirmation(&mut self, now: Instant, key: ClaimKey) {
+        let has_terms = |lease: &mut ClusterLease| std::mem::take(&mut lease.has_unsent_terms);
+        let has_terms = self.claims.change_lease(key, has_terms) == Some(true);
+        let Some(claim) = self.claims.get(key) else {
+            return;
+        };
+        let request = DurableRequest::Renew {
+            id: claim.id.clone(),
+            ttl_ms: if has_terms { millis_u32(claim.ttl) } else { 0 },
+            value: claim.unpublished_value.clone().filter(|_| has_terms),
+            is_confirmation: true,
+        };
+        self.call_for_lease(now, key, LeaseStep::Confirm, request);
     }
 
     /// The cluster has ended or refused the claim, so nothing is left to give back.
@@ -386,7 +387,12 @@ impl LockManager {
                 self.refuse_claim(now, key, &Err(error.into()));
             }
             ClaimPhase::Held { .. } => self.continue_lease_at(now + WATCH_PAUSE, key),
-            _ => self.continue_lease_at(now + RETRY_INTERVAL, key),
+            _ => {
+                if step == LeaseStep::Confirm {
+                    self.claims.mark_terms_unsent(key);
+                }
+                self.continue_lease_at(now + RETRY_INTERVAL, key);
+            }
         }
     }
 

@@ -124,7 +124,13 @@ impl LockManager {
     }
 
     fn handle_leader_status(&mut self, now: Instant, stream: StreamRef, status: LeaderStatus) {
+        let before = self.session.leader_stream();
         self.session.handle_leader_status(now, stream, status);
+        let leader = self.session.leader_stream();
+        if let Some(leader) = leader.filter(|_| leader != before) {
+            self.call_queue.follow_leader(leader);
+            self.reads.follow_leader(leader);
+        }
         if status.is_leader {
             self.call_queue.allow_retry_on(stream);
             self.reads.allow_retry_on(stream);

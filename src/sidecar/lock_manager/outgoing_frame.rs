@@ -43,7 +43,6 @@ impl LockManager {
         let room = FRAME_REQUESTS_MAX - calls.len();
         let mut frame = OutgoingFrame {
             calls,
-            is_ready_for_grants: self.grant_rate.is_high(now) && !self.is_draining,
             wants_heartbeats: role.is_leader && self.awaits_event(),
             queries: self.reads.take_queries(stream, role, room),
             ..OutgoingFrame::default()

@@ -8,7 +8,7 @@ use crate::service::{
     ClaimAnswer, ClaimError, ClaimEvent, ClaimView, ReadResult, ReleaseAnswer, Unavailable,
 };
 use sidelock_table::durable::key_view::KeysReply;
-use sidelock_table::id::{ClaimId, Seq};
+use sidelock_table::id::Seq;
 use sidelock_wire::queries::AnyOutput;
 
 /// The result of a claim request.
@@ -40,11 +40,7 @@ pub enum CallerResponse {
     /// To a read of a claim's events.
     Events(EventsResult),
     /// To a transaction.
-    Keys {
-        result: KeysResult,
-        /// The claims that it has made.
-        taken: Vec<ClaimId>,
-    },
+    Keys(KeysResult),
     /// The claim that the caller watches has changed.
     ClaimChanged,
     /// To a read.

@@ -23,7 +23,6 @@ use crate::delegations::store::Delegations;
 use crate::durable::call_queue::CallQueue;
 use crate::durable::calls::Calls;
 use crate::durable::give_backs::GiveBacks;
-use crate::durable::grant_rate::GrantRate;
 use crate::durable::promises::Promises;
 use crate::ids::{CallerId, StreamRef};
 use crate::reads::cache::ReadCache;
@@ -82,7 +81,6 @@ pub struct LockManager {
     pub(super) calls: Calls,
     pub(super) give_backs: GiveBacks,
     pub(super) promises: Promises,
-    pub(super) grant_rate: GrantRate,
     pub(super) clock_margin: ClockMargin,
     /// Numbers the attempts of durable claims.
     pub(super) attempt_rng: StdRng,
@@ -123,7 +121,6 @@ impl LockManager {
             reads: PendingReads::default(),
             read_cache: ReadCache::new(&config.memory),
             calls: Calls::default(),
-            grant_rate: GrantRate::default(),
             give_backs: GiveBacks::new(config.persist_claims),
             promises: Promises::new(&config.memory),
             clock_margin: config.clock_margin,

@@ -1,4 +1,6 @@
 //! Transactions of Redis clients. Each key that one of them sets is a claim whose lease the cluster keeps.
+//!
+//! A key whose reply reaches no client is not given back. Its client may have found its own value through another sidecar.
 
 use std::time::Duration;
 
@@ -37,9 +39,6 @@ impl LockManager {
         if let Err(error) = checked {
             return Completion::Ready(Err(error));
         }
-        for take in transaction.takes() {
-            self.give_backs.register(take.id(), take.attempt);
-        }
         let (caller, transaction) = (self.responses.new_caller(), Box::new(transaction));
         let request = DurableRequest::Transact(transaction.clone());
         self.call_cluster(
@@ -59,7 +58,6 @@ impl LockManager {
         trace: &TraceContext,
         result: CallResult,
     ) {
-        let mut taken = Vec::new();
         let result = match result {
             Ok(DurableReply::Keys(mut reply)) => {
                 for key in &mut reply.keys {
@@ -67,57 +65,20 @@ impl LockManager {
                 }
                 if reply.is_applied {
                     self.apply_changes(now, transaction, trace, &reply);
-                    taken.extend(transaction.takes().map(|take| take.id().clone()));
                 }
-                match self.abandoned_holder(&reply) {
-                    Some(id) if !reply.is_applied || transaction.changes.is_empty() => {
-                        Err(ClaimError::Conflict(id))
-                    }
-                    _ => Ok(reply),
-                }
+                Ok(reply)
             }
             Ok(DurableReply::Refused(refusal)) => Err(self.refusal_error(refusal)),
             // An earlier copy of the request may have arrived before the session ended.
             Ok(_no_session) => Err(self.session_lost_error().with_unknown_outcome(None).into()),
             Err(error) => Err(error.into()),
         };
-        let is_unknown =
-            matches!(&result, Err(ClaimError::Unavailable(error)) if error.may_have_effect());
-        self.settle_takes(now, transaction, is_unknown);
-        self.responses
-            .respond(caller, CallerResponse::Keys { result, taken });
-    }
-
-    /// A claim that is about to be given back. Its client must not see it: after an error, a thread tries again with the same
-    /// value, and would enter a re-entrant lock once more than it leaves it.
-    fn abandoned_holder(&self, reply: &KeysReply) -> Option<ClaimId> {
-        let mut ids = reply
-            .keys
-            .iter()
-            .filter_map(|key| key.holder.as_ref()?.id.as_ref());
-        ids.find(|id| self.give_backs.is_pending(id)).cloned()
-    }
-
-    /// Gives the keys of a transaction back if its outcome is unknown.
-    pub(super) fn settle_takes(
-        &mut self,
-        now: Instant,
-        transaction: &Transaction,
-        is_unknown: bool,
-    ) {
-        for take in transaction.takes() {
-            match is_unknown {
-                true => self
-                    .give_backs
-                    .start(now, take.id(), EndCause::GrantTooLate),
-                false => self.give_backs.dismiss(take.id()),
-            }
-        }
+        self.responses.respond(caller, CallerResponse::Keys(result));
     }
 
     fn admit_takes(&mut self, now: Instant, transaction: &Transaction) -> Result<(), ClaimError> {
         for (index, take) in transaction.takes().enumerate() {
-            if self.find_claim(now, take.id()).is_some() || self.give_backs.is_pending(take.id()) {
+            if self.find_claim(now, take.id()).is_some() {
                 return Err(ClaimError::Conflict(take.id().clone()));
             }
             self.check_admission(now, (index + 1) * KEY_CLAIM_BYTES)?;

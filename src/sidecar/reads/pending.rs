@@ -117,7 +117,10 @@ impl PendingReads {
             Some(OutgoingQuery {
                 id,
                 linearizable: read.lane == ReadTarget::Leader,
-                query: read.request.query.clone(),
+                query: match read.may_wait() {
+                    true => read.request.query.clone(),
+                    false => read.request.query.with_wait(Duration::ZERO),
+                },
             })
         });
         queries.collect()
@@ -190,6 +193,12 @@ impl PendingReads {
     pub fn remove_stream(&mut self, stream: StreamRef) {
         self.preferred.remove(&stream);
         self.requests.remove_stream(stream);
+    }
+
+    /// Reads that wait at another node are sent again, because that node may be cut off. Only a cached read may stay behind.
+    pub fn follow_leader(&mut self, leader: StreamRef) {
+        self.requests
+            .resend(|on, read| on != leader && read.request.consistency != Consistency::Cached);
     }
 
     pub fn allow_retry_on(&mut self, stream: StreamRef) {

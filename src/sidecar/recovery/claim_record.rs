@@ -71,7 +71,7 @@ pub fn load_claim(saved: SavedClaim, now: Instant) -> Claim {
     claim.delegation_seq = saved.delegation_seq;
     claim.granted_locally = saved.granted_locally;
     claim.unpublished_value = saved.unpublished_value;
-    claim.delivered_grants = 1;
+    claim.is_grant_shown = true;
     claim.is_saved = true;
     if let ClaimLease::Cluster(lease) = &mut claim.lease {
         (lease.is_inherited, lease.call_at) = (true, Some(now));

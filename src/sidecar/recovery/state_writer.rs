@@ -374,7 +374,7 @@ impl Target {
         if let Self::Open(file) = std::mem::replace(self, Self::Gone)
             && let Err(error) = file.remove()
         {
-            tracing::error!(%error, "cannot delete the state file; delete it by hand");
+            tracing::error!(%error, "cannot delete the outdated state file; delete it before the next start, or that sidecar will free locks that are in use");
         }
     }
 }

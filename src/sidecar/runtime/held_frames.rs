@@ -79,11 +79,12 @@ impl HeldFrames {
     }
 }
 
-/// Whether the request only reads or changes a durable claim that exists. The cluster alone keeps those.
+/// Whether the request is about Redis keys, or only reads or renews a durable claim. The cluster alone keeps those.
 fn needs_no_record(request: &CallRequest) -> bool {
-    match request {
-        CallRequest::Durable(DurableRequest::Get { .. } | DurableRequest::Renew { .. }) => true,
-        CallRequest::Durable(DurableRequest::Transact(it)) => it.takes().next().is_none(),
-        _ => false,
-    }
+    matches!(
+        request,
+        CallRequest::Durable(
+            DurableRequest::Get { .. } | DurableRequest::Renew { .. } | DurableRequest::Transact(_)
+        )
+    )
 }

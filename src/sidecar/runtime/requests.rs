@@ -98,10 +98,6 @@ impl Sidecar for Driver {
         }
     }
 
-    fn release_unread_grant(&self, id: &ClaimId) {
-        self.step(|state, now| state.lock_manager.release_unread_grant(now, id));
-    }
-
     async fn claim_view(
         &self,
         id: &ClaimId,
@@ -162,26 +158,15 @@ impl Sidecar for Driver {
         transaction: Transaction,
         trace: TraceContext,
     ) -> Result<KeysReply, ClaimError> {
-        if transaction.takes().next().is_some() {
-            self.check_state_dir()?;
-        }
-        let reply = match self.step_or_wait(None, |state, now| {
+        match self.step_or_wait(None, |state, now| {
             state.lock_manager.transact(now, transaction, trace)
         }) {
             Ok(done) => done,
             Err(waiting) => match waiting.response().await {
-                Some(CallerResponse::Keys { result, .. }) => result,
+                Some(CallerResponse::Keys(result)) => result,
                 other => Err(missing_response_error(other).into()),
             },
-        }?;
-        // A later process would give back a claim whose attempt the file still has.
-        for holder in reply.keys.iter().filter_map(|key| key.holder.as_ref()) {
-            if let Some(id) = &holder.id {
-                let saved = self.wait_until_claim_saved(id).await;
-                saved.map_err(|error| error.with_unknown_outcome(None))?;
-            }
         }
-        Ok(reply)
     }
 
     async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
@@ -203,7 +188,11 @@ impl Sidecar for Driver {
     }
 
     fn claims(&self, limit: usize, cursor: Option<&str>) -> Page<ClaimView> {
-        let mut page = self.step(|state, now| state.lock_manager.list_claims(now, limit, cursor));
+        let mut page = self.step(|state, now| {
+            let page = state.lock_manager.list_claims(now, limit, cursor);
+            state.lock_manager.mark_listed(&page);
+            page
+        });
         page.items
             .retain(|claim| self.is_claim_saved(&claim.claim_id));
         page

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::driver::Driver;
 use crate::recovery::state_writer::{Barrier, StateWriter};
-use crate::service::{ClaimAnswer, ClaimError, Sidecar, Unavailable};
+use crate::service::{ClaimAnswer, ClaimError, Unavailable};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::id::ClaimId;
 
@@ -110,7 +110,7 @@ struct UndeliveredGrant<'a>(Option<(&'a Driver, &'a ClaimId)>);
 impl Drop for UndeliveredGrant<'_> {
     fn drop(&mut self) {
         if let Some((driver, id)) = self.0 {
-            driver.release_unread_grant(id);
+            driver.step(|state, now| state.lock_manager.release_undelivered_grant(now, id));
         }
     }
 }

@@ -61,10 +61,6 @@ pub trait Sidecar: Send + Sync + 'static {
         reason: Arc<str>,
     ) -> Result<VoteReply, ClaimError>;
 
-    /// The caller has left without reading the response with its grant. The claim ends, unless another caller knows of
-    /// the grant.
-    fn release_unread_grant(&self, id: &ClaimId);
-
     /// Reads a claim. Waits up to `wait` for a revision greater than `after`.
     async fn claim_view(
         &self,

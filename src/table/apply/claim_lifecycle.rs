@@ -220,24 +220,28 @@ impl Table {
         claim_ref: ClaimRef,
         value: &Arc<str>,
     ) -> OperationReply {
-        let Some(claim) = self.claims.get_mut(&claim_ref) else {
+        let holder = self.claims.get(&claim_ref);
+        let holder = holder.filter(|it| matches!(it.stage, ClaimStage::Holding { .. }));
+        let Some(requests) = holder.map(|it| it.locks.clone()) else {
             return OperationReply::ValueSet(false);
         };
-        if matches!(claim.stage, ClaimStage::Waiting { .. }) {
-            return OperationReply::ValueSet(false);
-        }
-        self.usage.remove_claim(claim_ref, claim);
-        claim.value = Some(value.clone());
-        let bytes = self.usage.add_claim(claim_ref, claim);
-        let requests = claim.locks.clone();
-        self.count_unstored(bytes);
-        self.dirty_keys.insert(StoredKey::Claim(claim_ref));
+        self.store_value(claim_ref, value);
         context.budget.spend(requests.len());
         let revision = self.next_revision();
         for request in requests.iter() {
             self.mark_changed(context, &request.name, revision);
         }
         OperationReply::ValueSet(true)
+    }
+
+    /// Replaces the value of a live claim, without notifying the watchers of its locks.
+    pub(crate) fn store_value(&mut self, claim_ref: ClaimRef, value: &Arc<str>) {
+        let claim = self.claims.get_mut(&claim_ref).expect(CLAIM_IS_LIVE);
+        self.usage.remove_claim(claim_ref, claim);
+        claim.value = Some(value.clone());
+        let bytes = self.usage.add_claim(claim_ref, claim);
+        self.count_unstored(bytes);
+        self.dirty_keys.insert(StoredKey::Claim(claim_ref));
     }
 
     /// Ends a claim without an effect for its session.

@@ -1,4 +1,4 @@
-//! Keeps a contended lock busy with useful work: rules H1 to H4 of `docs/internals/protocol.md`.
+//! Keeps a contended lock busy with useful work: rules H1 to H3 of `docs/internals/protocol.md`.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -49,7 +49,7 @@ impl Table {
     }
 
     /// The hints of the entry that is being applied, or was applied last.
-    pub fn grant_hints(&self) -> Option<&GrantHints> {
+    fn grant_hints(&self) -> Option<&GrantHints> {
         self.entry_hints.as_ref().map(|(_, hints)| hints)
     }
 
@@ -133,7 +133,7 @@ impl Table {
         ahead.admits(request.mode, self.limit_of(name, Some(lock)))
     }
 
-    /// Whether the grant to a durable waiter counts as confirmed at once. That only pays while others wait behind it.
+    /// Whether the grant to a durable waiter counts as confirmed at once. Only the entries of a leader of 0.4.0 can say so.
     pub(crate) fn is_confirmed_in_advance(&self, claim: ClaimRef, lease: &Lease) -> bool {
         self.is_ready(claim)
             && READY_TTL_MS.contains(&lease.ttl_ms)

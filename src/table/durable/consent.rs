@@ -152,7 +152,7 @@ impl Table {
         }
     }
 
-    fn mark_consent(&mut self, context: &mut ApplyContext, claim: ClaimRef) {
+    pub(super) fn mark_consent(&mut self, context: &mut ApplyContext, claim: ClaimRef) {
         self.dirty_keys.insert(StoredKey::PendingConsent(claim));
         context.effects.push(Effect::DurableChanged(claim));
         context.effects.push(Effect::ConsentsChanged);

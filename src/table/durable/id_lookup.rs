@@ -1,4 +1,4 @@
-//! Finds the durable claim that a team means by an id. Ids that two teams choose never meet.
+//! Finds the durable claim that a team means by an id. From table version 4 on, ids that two teams choose never meet.
 
 use crate::command::{DurableRelease, Take};
 use crate::id::ClaimId;
@@ -37,15 +37,16 @@ impl Table {
     }
 
     pub(crate) fn released_id(&self, release: &DurableRelease) -> TeamClaimId {
-        match self.has(Feature::Teams) {
-            true => self.own_id(&release.team, &release.id),
-            false => TeamClaimId::without_team(&release.id),
-        }
+        self.own_id(&release.team, &release.id)
     }
 
     /// A claim without a team counts as a team's own if all its locks are under the team's prefix.
     fn own_id(&self, team: &Team, id: &ClaimId) -> TeamClaimId {
         let (own, older) = (TeamClaimId::new(team, id), TeamClaimId::without_team(id));
+        // All teams then share one set of ids, and only the access rules keep them apart.
+        if !self.has(Feature::Teams) {
+            return older;
+        }
         if !team.has_prefix() || self.knows_id(&own) {
             return own;
         }

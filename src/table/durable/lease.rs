@@ -26,6 +26,8 @@ pub struct Lease {
     pub identity: Arc<str>,
     /// How long the claim holds without a renewal, in milliseconds.
     pub ttl_ms: u32,
+    /// The last `ttl_ms` that a renewal has asked for. Renewals without one get it, once the longer promises are over.
+    pub requested_ttl_ms: Option<u32>,
     /// How long the locks stay closed after the grant, in milliseconds, even if the claim ends earlier.
     pub min_hold_ms: u32,
     /// See [`crate::command::Take::hold_max_ms`]. The leader applies it to each renewal.
@@ -34,6 +36,8 @@ pub struct Lease {
     pub is_key: bool,
     /// The last renewal. 0 until the sidecar has confirmed the grant.
     pub number: RenewalNumber,
+    /// Whether all renewals after the first were repeated confirmations. False if there were none.
+    pub is_reconfirmed: bool,
     /// The revision of the grant or of the last renewal. The timer counts from here.
     pub renewed_at: Revision,
     /// The table's clock at that time, rounded up to the next step.
@@ -41,6 +45,18 @@ pub struct Lease {
     /// The revision of the last change that an app can see, renewals included.
     pub changed_at: Revision,
     pub state: LeaseState,
+}
+
+impl Lease {
+    /// Whether no app has renewed the claim. The first renewal is part of the grant.
+    pub fn can_be_given_back(&self) -> bool {
+        self.number <= RenewalNumber(1) || self.is_reconfirmed
+    }
+
+    /// The length that a renewal without `ttl_ms` asks for, in milliseconds.
+    pub fn default_ttl_ms(&self) -> u32 {
+        self.requested_ttl_ms.unwrap_or(self.ttl_ms)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -92,12 +92,14 @@ impl Table {
             fingerprint: take.fingerprint,
             identity: self.identity_of(claim),
             ttl_ms: take.ttl_ms,
+            requested_ttl_ms: None,
             min_hold_ms: take.min_hold_ms,
             hold_max_ms: take
                 .hold_max_ms
                 .filter(|_| self.has(Feature::ClaimHoldLimits)),
             is_key: false,
             number,
+            is_reconfirmed: false,
             renewed_at: self.counters.revision,
             clock_ms: self.clock_after_step(),
             changed_at: self.counters.revision,
@@ -116,13 +118,12 @@ impl Table {
         context: &mut ApplyContext,
         renewal: &LeaseRenewal,
     ) -> Option<RenewedLease> {
-        let claim = self.claims.get(&renewal.claim)?;
-        let lease = self.leases.get(renewal.claim)?;
-        let is_holding = matches!(claim.stage, ClaimStage::Holding { .. });
-        if !is_holding || !is_renewable(lease) {
+        if self.is_durable_waiting(renewal.claim) {
+            self.renew_waiter(context, renewal);
             return None;
         }
-        let lease = lease.clone();
+        let lease = self.leases.get(renewal.claim);
+        let lease = lease.filter(|it| is_renewable(it))?.clone();
         if let Some(value) = &renewal.value {
             self.set_value(context, renewal.claim, value);
         }
@@ -137,7 +138,15 @@ impl Table {
         };
         let lease = Lease {
             number: renewed.number,
+            is_reconfirmed: renewal.is_confirmation
+                && lease.number > RenewalNumber(0)
+                && lease.can_be_given_back()
+                && self.has(Feature::RepeatedConfirmations),
             ttl_ms: renewed.ttl_ms,
+            requested_ttl_ms: renewal
+                .requested_ttl_ms
+                .filter(|_| self.has(Feature::RenewedTerms))
+                .or(lease.requested_ttl_ms),
             renewed_at: revision,
             clock_ms: self.clock_after_step(),
             changed_at: revision,
@@ -439,8 +448,7 @@ fn renewed_ttl(lease: &Lease, renewal: &LeaseRenewal) -> u32 {
 
 /// A sidecar gives back only what its own request has made.
 fn is_meant(lease: &Lease, attempt: Option<u64>, is_unused: bool) -> bool {
-    // The first renewal is part of the grant.
-    let is_untouched = is_unused || lease.number <= RenewalNumber(1);
+    let is_untouched = is_unused || lease.can_be_given_back();
     attempt.is_none_or(|attempt| attempt == lease.attempt && is_untouched)
         || mutants::is_active(Mutant::GiveBackEndsOthers)
 }

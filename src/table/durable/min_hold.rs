@@ -87,6 +87,8 @@ impl Table {
             min_hold_ms: left_ms,
             hold_max_ms: None,
             is_key: false,
+            requested_ttl_ms: None,
+            is_reconfirmed: false,
             number: RenewalNumber(1),
             renewed_at: revision,
             clock_ms: self.clock_after_step(),

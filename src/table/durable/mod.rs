@@ -18,3 +18,4 @@ mod timers;
 mod transaction;
 pub mod view;
 mod vote_id;
+mod waiter_renewals;

@@ -320,6 +320,8 @@ impl Table {
                 based_on: lease.number,
                 value,
                 is_last: false,
+                requested_ttl_ms: None,
+                is_confirmation: false,
             };
             self.renew_lease(context, &renewal);
         }

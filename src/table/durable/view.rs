@@ -26,8 +26,7 @@ pub struct DurableView {
     /// it.
     pub waited_ms: u64,
     /// How long the leader had the request of this reply before it proposed it, in milliseconds. A lease that the request has
-    /// begun cannot have begun earlier. For the long poll of a claim that was confirmed in advance, the time counts from the
-    /// claim's own request. The table states 0; the leader measures it.
+    /// begun cannot have begun earlier. The table states 0; the leader measures it.
     pub queued_ms: u32,
     /// The last renewal. 0 while the claim waits, and until its sidecar has confirmed the grant.
     pub number: RenewalNumber,

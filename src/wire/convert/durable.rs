@@ -34,6 +34,8 @@ pub enum DurableRequest {
         ttl_ms: u32,
         /// A new value to publish.
         value: Option<Arc<str>>,
+        /// See [`LeaseRenewal::is_confirmation`].
+        is_confirmation: bool,
     },
     Release(DurableRelease),
     /// The node adds the identity.
@@ -49,7 +51,7 @@ convert_wrapper!(DurableRequest <=> v1::DurableRequest.request, else Missing);
 convert_oneof!(DurableRequest <=> v1::durable_request::Request, in DurableRequest {
     Take(take) <=> Take,
     Get { id, after_revision, wait_ms } <=> Get(v1::GetDurable),
-    Renew { id, ttl_ms, value } <=> Renew(v1::RenewDurable),
+    Renew { id, ttl_ms, value, is_confirmation: confirmation } <=> Renew(v1::RenewDurable),
     Release(release) <=> Release,
     Vote(vote) <=> Vote,
     Transact(transact) <=> Transact,
@@ -162,6 +164,8 @@ convert_struct!(LeaseRenewal <=> disk::LeaseRenewal {
     based_on,
     value,
     is_last,
+    requested_ttl_ms,
+    is_confirmation: confirmation,
 });
 
 impl From<&(ClaimRef, RenewalNumber)> for disk::LeaseExpiry {
@@ -195,6 +199,8 @@ convert_struct!(Lease <=> disk::Lease {
     renewed_at,
     clock_ms,
     changed_at,
+    requested_ttl_ms,
+    is_reconfirmed: reconfirmed,
 });
 
 impl Field<(i32, i32, bool)> for LeaseState {

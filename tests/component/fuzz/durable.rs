@@ -32,6 +32,7 @@ pub fn request(dice: &mut Dice, table: &Table, session: SessionId) -> Option<Com
             id: dice.text(&IDS),
             ttl_ms: dice.usual_or_any32(&[0, 500, 3_000]),
             value: dice.once_in(8).then(|| dice.text(&["v"])),
+            confirmation: dice.once_in(2),
         }),
         _ => Wire::Release(v1::ReleaseDurable {
             team: String::new(),
@@ -54,12 +55,19 @@ pub fn request(dice: &mut Dice, table: &Table, session: SessionId) -> Option<Com
     assert_eq!(again.as_ref(), Ok(&request));
     Some(match request {
         DurableRequest::Take(take) => Command::Take(Box::new(Take { session, ..*take })),
-        DurableRequest::Renew { id, ttl_ms, value } => Command::RenewLeases(vec![LeaseRenewal {
+        DurableRequest::Renew {
+            id,
+            ttl_ms,
+            value,
+            is_confirmation,
+        } => Command::RenewLeases(vec![LeaseRenewal {
             claim: table.durable_claim(&TeamClaimId::without_team(&id))?,
             ttl_ms,
             based_on: RenewalNumber(dice.usual_or_any(&[0, 1, 2])),
             value,
             is_last: dice.once_in(8),
+            requested_ttl_ms: Some(ttl_ms).filter(|ms| *ms > 0),
+            is_confirmation,
         }]),
         DurableRequest::Release(release) => Command::ReleaseDurable(release),
         DurableRequest::Vote(vote) => Command::Vote(vote),
@@ -179,6 +187,8 @@ pub fn stored_command(dice: &mut Dice) -> disk::command::Command {
                 based_on: dice.usual_or_any(&[1]),
                 value: dice.once_in(2).then(|| dice.text(&["v"])),
                 is_last: dice.once_in(8),
+                requested_ttl_ms: dice.once_in(2).then(|| dice.usual_or_any32(&[0, 500])),
+                confirmation: dice.once_in(2),
             }],
         }),
         2 => Stored::ReleaseDurable(v1::ReleaseDurable {

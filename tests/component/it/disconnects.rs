@@ -1,5 +1,5 @@
-//! Clients that disappear without releasing, in every way in which a connection can end. Their locks must be free long
-//! before the `ttl_ms` of a minute is over.
+//! Clients that disappear without releasing, in every way in which a connection can end. A lock whose grant was not sent,
+//! or whose app has closed its stream, must be free long before the `ttl_ms` of a minute is over. All others stay held.
 
 use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use sidelock::api;
 use sidelock::config::limits::LIVE_PAGES_MAX;
+use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 
@@ -72,6 +73,15 @@ impl Client {
         let read = tokio::time::timeout(Duration::from_secs(20), read).await;
         let count = read.expect("something in time").expect("no error");
         String::from_utf8_lossy(&bytes[..count]).into_owned()
+    }
+
+    /// Waits for the response, and leaves it in the socket.
+    async fn until_readable(&self) {
+        let readable = match self {
+            Self::Tcp(socket) => in_time(socket.readable()).await,
+            Self::Unix(socket) => in_time(socket.readable()).await,
+        };
+        readable.expect("no error");
     }
 
     /// Reads until this text has arrived.
@@ -302,7 +312,8 @@ async fn a_closed_overview_makes_room_for_another() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// With one thread, the server sees the disconnect before the release that follows it.
+#[tokio::test]
 async fn a_grant_to_a_disconnected_client_is_released() {
     let listeners = Listeners::open().await;
     for (unix, disconnect, lock) in cases() {
@@ -331,35 +342,73 @@ async fn a_grant_to_a_disconnected_client_is_released() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_grant_in_an_unread_response_is_released() {
-    let listeners = Listeners::open().await;
-    for (unix, lock) in [(false, "tcp"), (true, "unix")] {
-        for disconnect in [Disconnect::Close, Disconnect::Killed] {
-            let lock = format!("{lock}-{disconnect:?}");
-            let mut app = listeners.connect(unix).await;
-            let body = json!({"lock": lock, "ttl_ms": MINUTE}).to_string();
-            app.send(&request("POST", "/v1/claims", "", &body)).await;
-            until_held(&listeners.tcp, &lock).await;
-            app.disconnect(disconnect).await;
-            listeners.assert_free(&lock, &lock).await;
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_grant_in_a_read_response_stays() {
+/// With one thread, the server finds the request and the end of the connection at the same time.
+#[tokio::test]
+async fn a_client_that_closes_behind_its_request_gets_a_grant_only_if_it_can_still_read() {
     let listeners = Listeners::open().await;
     for (unix, lock) in [(false, "tcp"), (true, "unix")] {
         let mut app = listeners.connect(unix).await;
         let body = json!({"lock": lock, "ttl_ms": MINUTE}).to_string();
-        let path = format!("/v1/claims/{lock}");
-        app.send(&request("PUT", &path, "", &body)).await;
-        app.read_until("\"revision\"").await;
+        app.send(&request("POST", "/v1/claims", "", &body)).await;
         app.disconnect(Disconnect::Close).await;
-        // Longer than the sidecar waits for a reset from the closed socket.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        let claim = listeners.tcp.send("GET", &path, "").await.json();
-        assert_eq!(claim["state"], "granted", "{claim}");
+        listeners
+            .put(&format!("later-{lock}"), &format!("later-{lock}"))
+            .await;
+        listeners.assert_free(lock, lock).await;
+
+        let mut app = listeners.connect(unix).await;
+        let held = format!("/v1/claims/later-{lock}");
+        app.send(&request("GET", &held, "", "")).await;
+        let mut app = app.disconnect(Disconnect::HalfClose).await.expect("open");
+        let response = app.read_until("granted").await;
+        assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grant_that_was_sent_stays_however_the_connection_ends() {
+    let listeners = Listeners::open().await;
+    let mut locks = Vec::new();
+    for (unix, disconnect, case) in cases() {
+        for (is_durable, is_read) in [(false, false), (false, true), (true, false), (true, true)] {
+            let lock = format!("{case}-{is_durable}-{is_read}");
+            let mut app = listeners.connect(unix).await;
+            let body = json!({"lock": lock, "ttl_ms": MINUTE, "durable": is_durable}).to_string();
+            app.send(&request("PUT", &format!("/v1/claims/{lock}"), "", &body))
+                .await;
+            match is_read {
+                true => drop(app.read_until("\"revision\"").await),
+                false => app.until_readable().await,
+            }
+            app.disconnect(disconnect).await;
+            locks.push(lock);
+        }
+    }
+    for lock in locks {
+        let body = json!({"lock": lock}).to_string();
+        let second = listeners.tcp.send("POST", "/v1/claims", &body).await;
+        assert_eq!(second.status, 409, "{lock}: {}", second.body);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_a_proxy_closes_leaves_its_claim_to_the_lease() {
+    const TTL_MS: u64 = 500;
+    let listeners = Listeners::open().await;
+    for header in ["Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Proto"] {
+        let mut proxy = listeners.connect(false).await;
+        let body = json!({"lock": header, "ttl_ms": TTL_MS}).to_string();
+        let headers = format!("{EVENTS}{header}: any\r\n");
+        proxy
+            .send(&request("POST", "/v1/claims", &headers, &body))
+            .await;
+        proxy.read_until("event: granted").await;
+        let closed = std::time::Instant::now();
+        proxy.disconnect(Disconnect::Close).await;
+        listeners.assert_free(header, header).await;
+        assert!(
+            closed.elapsed() >= Duration::from_millis(TTL_MS),
+            "{header}"
+        );
     }
 }

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
-use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::AsyncWriteExt;
 
 use crate::claims::{until_queued, until_state};
-use crate::disconnects::until_held;
 use crate::events::{EVENTS, Stream};
 use crate::support::{Answer, Cluster, Served, current, request};
 
@@ -252,31 +250,6 @@ async fn a_client_that_disconnects_while_it_waits_leaves_nothing() {
     assert_eq!(get(one, "gone").await["state"], "cancelled");
     delete(one, ID).await;
     take(one, "next", &json!({ "lock": "a" })).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_unread_grant_is_given_back_unless_another_response_has_reported_it() {
-    let Setup { one, two, .. } = &Setup::start().await;
-    let mut apps = Vec::new();
-    for id in ["repeated", "read", "unread"] {
-        let mut app = one.connect().await;
-        let bytes = request("PUT", &path(id), "", &durable(id, json!({})).to_string());
-        app.write_all(bytes.as_bytes()).await.expect("it reads");
-        until_held(one, id).await;
-        apps.push(app);
-    }
-    let repeated = put(one, "repeated", &durable("repeated", json!({}))).await;
-    assert_eq!(repeated.status, 200, "{}", repeated.body);
-    // The sidecar may not have received its reply yet.
-    in_time(async { while ms(&get(one, "read").await, "safe_for_ms") == 0 {} }).await;
-    apps.into_iter().for_each(drop);
-    take(two, "next", &json!({ "lock": "unread", "wait_ms": MINUTE })).await;
-    for id in ["repeated", "read"] {
-        assert_eq!(get(one, id).await["state"], "granted", "{id}");
-    }
-    // The app held nothing, so it may try again with the same id.
-    delete(two, "next").await;
-    take(one, "unread", &durable("unread", json!({}))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

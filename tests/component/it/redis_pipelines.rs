@@ -176,6 +176,26 @@ async fn a_renewal_does_not_wait_for_the_delegation_of_a_dead_sidecar() {
 }
 
 #[tokio::test]
+async fn a_key_whose_reply_is_lost_stays_for_a_client_that_has_found_its_value() {
+    let setup = Setup::start().await;
+    let core = &setup.cluster.core;
+    let (sidecar, proxy) = core
+        .patient_sidecar_behind_proxy(Duration::from_mins(2))
+        .await;
+    let first = Redis::start(sidecar, None).await;
+    let (mut client, mut standby) = (first.client().await, setup.two.client().await);
+    client.take("first").await;
+    proxy.hold_replies();
+    let reply = client.run("SET job mine NX PX 600000").await;
+    let error = reply["error"].as_str().expect("an error");
+    assert!(error.starts_with("NOQUORUM"), "{error}");
+    assert_eq!(standby.run("SET job mine NX PX 600000 GET").await, "mine");
+    proxy.restore();
+    in_time(async { while client.run("GET job").await != "mine" {} }).await;
+    assert_eq!(standby.run("SET job other NX").await, Value::Null);
+}
+
+#[tokio::test]
 async fn the_commands_of_a_client_that_has_left_still_run() {
     let setup = Setup::start().await;
     let mut client = setup.one.client().await;

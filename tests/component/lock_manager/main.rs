@@ -6,6 +6,8 @@ mod deferred_waiters;
 mod delegations;
 mod drain;
 mod durable;
+mod durable_waiters;
+mod leader_changes;
 mod leases;
 mod many_claims;
 mod memory;

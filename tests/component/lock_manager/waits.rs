@@ -130,7 +130,7 @@ fn a_grant_that_another_caller_received_stays() {
 }
 
 #[test]
-fn a_grant_is_returned_if_its_response_was_never_read() {
+fn a_grant_is_returned_if_its_caller_leaves_while_the_grant_is_saved() {
     let mut bench = Bench::open();
     let caller = bench.claim_later("c", waiting("a", 9_000));
     let seq = bench.grant(42);
@@ -138,33 +138,38 @@ fn a_grant_is_returned_if_its_response_was_never_read() {
     bench
         .step(|manager, now| manager.confirm_grant(now, granted))
         .expect("still granted");
-    bench.step(|manager, now| manager.release_unread_grant(now, &id("c")));
+    bench.step(|manager, now| manager.release_undelivered_grant(now, &id("c")));
     assert_eq!(bench.releases(), [(seq, EndCause::GrantTooLate)]);
     bench.claim_later("c", waiting("a", 9_000));
 }
 
 #[test]
-fn an_unread_grant_stays_if_another_request_uses_it() {
+fn an_undelivered_grant_stays_if_any_other_response_has_shown_it() {
     type Act = fn(&mut Bench);
-    let acts: [(&str, Act); 3] = [
+    let acts: [(&str, Act); 6] = [
         ("renewed", |bench| drop(bench.renew("c"))),
         ("claimed again", |bench| {
             drop(bench.claim_now("c", waiting("a", 9_000)));
         }),
         ("read", |bench| {
-            drop(bench.step(|manager, now| manager.read_claim_as_response(now, &id("c"))));
+            bench.step(|manager, now| manager.poll_claim(now, &id("c"), None, ms(0)));
+        }),
+        ("long poll", |bench| {
+            bench.step(|manager, now| manager.poll_claim(now, &id("c"), Some(0), ms(1_000)));
+        }),
+        ("events", |bench| {
+            bench.step(|manager, now| manager.poll_events(now, &id("c"), Some(0)));
+        }),
+        ("listed", |bench| {
+            bench.step(|manager, now| manager.mark_listed(&manager.list_claims(now, 10, None)));
         }),
     ];
     for (what, act) in acts {
         let mut bench = Bench::open();
-        let caller = bench.claim_later("c", waiting("a", 9_000));
+        bench.claim_later("c", waiting("a", 9_000));
         bench.grant(42);
-        let granted = bench.claim_result(caller).expect("it is granted");
-        bench
-            .step(|manager, now| manager.confirm_grant(now, granted))
-            .expect("still granted");
         act(&mut bench);
-        bench.step(|manager, now| manager.release_unread_grant(now, &id("c")));
+        bench.step(|manager, now| manager.release_undelivered_grant(now, &id("c")));
         assert_eq!(bench.view("c").state, ClaimState::Granted, "{what}");
     }
 }

@@ -91,6 +91,8 @@ impl TestTable {
             based_on: RenewalNumber(0),
             value: None,
             is_last: false,
+            requested_ttl_ms: None,
+            is_confirmation: false,
         };
         match self.apply(Command::RenewLeases(vec![renewal])).0 {
             Reply::LeasesRenewed(renewed) => renewed[0],

@@ -25,6 +25,8 @@ fn renew_last(test: &mut TestTable, ttl_ms: u32, value: &str) {
         based_on: view.number,
         value: Some(value.into()),
         is_last: true,
+        requested_ttl_ms: None,
+        is_confirmation: false,
     }]));
 }
 

@@ -24,6 +24,7 @@ mod moved_state;
 mod policies;
 mod policy_sets;
 mod quota;
+mod renewals;
 mod reserved_places;
 mod restore;
 mod team_isolation;

@@ -15,7 +15,7 @@ use sidelock_table::views::verify_token::FREE_LOCKS_MAX;
 
 use super::durable_claims::{id, request};
 use super::keys::{take, transaction};
-use super::teams::two_teams;
+use super::teams::{team_versions, two_teams};
 use super::test_table::*;
 
 const LOCKS: [&str; 6] = [
@@ -100,6 +100,8 @@ impl Apps {
                     based_on: RenewalNumber(0),
                     value: Some(self.prefix.into()),
                     is_last: false,
+                    requested_ttl_ms: None,
+                    is_confirmation: false,
                 });
                 Command::RenewLeases(renewals.into_iter().collect())
             }
@@ -193,8 +195,8 @@ fn without_counters(text: &str) -> String {
 }
 
 /// What the apps of `prod/` learn.
-fn outcomes(seed: u64, has_neighbour: bool) -> Vec<String> {
-    let (mut test, prod, staging) = two_teams(4);
+fn outcomes(seed: u64, version: u32, has_neighbour: bool) -> Vec<String> {
+    let (mut test, prod, staging) = two_teams(version);
     test.apply(Command::SetQuota { bytes: 4 << 20 });
     test.require_consent("prod/deploy/");
     test.require_consent("staging/deploy/");
@@ -218,10 +220,10 @@ fn outcomes(seed: u64, has_neighbour: bool) -> Vec<String> {
 #[test]
 fn a_team_sees_the_same_outcomes_beside_a_reckless_team() {
     let mut all = String::new();
-    for seed in 0..24 {
-        let (alone, beside) = (outcomes(seed, false), outcomes(seed, true));
+    for (seed, version) in team_versions().flat_map(|it| (0..24).map(move |seed| (seed, it))) {
+        let [alone, beside] = [false, true].map(|it| outcomes(seed, version, it));
         for (step, (alone, beside)) in alone.iter().zip(&beside).enumerate() {
-            assert_eq!(alone, beside, "seed {seed}, step {step}");
+            assert_eq!(alone, beside, "version {version}, seed {seed}, step {step}");
         }
         all.extend(alone);
     }

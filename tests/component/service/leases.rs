@@ -72,6 +72,8 @@ impl Node {
             based_on: RenewalNumber(0),
             value: None,
             is_last: false,
+            requested_ttl_ms: None,
+            is_confirmation: false,
         };
         self.apply(now_ms, &Command::RenewLeases(vec![renewal]));
     }

@@ -64,6 +64,8 @@ impl Leader {
             based_on: RenewalNumber(1),
             value: value.map(Into::into),
             is_last: false,
+            requested_ttl_ms: None,
+            is_confirmation: false,
         };
         let queued = self.0.push_lease_renewal(sidecar, renewal, Label(label));
         queued.expect("there is room");
@@ -388,6 +390,7 @@ fn requests_by_class() -> Vec<(DurableRequest, QueryClass)> {
         id: id("a"),
         ttl_ms: 0,
         value: None,
+        is_confirmation: false,
     };
     let transact = |changes| DurableRequest::Transact(transaction(changes));
     vec![

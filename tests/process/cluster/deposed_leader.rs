@@ -318,3 +318,47 @@ async fn a_deposed_leader_confirms_no_durable_claim_and_no_redis_key() {
     ])
     .await;
 }
+
+/// The statuses of two durable waiters, and whether a long poll at their sidecar has seen a change. They all began at node 1.
+async fn wait_across_a_change_of_the_leader() -> Result<([u16; 2], bool), Missed> {
+    let mut scene = Scene::start().await;
+    let cores = [1, 2, 3].map(|node_id| scene.cluster.grpc(node_id));
+    let pod = scene.cluster.pod().cores(&cores.join(",")).start().await;
+    let job = json!({"lock": "job", "durable": true, "ttl_ms": 60_000, "wait_ms": 25_000});
+    assert_eq!(pod.put("holder", job.clone()).await.status, 201);
+    let wait = async |id| {
+        let status = pod.put(id, job.clone()).await.status;
+        pod.send(Method::DELETE, &format!("/v1/claims/{id}"), None)
+            .await;
+        status
+    };
+    let (statuses, poll) = tokio::join!(async { tokio::join!(wait("one"), wait("two")) }, async {
+        let revision = until("two waiters", async || {
+            let lock = pod.get("/v1/locks/job").await.body;
+            (lock["queue_length"] == 2).then(|| lock["revision"].clone())
+        })
+        .await;
+        let path = format!("/v1/locks/job?wait_revision={revision}&wait_ms=25000");
+        let (poll, replaced) = tokio::join!(pod.get(&path), async {
+            let replaced = scene.replace_leader().await;
+            let release = scene.app.send(Method::DELETE, "/v1/claims/holder", None);
+            let release = release.await.status;
+            replaced.and((release == 204).then_some(()).ok_or("the release"))
+        });
+        replaced.map(|()| poll.status == 200 && poll.body["revision"] != revision)
+    });
+    Ok((statuses.into(), poll?))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiters_and_long_polls_leave_a_deposed_leader() {
+    let mut missed = Vec::new();
+    let outcome = loop {
+        match wait_across_a_change_of_the_leader().await {
+            Ok(outcome) => break outcome,
+            Err(step) => missed.push(step),
+        }
+        assert!(missed.len() < ATTEMPTS, "too late for {missed:?}");
+    };
+    assert_eq!(outcome, ([201, 201], true));
+}

@@ -158,6 +158,31 @@ def lease_timeout(cell):
     equal(holder.release(), "claim-lost")
 
 
+@waiting_promise("renewed waiter")
+def renewed_waiter(cell):
+    """The grant has the lease and the value of the waiter's last renewal."""
+    holder, waiter = cell.take(), cell.queue(cell.b, ttl_ms=TTL_MS // 2, value="old")
+    equal(waiter.renew(ttl_ms=TTL_MS, value="new"), "queued")
+    cell.pass_on(holder, waiter)
+    path = f"{lock_path(cell.lock)}?consistency=linearizable"
+    becomes(lambda: [it.get("value") for it in cell.a.read(path)["holders"]], ["new"])
+    equal(waiter.renew(), "granted")
+    assert waiter.answer["expires_in_ms"] > TTL_MS // 2, waiter.answer
+
+
+@promise("shorter lease")
+def shorter_lease(cell):
+    """Once a renewal has asked for a shorter lease, renewals without `ttl_ms` get no more than that or the earlier promise."""
+    holder = cell.take(ttl_ms=2 * HOLD_MS)
+    if cell.kind == "Redis":
+        holder.body["ttl_ms"] = HOLD_MS
+        equal(holder.renew(), "granted")
+        assert int(holder.command("PTTL", cell.lock).removeprefix(":")) <= HOLD_MS
+        return
+    equal(holder.renew(ttl_ms=HOLD_MS), "granted")
+    eventually(lambda: equal(holder.renew(), "granted") or holder.answer["expires_in_ms"] <= HOLD_MS)
+
+
 @promise("longest hold")
 def longest_hold(cell):
     """A holder that renews gives way. The time counts from the grant, also after a wait."""

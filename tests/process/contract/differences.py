@@ -33,6 +33,7 @@ TITLES = {
     "queue limit": "maximum queue length",
     "quota": "claim quotas",
     "read-only mode": "cluster outage",
+    "renewed waiter": "renewing while waiting",
     "repeats": "repeated requests",
     "sidecar loss": "loss of the sidecar",
     "spans": "traces",
@@ -109,7 +110,8 @@ NO_IDS = Difference(
     " reports failure.")
 NEVER_WAITS = Difference(
     ["Redis"],
-    ["queue order", "wait timeout", "abandoned waiters", "queue limit", "deadlock", "large deadlock", "waited_ms"],
+    ["queue order", "wait timeout", "renewed waiter", "abandoned waiters", "queue limit", "deadlock", "large deadlock",
+     "waited_ms"],
     "A Redis client never joins the wait queue, so none of these features applies to it. If the lock is taken, `SET NX`"
     " fails at once. `SET NX` never gets a lock ahead of a waiting claim.")
 CLOSED_IS_TAKEN = Difference(

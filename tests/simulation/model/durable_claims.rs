@@ -29,6 +29,8 @@ pub struct Lease {
     pub ttl_ms: u32,
     /// The last renewal. 0 until the sidecar has confirmed the grant.
     pub number: u64,
+    /// Whether a renewal other than the first and the sidecar's confirmations has shown that an app uses the claim.
+    pub is_in_use: bool,
     /// Why the claim cannot be renewed any more.
     pub ending: Option<EndCause>,
     /// Whether the claim only ends because of its maximum hold time, and still takes values and breaks.
@@ -220,6 +222,7 @@ impl ReferenceModel {
             take: take.clone(),
             ttl_ms: take.ttl_ms,
             number,
+            is_in_use: false,
             ending: None,
             is_last: false,
             is_min_hold: false,
@@ -231,7 +234,32 @@ impl ReferenceModel {
         Ok(())
     }
 
+    /// A claim that waits or awaits consent gets the lease and the value of its renewal.
+    fn renew_waiter(&mut self, renewal: &LeaseRenewal) {
+        let ttl_ms = |take: &Take| {
+            let hold_max_ms = take.hold_max_ms.unwrap_or(u32::MAX);
+            renewal.requested_ttl_ms.map(|ms| ms.min(hold_max_ms))
+        };
+        for PendingClaim { name, take, .. } in &mut self.pending {
+            if *name == renewal.claim {
+                take.ttl_ms = ttl_ms(take).unwrap_or(take.ttl_ms);
+                take.acquire.value = renewal.value.clone().or(take.acquire.value.take());
+            }
+        }
+        let mut claims = self.claims.iter_mut();
+        if let Some(claim) = claims.find(|claim| claim.name == renewal.claim && claim.waits())
+            && let Some(lease) = &mut claim.lease
+        {
+            lease.ttl_ms = ttl_ms(&lease.take).unwrap_or(lease.ttl_ms);
+            claim.value = renewal.value.clone().or(claim.value.take());
+        }
+    }
+
     pub fn renew_lease(&mut self, renewal: &LeaseRenewal) -> Option<RenewedLease> {
+        if self.table_version >= 5 {
+            self.renew_waiter(renewal);
+        }
+        let is_confirmation = renewal.is_confirmation && self.table_version >= 5;
         let (command, has_last_leases) = (self.revisions.len(), self.table_version >= 4);
         let mut claims = self.claims.iter_mut();
         let claim = claims.find(|claim| claim.name == renewal.claim && !claim.waits())?;
@@ -249,6 +277,7 @@ impl ReferenceModel {
             true => renewal.ttl_ms,
             false => renewal.ttl_ms.max(lease.ttl_ms),
         };
+        lease.is_in_use |= lease.number > 0 && !is_confirmation;
         lease.number += 1;
         lease.ending = renewal.is_last.then_some(EndCause::MaxHold);
         lease.is_last = renewal.is_last && has_last_leases;
@@ -274,7 +303,7 @@ impl ReferenceModel {
             let (name, waits) = (claim.name, claim.waits());
             let is_unused = release.is_unused && self.table_version >= 3;
             // A sidecar gives back a grant only if nobody has learned of it, or if its app gives it up.
-            let is_given_back = is_meant(&lease.take) && (lease.number <= 1 || is_unused);
+            let is_given_back = is_meant(&lease.take) && (!lease.is_in_use || is_unused);
             match release.attempt {
                 None if waits => self.end_claim(name, EndCause::Cancelled),
                 None if is_unused => self.end_claim(name, release.cause),

@@ -156,12 +156,16 @@ fn renewal(model: &ReferenceModel, random: &mut RandomNumbers) -> LeaseRenewal {
     LeaseRenewal {
         claim: match lease {
             Some((claim, _)) if random.percent(95) => claim.name,
-            _ => ended_claim(model),
+            _ => random
+                .pick(&model.pending)
+                .map_or(ended_claim(model), |pending| pending.name),
         },
         ttl_ms: 1_000 * below(random, 60),
         based_on: RenewalNumber(number.saturating_sub(u64::from(random.percent(40)))),
         value: random.percent(20).then(|| "renewed".into()),
         is_last: random.percent(10),
+        requested_ttl_ms: random.percent(50).then(|| 1_000 * (1 + below(random, 60))),
+        is_confirmation: random.percent(50),
     }
 }
 

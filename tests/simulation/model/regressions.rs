@@ -251,6 +251,8 @@ fn bug_0081_the_minimum_hold_also_counts_after_the_longest_hold() {
         based_on: RenewalNumber(1),
         value: None,
         is_last: true,
+        requested_ttl_ms: None,
+        is_confirmation: false,
     }]));
     let expire = Command::ExpireLeases(vec![(claim, RenewalNumber(2))]);
     test.0.run.step(&expire);

@@ -170,6 +170,8 @@ impl ReferenceModel {
             based_on,
             value,
             is_last: false,
+            requested_ttl_ms: None,
+            is_confirmation: false,
         };
         self.renew_lease(&renewal).is_some()
     }

@@ -177,6 +177,7 @@ impl World {
                     id: id.clone(),
                     ttl_ms: [0, 500, 4_000][self.rng.random_range(0..3)],
                     value: None,
+                    is_confirmation: false,
                 };
                 self.send_durable(pod, id, None, renew);
             }
@@ -223,6 +224,7 @@ impl World {
                 id: id.clone(),
                 ttl_ms: 0,
                 value: None,
+                is_confirmation: false,
             };
             self.send_durable(pod, id.clone(), None, renew);
         }

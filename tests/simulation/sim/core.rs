@@ -40,10 +40,6 @@ impl World {
         let (reply, effects) = self.table.apply(self.index, command);
         entry_effects.extend_from_slice(&effects);
         self.listings.step(&self.table, &effects);
-        let proposed_at = self.hot_locks.proposed_at(&self.table);
-        self.waits
-            .apply_effects(at(self.now), &self.table, &effects, proposed_at);
-
         self.expiry
             .apply_effects(at(self.now), &self.table, &effects);
         self.applied
@@ -89,13 +85,6 @@ impl World {
 
     /// The leader handles a frame, as `core/sessions/sidecar_stream.rs` does.
     pub fn receive_frame(&mut self, pod: usize, frame: v1::SidecarFrame) {
-        // The random apps get too few grants to become ready. No promise may depend on that.
-        if let Some(session) = self.pods[pod]
-            .session
-            .filter(|_| self.durable.is_enabled && pod > 0)
-        {
-            self.hot_locks.record_ready(at(self.now), session);
-        }
         for renewal in frame.renewals {
             let renewal = Renewal::from(renewal);
             if self.pods[pod].session != Some(renewal.session) {

@@ -1,6 +1,6 @@
 //! Apps with durable claims, and Redis clients. They use any sidecar, repeat requests, and leave at any moment.
 //!
-//! A claim must hold for as long as any answer has promised. A grant that has reached no app must be undone.
+//! A claim must hold for as long as any answer has promised. A grant that has reached no app must be undone, unless it is a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,6 +37,8 @@ pub struct DurableApps {
     promised: BTreeMap<(ClaimId, usize), Instant>,
     /// Claims whose app has learnt of a grant, or has asked to wait without a connection.
     known: BTreeSet<ClaimId>,
+    /// Claims for which an app has sent a renewal, whether or not it got a response.
+    renewed: BTreeSet<ClaimId>,
     pub grants: u64,
     pub keys: u64,
     pub give_backs: u64,
@@ -74,7 +76,10 @@ impl World {
             }
             (8..11, Some((id, claim))) if claim.pod == pod => self.put(pod, &id, claim.request),
             (8..10, Some((id, _))) => {
-                let call = self.pods[pod].manager.renew_by_id(now, &id, None, None);
+                self.durable.renewed.insert(id.clone());
+                let ttl = [None, Some(900), Some(5_000)][self.rng.random_range(0..3)];
+                let ttl = ttl.map(Duration::from_millis);
+                let call = self.pods[pod].manager.renew_by_id(now, &id, ttl, None);
                 self.await_response(pod, &id, call);
             }
             (_, Some((id, _))) => {
@@ -180,8 +185,11 @@ impl World {
             .table
             .lease_timers()
             .filter_map(|(claim, _)| self.table.lease(claim));
-        // A give-back has no effect after a second renewal (rule D5).
-        let leases = leases.filter(|it| self.durable.known.contains(&it.id.id) || it.number.0 > 1);
+        // Keys are not given back, and neither are claims that an app has renewed (rule D5).
+        let apps = &self.durable;
+        let leases = leases.filter(|it| {
+            apps.known.contains(&it.id.id) || apps.renewed.contains(&it.id.id) || it.is_key
+        });
         let leftovers = leases.filter(|it| !self.durable.claims.contains_key(&it.id.id));
         let now = self.clock(pod);
         for id in leftovers
@@ -235,7 +243,7 @@ impl World {
         let now = self.clock(pod);
         let is_grant = matches!(
             response,
-            CallerResponse::Claim(Ok(ClaimAnswer::Granted(_))) | CallerResponse::Keys { .. }
+            CallerResponse::Claim(Ok(ClaimAnswer::Granted(_))) | CallerResponse::Keys(_)
         );
         if is_grant && self.rng.random_range(0..8) == 0 {
             return self.pods[pod].manager.discard_response(now, &response);
@@ -252,9 +260,7 @@ impl World {
             CallerResponse::View(Ok(view)) | CallerResponse::Renew(Ok(view)) => {
                 self.learn(pod, &view)
             }
-            CallerResponse::Keys {
-                result: Ok(reply), ..
-            } if reply.is_applied => {
+            CallerResponse::Keys(Ok(reply)) if reply.is_applied => {
                 let holder = reply.keys[0].holder.as_ref();
                 if let Some(holder) = holder.filter(|it| it.id.as_ref() == Some(&id)) {
                     let ttl = Duration::from_millis(holder.left_ms.into());

@@ -81,10 +81,14 @@ impl World {
                     return DurableReply::Unknown;
                 };
                 view.left_ms = self.lease_left_ms(&id);
-                view.queued_ms = self.waits.before_lease_ms(view.claim.claim);
                 return DurableReply::Found(view);
             }
-            DurableRequest::Renew { id, ttl_ms, .. } => return self.renew_lease(&id, ttl_ms),
+            DurableRequest::Renew {
+                id,
+                ttl_ms,
+                is_confirmation,
+                ..
+            } => return self.renew_lease(&id, ttl_ms, is_confirmation),
             DurableRequest::Take(mut take) => {
                 take.session = session();
                 Command::Take(take)
@@ -114,20 +118,23 @@ impl World {
         }
     }
 
-    fn renew_lease(&mut self, id: &ClaimId, ttl_ms: u32) -> DurableReply {
+    fn renew_lease(&mut self, id: &ClaimId, ttl_ms: u32, is_confirmation: bool) -> DurableReply {
         let Some(claim) = self.table.durable_claim(&TeamClaimId::without_team(id)) else {
             return self
                 .table
                 .renewal_reply(&TeamClaimId::without_team(id), None);
         };
         let lease = self.table.lease(claim).expect("it is live");
-        let ttl_ms = if ttl_ms == 0 { lease.ttl_ms } else { ttl_ms };
+        let requested_ttl_ms = Some(ttl_ms).filter(|ms| *ms > 0);
+        let ttl_ms = requested_ttl_ms.unwrap_or(lease.default_ttl_ms());
         let renewal = LeaseRenewal {
             claim,
             ttl_ms: ttl_ms.max(self.lease_left_ms(id)),
             based_on: lease.number,
             value: None,
             is_last: false,
+            requested_ttl_ms,
+            is_confirmation,
         };
         match self.apply(&Command::RenewLeases(vec![renewal])) {
             Reply::LeasesRenewed(mut renewed) => self

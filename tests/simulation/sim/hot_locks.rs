@@ -227,9 +227,9 @@ impl Workers {
             }
             (Action::GiveUp, Some(job)) => {
                 match (give_up, job.caller) {
-                    (GiveUp::Delete, _) => manager.give_back(now, &id),
-                    (_, Some(caller)) => manager.cancel_caller(now, caller, Some(&id)),
-                    (_, None) => manager.release_unread_grant(now, &id),
+                    (GiveUp::HangUp, Some(caller)) => manager.cancel_caller(now, caller, Some(&id)),
+                    // A grant that was sent ends only with the `DELETE` that guarantee 7 asks for.
+                    _ => manager.give_back(now, &id),
                 }
                 self.retry();
             }
@@ -441,8 +441,10 @@ fn a_hand_over_takes_one_entry() {
             ..overload(kind, GiveUp::Never)
         })
         .run(1_500);
+        // The confirmation of a durable grant takes another entry (rule D2).
+        let entries = if kind == Kind::Durable { 2 } else { 1 };
         assert!(
-            outcome.holds > 100 && outcome.entries * 10 <= outcome.holds * 11,
+            outcome.holds * entries > 100 && outcome.entries * 10 <= outcome.holds * entries * 11,
             "{kind:?}: {outcome:?}"
         );
     }

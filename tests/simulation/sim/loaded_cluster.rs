@@ -76,12 +76,6 @@ impl LoadedCluster {
         let (now, stream) = (world.clock(pod), world.stream(pod));
         while let Some(frame) = world.pods[pod].manager.take_frame(now, stream) {
             let mut frame = codec::encode(&frame, 0);
-            if frame.ready_for_grants {
-                world.hot_locks.record_ready(
-                    at(world.now),
-                    world.pods[pod].session.expect("the cluster has no faults"),
-                );
-            }
             let mut has_polls = false;
             for poll in frame.queries.extract_if(.., |it| command_of(it).is_none()) {
                 world.receive_query(pod, poll);

@@ -20,7 +20,6 @@ use sidelock_timers::hot_locks::HotLocks;
 use sidelock_timers::lease_timers::LeaseTimers;
 use sidelock_timers::revision_ages::RevisionAges;
 use sidelock_timers::sweeper::Sweeper;
-use sidelock_timers::wait_times::WaitTimes;
 use sidelock_wire::v1;
 
 use crate::belief::Beliefs;
@@ -132,7 +131,6 @@ pub struct World {
     pub leases: LeaseTimers,
     pub sweeper: Sweeper,
     pub applied: RevisionAges,
-    pub waits: WaitTimes,
     pub hot_locks: HotLocks,
     /// The effects so far of the entry that is being applied.
     pub entry_effects: Option<Vec<Effect>>,
@@ -207,7 +205,6 @@ impl World {
             leases: LeaseTimers::default(),
             sweeper: Sweeper::default(),
             applied: RevisionAges::default(),
-            waits: WaitTimes::default(),
             hot_locks: HotLocks::default(),
             entry_effects: None,
             listings: Default::default(),

@@ -29,6 +29,7 @@ struct State {
     /// The number of cuts. A connection also notices a cut that is already over.
     cuts: u64,
     bytes_per_second: Option<u32>,
+    holds_replies: bool,
 }
 
 impl Proxy {
@@ -44,6 +45,7 @@ impl Proxy {
             whole: true,
             cuts: 0,
             bytes_per_second: None,
+            holds_replies: false,
         });
         let forwarded = Arc::<AtomicU64>::default();
         let counter = Arc::clone(&forwarded);
@@ -99,8 +101,14 @@ impl Proxy {
         self.forwarded.load(Ordering::Relaxed)
     }
 
+    /// Until [`Self::restore`], the target gets all requests, but their replies do not come back.
+    pub fn hold_replies(&self) {
+        self.state.send_modify(|state| state.holds_replies = true);
+    }
+
     pub fn restore(&self) {
-        self.state.send_modify(|state| state.whole = true);
+        self.state
+            .send_modify(|state| (state.whole, state.holds_replies) = (true, false));
     }
 }
 
@@ -123,10 +131,11 @@ async fn forward(
         forwarded.fetch_add(bytes as u64, Ordering::Relaxed);
         Some(Duration::from_secs(bytes as u64) / limit.borrow().bytes_per_second?)
     };
+    let replies = Some(state.clone());
     let both = async {
         tokio::try_join!(
-            copy(near_in, far_out, pause),
-            copy(far_in, near_out, |_| None)
+            copy(near_in, far_out, pause, None),
+            copy(far_in, near_out, |_| None, replies)
         )
     };
     tokio::select! {
@@ -135,14 +144,18 @@ async fn forward(
     }
 }
 
-/// `pause` returns the time that a number of bytes takes.
+/// `pause` returns the time that a number of bytes takes. `replies` is set for the direction that can be held.
 async fn copy(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     pause: impl Fn(usize) -> Option<Duration>,
+    mut replies: Option<watch::Receiver<State>>,
 ) -> std::io::Result<()> {
     let mut buffer = vec![0; 8 << 10];
     while let bytes @ 1.. = from.read(&mut buffer).await? {
+        if let Some(state) = &mut replies {
+            state.wait_for(|it| !it.holds_replies).await.ok();
+        }
         to.write_all(&buffer[..bytes]).await?;
         if let Some(pause) = pause(bytes) {
             tokio::time::sleep(pause).await;

@@ -71,8 +71,6 @@ impl Sidecar for Refuser {
         Err(NO_QUORUM.into())
     }
 
-    fn release_unread_grant(&self, _id: &ClaimId) {}
-
     async fn claim_view(
         &self,
         id: &ClaimId,

@@ -252,6 +252,8 @@ fn renew_leases() -> LargestCommand {
         based_on: RenewalNumber(1),
         value: (at < VALUE_RENEWALS_MAX).then(|| "here".into()),
         is_last: false,
+        requested_ttl_ms: None,
+        is_confirmation: false,
     });
     LargestCommand::new(test, Command::RenewLeases(renewals.collect()))
 }

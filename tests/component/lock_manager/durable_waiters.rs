@@ -1,0 +1,131 @@
+//! Durable claims between their place in the queue and their confirmed grant.
+
+use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
+use sidelock_sidecar::service::{ClaimError, ClaimRequest};
+use sidelock_table::durable::view::{DurableStage, DurableView};
+use sidelock_table::id::{RenewalNumber, Revision};
+use sidelock_table::reply::DurableReply;
+use sidelock_wire::convert::durable::DurableRequest;
+
+use crate::durable::{durable, granted, respond, sent};
+use crate::test_bench::{Bench, id, ms, queueing, waiting};
+use sidelock_sidecar::cluster_client::frame::NodeRefusal;
+use sidelock_sidecar::ids::CallerId;
+
+pub const ID: &str = "the-secret-id";
+
+/// A durable claim that the cluster has queued.
+pub struct Waiter {
+    pub caller: CallerId,
+    /// The id of its long poll.
+    pub poll: u64,
+    pub queued: DurableView,
+    /// As the cluster shows the claim between its grant and the confirmation.
+    pub unconfirmed: DurableView,
+}
+
+pub fn enqueue(bench: &mut Bench, request: ClaimRequest) -> Waiter {
+    let caller = bench.claim_later(ID, durable(request));
+    let (call, DurableRequest::Take(take)) = sent(bench) else {
+        panic!("expected the request for a claim");
+    };
+    let DurableReply::Found(holding) = granted(*take, 0) else {
+        panic!("expected a claim");
+    };
+    let unconfirmed = DurableView {
+        number: RenewalNumber(0),
+        revision: Revision(5),
+        ..holding
+    };
+    let queued = DurableView {
+        revision: Revision(1),
+        stage: DurableStage::Waiting {
+            ahead: 0,
+            blocked_by: None,
+        },
+        ..unconfirmed.clone()
+    };
+    respond(bench, call, Ok(DurableReply::Found(queued.clone())));
+    Waiter {
+        caller,
+        poll: sent(bench).0,
+        queued,
+        unconfirmed,
+    }
+}
+
+fn confirmation(ttl_ms: u32, value: Option<&str>) -> DurableRequest {
+    DurableRequest::Renew {
+        id: id(ID),
+        ttl_ms,
+        value: value.map(Into::into),
+        is_confirmation: true,
+    }
+}
+
+#[test]
+fn a_waiter_that_times_out_during_its_second_confirmation_is_given_back() {
+    let mut bench = Bench::open();
+    let waiter = enqueue(&mut bench, waiting("a", 2_000));
+    let confirmed = DurableView {
+        number: RenewalNumber(1),
+        ..waiter.unconfirmed
+    };
+    respond(&mut bench, waiter.poll, Ok(DurableReply::Found(confirmed)));
+    assert_eq!(sent(&mut bench).1, confirmation(0, None));
+    bench.pass(2_200);
+    let result = bench.claim_result(waiter.caller);
+    assert!(
+        matches!(result, Err(ClaimError::WaitTimeout { .. })),
+        "{result:?}"
+    );
+    let (_, DurableRequest::Release(release)) = sent(&mut bench) else {
+        panic!("expected a give-back");
+    };
+    assert_eq!(release.attempt, Some(waiter.queued.attempt));
+}
+
+#[test]
+fn the_confirmation_carries_the_terms_of_a_renewal_that_the_cluster_lacks() {
+    type Reply = fn(DurableView) -> Result<DurableReply, NodeRefusal>;
+    let recorded: Reply = |queued| {
+        Ok(DurableReply::Found(DurableView {
+            ttl_ms: 60_000,
+            value: Some("new".into()),
+            ..queued
+        }))
+    };
+    let cases: [(&str, Reply, _); 3] = [
+        ("recorded", recorded, confirmation(0, None)),
+        (
+            "an upgrade that is not finalized",
+            |queued| Ok(DurableReply::Found(queued)),
+            confirmation(60_000, Some("new")),
+        ),
+        (
+            "an overloaded leader",
+            |_| Err(NodeRefusal::Overloaded),
+            confirmation(60_000, Some("new")),
+        ),
+    ];
+    for (case, reply, expected) in cases {
+        let mut bench = Bench::open();
+        let waiter = enqueue(&mut bench, queueing("a", 60_000));
+        let (ttl, value) = (Some(ms(60_000)), Some("new".into()));
+        let Completion::Pending(renewer) =
+            bench.step(|manager, now| manager.renew_by_id(now, &id(ID), ttl, value))
+        else {
+            panic!("the cluster renews durable claims");
+        };
+        let (renewal, _) = sent(&mut bench);
+        respond(&mut bench, renewal, reply(waiter.queued));
+        let renewed = bench.response_to(renewer);
+        assert!(
+            matches!(renewed, Some(CallerResponse::Renew(Ok(_)))),
+            "{case}: {renewed:?}"
+        );
+        let grant = DurableReply::Found(waiter.unconfirmed);
+        respond(&mut bench, waiter.poll, Ok(grant));
+        assert_eq!(sent(&mut bench).1, expected, "{case}");
+    }
+}

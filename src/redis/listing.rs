@@ -110,6 +110,7 @@ impl Listing {
             state: Some(LockStateFilter::Held),
             limit: selection.count,
             cursor,
+            last: None,
         };
         let page = self
             .sidecar

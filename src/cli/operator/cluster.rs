@@ -121,8 +121,9 @@ async fn check_quorum(node: &Client, status: &ClusterStatusBody) -> CommandResul
     if up * 2 > all && status.members.iter().any(|it| it.leader && it.reachable) {
         return Ok(exit::OK);
     }
-    // A node that is only slow is listed as unreachable too.
-    match node.get("/v1/locks?limit=1&consistency=linearizable").await {
+    // A node that is only slow is listed as unreachable too. A list of closed locks depends on the fewest sidecars.
+    let path = "/v1/locks?state=closed&limit=1&consistency=linearizable";
+    match node.get(path).await {
         Ok(_) => Ok(exit::OK),
         Err(_) => Err(Failure::unavailable(format_args!(
             "no leader with a quorum: {up} of {all} voters answer"

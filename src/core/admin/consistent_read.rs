@@ -11,7 +11,9 @@ use super::context::{ReplayContext, Server, leader_http_address};
 use super::problem::{from_read_error, unavailable};
 use super::routing::placement::check_served;
 use super::table_source::TableSource;
+use crate::auth::access::Rights;
 use crate::raft::group::ReadError;
+use crate::sessions::resolved_read::{ResolvedReadError, read_resolved};
 use sidelock_http::json::read_response;
 use sidelock_table::Table;
 use sidelock_table::id::LockName;
@@ -19,7 +21,7 @@ use sidelock_table::views::locks::Consistency;
 use sidelock_views::fleet::directory::other_clusters;
 use sidelock_views::freshness::Freshness;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::{Access, AnyQuery};
+use sidelock_wire::queries::{Access, AnyOutput, AnyQuery};
 
 /// The common prefix of all lock names.
 pub(super) const ALL_LOCKS: &str = "";
@@ -56,7 +58,7 @@ impl ConsistentRead {
         Self::begin_authorized(request, consistency).await
     }
 
-    /// Checks the access that a query needs and that this cluster serves its lock, and gets the local claims of its locks.
+    /// Checks the access that a query needs and that this cluster serves its lock.
     pub(super) async fn begin_query(
         request: &AdminRequest,
         query: &AnyQuery,
@@ -67,8 +69,7 @@ impl ConsistentRead {
         if let Some(name) = query.scope().lock() {
             read.reader.read(|table| check_served(table, name))?;
         }
-        let locks = read.reader.locks_to_resolve(query, &request.rights);
-        read.resolve_delegations(&locks).await
+        Ok(read)
     }
 
     async fn begin_authorized(
@@ -129,22 +130,30 @@ impl ConsistentRead {
         })
     }
 
-    /// Makes local claims of delegated locks known to the table, so that the answer contains them.
-    pub(super) async fn resolve_delegations(mut self, locks: &[LockName]) -> Result<Self, Problem> {
-        let TableSource::Node(reader) = &self.reader else {
-            return Ok(self);
-        };
-        if self.freshness.linearizable {
-            if reader.resolve_delegations(locks).await.is_ok() {
-                return Ok(self);
-            }
-            if self.consistency == Consistency::Linearizable {
-                let text = "the sidecar with the delegation for this lock does not answer";
-                return Err(unavailable(ProblemCode::NotReady, text));
+    /// Runs a query. If a sidecar does not report its local claims, the read fails or becomes a cached one.
+    pub(super) async fn answer(
+        &mut self,
+        query: &AnyQuery,
+        rights: &Rights,
+    ) -> Result<AnyOutput, Problem> {
+        if let TableSource::Node(reader) = &self.reader
+            && self.freshness.linearizable
+        {
+            match read_resolved(reader, query, rights).await {
+                Ok(output) => return Ok(output),
+                Err(ResolvedReadError::Busy(busy)) => {
+                    return Err(unavailable(ProblemCode::NotReady, busy));
+                }
+                Err(_) if self.consistency == Consistency::Linearizable => {
+                    let text = "the sidecar with the delegation for this lock does not answer";
+                    return Err(unavailable(ProblemCode::NotReady, text));
+                }
+                Err(ResolvedReadError::Unresolved(_)) => {}
             }
         }
-        self.mark_stale(locks);
-        Ok(self)
+        let output = self.reader.answer(query, rights).await?;
+        self.mark_stale(&query.shown_locks(&output));
+        Ok(output)
     }
 
     fn mark_stale(&mut self, locks: &[LockName]) {

@@ -56,10 +56,11 @@ impl AdminRequest {
         consistency: Consistency,
     ) -> Result<(), Problem> {
         let (node, start) = (self.node()?, BootClock.now());
-        let query = poll.clone().erase();
+        let query = GetLock::now(poll.name.clone()).erase();
         while let Some(left) = poll.wait.checked_sub(BootClock.now().since(start)) {
             // Local claims of a delegated lock change the table only when somebody asks for them.
-            ConsistentRead::begin_query(self, &query, consistency).await?;
+            let mut read = ConsistentRead::begin_query(self, &query, consistency).await?;
+            read.answer(&query, &self.rights).await?;
             let (table, pause) = (node.table()?, sleep(POLL_INTERVAL_MIN.min(left)));
             let change = table.reader().wait_for_change(&poll.name, after, left);
             match node.shutdown_token.run_until_cancelled(change).await {
@@ -89,14 +90,7 @@ impl LockBackend for AdminRequest {
         }
         let mut read = ConsistentRead::begin_query(self, &query, consistency).await?;
         let pause = sleep(POLL_INTERVAL_MIN.min(query.wait()));
-        let mut output = read.reader.answer(&query, &self.rights).await?;
-        let unresolved = query.unresolved_locks(&output);
-        if !unresolved.is_empty() {
-            read = read.resolve_delegations(&unresolved).await?;
-            if read.freshness.linearizable {
-                output = read.reader.answer(&query, &self.rights).await?;
-            }
-        }
+        let output = read.answer(&query, &self.rights).await?;
         if let Scope::Lock(name) = query.scope() {
             // The lock may have left while sidecars reported their claims. Otherwise other clusters can add nothing.
             read.reader.read(|table| check_served(table, name))?;

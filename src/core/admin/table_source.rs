@@ -11,7 +11,6 @@ use crate::sessions::scanner::read_rest;
 use crate::sessions::table_reader::{TableReader, copy_closures, copy_policies};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, PolicySet};
-use sidelock_table::id::LockName;
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
@@ -37,14 +36,6 @@ impl TableSource {
 
     pub(super) fn closures(&self) -> Vec<(Arc<str>, Closure)> {
         self.read(copy_closures)
-    }
-
-    /// A replay has no sidecars to ask.
-    pub(super) fn locks_to_resolve(&self, query: &AnyQuery, rights: &Rights) -> Vec<LockName> {
-        match self {
-            Self::Node(reader) => query.locks_to_resolve(reader, &rights.readable()),
-            Self::Replay(_) => Vec::new(),
-        }
     }
 
     /// Only a node lets a long poll wait.

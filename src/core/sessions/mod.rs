@@ -22,6 +22,7 @@ pub mod proposer;
 mod queries;
 pub mod replicated_table;
 mod replies;
+pub mod resolved_read;
 mod running_queries;
 pub mod scanner;
 pub mod service;

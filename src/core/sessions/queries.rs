@@ -1,8 +1,9 @@
 //! Answers the queries of a sidecar's stream. They only read, so any node can answer them.
 
 use super::replies::{error_reply, read_error, reply_message};
+use super::resolved_read::{ResolvedReadError, read_resolved};
 use super::scanner::ScannerBusy;
-use super::table_reader::{TableReader, UnresolvedDelegation};
+use super::table_reader::TableReader;
 use crate::auth::access::Rights;
 use sidelock_table::views::locks::Consistency;
 use sidelock_wire::queries::{AnyOutput, AnyQuery, Scope, decode_query};
@@ -20,9 +21,12 @@ impl From<v1::QueryError> for QueryFailure {
     }
 }
 
-impl From<UnresolvedDelegation> for QueryFailure {
-    fn from(_unresolved: UnresolvedDelegation) -> Self {
-        Self::Refused(v1::QueryError::DelegateUnreachable)
+impl From<ResolvedReadError> for QueryFailure {
+    fn from(error: ResolvedReadError) -> Self {
+        match error {
+            ResolvedReadError::Unresolved(_) => Self::Refused(v1::QueryError::DelegateUnreachable),
+            ResolvedReadError::Busy(busy) => busy.into(),
+        }
     }
 }
 
@@ -69,19 +73,14 @@ async fn read(
         reader.ensure_linearizable().await.map_err(read_error)?;
     }
     check_served(reader, query)?;
-    if linearizable {
+    let output = if linearizable {
         if let Scope::Lock(name) = query.scope() {
             reader.wait_until_swept(name).await;
         }
-        let locks = query.locks_to_resolve(reader, &rights.readable());
-        reader.resolve_delegations(&locks).await?;
-    }
-    let mut output = reader.poll_query(query, rights).await?;
-    let unresolved = query.unresolved_locks(&output);
-    if linearizable && !unresolved.is_empty() {
-        reader.resolve_delegations(&unresolved).await?;
-        output = reader.poll_query(query, rights).await?;
-    }
+        read_resolved(reader, query, rights).await?
+    } else {
+        reader.poll_query(query, rights).await?
+    };
     // The lock may have left during the wait.
     check_served(reader, query)?;
     Ok(output)

@@ -212,6 +212,10 @@ impl TableReader {
         age.unwrap_or(UNKNOWN_AGE_MS).max(self.age_ms())
     }
 
+    pub(super) fn now(&self) -> Instant {
+        self.0.clock.now()
+    }
+
     /// Asks the sidecars that have a delegation for one of these locks to make their local claims known, and waits until
     /// the table contains them.
     ///

@@ -254,14 +254,15 @@ impl Table {
 
     /// Locks in use, by name. The second value is the cursor for the next call, or `None` after the last lock.
     pub fn list_locks(&self, query: &ListQuery) -> (Vec<LockView>, Option<LockName>) {
-        self.list_visible_locks(query, &NameFilter::all())
+        self.list_visible_locks(query, &NameFilter::all(), None)
     }
 
-    /// As [`Self::list_locks`]. The cursor is a visible name too.
+    /// As [`Self::list_locks`]. The cursor is a visible name too. The page ends at `last` at the latest.
     pub fn list_visible_locks(
         &self,
         query: &ListQuery,
         visible: &NameFilter,
+        last: Option<&LockName>,
     ) -> (Vec<LockView>, Option<LockName>) {
         let visible = visible.under(&query.prefix);
         let mut found = Vec::new();
@@ -269,6 +270,9 @@ impl Table {
         let mut bytes = 0;
         let locks = visible.entries(&self.locks, query.after.as_ref());
         for (walked, (name, lock)) in locks.enumerate() {
+            if last.is_some_and(|last| name > last) {
+                return (found, last.cloned());
+            }
             if is_listed(lock, query.state) {
                 let view = self.build_lock_view(name, lock);
                 bytes += view.footprint();
@@ -281,6 +285,33 @@ impl Table {
             }
         }
         (found, None)
+    }
+
+    /// Up to `count_max` delegated locks whose local claims can change a page of the list, and the last name that was
+    /// examined: `None` at the end of the list. A delegated lock may be unused, so it does not count towards the limit.
+    pub fn delegations_in_page(
+        &self,
+        query: &ListQuery,
+        visible: &NameFilter,
+        count_max: usize,
+    ) -> (Vec<LockName>, Option<LockName>) {
+        let visible = visible.under(&query.prefix);
+        let may_be_hidden = query.state == Some(LockStateFilter::Contended);
+        let mut delegated = Vec::new();
+        let (mut listed, mut read) = (0, 0);
+        for (name, lock) in visible.entries(&self.locks, query.after.as_ref()) {
+            let is_listed = is_listed(lock, query.state);
+            if (is_listed || may_be_hidden) && !self.delegations_of(name).is_empty() {
+                delegated.push(name.clone());
+            } else if is_listed {
+                listed += 1;
+            }
+            read += lock.holders.len().max(1);
+            if listed >= query.limit || delegated.len() >= count_max || read >= SCAN_MAX {
+                return (delegated, Some(name.clone()));
+            }
+        }
+        (delegated, None)
     }
 
     /// Records of one lock, newest first. The second value is the cursor for the next call, or `None` after the last

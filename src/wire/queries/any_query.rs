@@ -70,10 +70,14 @@ pub trait ErasedQuery: Any + Debug + Send + Sync {
     fn shared_parts(&self, prefix: &NamePrefix) -> Vec<AnyQuery>;
     fn encode(&self) -> v1::query::Query;
     fn access(&self) -> Access<'_>;
-    fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName>;
+    fn locks_to_resolve(
+        &self,
+        source: &dyn QuerySource,
+        visible: &NameFilter,
+        count_max: usize,
+    ) -> (Vec<LockName>, AnyQuery);
     /// Runs the query, and redacts its output.
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> AnyOutput;
-    fn unresolved_locks(&self, output: &AnyOutput) -> Vec<LockName>;
     fn next_part(&self, output: &AnyOutput) -> Option<AnyQuery>;
     fn shown_locks(&self, output: &AnyOutput) -> Vec<LockName>;
     fn encode_output(&self, output: &AnyOutput) -> v1::query_reply::Reply;
@@ -141,8 +145,14 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
         }
     }
 
-    fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName> {
-        self.query.locks_to_resolve(source, visible)
+    fn locks_to_resolve(
+        &self,
+        source: &dyn QuerySource,
+        visible: &NameFilter,
+        count_max: usize,
+    ) -> (Vec<LockName>, AnyQuery) {
+        let (locks, query) = self.query.locks_to_resolve(source, visible, count_max);
+        (locks, AnyQuery::under(query, self.name_prefix.clone()))
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> AnyOutput {
@@ -150,11 +160,6 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
         let mut output = self.query.run(source, &visible);
         self.query.redact(&mut output, &visible);
         AnyOutput::new::<Q>(output)
-    }
-
-    fn unresolved_locks(&self, output: &AnyOutput) -> Vec<LockName> {
-        self.query
-            .unresolved_locks(output.get::<Q>().expect(OWN_OUTPUT))
     }
 
     fn next_part(&self, output: &AnyOutput) -> Option<AnyQuery> {

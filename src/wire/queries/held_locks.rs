@@ -116,11 +116,6 @@ impl Query for ListHeldLocks {
         })
     }
 
-    fn unresolved_locks(&self, output: &Self::Output) -> Vec<LockName> {
-        let delegated = output.locks.iter().filter(|lock| lock.is_delegated);
-        delegated.map(|lock| lock.name.clone()).collect()
-    }
-
     fn shown_locks(&self, output: &Self::Output) -> Vec<LockName> {
         output.locks.iter().map(|lock| lock.name.clone()).collect()
     }

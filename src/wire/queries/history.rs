@@ -201,9 +201,14 @@ impl Query for ListHistory {
     }
 
     /// The first page gets the local claims of some locks under the prefix.
-    fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName> {
+    fn locks_to_resolve(
+        &self,
+        source: &dyn QuerySource,
+        visible: &NameFilter,
+        _count_max: usize,
+    ) -> (Vec<LockName>, Self) {
         if self.query.after != Revision(0) || self.query.source != HistorySource::Table {
-            return Vec::new();
+            return (Vec::new(), self.clone());
         }
         let visible = &visible.intersection(&NameFilter::new(self.query.prefixes()));
         let list = ListQuery {
@@ -212,8 +217,8 @@ impl Query for ListHistory {
             limit: PAGE_MAX,
             after: None,
         };
-        let (locks, _) = source.read(|table| table.list_visible_locks(&list, visible));
-        locks.into_iter().map(|lock| lock.name).collect()
+        let (locks, _) = source.read(|table| table.delegations_in_page(&list, visible, PAGE_MAX));
+        (locks, self.clone())
     }
 
     fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {

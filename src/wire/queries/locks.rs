@@ -119,6 +119,20 @@ pub struct ListLocks {
     pub limit: usize,
     /// From an earlier page. Without the sidecar's prefix, it need not be a valid name.
     pub cursor: Option<String>,
+    /// The page ends at this name at the latest. Only a node sets it, so it is not part of the request.
+    pub last: Option<LockName>,
+}
+
+impl ListLocks {
+    fn table_query(&self) -> ListQuery {
+        let cursor = self.cursor.as_deref();
+        ListQuery {
+            prefix: self.prefix.clone(),
+            state: self.state,
+            limit: self.limit,
+            after: cursor.and_then(|name| LockName::parse(name).ok()),
+        }
+    }
 }
 
 impl From<ListQuery> for ListLocks {
@@ -128,6 +142,7 @@ impl From<ListQuery> for ListLocks {
             state: query.state,
             limit: query.limit,
             cursor: query.after.as_ref().map(LockName::to_string),
+            last: None,
         }
     }
 }
@@ -193,6 +208,7 @@ impl Query for ListLocks {
             state,
             limit: (request.limit as usize).clamp(1, PAGE_MAX),
             cursor,
+            last: None,
         })
     }
 
@@ -200,19 +216,27 @@ impl Query for ListLocks {
         Access::Filtered(&self.prefix)
     }
 
-    fn locks_to_resolve(&self, source: &dyn QuerySource, visible: &NameFilter) -> Vec<LockName> {
-        self.shown_locks(&self.run(source, visible))
+    fn locks_to_resolve(
+        &self,
+        source: &dyn QuerySource,
+        visible: &NameFilter,
+        count_max: usize,
+    ) -> (Vec<LockName>, Self) {
+        let query = self.table_query();
+        let (locks, last) =
+            source.read(|table| table.delegations_in_page(&query, visible, count_max));
+        (
+            locks,
+            Self {
+                last,
+                ..self.clone()
+            },
+        )
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
-        let cursor = self.cursor.as_deref();
-        let query = ListQuery {
-            prefix: self.prefix.clone(),
-            state: self.state,
-            limit: self.limit,
-            after: cursor.and_then(|name| LockName::parse(name).ok()),
-        };
-        let (items, next) = source.read(|table| table.list_visible_locks(&query, visible));
+        let (query, last) = (self.table_query(), self.last.as_ref());
+        let (items, next) = source.read(|table| table.list_visible_locks(&query, visible, last));
         let next_cursor = next.map(|name| name.to_string());
         Page { items, next_cursor }
     }

@@ -66,9 +66,16 @@ pub trait Query: Debug + Clone + Eq + Send + Sync + 'static {
         Access::All(self.scope().lock().map_or("", LockName::as_str))
     }
 
-    /// Before a linearizable read, sidecars with a delegation for one of these locks report their local claims.
-    fn locks_to_resolve(&self, _source: &dyn QuerySource, _visible: &NameFilter) -> Vec<LockName> {
-        Vec::from_iter(self.scope().lock().cloned())
+    /// Before a linearizable read, sidecars with a delegation for one of these locks report their local claims. Then the
+    /// returned query runs instead of this one. A list looks for up to `count_max` delegations, and its query ends where the
+    /// search has ended.
+    fn locks_to_resolve(
+        &self,
+        _source: &dyn QuerySource,
+        _visible: &NameFilter,
+        _count_max: usize,
+    ) -> (Vec<LockName>, Self) {
+        (Vec::from_iter(self.scope().lock().cloned()), self.clone())
     }
 
     /// Must look at a limited number of objects, because a node applies no command while its table is read.
@@ -79,16 +86,10 @@ pub trait Query: Debug + Clone + Eq + Send + Sync + 'static {
         None
     }
 
-    /// The delegated locks in an output. A linearizable read resolves them, and then runs the query again. A costly query
-    /// uses this instead of [`Self::locks_to_resolve`], so that it runs only once if no lock is delegated.
-    fn unresolved_locks(&self, _output: &Self::Output) -> Vec<LockName> {
-        Vec::new()
-    }
-
     /// Removes what the caller may not read, if [`Self::run`] has not left it out.
     fn redact(&self, _output: &mut Self::Output, _visible: &NameFilter) {}
 
-    /// If one of these locks is delegated, an output that is not linearizable may be older than the table.
+    /// If one of these locks is delegated, the output may be older than the table.
     fn shown_locks(&self, _output: &Self::Output) -> Vec<LockName> {
         Vec::from_iter(self.scope().lock().cloned())
     }

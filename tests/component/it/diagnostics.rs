@@ -25,7 +25,7 @@ async fn queued(served: &Served, id: &str, body: Value) {
     assert_eq!(answer.status, 202, "{}", answer.body);
 }
 
-async fn get(at: SocketAddr, path: &str) -> Answer {
+pub async fn get(at: SocketAddr, path: &str) -> Answer {
     let mut socket = TcpStream::connect(at).await.expect("it listens");
     let bytes = request("GET", path, "", "");
     socket.write_all(bytes.as_bytes()).await.expect("it reads");

@@ -3,6 +3,7 @@
 mod bodies;
 mod claims;
 mod client_streams;
+mod delegated_lists;
 mod diagnostics;
 mod disconnects;
 mod durable;

@@ -25,6 +25,7 @@ fn list(prefix: &str, cursor: &str) -> ListLocks {
         state: Some(LockStateFilter::Closed),
         limit: 7,
         cursor: Some(cursor.into()),
+        last: None,
     }
 }
 

@@ -3,6 +3,8 @@
 use sidelock_table::Table;
 use sidelock_table::id::TokenBlock;
 use sidelock_table::id::*;
+use sidelock_table::views::locks::{ListQuery, LockStateFilter};
+use sidelock_table::views::name_filter::NameFilter;
 use sidelock_table::{claim::*, command::*, effect::*, reply::*};
 
 use crate::test_table::{
@@ -516,4 +518,34 @@ fn the_time_held_under_a_delegation_counts_after_its_return() {
         _ => None,
     });
     assert_eq!(cut, Some(4_000));
+}
+
+#[test]
+fn a_page_ends_where_the_search_for_its_delegations_has_ended() {
+    let (mut test, pods) = TestTable::with_sessions(1);
+    for lock in ["a", "b", "c"] {
+        delegate(&mut test, pods[0], lock, X);
+    }
+    let all = NameFilter::all();
+    let query = |state| ListQuery {
+        prefix: String::new(),
+        state,
+        limit: 10,
+        after: None,
+    };
+    let search = |state, count_max| {
+        test.table
+            .delegations_in_page(&query(state), &all, count_max)
+    };
+    let first_two = (vec![name("a"), name("b")], Some(name("b")));
+    assert_eq!(search(None, 2), first_two);
+    assert_eq!(search(Some(LockStateFilter::Contended), 2), first_two);
+    assert_eq!(search(Some(LockStateFilter::Closed), 2), (vec![], None));
+    assert_eq!(search(None, 4), (["a", "b", "c"].map(name).to_vec(), None));
+
+    let (page, next) = test
+        .table
+        .list_visible_locks(&query(None), &all, Some(&name("b")));
+    let listed = page.into_iter().map(|lock| lock.name).collect();
+    assert_eq!((listed, next), first_two);
 }

@@ -43,6 +43,25 @@ def lists(cell):
     equal((waiter.release(), cell.listed_claims()), ("released", []))
 
 
+@promise("pages of lists")
+def pages_of_lists(cell):
+    def listed(query):
+        first = path = f"/v1/locks?prefix={urllib.parse.quote(cell.prefix)}&limit=1&consistency=linearizable&{query}"
+        items = []
+        while path:
+            page = cell.b.read(path)
+            items += [(it["name"], it["holders"][0]["owner"]) for it in page["items"]]
+            path = page.get("next_cursor") and f"{first}&cursor={urllib.parse.quote(page['next_cursor'])}"
+        return items
+
+    for number in range(4):
+        equal(cell.take(lock=f"{cell.prefix}{number}").release(), "released")
+    holder = cell.take()
+    equal(listed("state=held"), [(cell.lock, holder.owner)])
+    holder, _ = cell.take(lock=cell.other_lock), cell.queue(lock=cell.other_lock)
+    equal(listed("state=contended"), [(cell.other_lock, holder.owner)])
+
+
 @promise("why")
 def why(cell):
     holder, waiter = cell.take(), cell.queue()

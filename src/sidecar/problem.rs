@@ -24,21 +24,26 @@ const CLOSED_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The text of a deadlock names this many of its waits.
 const DETAIL_EDGES_MAX: usize = 8;
 
+/// What to do if a block asks for a lock that it holds.
+const REENTRANT_ADVICE: &str = "the caller itself holds the lock; to take it again in a nested block, give both calls the same mode and the option `reentrant`";
+
 impl From<ClaimError> for Problem {
     fn from(error: ClaimError) -> Self {
         match error {
             ClaimError::Held(contention) => {
                 let (lock, holder) = (&contention.lock, held_by(&contention));
                 let by = holder.map_or(String::new(), |it| format!(" by {it}"));
-                let detail = format!("lock {lock:?} is held{by}; try again later or wait for it");
+                let advice = contention_advice(&contention, "try again later or wait for it");
+                let detail = format!("lock {lock:?} is held{by}; {advice}");
                 contention_problem(ProblemCode::LockHeld, detail, &contention)
             }
             ClaimError::WaitTimeout { waited, contention } => {
                 let (lock, time) = (&contention.lock, HumanDuration(waited));
                 let cause = held_by(&contention)
                     .map_or(String::new(), |it| format!(": it is held by {it}"));
+                let advice = contention_advice(&contention, "try again");
                 let detail =
-                    format!("lock {lock:?} was not granted within {time}{cause}; try again");
+                    format!("lock {lock:?} was not granted within {time}{cause}; {advice}");
                 contention_problem(ProblemCode::WaitTimeout, detail, &contention)
                     .with_extension("waited_ms", millis(waited))
             }
@@ -310,9 +315,14 @@ fn deadlock_problem(cycle: &[WaitEdge]) -> Problem {
         true => format!("{} claims", cycle.len()),
         false => format!("more than {} claims", cycle.len()),
     };
-    let mut detail = format!(
-        "{claims} would wait for each other forever; release all locks that you hold and start over"
-    );
+    let mut detail = match cycle {
+        [edge] if is_complete && edge.blocker_holds => {
+            format!("the claim would wait forever: {REENTRANT_ADVICE}")
+        }
+        _ => format!(
+            "{claims} would wait for each other forever; release all locks that you hold and start over"
+        ),
+    };
     for edge in cycle.iter().take(DETAIL_EDGES_MAX) {
         let (waiter, blocker) = (party(&edge.waiter), party(&edge.blocker));
         let relation = if edge.blocker_holds {
@@ -349,6 +359,13 @@ fn held_by(contention: &LockContention) -> Option<String> {
         true => format!("{} ({})", info.owner, party(holder)),
         false => party(holder),
     })
+}
+
+fn contention_advice(contention: &LockContention, otherwise: &'static str) -> &'static str {
+    match contention.is_own_lock {
+        true => REENTRANT_ADVICE,
+        false => otherwise,
+    }
 }
 
 fn contention_problem(code: ProblemCode, detail: String, contention: &LockContention) -> Problem {
@@ -446,6 +463,7 @@ mod tests {
                 waiters: 0,
                 retry_after: RETRY_AFTER,
                 policy: None,
+                is_own_lock: false,
             };
             let held = Problem::from(ClaimError::Held(contention.clone()));
             assert_eq!(
@@ -467,6 +485,7 @@ mod tests {
             waiters: 1,
             retry_after: Duration::from_secs(1),
             policy: None,
+            is_own_lock: false,
         };
         let waited = Duration::from_nanos(502_140_499);
         let problem = Problem::from(ClaimError::WaitTimeout { waited, contention });

@@ -29,6 +29,19 @@ impl Claims {
         self.touch(key, |claim| claim.callers.push(caller));
     }
 
+    /// See [`Claim::outer_claim`].
+    pub fn set_outer_claim(&mut self, key: ClaimKey, outer: Option<ClaimKey>) {
+        if outer.is_some() {
+            self.touch(key, |claim| claim.outer_claim = outer);
+        }
+    }
+
+    /// False if a wait for this outer claim was reported before.
+    pub fn mark_self_wait_reported(&mut self, outer: ClaimKey) -> bool {
+        let mark = |claim: &mut Claim| std::mem::replace(&mut claim.is_self_wait_reported, true);
+        self.touch(outer, mark) == Some(false)
+    }
+
     /// The request of a live claim was repeated.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::lease::ClaimLease;
 use super::withdrawal::Withdrawal;
-use crate::ids::{CallerId, LocalLockId};
+use crate::ids::{CallerId, ClaimKey, LocalLockId};
 use crate::service::{
     ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
 };
@@ -76,6 +76,10 @@ pub struct Claim {
     pub delegation_seq: Option<Seq>,
     /// The return of a delegation that the end of this claim caused.
     pub return_seq: Option<Seq>,
+    /// The claim of an enclosing block that held the same exclusive lock when this claim was requested.
+    pub outer_claim: Option<ClaimKey>,
+    /// Whether the cluster was told that a nested block has waited for this claim.
+    pub is_self_wait_reported: bool,
     /// Events of the cluster up to this revision are old.
     pub last_revision: Revision,
     /// The cluster has applied the request, but did not list the claim when a stream attached. So the reply that is
@@ -258,6 +262,8 @@ impl Claim {
             granted_locally: false,
             delegation_seq: None,
             return_seq: None,
+            outer_claim: None,
+            is_self_wait_reported: false,
             last_revision: Revision(0),
             missing_in_snapshot: false,
             requested_queueing: false,

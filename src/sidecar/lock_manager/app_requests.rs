@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::claim_lookup::repeat_answer;
 use super::cluster_calls::get_request;
 use super::responses::{AwaitedReply, CallerResponse, ClaimResult, Completion, ReleaseResult};
+use super::self_waits::same_exclusive_lock;
 use super::state::LockManager;
 use crate::claims::access::Repeat;
 use crate::claims::claim::{Claim, ClaimOutcome, ClaimPhase, WaitingCaller};
@@ -21,7 +22,7 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryUse, Priority};
 use sidelock_table::apply::policy::WAITERS_MAX;
-use sidelock_table::claim::{EndCause, Mode};
+use sidelock_table::claim::EndCause;
 use sidelock_table::id::{ClaimId, Seq};
 
 /// Live claims of a sidecar, also without a memory budget. The limit is far above what one pod uses.
@@ -249,6 +250,15 @@ impl LockManager {
         mut request: ClaimRequest,
         trace: TraceContext,
     ) -> Completion<ClaimResult> {
+        let outer_claim = self.find_outer_claim(&request);
+        if let Some(outer) = outer_claim.filter(|_| request.waits_forever()) {
+            let info = request.claim_info(&id, &trace.linkable_id());
+            if let Some(edge) = self.self_wait_edge(outer, &request, info) {
+                self.report_self_wait(now, outer, &edge);
+                self.process_local_locks(now);
+                return Completion::Ready(Err(ClaimError::Deadlock(vec![edge])));
+            }
+        }
         if request.has_implicit_owner() && !self.suits_implicit_owner(&request) {
             request.owner = None;
         }
@@ -275,6 +285,7 @@ impl LockManager {
         let caller = self.new_waiting_caller(now, &request);
         let key = self.claims.insert(Claim::new(id, request, trace, now));
         self.claims.add_caller(key, caller);
+        self.claims.set_outer_claim(key, outer_claim);
         // The wait of an owner with other claims may close a deadlock, which only the cluster can find.
         let is_deferred = !owner_has_claims && self.defer_if_surplus(now, key);
         if is_local && !is_deferred {
@@ -287,16 +298,13 @@ impl LockManager {
         Completion::Pending(caller.id)
     }
 
-    /// A claim that outlives its block of code would cause false deadlocks. And a thread that asks again for an exclusive
-    /// lock that it holds expects the same answer as everybody else.
+    /// A claim that outlives its block of code would cause false deadlocks. For a second claim on an exclusive lock, see
+    /// [`super::self_waits`].
     fn suits_implicit_owner(&self, request: &ClaimRequest) -> bool {
-        let mut held = self
-            .claims
-            .of_owner(request)
-            .flat_map(|claim| &claim.request.locks);
+        let mut others = self.claims.of_owner(request);
         !request.is_durable
             && request.min_hold.is_zero()
-            && !held.any(|held| held.mode == Mode::Exclusive && request.locks.contains(held))
+            && others.all(|other| same_exclusive_lock(other, request).is_none())
     }
 
     /// Adds a new claim to the queue of its lock here. If the lock is free, the result is ready at once.
@@ -329,6 +337,9 @@ impl LockManager {
         let caller = self.new_waiting_caller(now, request);
         match self.claims.repeat(now, key, request, caller) {
             Ok(Repeat::Waits) => {
+                // The state directory does not keep the outer claim.
+                let outer_claim = self.find_outer_claim(request);
+                self.claims.set_outer_claim(key, outer_claim);
                 // A caller that does not want to wait gets its response at once.
                 self.handle_claim_timeouts(now, key);
                 self.process_local_locks(now);

@@ -144,7 +144,10 @@ impl LockManager {
             return self.request_claim(now, key);
         }
         let reason = ClaimReason::of(&refusal);
-        let error = self.refusal_error(refusal);
+        let mut error = self.refusal_error(refusal);
+        if let ClaimError::Held(contention) = &mut error {
+            contention.is_own_lock = self.waits_for_itself(key);
+        }
         self.respond_to_claim_callers(key, &Err(error));
         let how = EndOptions {
             state: ClaimState::Cancelled,
@@ -242,6 +245,9 @@ impl LockManager {
         };
         self.end_claim(now, key, how);
         self.respond_claim_ended(now, key);
+        if reason == ClaimReason::WaitTimeout {
+            self.report_timed_out_self_wait(now, key);
+        }
     }
 
     /// Cancels a claim for which nobody waits any more.

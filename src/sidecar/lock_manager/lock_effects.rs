@@ -63,6 +63,7 @@ impl LockManager {
             waiters: waiter.waiter_count.saturating_sub(1),
             retry_after: self.retry_estimator.for_held_lock(waiter.waiter_count),
             policy: None,
+            is_own_lock: self.waits_for_itself(waiter.key),
         }));
         self.refuse_claim(now, waiter.key, &refused);
     }

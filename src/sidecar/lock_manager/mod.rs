@@ -22,6 +22,7 @@ pub mod records;
 mod refusals;
 pub mod responses;
 pub mod retry_estimator;
+mod self_waits;
 mod silent_drain;
 pub mod state;
 pub mod status;

@@ -26,6 +26,7 @@ pub(super) fn refusal_error(
             waiters: waiter_count,
             retry_after: retry_after(waiter_count),
             policy: None,
+            is_own_lock: false,
         }),
         Refusal::LockDelay { lock, delay_ms } => ClaimError::LockDelay {
             lock: name_prefix.strip(&lock),

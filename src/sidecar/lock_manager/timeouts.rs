@@ -184,6 +184,7 @@ impl LockManager {
                 waiters,
                 retry_after: self.retry_estimator.for_held_lock(waiters),
                 policy: None,
+                is_own_lock: self.waits_for_itself(key),
             },
         }
     }

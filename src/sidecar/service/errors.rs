@@ -177,6 +177,8 @@ pub struct LockContention {
     pub retry_after: Duration,
     /// The policy of the lock, which tells people whom to ask.
     pub policy: Option<Arc<PolicyNote>>,
+    /// Whether a block around the caller holds one of the claim's locks.
+    pub is_own_lock: bool,
 }
 
 /// What a policy says to those who wait for a lock.

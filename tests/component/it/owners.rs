@@ -1,10 +1,11 @@
 //! Owners as people type them, and owners that client packages derive from threads.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::claims::{get, put};
+use crate::claims::{delete, get, put, until_state};
 use crate::client_streams::take;
-use crate::support::Cluster;
+use crate::delegated_lists::take_locally;
+use crate::support::{Cluster, Served};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_is_any_text_or_null() {
@@ -68,6 +69,71 @@ async fn an_implicit_owner_may_wait_for_its_own_lock() {
     let body = json!({"lock": "a", "implicit_owner": "t", "ttl_ms": 600_000, "queue": true});
     take(&served, "outer", body.clone()).await;
     assert_eq!(put(&served, "inner", body).await.status, 202);
+    assert_eq!(delete(&served, "outer").await.status, 204);
+    until_state(&served, "inner", "granted").await;
+    assert_eq!(deadlocks_on(&served, "a").await, 0);
+}
+
+async fn deadlocks_on(served: &Served, lock: &str) -> usize {
+    let list = get(served, "/v1/deadlocks?consistency=linearizable").await;
+    let items = list["items"].as_array().unwrap().iter();
+    items.filter(|it| it["edges"][0]["lock"] == lock).count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_fails_on_its_own_lock_is_reported_and_told_of_reentrant() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let waits = [
+        ("wait_ms", json!(0), "lock-held", 0),
+        ("wait_ms", json!(300), "wait-timeout", 1),
+        ("wait_forever", json!(true), "deadlock", 1),
+    ];
+    for kind in ["session", "delegated", "durable"] {
+        for (field, wait, code, reports) in &waits {
+            let lock = format!("{kind}-{code}");
+            let mut body = json!({"lock": lock, "implicit_owner": lock, "ttl_ms": 600_000});
+            let outer = match kind {
+                "delegated" => take_locally(&served, &body).await,
+                _ => put(&served, &lock, body.clone()).await.json(),
+            };
+            (body[field], body["durable"]) = (wait.clone(), json!(kind == "durable"));
+            for attempt in 0..2 {
+                let inner = put(&served, &format!("inner-{lock}-{attempt}"), body.clone()).await;
+                let detail = inner.problem(409, code)["detail"].to_string();
+                assert!(detail.contains("`reentrant`"), "{lock}: {detail}");
+                assert_eq!(deadlocks_on(&served, &lock).await, *reports, "{lock}");
+            }
+            let view = get(&served, &format!("/v1/locks/{lock}")).await;
+            assert_eq!(view["holders"][0]["claim_id"], outer["claim_id"], "{lock}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_for_a_lock_that_somebody_else_may_release_is_not_reported() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let holders: [(&str, Value); 3] = [
+        ("other-thread", json!({"implicit_owner": "other"})),
+        ("handed-on", json!({})),
+        (
+            "outlives-block",
+            json!({"implicit_owner": "t", "durable": true}),
+        ),
+    ];
+    for (lock, mut holder) in holders {
+        (holder["lock"], holder["ttl_ms"]) = (json!(lock), json!(600_000));
+        take(&served, lock, holder).await;
+        let body = json!({"lock": lock, "implicit_owner": "t", "wait_ms": 300});
+        let timeout = put(&served, &format!("{lock}-1"), body).await;
+        let detail = timeout.problem(409, "wait-timeout")["detail"].to_string();
+        assert!(!detail.contains("reentrant"), "{detail}");
+        let body =
+            json!({"lock": lock, "implicit_owner": "t", "wait_forever": true, "queue": true});
+        assert_eq!(put(&served, &format!("{lock}-2"), body).await.status, 202);
+        assert_eq!(deadlocks_on(&served, lock).await, 0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

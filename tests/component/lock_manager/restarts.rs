@@ -1,10 +1,11 @@
 //! Rules for restarted processes whose breach the simulation finds only in one of several hundred seeds.
 
 use sidelock_sidecar::recovery::record::SavedState;
-use sidelock_table::id::Seq;
+use sidelock_sidecar::service::{ClaimError, ClaimRequest};
+use sidelock_table::id::{OwnerId, Seq};
 
 use crate::claim_ids::{restarted, with_state_dir};
-use crate::test_bench::{id, queueing};
+use crate::test_bench::{id, queueing, waiting};
 
 #[test]
 fn each_process_opens_the_session_with_a_greater_generation() {
@@ -43,4 +44,31 @@ fn the_number_of_a_request_that_was_never_applied_leaves_the_state_file() {
         saved.apply(record);
     }
     assert_eq!(saved.claims[&id("c")].seq, None);
+}
+
+#[test]
+fn a_block_that_waits_for_itself_is_still_reported_after_a_restart() {
+    let owner = OwnerId::implicit(&id("thread")).unwrap();
+    let request = ClaimRequest {
+        owner: Some(owner.clone()),
+        is_resumable: true,
+        ..waiting("a", 500)
+    };
+    let mut first = with_state_dir();
+    first.claim_later("outer", request.clone());
+    let outer = first.grant(7);
+    first.claim_later("inner", request.clone());
+    let inner = first.enqueue();
+
+    let mut second = restarted(&first);
+    second.connect();
+    second.attach_after(&[(outer.0, &[7]), (inner.0, &[])], inner);
+    second.acknowledge();
+    let caller = second.claim_later("inner", request);
+    second.pass_renewed(1_500);
+    let Err(ClaimError::WaitTimeout { contention, .. }) = second.claim_result(caller) else {
+        panic!("the wait has not timed out");
+    };
+    assert!(contention.is_own_lock);
+    assert_eq!(second.last_acquire().1.info.owner, owner);
 }

@@ -2,6 +2,7 @@
 
 import itertools
 import time
+import uuid
 
 from cell import becomes, promise
 from deployment import CLAIMS_MAX, TTL_MS, WAITERS_MAX, eventually
@@ -15,7 +16,7 @@ from differences import (
     NOTHING_TO_WAIT_FOR,
     RELEASE_WAITS,
 )
-from kinds import DurableClaim, HttpClaim, RedisLock, equal
+from kinds import DelegatedClaim, DurableClaim, HttpClaim, RedisLock, equal
 from pykit import lock_path
 
 ARRIVAL_GAP = 0.06  # seconds; the order is promised for claims that arrive more than 50 ms apart
@@ -250,6 +251,24 @@ def deadlock(cell):
     equal({edge["lock"] for edge in younger.answer["cycle"]}, {one.lock, two.lock})
     assert two.owner in str(cell.a.read("/v1/deadlocks")["items"]), "the deadlock is not listed"
     cell.pass_on(two, older)
+
+
+@promise("nested block")
+def nested_block(cell):
+    """A durable claim or a Redis lock outlives its block, so the outer claim is a session claim for these kinds."""
+    waits = [(cell.lock, {"wait_ms": 300}, "wait-timeout")]
+    if not cell.deployment.has_policy:  # the policy limits every wait
+        waits.append((cell.other_lock, {"wait_ms": None, "wait_forever": True}, "deadlock"))
+    for lock, wait, code in waits:
+        block = {"owner": None, "implicit_owner": uuid.uuid4().hex}
+        outer = (DelegatedClaim if cell.kind == "delegated" else HttpClaim)(cell.a, lock, **block).take()
+        inner = cell.waiter(lock=lock, **block, **wait)
+        equal(inner.request(), code)
+        assert "`reentrant`" in inner.answer["detail"], inner.answer
+        listed = [it for it in cell.a.read("/v1/deadlocks")["items"] if it["edges"][0]["lock"] == lock]
+        equal([it["edges"][0]["blocker"]["claim_id"] for it in listed], [outer.id])
+        equal(inner.id in str(listed), cell.kind != "durable")
+        equal(outer.release(), "released")
 
 
 @waiting_promise("large deadlock")

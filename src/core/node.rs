@@ -26,6 +26,7 @@ use super::membership::local_node::LocalNode;
 use super::membership::peer_client::PeerClient;
 pub use super::node_config::{Config, StartError};
 use super::node_config::{check_peers, check_plaintext, local_node_config};
+use super::raft::group::RaftGroup;
 use super::raft::peer_channels::PeerChannels;
 use super::runtimes::{self, NodeThreads};
 use super::settings::known::KnownSettings;
@@ -180,6 +181,11 @@ impl CoreNode {
     /// The address for operators.
     pub fn http_addr(&self) -> SocketAddr {
         self.http_address
+    }
+
+    /// `None` while this node belongs to no cluster.
+    pub fn group(&self) -> Option<RaftGroup> {
+        self.local_node.group()
     }
 
     /// Whether a write or an fsync has failed. The node has then stopped, or is about to.

@@ -145,6 +145,8 @@ mutants! {
     UsedSlotGivenAway by "rules a_slot_in_use_is_not_given_away",
     /// A cluster opens a slot at an epoch that it has seen before.
     SlotOpenedTwice by "rules a_slot_opens_only_at_a_greater_epoch",
+    /// An operator gets the handover of another operator's move.
+    ForeignHandoverReturned by "rules a_move_gets_no_handover_for_another_destination",
     /// The next cluster of a slot continues with its own tokens.
     MovedTokensRepeat by "rules tokens_increase_across_moves",
     /// A cluster grants locks of slots that it has given away.

@@ -170,6 +170,7 @@ async fn give_slot_away(
         let text = format!("`max_closed_ms` must be at most {CLOSED_MS_MAX}");
         return Err(Problem::invalid(text));
     }
+    let to = body.to.clone();
     propose(&admin, body.into_close(slot))
         .await?
         .map_err(fleet_problem)?;
@@ -182,6 +183,7 @@ async fn give_slot_away(
         let attempt = tokio::spawn(try_to_give_away(Arc::clone(&admin), operator.clone(), slot));
         match attempt.await.map_err(task_ended)?? {
             Ok(FleetReply::GivenAway(handover)) => {
+                handover.check_destination(&to).map_err(fleet_problem)?;
                 let body = GiveAwayResult::GivenAway(HandoverBody::from(&handover));
                 return Ok(json_response(OK, &body));
             }

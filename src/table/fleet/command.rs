@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::hash_slot::HashSlot;
 use super::last_values::LastValue;
 use crate::id::Revision;
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// Needs [`crate::version::Feature::Fleets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +29,8 @@ pub enum FleetCommand {
         /// See [`super::placement::SlotState::Closing`].
         since: Revision,
     },
-    /// Gives a closed slot away if nothing in it is in use. A repeated command returns the first answer.
+    /// Gives a closed slot away if nothing in it is in use. A repeated command returns the first answer. The slot may have
+    /// been closed anew since the proposer has closed it: see [`Handover::check_destination`].
     GiveAway { slot: HashSlot },
     /// Opens a slot that another cluster has given away, or pins one that is open at the same epoch.
     Open(OpenSlot),
@@ -107,6 +109,23 @@ pub struct Handover {
     pub refused_claims: u64,
     /// See [`OpenSlot::last_values`].
     pub last_values: Vec<LastValue>,
+}
+
+impl Handover {
+    /// Whether the operator who asked for a move to `to` may have this handover. The command line of 0.4.0 and earlier opens the
+    /// slot at `to`, whichever cluster the handover names.
+    ///
+    /// # Errors
+    /// The slot has opened again meanwhile, and another operator has closed it for another destination.
+    pub fn check_destination(&self, to: &str) -> Result<(), FleetError> {
+        if *self.owner.cluster == *to || mutants::is_active(Mutant::ForeignHandoverReturned) {
+            return Ok(());
+        }
+        Err(FleetError::Moving {
+            slot: self.owner.slot,
+            to: self.owner.cluster.clone(),
+        })
+    }
 }
 
 /// Why a command about the fleet was refused. Nothing has changed.

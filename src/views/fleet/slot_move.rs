@@ -38,6 +38,8 @@ pub enum MoveError {
     NotReached(String),
     /// This cluster owns the slot, but nobody has a handover for it: the cluster must rejoin after its restore.
     Restored(String),
+    /// Another operator has moved the slot meanwhile, as described.
+    Overtaken(Move),
 }
 
 /// The next action that brings a slot to a chosen cluster.
@@ -166,6 +168,11 @@ impl GiveAwayStep {
             }
         };
         let Move { slot, from, to } = self.planned;
+        // Nodes of 0.4.0 and earlier also respond with the handover of another move.
+        if handover.cluster != to {
+            let to = handover.cluster;
+            return Err(MoveError::Overtaken(Move { slot, from, to }));
+        }
         let is_refused = fleet
             .get(&to)
             .is_some_and(|next| refuses_slot(next, slot, handover.epoch));

@@ -294,6 +294,19 @@ fn a_slot_that_is_closed_for_too_long_opens_again() {
 }
 
 #[test]
+fn a_move_gets_no_handover_for_another_destination() {
+    let [mut one, _] = fleet_of_two();
+    one.fleet(close(500)).expect("closed");
+    let handover = one.give_away().expect("not in use");
+    assert_eq!(handover.check_destination("two"), Ok(()));
+    let (slot, to) = (slot(), "two".into());
+    assert_eq!(
+        handover.check_destination("three"),
+        Err(FleetError::Moving { slot, to })
+    );
+}
+
+#[test]
 fn a_slot_opens_only_at_a_greater_epoch() {
     let [mut one, mut two] = fleet_of_two();
     one.fleet(close(500)).expect("closed");

@@ -2,6 +2,7 @@
 
 mod differential;
 mod routing;
+mod two_moves;
 
 use std::process::{Command, Output};
 use std::sync::Arc;

@@ -101,6 +101,14 @@ fn a_fleet_under_faults_keeps_every_guarantee() {
     }
 }
 
+/// The seed has found a delayed `GiveAway` that got the handover of a later move to another cluster.
+#[test]
+fn two_moves_of_one_slot_open_it_in_one_cluster() {
+    if let Err(output) = run_in_new_process("one_fleet_seed", 770_006) {
+        panic!("{output}");
+    }
+}
+
 #[test]
 fn a_connected_majority_grants_whatever_the_others_do() {
     let seeds = number_from_env("SIDELOCK_LIVENESS_SEEDS", LIVENESS_SEEDS);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use rustix::process::Signal;
 use sidelock_core::node::{Config, CoreNode};
+use sidelock_core::raft::group::RaftGroup;
 use sidelock_platform::clock::{BootClock, SharedClock};
 use sidelock_tls::credentials::Credentials;
 use tokio::runtime::Handle;
@@ -184,6 +185,13 @@ impl TestCluster {
             (node.place.grpc, node.place.http) = (started.grpc_addr(), started.http_addr());
             node.in_process = Some(started);
         })
+    }
+
+    /// The Raft group of a node in this process.
+    pub fn group(&self, node_id: u16) -> RaftGroup {
+        let node = self.node(node_id).in_process.as_ref();
+        let group = node.expect("the node runs in this process").group();
+        group.expect("the node belongs to a cluster")
     }
 
     /// Stops a node in this process in order.

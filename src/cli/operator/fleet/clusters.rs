@@ -19,7 +19,7 @@ use crate::views::cluster::ClusterStatusBody;
 use crate::views::fleet::body::{ClusterBody, FleetBody};
 use crate::views::fleet::moves::GiveAwayResult;
 use crate::views::fleet::requests::{FleetChange, GiveAwayBody};
-use crate::views::fleet::slot_move::MoveError;
+use crate::views::fleet::slot_move::{Move, MoveError};
 use crate::views::fleet::survey::FleetSurvey;
 
 /// How long a request is repeated while a cluster elects a leader.
@@ -247,6 +247,12 @@ impl Clusters {
             }
             MoveError::NotReached(name) => self.not_reached(&name),
             MoveError::Restored(name) => Failure::new(exit::FAILED, restored_hint(&name)),
+            MoveError::Overtaken(Move { slot, to, .. }) => Failure::new(
+                exit::FAILED,
+                format_args!(
+                    "another operator has moved slot {slot} to cluster {to} meanwhile: run the command again"
+                ),
+            ),
         }
     }
 

@@ -7,7 +7,7 @@ use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::id::Revision;
 use sidelock::views::fleet::body::{ClusterBody, FleetBody, SlotRange};
 use sidelock::views::fleet::membership::{Rejoin, Standing, updates};
-use sidelock::views::fleet::moves::GiveAwayResult;
+use sidelock::views::fleet::moves::{GiveAwayResult, HandoverBody};
 use sidelock::views::fleet::owners::Owner;
 use sidelock::views::fleet::requests::FleetChange;
 use sidelock::views::fleet::slot_move::{GiveAwayStep, MoveOutcome, Pinning, SlotAction, SlotMove};
@@ -112,7 +112,13 @@ impl Operator {
             let give_away = FleetCommand::GiveAway { slot };
             match self.network.ask(from, &give_away).await?.0 {
                 Ok(FleetReply::GivenAway(handover)) => {
-                    return Some(GiveAwayResult::GivenAway((&handover).into()));
+                    let to = step.request().to;
+                    handover.check_destination(&to).ok()?;
+                    // Like the command line of 0.4.0, the operator relies on the node, and ignores the name in the handover.
+                    return Some(GiveAwayResult::GivenAway(HandoverBody {
+                        cluster: to,
+                        ..(&handover).into()
+                    }));
                 }
                 Err(FleetError::InUse(_)) => self.network.pause(SLOT_POLL_INTERVAL_US).await,
                 Err(FleetError::NotClosed(_)) => {

@@ -1,11 +1,11 @@
 //! Several restores in a row, while a sidecar goes on.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use tempfile::NamedTempFile;
 
-use super::operator::{fleet, single_node, succeed};
+use super::operator::{fleet, run, single_node, succeed};
 
 pub fn backup(cluster: &TestCluster) -> NamedTempFile {
     let file = NamedTempFile::new().expect("a valid value");
@@ -103,6 +103,69 @@ async fn tokens_rise_across_restores_in_a_fleet() {
         succeed(&main, 1, &["fleet", "add", &format!("eu={}", eu.http(1))]);
         assert_token_rises(&pod, &mut newest).await;
     }
+}
+
+/// The policies, and the prefixes of the closures without the quarantine.
+async fn rules(cluster: &TestCluster) -> (Value, Vec<Value>) {
+    let list = async |kind: &str| {
+        let path = format!("/v1/{kind}?consistency=linearizable");
+        let (_, page) = cluster.get(1, &path).await.expect("it answers");
+        page["items"].as_array().expect("a list").clone()
+    };
+    let closures = list("closures").await.into_iter();
+    let prefixes = closures.map(|it| it["prefix"].clone());
+    let prefixes = prefixes.filter(|it| it != "").collect();
+    (list("policies").await.into(), prefixes)
+}
+
+#[tokio::test]
+async fn each_of_two_restored_clusters_gets_the_rules_of_the_fleet() {
+    let ((main, mut eu), mut us) = tokio::join!(fleet(), single_node());
+    let addresses = [format!("eu={}", eu.http(1)), format!("us={}", us.http(1))];
+    succeed(&main, 1, &["fleet", "add", &addresses[1]]);
+    let limit = async |prefix: &str, ms: u32| {
+        let path = format!("/v1/policies/{prefix}");
+        main.put(1, &path, &json!({ "max_wait_ms": ms })).await;
+    };
+    limit("changed", 1_000).await;
+    let files = [backup(&eu), backup(&us)];
+    // The backup of `us` does not know that it has a slot.
+    succeed(&main, 1, &["fleet", "move", "{us}", "--to", "us"]);
+    limit("changed", 2_000).await;
+    limit("new", 3_000).await;
+    succeed(&main, 1, &["locks", "close", "db/", "--reason", "repair"]);
+    let expected = rules(&main).await;
+    assert_eq!(expected.1, ["db/"]);
+    restore(&mut eu, &files[0], &[]).await;
+    restore(&mut us, &files[1], &[]).await;
+
+    let reminder = "cluster us was restored from a backup";
+    let report = succeed(&main, 1, &["fleet", "add", &addresses[0]]);
+    assert_eq!(rules(&eu).await, expected);
+    assert!(report.contains(reminder), "{report}");
+    let (code, report) = run(&main, 1, &["fleet", "move", "{us}", "--to", "us"]);
+    assert!(code == Some(1) && report.contains(reminder), "{report}");
+
+    let report = succeed(&main, 1, &["fleet", "add", &addresses[1]]);
+    assert_eq!(rules(&us).await, expected);
+    assert!(report.contains("us is back, with 1 slots"), "{report}");
+    assert!(!report.contains("warning"), "{report}");
+}
+
+#[tokio::test]
+async fn a_fleet_whose_clusters_were_all_restored_gets_the_rules_of_both_backups() {
+    let (mut main, mut eu) = fleet().await;
+    let older = backup(&main);
+    let policy = json!({ "max_wait_ms": 1_000 });
+    main.put(1, "/v1/policies/new", &policy).await;
+    let (newer, expected) = (backup(&eu), rules(&eu).await);
+    restore(&mut main, &older, &[]).await;
+    restore(&mut eu, &newer, &[]).await;
+    assert_ne!(rules(&main).await, expected);
+    succeed(&main, 1, &["fleet", "add", &format!("eu={}", eu.http(1))]);
+    succeed(&eu, 1, &["fleet", "add", &format!("main={}", main.http(1))]);
+    assert_eq!(rules(&main).await, expected);
+    assert_eq!(rules(&eu).await, expected);
 }
 
 #[tokio::test]

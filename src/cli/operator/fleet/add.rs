@@ -1,6 +1,6 @@
 //! `sidelock fleet add`: a new cluster joins, or a restored one comes back. Repeating it renews what the clusters know of each other.
 
-use super::clusters::{Cluster, ClusterClient, Clusters, ONLY_CLUSTER};
+use super::clusters::{Cluster, ClusterClient, Clusters, ONLY_CLUSTER, restored_hint};
 use super::options::NamedCluster;
 use super::rules;
 use crate::cli::exit::{self, CommandResult, Failure};
@@ -25,7 +25,18 @@ pub async fn run(
     let mut others = load_others(core, &new.name, &added.body).await?;
     name_first_cluster(&mut others, own_name, &new.name)?;
     let mut list = others.survey().newest_list();
-    for (name, cluster) in others.reached.iter().chain([(&new.name, &added)]) {
+    // Their former ids stay in the list: that marks them as restored until they are added themselves.
+    let not_back: Vec<String> = others
+        .survey()
+        .restored()
+        .into_iter()
+        .map(Into::into)
+        .collect();
+    let members = others
+        .reached
+        .iter()
+        .filter(|(name, _)| !not_back.contains(name));
+    for (name, cluster) in members.chain([(&new.name, &added)]) {
         let described = cluster.client.describe(&cluster.body).await?;
         list.clusters.insert(name.clone(), described);
     }
@@ -36,6 +47,9 @@ pub async fn run(
     // A cluster that has granted locks is refused below, and must keep its rules.
     if has_old_rules || !is_member && added.body.last_token == 0 {
         rules::copy(&others, &new.name, &added.client).await?;
+    }
+    for name in &not_back {
+        print::note(&format!("warning: {}", restored_hint(name)));
     }
     if is_restored {
         return bring_back(core, &new.name, added, &others, &list).await;

@@ -114,11 +114,18 @@ pub async fn check_moves(clusters: &Clusters, planned: &[Move]) -> Result<(), Fa
 }
 
 /// Gives a cluster the rules on which the others agree, before it serves locks. It deletes none, and overwrites none that is
-/// in dispute: only the operator knows which cluster is right.
+/// in dispute: only the operator knows which cluster is right. A restored cluster that is not back yet has the rules of its backup,
+/// so it counts only if all others are in that state.
 pub async fn copy(others: &Clusters, name: &str, new: &ClusterClient) -> Result<(), Failure> {
     let mut all = Vec::new();
     for (other, rules) in load_all(others).await {
         all.push((other, rules?));
+    }
+    let survey = others.survey();
+    let not_back = survey.restored();
+    let is_current = |(other, _): &(String, Rules)| !not_back.contains(&other.as_str());
+    if all.iter().any(is_current) {
+        all.retain(is_current);
     }
     let mut own = Rules::load(new).await?;
     for (key, rule) in all.iter().take(1).flat_map(|(_, rules)| &rules.0) {

@@ -475,9 +475,7 @@ impl Table {
     /// The reverse of [`Self::remove_claim`].
     pub(crate) fn add_claim(&mut self, claim_ref: ClaimRef, claim: Box<ClaimRecord>) {
         let entry = owner_claim(claim_ref, &claim);
-        for quota in &claim.quotas {
-            *self.claim_counts.entry(quota.clone()).or_default() += 1;
-        }
+        self.claim_counts.add(&claim.quotas);
         let bytes = self.usage.add_claim(claim_ref, &claim);
         self.count_unstored(bytes);
         let is_new = self.claims.insert(claim_ref, claim).is_none();
@@ -492,14 +490,7 @@ impl Table {
         self.dirty_keys.record_removal(StoredKey::Claim(claim_ref));
         self.remove_owner_claim(&owner_claim(claim_ref, &claim));
         self.usage.remove_claim(claim_ref, &claim);
-        for quota in &claim.quotas {
-            if let Some(count) = self.claim_counts.get_mut(quota) {
-                *count -= 1;
-                if *count == 0 {
-                    self.claim_counts.remove(quota);
-                }
-            }
-        }
+        self.claim_counts.remove(&claim.quotas);
         if matches!(claim.stage, ClaimStage::Waiting { .. }) {
             self.waiting_claims.remove(&claim_ref);
         }

@@ -221,24 +221,25 @@ impl Table {
             let text = "this lock needs the consent of others, so only a durable claim can take it";
             return Some(Refusal::Invalid(text.into()));
         }
-        let quota = self.quotas_of(claim_ref, &acquire.locks);
-        let is_full = |key: &&QuotaKey| {
-            let claims_max = self.policies.get(&key.1).and_then(|it| it.claims_max);
-            self.claim_counts.get(*key).copied().unwrap_or(0) >= claims_max.unwrap_or(u32::MAX)
-        };
-        if let Some((_, prefix)) = quota.iter().find(is_full)
-            && !mutants::is_active(Mutant::QuotaIgnored)
-        {
-            let claims_max = self.policies.get(prefix).and_then(|it| it.claims_max);
-            return Some(Refusal::TooManyClaims {
-                claims_max: claims_max.unwrap_or(0),
-                policy_prefix: prefix.clone(),
-            });
+        if let Some(refusal) = self.claims_max_refusal(&self.quotas_of(claim_ref, &acquire.locks)) {
+            return Some(refusal);
         }
         self.order_refusal(
             (claim_ref.session, acquire.info.owner.clone()),
             &acquire.locks,
         )
+    }
+
+    /// The first of these limits that has no room for another claim.
+    pub(crate) fn claims_max_refusal(&self, quotas: &[QuotaKey]) -> Option<Refusal> {
+        quotas.iter().find_map(|quota @ (_, prefix)| {
+            let claims_max = self.policies.get(prefix)?.claims_max?;
+            let is_full = self.claim_counts.get(quota) >= claims_max;
+            (is_full && !mutants::is_active(Mutant::QuotaIgnored)).then(|| Refusal::TooManyClaims {
+                claims_max,
+                policy_prefix: prefix.clone(),
+            })
+        })
     }
 
     /// The limits of claims for which a claim over these locks counts.

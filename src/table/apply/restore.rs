@@ -107,7 +107,9 @@ impl Table {
         if mutants::is_active(Mutant::OldSessionRestored) {
             return;
         }
-        self.pending_consents.clear();
+        for pending in std::mem::take(&mut self.pending_consents).values() {
+            self.claim_counts.remove(&pending.quotas());
+        }
         self.sessions_by_key.clear();
         // All at once, so that the end of one session grants nothing to another.
         self.ended_sessions = self.sessions.keys().copied().collect();

@@ -57,6 +57,13 @@ impl Table {
         (id, take): (&TeamClaimId, &Take),
         rule: ConsentRule,
     ) -> DurableReply {
+        let quotas = match self.has(Feature::CountedConsents) {
+            true => self.quotas_of(claim, &take.acquire.locks),
+            false => Vec::new(),
+        };
+        if let Some(refusal) = self.claims_max_refusal(&quotas) {
+            return DurableReply::Refused(refusal);
+        }
         let own = self.pending_consents().filter(|it| it.team == id.team);
         let (own, total) = (own.count() as u64, self.pending_consents.len() as u64);
         if room(CONSENTS_MAX.into(), own, total) == 0 {
@@ -68,6 +75,7 @@ impl Table {
         if let Some(refusal) = self.claim_quota_refusal(claim, &take.acquire) {
             return DurableReply::Refused(refusal);
         }
+        self.claim_counts.add(&quotas);
         let since = self.counters.revision;
         let pending = PendingConsent {
             claim,
@@ -75,6 +83,7 @@ impl Table {
             team: id.team.clone(),
             claimant: self.quota_identity(claim.session),
             rule,
+            quota_prefixes: quotas.into_iter().map(|(_, prefix)| prefix).collect(),
             given: Vec::new(),
             since,
             changed_at: since,
@@ -112,7 +121,7 @@ impl Table {
             self.pending_consents.insert(claim, pending);
             return VoteReply::Counted;
         }
-        self.pending_consents.remove(&claim);
+        self.remove_pending(claim);
         // Nobody waits for the reply of this command, so the sidecar must confirm even a grant at once.
         let request = (&pending.id(), &pending.take);
         let taken = self.take_lease(context, claim, request, RenewalNumber(0));
@@ -129,7 +138,7 @@ impl Table {
         claim: ClaimRef,
         refusal: Option<Refusal>,
     ) {
-        if let Some(pending) = self.pending_consents.remove(&claim) {
+        if let Some(pending) = self.remove_pending(claim) {
             self.next_revision();
             self.mark_consent(context, claim);
             self.remember_ended(pending, refusal);
@@ -147,9 +156,15 @@ impl Table {
         let ended = self.pending_consents.range(first..=last);
         let ended: Vec<ClaimRef> = ended.map(|(claim, _)| *claim).collect();
         for claim in ended {
-            self.pending_consents.remove(&claim);
+            self.remove_pending(claim);
             self.mark_consent(context, claim);
         }
+    }
+
+    fn remove_pending(&mut self, claim: ClaimRef) -> Option<PendingConsent> {
+        let pending = self.pending_consents.remove(&claim)?;
+        self.claim_counts.remove(&pending.quotas());
+        Some(pending)
     }
 
     fn mark_consent(&mut self, context: &mut ApplyContext, claim: ClaimRef) {

@@ -6,6 +6,7 @@ use super::shown_id::with_shown_id;
 use crate::claim::ClaimSummary;
 use crate::command::{ConsentRule, Take};
 use crate::id::{ClaimRef, Revision};
+use crate::state::lock_table::QuotaKey;
 use crate::team::{Team, TeamClaimId};
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -22,6 +23,9 @@ pub struct PendingConsent {
     pub claimant: Arc<str>,
     /// As it was when the claim was requested.
     pub rule: ConsentRule,
+    /// The prefixes of the policies against whose `claims_max` the claim counts. Empty without
+    /// [`crate::version::Feature::CountedConsents`].
+    pub quota_prefixes: Vec<Arc<str>>,
     /// The identities that have agreed.
     pub given: Vec<Arc<str>>,
     /// The revision of the request. The time for the decision counts from here.
@@ -33,6 +37,11 @@ pub struct PendingConsent {
 impl PendingConsent {
     pub(super) fn id(&self) -> TeamClaimId {
         TeamClaimId::new(&self.team, self.take.id())
+    }
+
+    pub(crate) fn quotas(&self) -> Vec<QuotaKey> {
+        let quota = |prefix: &Arc<str>| (self.claimant.clone(), prefix.clone());
+        self.quota_prefixes.iter().map(quota).collect()
     }
 
     /// The claim as others see it.

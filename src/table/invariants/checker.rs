@@ -9,7 +9,7 @@ use super::lock_order::{
     lock_order_is_valid,
 };
 use super::placement::{closing_slots_are_reviewed, locks_of_other_clusters_are_unused};
-use super::usage::usage_agrees_with_objects;
+use super::usage::{claim_counts_agree_with_claims, usage_agrees_with_objects};
 use super::waits::{EarlierClaims, no_deadlock_remains, no_waiter_could_be_granted};
 use crate::apply::session::REPLIES_MAX;
 use crate::claim::Mode;
@@ -63,6 +63,10 @@ pub const INVARIANTS: &[(&str, Invariant)] = &[
     ("no_waiter_could_be_granted", no_waiter_could_be_granted),
     ("no_deadlock_remains", no_deadlock_remains),
     ("usage_agrees_with_objects", usage_agrees_with_objects),
+    (
+        "claim_counts_agree_with_claims",
+        claim_counts_agree_with_claims,
+    ),
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -454,6 +454,9 @@ const CORRUPTIONS: &[Corruption] = &[
     ("usage_agrees_with_objects", |t| {
         t.history_by_team.insert(&Team::default(), Revision(1), 1)
     }),
+    ("claim_counts_agree_with_claims", |t| {
+        t.claim_counts.add(&[("pod".into(), "a".into())])
+    }),
     ("deadlocks_are_indexed", |t| {
         t.deadlock_records.insert(Revision(1));
     }),

@@ -1,7 +1,8 @@
-//! The invariant of the bytes that the quota counts.
+//! The invariants of what the quotas count.
 
 use super::lookup::ensure;
 use crate::collections::shares::EvictionOrder;
+use crate::state::claim_counts::ClaimCounts;
 use crate::state::lock_table::Table;
 use crate::state::usage_counts::Usage;
 
@@ -32,4 +33,19 @@ pub(super) fn usage_agrees_with_objects(table: &Table) -> Result<(), String> {
         table.history_by_team == records && table.order_edges_by_team == edges,
         || "the shares of history or lock order differ from their objects".to_owned(),
     )
+}
+
+/// The policies' quotas count each live claim and each claim that awaits consent once.
+pub(super) fn claim_counts_agree_with_claims(table: &Table) -> Result<(), String> {
+    let mut expected = ClaimCounts::default();
+    for claim in table.claims.values() {
+        expected.add(&claim.quotas);
+    }
+    for pending in table.pending_consents.values() {
+        expected.add(&pending.quotas());
+    }
+    let counts = &table.claim_counts;
+    ensure(*counts == expected, || {
+        format!("the counts are {counts:?}, expected {expected:?}")
+    })
 }

@@ -31,6 +31,7 @@ use crate::id::{
 use crate::lock_class::{LockClass, LockOrderEdge};
 use crate::reply::OperationReply;
 use crate::rules::Rules;
+use crate::state::claim_counts::ClaimCounts;
 use crate::state::delegation_state::DelegationState;
 use crate::state::record_details::RecordDetails;
 use crate::state::usage_counts::Usage;
@@ -71,8 +72,8 @@ pub struct Table {
     pub(crate) declared_prefixes: BTreeMap<Arc<str>, ()>,
     /// Changed policies whose effect on existing locks is not complete: the next lock to review under each prefix.
     pub(crate) policy_reviews: BTreeMap<Arc<str>, Option<LockName>>,
-    /// How many live claims each identity has under each policy that limits them. Derived from `claims`.
-    pub(crate) claim_counts: BTreeMap<QuotaKey, u32>,
+    /// How many claims each identity has under each policy that limits them. Derived from `claims` and `pending_consents`.
+    pub(crate) claim_counts: ClaimCounts,
     pub(crate) usage: Usage,
     pub(crate) history: BTreeMap<Revision, HistoryRecord>,
     /// Weighted by their bytes. Derived from `history`.

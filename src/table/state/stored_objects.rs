@@ -348,6 +348,7 @@ impl Table {
                 self.ended_ids.insert(id, it).is_some()
             }
             (StoredKey::PendingConsent(claim), StoredObject::PendingConsent(it)) => {
+                self.claim_counts.add(&it.quotas());
                 self.pending_consents.insert(claim, *it).is_some()
             }
             (StoredKey::Origin, StoredObject::Origin(it)) => {
@@ -436,9 +437,7 @@ impl Table {
         self.share_lock_names(claim_ref);
         let claim = &self.claims[&claim_ref];
         self.claims_by_owner.insert(owner_claim(claim_ref, claim));
-        for quota in &claim.quotas {
-            *self.claim_counts.entry(quota.clone()).or_default() += 1;
-        }
+        self.claim_counts.add(&claim.quotas);
         let wait_reason = self.wait_reason(claim_ref);
         for (at, request) in claim.locks.iter().enumerate() {
             let Some(lock) = self.locks.get_mut(&request.name) else {

@@ -23,6 +23,7 @@ convert_struct!(PendingConsent <=> v1::PendingConsent {
     team,
     claimant,
     rule,
+    quota_prefixes,
     given,
     since,
     changed_at,

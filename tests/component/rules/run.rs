@@ -17,6 +17,7 @@ mod keys;
 mod last_leases;
 use sidelock_testkit::table::large_table;
 use sidelock_testkit::table::largest_commands;
+mod counted_consents;
 mod lock_order;
 mod long_queues;
 mod min_holds;

@@ -355,8 +355,9 @@ fn refusal_name(refusal: &Refusal) -> &'static str {
         Refusal::ConsentDenied { .. } => "refused: consent denied",
         Refusal::ConsentTimeout => "refused: consent timeout",
         Refusal::TooManyConsents { .. } => "refused: too many consents",
-        Refusal::TooManyClaims { .. } | Refusal::TableFull { .. } | Refusal::LockOrder { .. } => {
-            unreachable!("the schedules neither count nor order claims")
+        Refusal::TooManyClaims { .. } => "refused: too many claims",
+        Refusal::TableFull { .. } | Refusal::LockOrder { .. } => {
+            unreachable!("the schedules neither count bytes nor order claims")
         }
     }
 }

@@ -190,6 +190,12 @@ impl ReferenceModel {
         if let Some(refusal) = self.closed_refusal(&take.acquire.locks) {
             return Err(refusal);
         }
+        if self.table_version >= 5 {
+            if let Some(refusal) = self.quota_refusal(name, &take.acquire.locks) {
+                return Err(refusal);
+            }
+            self.count_claim(name, &take.acquire.locks);
+        }
         self.pending.push(PendingClaim {
             name,
             take: take.clone(),

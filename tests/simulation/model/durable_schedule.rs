@@ -20,7 +20,7 @@ pub const IDENTITIES: [&str; 5] = ["pod", "ops/ann", "ops/bob", "checker", "stra
 /// The command that a random number stands for in the present state.
 pub fn command(profile: &Profile, model: &ReferenceModel, step: u64) -> Command {
     let random = &mut RandomNumbers::new(!step);
-    match random.pick(&model.sessions) {
+    let command = match random.pick(&model.sessions) {
         Some(session) if profile.has_keys && random.percent(40) => {
             super::transaction_schedule::command(model, session.id, random)
         }
@@ -28,6 +28,10 @@ pub fn command(profile: &Profile, model: &ReferenceModel, step: u64) -> Command 
             durable_command(profile, model, session, random)
         }
         _ => schedule::command(profile, model, step),
+    };
+    match profile.has_quotas {
+        true => super::quotas::with_quota(command, step),
+        false => command,
     }
 }
 

@@ -99,6 +99,8 @@ pub struct ReferenceModel {
     /// Durable claims that have ended.
     pub ended: Vec<EndedClaim>,
     pub closures: Vec<(Arc<str>, Closure)>,
+    /// The prefixes of the policies whose quota a claim has used. Ended claims stay here.
+    pub counted: BTreeMap<ClaimRef, Vec<Arc<str>>>,
     pub keys: Keys,
     pub table_version: u32,
     /// The revision of the last logged step of the clock.
@@ -570,6 +572,7 @@ impl ReferenceModel {
         if !name.is_durable() && !self.consent_rules(&acquire.locks).is_empty() {
             errors.push(Refusal::Invalid("".into()));
         }
+        errors.extend(self.quota_refusal(name, &acquire.locks));
         if let Some(first) = errors.first() {
             // If a request has several errors, the table may report any of them.
             let reported = errors
@@ -577,6 +580,7 @@ impl ReferenceModel {
                 .find(|item| outcome.refusal().as_ref() == Some(*item));
             return OperationReply::Refused(reported.unwrap_or(first).clone());
         }
+        self.count_claim(name, &acquire.locks);
         self.arrival += 1;
         self.claims.push(Claim {
             name,

@@ -14,6 +14,7 @@ mod durable_schedule;
 mod listings;
 mod lock_order;
 mod outcome;
+mod quotas;
 mod reference_model;
 mod regressions;
 mod schedule;
@@ -27,7 +28,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use sidelock_table::Command;
 
 use comparison::{OutcomeCounts, run};
-use schedule::{Profile, schedule, schedule_with_keys, shrink};
+use schedule::{Profile, schedule, schedule_with_keys, schedule_with_quotas, shrink};
 
 const SCHEDULES: u64 = 500;
 
@@ -112,6 +113,11 @@ fn the_table_agrees_with_the_reference_model() {
 #[test]
 fn transactions_of_redis_clients_agree_with_the_reference_model() {
     run_schedules(schedule_with_keys, KEY_OUTCOMES);
+}
+
+#[test]
+fn quotas_of_policies_agree_with_the_reference_model() {
+    run_schedules(schedule_with_quotas, &["refused: too many claims"]);
 }
 
 fn run_schedules(schedule: fn(u64) -> (Profile, Vec<u64>), outcomes: &[&str]) {

@@ -67,6 +67,8 @@ pub struct Profile {
     pub durable: u64,
     /// Whether there are transactions of Redis clients.
     pub has_keys: bool,
+    /// Whether policies have `max_claims`.
+    pub has_quotas: bool,
 }
 
 const PROFILES: &[Profile] = &[
@@ -83,6 +85,7 @@ const PROFILES: &[Profile] = &[
         one_contended_lock: false,
         durable: 0,
         has_keys: false,
+        has_quotas: false,
     },
     // Many owners that wait while they hold: deadlocks.
     Profile {
@@ -97,6 +100,7 @@ const PROFILES: &[Profile] = &[
         one_contended_lock: false,
         durable: 0,
         has_keys: false,
+        has_quotas: false,
     },
     // Semaphores.
     Profile {
@@ -111,6 +115,7 @@ const PROFILES: &[Profile] = &[
         one_contended_lock: false,
         durable: 0,
         has_keys: false,
+        has_quotas: false,
     },
     // Changes of sessions and policies.
     Profile {
@@ -125,6 +130,7 @@ const PROFILES: &[Profile] = &[
         one_contended_lock: false,
         durable: 0,
         has_keys: false,
+        has_quotas: false,
     },
     Profile {
         sessions: 2,
@@ -138,6 +144,7 @@ const PROFILES: &[Profile] = &[
         one_contended_lock: true,
         durable: 0,
         has_keys: false,
+        has_quotas: false,
     },
     // Durable claims of many owners that wait while they hold.
     Profile {
@@ -152,6 +159,7 @@ const PROFILES: &[Profile] = &[
         one_contended_lock: false,
         durable: 50,
         has_keys: false,
+        has_quotas: false,
     },
     // Durable claims among others.
     Profile {
@@ -166,6 +174,7 @@ const PROFILES: &[Profile] = &[
         one_contended_lock: false,
         durable: 60,
         has_keys: false,
+        has_quotas: false,
     },
 ];
 
@@ -183,6 +192,13 @@ pub fn schedule(seed: u64) -> (Profile, Vec<u64>) {
 pub fn schedule_with_keys(seed: u64) -> (Profile, Vec<u64>) {
     let (mut profile, steps) = schedule(seed);
     profile.has_keys = true;
+    (profile, steps)
+}
+
+/// Like [`schedule`], with durable claims and quotas.
+pub fn schedule_with_quotas(seed: u64) -> (Profile, Vec<u64>) {
+    let (mut profile, steps) = schedule(seed);
+    (profile.durable, profile.has_quotas) = (60, true);
     (profile, steps)
 }
 

@@ -136,6 +136,9 @@ impl NodeLifecycle {
             Arc::clone(&self.metrics),
             applied_times,
         );
+        if self.local_node.is_founder_of(group.cluster_id()) {
+            table.proposer().finalize_first();
+        }
         table.set_history_retention(self.config.history);
         table.set_quota(self.config.table_quota);
         table.watch_edge_delay(self.edge_delay.clone());

@@ -14,6 +14,7 @@ use crate::raft::group::RaftGroup;
 use crate::raft::status::LogProgress;
 use crate::raft_types::{Member, Membership, raft_id};
 use crate::storage::disk_identity::ClusterBinding;
+use sidelock_table::version;
 
 /// How often the peers are asked while the cluster forms.
 const PEER_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -175,10 +176,15 @@ async fn form_cluster(
     let others = members
         .iter()
         .filter(|member| member.node_id != config.node_id);
+    let client = node.peer_client();
+    let mut table_version = version::NEWEST;
+    for member in others.clone() {
+        let report = client.identify(&member.grpc_address).await?;
+        table_version = table_version.min(report.table_version);
+    }
     for member in others {
-        let client = node.peer_client();
         client
-            .form(&member.grpc_address, cluster_id, members)
+            .form(&member.grpc_address, cluster_id, members, table_version)
             .await?;
     }
     let binding = ClusterBinding {
@@ -190,10 +196,9 @@ async fn form_cluster(
     let state = config.first_state.build().await;
     let state = state.map_err(|error| own_error(&error))?;
     let initial = state.map(|state| (state, initial_membership(members)));
+    node.mark_founder(cluster_id, table_version);
     let bound = node.bind_to_cluster(binding, initial).await;
-    bound.map_err(|error| own_error(&error))?;
-    node.mark_founder();
-    Ok(())
+    bound.map_err(|error| own_error(&error))
 }
 
 /// All members of a new cluster vote.

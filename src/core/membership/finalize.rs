@@ -63,9 +63,12 @@ pub async fn finalize(
     Ok(())
 }
 
-/// Gives a new cluster the newest table version, so that only clusters of an older release need an operator for it. Ends
-/// when the cluster has that version, or if an earlier release may have created it.
+/// Gives a cluster that has never granted a lock the newest table version, without an operator. Ends when the cluster has that
+/// version or has granted a lock. At a founder, the proposer does this before its first entry.
 pub async fn finalize_new_cluster(node: &LocalNode, group: &RaftGroup) {
+    if node.is_founder_of(group.cluster_id()) {
+        return;
+    }
     let mut leadership = group.leadership();
     loop {
         if leadership.wait_for(|now| now.serving).await.is_err() {
@@ -74,7 +77,7 @@ pub async fn finalize_new_cluster(node: &LocalNode, group: &RaftGroup) {
         // Right after an election, this node may not have applied everything yet.
         if group.read_index().await.is_ok() {
             let counters = group.applied_table().read(|table, _| table.counters());
-            let may_be_old = counters.last_token > 0 && !node.is_founder();
+            let may_be_old = counters.last_token > 0;
             if may_be_old || counters.table_version >= version::NEWEST {
                 return;
             }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::address_exchange::AddressExchange;
@@ -66,7 +65,8 @@ struct LocalNodeInner {
     /// Held while the disk is bound to a cluster.
     binding_lock: tokio::sync::Mutex<()>,
     membership: Mutex<Option<MembershipManager>>,
-    is_founder: AtomicBool,
+    /// The id of the cluster for which [`LocalNode::is_founder_of`] holds.
+    founded_cluster: Mutex<Option<String>>,
 }
 
 impl LocalNode {
@@ -92,7 +92,7 @@ impl LocalNode {
             join_requests: JoinRequests::default(),
             inactive_reason: Mutex::default(),
             binding_lock: tokio::sync::Mutex::default(),
-            is_founder: AtomicBool::new(false),
+            founded_cluster: Mutex::default(),
             membership: Mutex::default(),
         }))
     }
@@ -239,13 +239,18 @@ impl LocalNode {
         }
     }
 
-    /// Whether this process has formed the cluster together with others. So no earlier release has ever been part of it.
-    pub fn is_founder(&self) -> bool {
-        self.0.is_founder.load(Ordering::Relaxed)
+    /// Whether this process has formed the cluster, and all other founders can apply its newest table version.
+    pub fn is_founder_of(&self, cluster_id: &str) -> bool {
+        let founded = self.0.founded_cluster.lock();
+        founded.unwrap_or_else(PoisonError::into_inner).as_deref() == Some(cluster_id)
     }
 
-    pub(super) fn mark_founder(&self) {
-        self.0.is_founder.store(true, Ordering::Relaxed);
+    /// Must precede the binding of the disk, because the Raft group starts as soon as the disk is bound. All founders can apply
+    /// `table_version`.
+    pub(super) fn mark_founder(&self, cluster_id: &str, table_version: u32) {
+        let founded = self.0.founded_cluster.lock();
+        *founded.unwrap_or_else(PoisonError::into_inner) =
+            (table_version == version::NEWEST).then(|| cluster_id.to_owned());
     }
 
     /// Makes this disk part of a cluster, durably. Repeating it with the same cluster and Raft id has no effect. With an

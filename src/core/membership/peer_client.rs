@@ -76,11 +76,13 @@ impl PeerClient {
         address: &str,
         cluster_id: &str,
         members: &[Member],
+        table_version: u32,
     ) -> Result<(), PeerCallError> {
         let mut client = self.client(address)?;
         let call = client.form(v1::FormRequest {
             cluster_id: cluster_id.to_owned(),
             members: members.iter().map(member_to_proto).collect(),
+            table_version,
         });
         into_reply(address, timeout(self.call_timeout(), call).await).map(|_reply| ())
     }

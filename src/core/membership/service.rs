@@ -138,8 +138,9 @@ impl Membership for MembershipService {
                 "the cluster id does not match the members, the backup and the token floor of this node",
             ));
         }
+        self.node
+            .mark_founder(&request.cluster_id, request.table_version);
         self.bind(request.cluster_id, own).await?;
-        self.node.mark_founder();
         Ok(Response::new(v1::FormReply {}))
     }
 

@@ -25,12 +25,16 @@ use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::ClaimRef;
 use sidelock_table::reply::{RenewedLease, Reply};
 use sidelock_table::state::lock_table::Table;
+use sidelock_table::version::NEWEST;
 use sidelock_telemetry::traces::SpanHandle;
 use sidelock_timers::hot_locks::HotLocks;
 
 /// With slow disks, an entry waits this long for the requests that follow the last replies or a change of the leader.
 /// Otherwise they would just miss it, and wait for a whole fsync more.
 const SLOW_DISK_PAUSE: Duration = Duration::from_millis(150);
+
+/// How often the leader of a new cluster repeats the proposal of the table version.
+const FINALIZE_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The longest time for which an early renewal of a session waits for other commands. So idle sidecars cause at most seven entries a
 /// second, however many they are. A sidecar pings a leader that is silent for twice as long.
@@ -57,6 +61,8 @@ struct ProposerState {
     deadlocks: VecDeque<FoundDeadlock>,
     /// The queued renewals of sessions get an entry even if nothing else waits.
     are_renewals_due: bool,
+    /// See [`Proposer::finalize_first`].
+    finalizes_first: bool,
     /// The Raft group has stopped, so nothing is accepted any more.
     closed: bool,
 }
@@ -90,6 +96,20 @@ pub enum RequestFailure {
     Proposal(ProposeError),
 }
 
+/// Returns when the table has the newest version.
+async fn propose_newest_version(group: &RaftGroup) {
+    let table = group.applied_table();
+    while table.read(|table, _| table.counters().table_version) < NEWEST {
+        match group.propose(vec![Command::SetTableVersion(NEWEST)]).await {
+            Ok(_) => tracing::info!(table_version = NEWEST, "table version finalized"),
+            Err(error) => {
+                tracing::debug!(%error, "new cluster not finalized yet");
+                sleep(FINALIZE_RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
 impl Proposer {
     pub(super) fn new(dispatcher: Arc<EffectDispatcher>) -> Self {
         Self(Arc::new(ProposerInner {
@@ -98,6 +118,12 @@ impl Proposer {
             telemetry: dispatcher.telemetry().clone(),
             dispatcher,
         }))
+    }
+
+    /// For a new cluster whose members can all apply the newest table version: no command of a sidecar is proposed before the table
+    /// has that version. Otherwise the first claims would lose the fields that version 0 lacks.
+    pub fn finalize_first(&self) {
+        self.lock().finalizes_first = true;
     }
 
     pub(super) fn telemetry(&self) -> &LeaderTelemetry {
@@ -297,6 +323,9 @@ impl Proposer {
     /// Writes one entry at a time. With two, entries are smaller: that costs the nodes a tenth more CPU for each claim, and
     /// nothing gets faster.
     async fn propose_entries(&self, group: &RaftGroup, contents: &mut EntryContents<ReplyTo>) {
+        if self.lock().finalizes_first {
+            propose_newest_version(group).await;
+        }
         let leadership = group.leadership();
         // The report of a slow disk lasts for seconds after the disk has recovered. A new leader has nothing else to go by.
         let mut was_commit_slow = true;

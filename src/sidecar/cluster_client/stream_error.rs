@@ -22,7 +22,7 @@ pub enum StreamError {
     AcceptTimeout,
     /// The node belongs neither to the cluster of this sidecar nor to a successor of it.
     #[error(
-        "the node belongs to cluster {theirs:?}, but this sidecar uses cluster {ours:?}: check --core, and after a restore, the clock and --token-floor of the nodes"
+        "the node belongs to cluster {theirs:?}, but this sidecar uses cluster {ours:?}: check --core, and after a restore, the clock and --token-floor of the nodes; if that cluster is gone for good, restart this sidecar with an empty state directory (--state-dir)"
     )]
     OtherCluster {
         /// The cluster of this sidecar.

@@ -83,15 +83,15 @@ async fn a_sidecar_follows_a_restored_cluster() {
     // The old cluster is started by mistake.
     old.start_in_process(old.config(1)).await;
     // A claim also fails while the sidecar has not reached the node yet, so only this cause counts.
-    wait::until("the refusal of the old cluster", async || {
+    let cause = wait::until("the refusal of the old cluster", async || {
         let request = driver.claim(id("never"), exclusive("d"), Default::default());
         match request.await.expect_err("the sidecar went back") {
-            ClaimError::Unavailable(Unavailable::Outage { cause, .. }) => cause
-                .to_string()
-                .contains("the node belongs to cluster")
-                .then_some(()),
+            ClaimError::Unavailable(Unavailable::Outage { cause, .. }) => {
+                Some(cause.to_string()).filter(|it| it.contains("the node belongs to cluster"))
+            }
             _ => None,
         }
     })
     .await;
+    assert!(cause.contains("--state-dir"), "{cause}");
 }

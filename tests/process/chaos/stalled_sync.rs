@@ -188,3 +188,32 @@ async fn a_member_that_moves_before_it_has_stored_an_entry_is_a_member_there() {
         .until("readiness", async || is_ready(cluster, 2).await)
         .await;
 }
+
+#[tokio::test]
+async fn the_first_claim_of_a_new_cluster_keeps_its_program_although_a_founder_is_silent() {
+    let mut nodes = Nodes::new();
+    nodes.cluster.start_member(1, &[]);
+    nodes.cluster.not_ready(1, "does not answer").await;
+    nodes.stall(1);
+    for node in [2, 3] {
+        nodes.cluster.start_member(node, &[]);
+    }
+    for node in [2, 3] {
+        nodes.cluster.until_logged(node, "leadership changed").await;
+        nodes.stall(node);
+    }
+    // Node 1 forms the cluster, but nothing commits before node 3 is gone.
+    fs::remove_file(nodes.control_file(1)).expect("it is there");
+    nodes.cluster.until_logged(1, "cluster formed").await;
+    nodes.until_stalled(2).await;
+    nodes.cluster.kill(3);
+    fs::remove_file(nodes.control_file(2)).expect("it is there");
+
+    let pod = nodes.cluster.pod().flags(&["--no-delegations"]);
+    let pod = pod.start().await;
+    let app = json!({"program": "billing"});
+    let claim = json!({"lock": "a", "ttl_ms": 600_000, "wait_ms": 20_000, "app": app});
+    assert_eq!(pod.put("first", claim).await.status, 201);
+    let lock = pod.get("/v1/locks/a?consistency=linearizable").await.body;
+    assert_eq!(lock["holders"][0]["app"]["program"], "billing", "{lock}");
+}

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
-use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
@@ -134,20 +133,4 @@ async fn sighup_stops_neither_a_node_nor_a_sidecar() {
     pod.signal(Signal::HUP);
     assert!(pod.take("after", "b").await["token"].is_u64());
     assert!(cluster.stop(1).await);
-}
-
-#[tokio::test]
-async fn the_first_claim_of_a_new_cluster_keeps_its_program_although_a_founder_is_silent() {
-    // With a floor, node 1 stores the members at once. So node 3 is no longer needed, and leaves before the first election.
-    let mut cluster = TestCluster::of(3).prepare();
-    (1..=3).for_each(|node| cluster.start_member(node, &["--token-floor", "1"]));
-    cluster.until_logged(1, "joined cluster").await;
-    cluster.kill(3);
-    cluster.leader().await;
-    let pod = cluster.pod().flags(&["--no-delegations"]).start().await;
-    let claim = json!({ "lock": "a", "ttl_ms": 600_000, "wait_ms": 10_000, "app": { "program": "billing" } });
-    let answer = pod.put("first", claim).await;
-    assert_eq!(answer.status, 201, "{answer:?}");
-    let lock = pod.get("/v1/locks/a?consistency=linearizable").await.body;
-    assert_eq!(lock["holders"][0]["app"]["program"], "billing", "{lock}");
 }

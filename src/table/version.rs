@@ -101,8 +101,6 @@ pub enum Feature {
     Sweeps,
     /// The stored history can be ahead of the stored table. No command changes, but earlier releases would load these records.
     EarlyRecords,
-    /// A slot is given away only to the cluster that the command names, and opens only there.
-    AddressedHandovers,
     /// A policy's `max_claims` also counts the claims that await consent.
     CountedConsents,
     /// A renewal of a durable claim also applies while the claim waits, and a shorter `ttl_ms` is remembered for later renewals.
@@ -149,10 +147,7 @@ impl Feature {
             | Self::NestedClosures
             | Self::Sweeps
             | Self::EarlyRecords => 4,
-            Self::AddressedHandovers
-            | Self::CountedConsents
-            | Self::RenewedTerms
-            | Self::RepeatedConfirmations => 5,
+            Self::CountedConsents | Self::RenewedTerms | Self::RepeatedConfirmations => 5,
         }
     }
 }

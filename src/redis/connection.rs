@@ -287,13 +287,15 @@ impl Connection {
         self.spawn(
             name,
             request_bytes(&request) + LISTING_BYTES,
-            |_, caller| {
+            |executor, caller| {
                 Box::pin(async move {
-                    turn.await_all().await;
-                    match action {
-                        Alone::Scan => listing.scan(&caller.prefix, &request[1..]).await,
-                        _ => listing.keys(&caller.prefix, &request[1]).await,
-                    }
+                    let list = async {
+                        match action {
+                            Alone::Scan => listing.scan(&caller.prefix, &request[1..]).await,
+                            _ => listing.keys(&caller.prefix, &request[1]).await,
+                        }
+                    };
+                    executor.list(&turn, list).await
                 })
             },
         )

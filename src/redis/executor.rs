@@ -355,7 +355,6 @@ impl Executor {
         trace: TraceContext,
     ) -> Result<KeysReply, ClaimError> {
         let mark = turn.await_send(&transaction).await;
-        let deadline = turn.waits_since() + ANSWER_TIMEOUT;
         let send = async {
             loop {
                 match self
@@ -375,7 +374,7 @@ impl Executor {
         };
         let mut send = std::pin::pin!(send);
         let mut may_have_effect = false;
-        while let Some(left) = self.time_left(deadline) {
+        while let Some(left) = self.time_left(turn) {
             if let Ok(result) = timeout(left, &mut send).await {
                 share_outcome(turn, mark, &transaction, &result);
                 turn.set_answered(!matches!(result, Err(ClaimError::Unavailable(_))));
@@ -384,20 +383,38 @@ impl Executor {
             may_have_effect = !transaction.changes.is_empty();
         }
         turn.set_answered(false);
-        let retry_after = RETRY_INTERVAL;
-        let error = match self.sidecar.mode_view().outage {
-            Some(cause) => Unavailable::Outage { cause, retry_after },
-            // The cluster answers other requests.
-            None => Unavailable::Overloaded { retry_after },
-        };
+        let error = self.timeout_error();
         Err(match may_have_effect {
             true => error.with_unknown_outcome(None).into(),
             false => error.into(),
         })
     }
 
+    /// Runs `SCAN` or `KEYS` after all earlier commands, unless their failures have used up its time.
+    pub async fn list(
+        &self,
+        turn: &Turn,
+        listing: impl Future<Output = Result<Reply, Reply>>,
+    ) -> Result<Reply, Reply> {
+        turn.await_all().await;
+        if self.time_left(turn).is_none() {
+            return Err(error_reply(self.timeout_error().into()));
+        }
+        listing.await.inspect(|_| turn.set_answered(true))
+    }
+
+    fn timeout_error(&self) -> Unavailable {
+        let retry_after = RETRY_INTERVAL;
+        match self.sidecar.mode_view().outage {
+            Some(cause) => Unavailable::Outage { cause, retry_after },
+            // The cluster answers other requests.
+            None => Unavailable::Overloaded { retry_after },
+        }
+    }
+
     /// The time until a command's deadline, or until the end of its extension. `None` once that is over.
-    fn time_left(&self, deadline: Instant) -> Option<Duration> {
+    fn time_left(&self, turn: &Turn) -> Option<Duration> {
+        let deadline = turn.waits_since() + ANSWER_TIMEOUT;
         let until = |end: Instant| Some(end.since(BootClock.now())).filter(|it| !it.is_zero());
         until(deadline).or_else(|| {
             let outage = self.sidecar.mode_view().outage?;

@@ -79,7 +79,7 @@ impl Sidelock {
     }
 }
 
-/// The longest lease with which a durable hand-over takes one log entry.
+/// Longer than any hold. With up to this lease, a durable hand-over of 0.4.0 takes one log entry.
 const DURABLE_LEASE: Duration = Duration::from_secs(60);
 
 fn held(claim: &Value) -> Result<HeldLock, Failure> {

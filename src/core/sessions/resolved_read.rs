@@ -9,8 +9,11 @@ use std::time::Duration;
 use super::scanner::ScannerBusy;
 use super::table_reader::{TableReader, UnresolvedDelegation};
 use crate::auth::access::Rights;
-use sidelock_table::id::LockName;
-use sidelock_table::views::locks::PAGE_MAX;
+use sidelock_table::Table;
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::state::lock_table::ClaimStage;
+use sidelock_table::views::locks::{ListQuery, PAGE_MAX};
+use sidelock_table::views::name_filter::NameFilter;
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// Bounds the work of one read. After the last round, a list may have a short page.
@@ -27,13 +30,14 @@ pub enum ResolvedReadError {
 /// The caller has checked the access, and has confirmed that this node leads.
 ///
 /// A delegation that is granted after its lock was resolved can be in the output. It shows a claim that got the lock during
-/// this read.
+/// this read. The read fails rather than show an older delegation.
 pub async fn read_resolved(
     reader: &TableReader,
     query: &AnyQuery,
     rights: &Rights,
 ) -> Result<AnyOutput, ResolvedReadError> {
     let (began, visible) = (reader.now(), rights.readable());
+    let revision = reader.read(|table| table.counters().revision);
     // If the first delegations are in use, a small page needs no more of them.
     let mut count_max = query.items_max().unwrap_or(1).min(PAGE_MAX);
     let mut shown = Vec::new();
@@ -46,14 +50,22 @@ pub async fn read_resolved(
         resolved.map_err(ResolvedReadError::Unresolved)?;
         let output = reader.poll_query(&bounded, rights).await;
         let output = output.map_err(ResolvedReadError::Busy)?;
-        let is_late = round > 1 && reader.now().since(began) >= LAST_ROUND_AFTER;
-        if round == ROUNDS_MAX || is_late || !query.wait().is_zero() {
+        if !query.wait().is_zero() {
             return Ok(output);
         }
         // A query that sorts all locks cannot name the ones that it shows before it has run.
         shown = only_delegated(reader, query.shown_locks(&output));
-        if locks.is_empty() && shown.is_empty() {
-            return Ok(output);
+        let is_outdated = reader.read(|table| has_delegation_up_to(table, &shown, revision));
+        let is_late = round > 1 && reader.now().since(began) >= LAST_ROUND_AFTER;
+        if round == ROUNDS_MAX || is_late || locks.is_empty() && shown.is_empty() {
+            return match is_outdated {
+                true => Err(ResolvedReadError::Unresolved(UnresolvedDelegation)),
+                false => Ok(output),
+            };
+        }
+        // Further delegations have taken the places of the resolved ones, and more may follow.
+        if is_outdated && round > 1 {
+            shown.extend(reader.read(|table| first_delegations(table, &visible)));
         }
         (round, count_max) = (round + 1, PAGE_MAX);
     }
@@ -64,4 +76,22 @@ fn only_delegated(reader: &TableReader, mut locks: Vec<LockName>) -> Vec<LockNam
     locks.dedup();
     reader.read(|table| locks.retain(|name| !table.delegations_of(name).is_empty()));
     locks
+}
+
+/// Whether one of these locks was delegated at this revision or before.
+fn has_delegation_up_to(table: &Table, locks: &[LockName], revision: Revision) -> bool {
+    let delegations = locks.iter().flat_map(|name| table.delegations_of(name));
+    delegations.filter_map(|it| table.claim(it)).any(
+        |it| matches!(it.stage, ClaimStage::Holding { granted_at, .. } if granted_at <= revision),
+    )
+}
+
+fn first_delegations(table: &Table, visible: &NameFilter) -> Vec<LockName> {
+    let all = ListQuery {
+        prefix: String::new(),
+        state: None,
+        limit: usize::MAX,
+        after: None,
+    };
+    table.delegations_in_page(&all, visible, PAGE_MAX).0
 }

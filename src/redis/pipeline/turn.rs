@@ -49,6 +49,8 @@ struct OrderState {
     /// The keys of each command.
     keys: BTreeMap<u64, Vec<LockName>>,
     stages: [Gate; Stage::ALL.len()],
+    /// When the oldest command last finished with an answer of the cluster.
+    last_answered: Option<Instant>,
 }
 
 /// The sets of commands for which those on other keys wait.
@@ -237,11 +239,16 @@ impl Turn {
     }
 
     /// The moment from which the command's deadline counts: its arrival, so that the timeouts of a pipeline do not add up. While
-    /// the cluster answers the earlier commands on its keys, the command only stands in line, and that time does not count.
+    /// the cluster answers the earlier commands on its keys, the command only stands in line, and that time does not count. A
+    /// listing stands in line behind all earlier commands.
     pub fn waits_since(&self) -> Instant {
         let state = self.order.state();
-        let keys = state.keys.get(&self.number).into_iter().flatten();
-        let answers = keys.filter_map(|key| state.by_key.get(key)?.last_answered);
+        let Some(keys) = state.keys.get(&self.number) else {
+            return state.last_answered.unwrap_or_default().max(self.arrived);
+        };
+        let answers = keys
+            .iter()
+            .filter_map(|key| state.by_key.get(key)?.last_answered);
         answers.fold(self.arrived, Instant::max)
     }
 
@@ -284,13 +291,17 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         let mut state = self.order.state();
+        let answered_at = self.is_answered.get_mut().then(|| BootClock.now());
+        if state.stage(Stage::Unfinished).is_open(self.number) {
+            state.last_answered = answered_at.or(state.last_answered);
+        }
         for key in state.keys.remove(&self.number).unwrap_or_default() {
             if let Some(commands) = state.by_key.get_mut(&key) {
                 commands.gate.forget(self.number);
                 if commands.gate.len() == 0 {
                     state.by_key.remove(&key);
-                } else if *self.is_answered.get_mut() {
-                    commands.last_answered = Some(BootClock.now());
+                } else {
+                    commands.last_answered = answered_at.or(commands.last_answered);
                 }
             }
         }

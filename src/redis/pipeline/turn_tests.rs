@@ -134,10 +134,12 @@ fn a_deadline_counts_from_the_arrival_unless_earlier_commands_on_the_key_are_ans
     for is_answered in [false, true] {
         let order = patient_order();
         let [earlier, later, other] = ["a", "a", "b"].map(|key| order.push(&[lock(key)]));
+        let listing = order.push_listing();
         earlier.set_answered(is_answered);
-        while BootClock.now() <= other.arrived {}
+        while BootClock.now() <= listing.arrived {}
         drop(earlier);
         assert_eq!(later.waits_since() > later.arrived, is_answered);
+        assert_eq!(listing.waits_since() > listing.arrived, is_answered);
         assert_eq!(other.waits_since(), other.arrived);
     }
 }

@@ -102,3 +102,15 @@ async fn scan_lists_no_unused_delegation() {
     }
     assert_eq!(keys, ["p/used"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sorted_list_of_held_locks_shows_no_unused_delegation() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    for (prefix, at) in [("p", served.addr), ("q", cluster.core.place(1).http)] {
+        delegate_locks(&served, prefix).await;
+        let path = format!("/v1/held-locks?search={prefix}/&sort=name&order=asc&limit=1");
+        let page = current(|| get(at, &path)).await.json();
+        assert_eq!(page["items"][0]["name"], format!("{prefix}/used"), "{page}");
+    }
+}

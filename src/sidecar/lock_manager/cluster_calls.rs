@@ -95,7 +95,7 @@ impl LockManager {
     ) {
         let evidence = QuorumEvidence::of(&response);
         let finished = self.call_queue.handle_response(stream, response);
-        self.record_evidence(now, evidence);
+        self.record_evidence(now, stream, evidence);
         if let Some((queued, result)) = finished {
             let answer =
                 result.map_err(|refusal| self.node_refusal_error(refusal, queued.request.action()));

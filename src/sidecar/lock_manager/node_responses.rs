@@ -2,6 +2,7 @@
 
 use super::state::LockManager;
 use crate::cluster_client::frame::{NodeRefusal, NodeResponse};
+use crate::ids::StreamRef;
 use crate::service::{Denial, Unavailable};
 use sidelock_platform::clock::Instant;
 
@@ -40,8 +41,15 @@ impl LockManager {
     }
 
     /// A response counts even if nobody waits for it any more.
-    pub(super) fn record_evidence(&mut self, now: Instant, evidence: QuorumEvidence) {
+    pub(super) fn record_evidence(
+        &mut self,
+        now: Instant,
+        stream: StreamRef,
+        evidence: QuorumEvidence,
+    ) {
         match evidence {
+            // A node that stops leading ends its long polls. Their quorum is as old as the polls.
+            QuorumEvidence::Confirmed if self.session.leader_stream() != Some(stream) => {}
             QuorumEvidence::Confirmed => self.confirm_quorum(now),
             QuorumEvidence::OtherRefusal => {
                 self.session.clear_suspicion(now, self.awaits_response())

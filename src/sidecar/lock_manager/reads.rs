@@ -73,7 +73,7 @@ impl LockManager {
     ) {
         let evidence = QuorumEvidence::of(&response);
         let finished = self.reads.handle_response(stream, response);
-        self.record_evidence(now, evidence);
+        self.record_evidence(now, stream, evidence);
         if let Some((pending, result)) = finished {
             if let Ok(read) = &result {
                 self.read_cache.insert_output(now, read);

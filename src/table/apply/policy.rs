@@ -12,7 +12,8 @@ use crate::effect::Effect;
 use crate::id::{ClaimRef, LockName, Seq, SessionId};
 use crate::reply::{PolicyError, Refusal};
 use crate::state::apply_context::ApplyContext;
-use crate::state::lock_table::{Lock, OwnerClaim, OwnerKey, QuotaKey, StoredKey, Table};
+use crate::state::claim_counts::QuotaKey;
+use crate::state::lock_table::{Lock, OwnerClaim, OwnerKey, StoredKey, Table};
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 

@@ -6,7 +6,7 @@ use super::shown_id::with_shown_id;
 use crate::claim::ClaimSummary;
 use crate::command::{ConsentRule, Take};
 use crate::id::{ClaimRef, Revision};
-use crate::state::lock_table::QuotaKey;
+use crate::state::claim_counts::QuotaKey;
 use crate::team::{Team, TeamClaimId};
 use sidelock_mutants::{self as mutants, Mutant};
 

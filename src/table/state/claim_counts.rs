@@ -1,8 +1,10 @@
 //! How many claims count against each [`crate::command::Policy::claims_max`].
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::lock_table::QuotaKey;
+/// An identity, and the prefix of a policy with [`Policy::claims_max`].
+pub type QuotaKey = (Arc<str>, Arc<str>);
 
 /// Derived from the live claims and from those that await consent. Has no entry with 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

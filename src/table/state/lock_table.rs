@@ -31,7 +31,7 @@ use crate::id::{
 use crate::lock_class::{LockClass, LockOrderEdge};
 use crate::reply::OperationReply;
 use crate::rules::Rules;
-use crate::state::claim_counts::ClaimCounts;
+use crate::state::claim_counts::{ClaimCounts, QuotaKey};
 use crate::state::delegation_state::DelegationState;
 use crate::state::record_details::RecordDetails;
 use crate::state::usage_counts::Usage;
@@ -265,9 +265,6 @@ impl ClaimRecord {
         }
     }
 }
-
-/// An identity, and the prefix of a policy with [`Policy::claims_max`].
-pub type QuotaKey = (Arc<str>, Arc<str>);
 
 /// Whether a live claim waits or holds.
 #[derive(Debug, Clone, PartialEq, Eq)]

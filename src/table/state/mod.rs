@@ -1,5 +1,5 @@
 pub mod apply_context;
-pub(crate) mod claim_counts;
+pub mod claim_counts;
 pub mod deferred_queues;
 pub mod delegation_state;
 mod early_records;

@@ -19,10 +19,11 @@ use sidelock_table::collections::lock_queue::QueuePosition;
 use sidelock_table::command::{BreakLock, Command, GrantHints, LeavingWaiters, Sweep};
 use sidelock_table::id::{DelayNumber, Revision, Seq, SessionId, Token};
 use sidelock_table::reply::{OperationReply, SequencedReply};
+use sidelock_table::state::claim_counts::QuotaKey;
 use sidelock_table::state::deferred_queues::DeferredQueue;
 use sidelock_table::state::lock_table::{
-    ClaimRecord, ClaimStage, Counters, LockDelay, NewestTokens, Origin, QuotaKey, Session,
-    StoredKey, StoredObject,
+    ClaimRecord, ClaimStage, Counters, LockDelay, NewestTokens, Origin, Session, StoredKey,
+    StoredObject,
 };
 use sidelock_table::team::Team;
 use sidelock_table::version;

@@ -1,5 +1,7 @@
 //! Durable claims between their place in the queue and their confirmed grant.
 
+use sidelock_sidecar::cluster_client::frame::NodeRefusal;
+use sidelock_sidecar::ids::CallerId;
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock_sidecar::service::{ClaimError, ClaimRequest};
 use sidelock_table::durable::view::{DurableStage, DurableView};
@@ -9,10 +11,8 @@ use sidelock_wire::convert::durable::DurableRequest;
 
 use crate::durable::{durable, granted, respond, sent};
 use crate::test_bench::{Bench, id, ms, queueing, waiting};
-use sidelock_sidecar::cluster_client::frame::NodeRefusal;
-use sidelock_sidecar::ids::CallerId;
 
-pub const ID: &str = "the-secret-id";
+const ID: &str = "the-secret-id";
 
 /// A durable claim that the cluster has queued.
 pub struct Waiter {

@@ -2,7 +2,7 @@
 
 use sidelock_sidecar::cluster_client::frame::{CallRequest, IncomingFrame, LeaderStatus};
 use sidelock_sidecar::ids::StreamRef;
-use sidelock_sidecar::service::Consistency;
+use sidelock_sidecar::service::{Consistency, SidecarMode};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
@@ -11,7 +11,7 @@ use sidelock_wire::queries::locks::GetLock;
 
 use crate::durable::{respond, sent};
 use crate::durable_waiters::enqueue;
-use crate::test_bench::{Bench, ms, waiting};
+use crate::test_bench::{Bench, NO_QUORUM_AFTER, ms, waiting};
 
 fn elect_other_node(bench: &mut Bench) {
     let stream = StreamRef { node: 1, number: 2 };
@@ -91,4 +91,20 @@ fn a_break_is_not_sent_again_because_it_could_hit_the_next_holder() {
     assert_eq!(calls(&mut bench), 1);
     elect_other_node(&mut bench);
     assert_eq!(calls(&mut bench), 0);
+}
+
+#[test]
+fn the_end_of_a_long_poll_at_a_deposed_leader_does_not_count_as_a_quorum() {
+    let mut bench = Bench::open();
+    let waiter = enqueue(&mut bench, waiting("a", 60_000));
+    bench.leader(false);
+    bench.pass(NO_QUORUM_AFTER - 500);
+    respond(
+        &mut bench,
+        waiter.poll,
+        Ok(DurableReply::Found(waiter.queued)),
+    );
+    bench.pass(600);
+    let mode = bench.step(|manager, now| manager.mode_view(now).status.mode);
+    assert_eq!(mode, SidecarMode::ReadOnly);
 }

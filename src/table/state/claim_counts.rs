@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// An identity, and the prefix of a policy with [`Policy::claims_max`].
+/// An identity, and the prefix of a policy with [`crate::command::Policy::claims_max`].
 pub type QuotaKey = (Arc<str>, Arc<str>);
 
 /// Derived from the live claims and from those that await consent. Has no entry with 0.

@@ -12,8 +12,7 @@ use crate::auth::access::Rights;
 use sidelock_table::Table;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::ClaimStage;
-use sidelock_table::views::locks::{ListQuery, PAGE_MAX};
-use sidelock_table::views::name_filter::NameFilter;
+use sidelock_table::views::locks::PAGE_MAX;
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// Bounds the work of one read. After the last round, a list may have a short page.
@@ -36,7 +35,7 @@ pub async fn read_resolved(
     query: &AnyQuery,
     rights: &Rights,
 ) -> Result<AnyOutput, ResolvedReadError> {
-    let (began, visible) = (reader.now(), rights.readable());
+    let (began, visible) = (reader.now(), query.visible(&rights.readable()));
     let revision = reader.read(|table| table.counters().revision);
     // If the first delegations are in use, a small page needs no more of them.
     let mut count_max = query.items_max().unwrap_or(1).min(PAGE_MAX);
@@ -65,7 +64,7 @@ pub async fn read_resolved(
         }
         // Further delegations have taken the places of the resolved ones, and more may follow.
         if is_outdated && round > 1 {
-            shown.extend(reader.read(|table| first_delegations(table, &visible)));
+            shown.extend(reader.read(|table| table.delegated_locks(&visible, PAGE_MAX).0));
         }
         (round, count_max) = (round + 1, PAGE_MAX);
     }
@@ -84,14 +83,4 @@ fn has_delegation_up_to(table: &Table, locks: &[LockName], revision: Revision) -
     delegations.filter_map(|it| table.claim(it)).any(
         |it| matches!(it.stage, ClaimStage::Holding { granted_at, .. } if granted_at <= revision),
     )
-}
-
-fn first_delegations(table: &Table, visible: &NameFilter) -> Vec<LockName> {
-    let all = ListQuery {
-        prefix: String::new(),
-        state: None,
-        limit: usize::MAX,
-        after: None,
-    };
-    table.delegations_in_page(&all, visible, PAGE_MAX).0
 }

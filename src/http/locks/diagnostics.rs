@@ -173,7 +173,8 @@ async fn get_lock_order(Backend(backend): Backend, request: Request) -> Result<R
     responses((status = 200, description = "The wait-for graph, with at most 1000 edges", body = WaitGraphBody)),
 )]
 async fn get_waits(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
-    let (view, freshness) = backend.read(GetWaits, consistency_of(request)?).await?;
+    let query = GetWaits::with_local_waiters();
+    let (view, freshness) = backend.read(query, consistency_of(request)?).await?;
     let body = WaitGraphBody::new(freshness.clone(), &view);
     Ok(read_response(freshness, &body))
 }

@@ -64,7 +64,8 @@ pub fn overview_panels() -> [Panel; 5] {
         Panel::new("lock_order", GetLockOrder, |freshness, view| {
             json!(LockOrderBody::new(freshness, view))
         }),
-        Panel::new("waits", GetWaits, |freshness, view| {
+        // Without local waiters: an open page would otherwise take back every delegation several times a second.
+        Panel::new("waits", GetWaits::default(), |freshness, view| {
             json!(WaitGraphBody::new(freshness, view))
         }),
         Panel::new("sessions", ListSessions, |freshness, view| {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::name_filter::NameFilter;
 use crate::claim::{ClaimInfo, Mode};
 use crate::id::{ClaimRef, LockName, Revision, Token};
+use crate::state::delegation_state::DelegationState;
 use crate::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord, Lock, Table};
 
 /// How many locks or records one page of a list has at most.
@@ -312,6 +313,21 @@ impl Table {
             }
         }
         (delegated, None)
+    }
+
+    /// Up to `count_max` delegated locks, and whether there may be more. A shared lock appears once for each delegation.
+    pub fn delegated_locks(&self, visible: &NameFilter, count_max: usize) -> (Vec<LockName>, bool) {
+        let mut delegated = Vec::new();
+        for (read, (claim, state)) in self.delegation_states.iter().enumerate() {
+            if delegated.len() >= count_max || read >= SCAN_MAX {
+                return (delegated, true);
+            }
+            if matches!(state, DelegationState::Granted { .. }) {
+                let names = self.claims[claim].locks.iter().map(|lock| &lock.name);
+                delegated.extend(names.filter(|name| visible.contains(name)).cloned());
+            }
+        }
+        (delegated, false)
     }
 
     /// Records of one lock, newest first. The second value is the cursor for the next call, or `None` after the last

@@ -70,6 +70,8 @@ pub trait ErasedQuery: Any + Debug + Send + Sync {
     fn shared_parts(&self, prefix: &NamePrefix) -> Vec<AnyQuery>;
     fn encode(&self) -> v1::query::Query;
     fn access(&self) -> Access<'_>;
+    /// The readable names that the sidecar's name prefix also reaches.
+    fn visible(&self, readable: &NameFilter) -> NameFilter;
     fn locks_to_resolve(
         &self,
         source: &dyn QuerySource,
@@ -145,6 +147,10 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
         }
     }
 
+    fn visible(&self, readable: &NameFilter) -> NameFilter {
+        readable.intersection(&self.name_prefix.reach())
+    }
+
     fn locks_to_resolve(
         &self,
         source: &dyn QuerySource,
@@ -156,7 +162,7 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> AnyOutput {
-        let visible = visible.intersection(&self.name_prefix.reach());
+        let visible = self.visible(visible);
         let mut output = self.query.run(source, &visible);
         self.query.redact(&mut output, &visible);
         AnyOutput::new::<Q>(output)

@@ -92,6 +92,20 @@ impl Query for ListHeldLocks {
         Access::Filtered("")
     }
 
+    /// Any delegated lock may have the most waiters.
+    fn locks_to_resolve(
+        &self,
+        source: &dyn QuerySource,
+        visible: &NameFilter,
+        _count_max: usize,
+    ) -> (Vec<LockName>, Self) {
+        let locks = match self.sort == SortKey::Waiters && self.is_descending {
+            true => source.read(|table| table.delegated_locks(visible, PAGE_MAX).0),
+            false => Vec::new(),
+        };
+        (locks, self.clone())
+    }
+
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let age = |revision| source.min_age(revision);
         let after = self.after.as_ref();

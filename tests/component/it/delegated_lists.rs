@@ -35,6 +35,18 @@ async fn delegate_locks(served: &Served, prefix: &str) -> Value {
     take_locally(served, &body("used")).await
 }
 
+/// As [`delegate_locks`], and five claims wait in the sidecar for the lock in use. Returns its name.
+async fn queue_locally(served: &Served, prefix: &str) -> String {
+    delegate_locks(served, prefix).await;
+    let lock = format!("{prefix}/used");
+    for waiter in 0..5 {
+        let body = json!({"lock": lock, "queue": true, "ttl_ms": 600_000});
+        let answer = put(served, &format!("{prefix}{waiter}"), body).await;
+        assert_eq!(answer.status, 202, "{}", answer.body);
+    }
+    lock
+}
+
 /// The items of all pages.
 async fn list(at: SocketAddr, query: &str) -> Vec<Value> {
     let (mut items, mut path) = (Vec::new(), format!("/v1/locks?{query}"));
@@ -70,13 +82,7 @@ async fn a_lock_whose_waiters_are_all_in_one_sidecar_is_listed_as_contended() {
     let cluster = Cluster::start().await;
     let served = cluster.serve().await;
     for (prefix, at) in [("p", served.addr), ("q", cluster.core.place(1).http)] {
-        delegate_locks(&served, prefix).await;
-        let lock = format!("{prefix}/used");
-        for waiter in 0..5 {
-            let body = json!({"lock": lock, "queue": true, "ttl_ms": 600_000});
-            let answer = put(&served, &format!("{prefix}{waiter}"), body).await;
-            assert_eq!(answer.status, 202, "{}", answer.body);
-        }
+        let lock = queue_locally(&served, prefix).await;
         let items = list(at, &format!("prefix={prefix}&limit=2&state=contended")).await;
         assert_eq!(items.len(), 1, "{items:?}");
         assert_eq!(items[0]["name"], lock);
@@ -112,5 +118,33 @@ async fn the_sorted_list_of_held_locks_shows_no_unused_delegation() {
         let path = format!("/v1/held-locks?search={prefix}/&sort=name&order=asc&limit=1");
         let page = current(|| get(at, &path)).await.json();
         assert_eq!(page["items"][0]["name"], format!("{prefix}/used"), "{page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_wait_graph_has_the_waiters_within_a_sidecar() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    for (prefix, at) in [("p", served.addr), ("q", cluster.core.place(1).http)] {
+        let lock = queue_locally(&served, prefix).await;
+        let graph = current(|| get(at, "/v1/waits")).await.json();
+        let edges = graph["edges"].as_array().unwrap().iter();
+        assert_eq!(edges.filter(|it| it["lock"] == lock).count(), 5, "{graph}");
+        assert_eq!(graph["truncated"], false);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sorting_by_waiters_counts_those_within_a_sidecar() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    for (prefix, at) in [("p", served.addr), ("q", cluster.core.place(1).http)] {
+        // This lock would fill the page if no lock had waiters.
+        let first = json!({"lock": format!("{prefix}/0"), "durable": true, "ttl_ms": 600_000});
+        assert_eq!(put(&served, prefix, first).await.status, 201);
+        let lock = queue_locally(&served, prefix).await;
+        let path = format!("/v1/held-locks?search={prefix}/&sort=waiters&limit=1");
+        let page = current(|| get(at, &path)).await.json();
+        assert_eq!(page["items"][0]["name"], lock, "{page}");
     }
 }

@@ -549,3 +549,18 @@ fn a_page_ends_where_the_search_for_its_delegations_has_ended() {
     let listed = page.into_iter().map(|lock| lock.name).collect();
     assert_eq!((listed, next), first_two);
 }
+
+#[test]
+fn a_search_for_delegations_skips_hidden_locks_and_reports_its_limit() {
+    let (mut test, pods) = TestTable::with_sessions(1);
+    for lock in ["other/a", "own/a", "own/b"] {
+        delegate(&mut test, pods[0], lock, X);
+    }
+    let own = NameFilter::new(["own/"]);
+    let both = vec![name("own/a"), name("own/b")];
+    assert_eq!(test.table.delegated_locks(&own, 2), (both, false));
+    assert_eq!(
+        test.table.delegated_locks(&own, 1),
+        (vec![name("own/a")], true)
+    );
+}

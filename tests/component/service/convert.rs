@@ -646,7 +646,7 @@ fn diagnostic_result() -> impl Strategy<Value = (AnyQuery, AnyOutput)> {
             }
         ),
         (prop::collection::vec(edge(), 0..3), any::<bool>()).prop_map(|(edges, truncated)| {
-            answered(GetWaits, WaitGraphView { edges, truncated })
+            answered(GetWaits::default(), WaitGraphView { edges, truncated })
         }),
         (prop::collection::vec(session, 0..3), any::<bool>()).prop_map(|(sessions, truncated)| {
             answered(
@@ -732,7 +732,8 @@ proptest! {
         for query in [
             ListDeadlocks { limit }.erase(),
             GetLockOrder.erase(),
-            GetWaits.erase(),
+            GetWaits::default().erase(),
+GetWaits::with_local_waiters().erase(),
             ListSessions.erase(),
             ExplainLock { name }.erase(),
         ] {

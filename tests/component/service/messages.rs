@@ -150,7 +150,7 @@ async fn every_read_of_large_claims_fits_into_a_message_and_reports_if_there_is_
         DiagnosticQuery::Deadlocks(100),
         DiagnosticQuery::DeadlockCycles(100),
         DiagnosticQuery::LockOrder(v1::LockOrderQuery {}),
-        DiagnosticQuery::Waits(v1::WaitsQuery {}),
+        DiagnosticQuery::Waits(v1::WaitsQuery::default()),
         DiagnosticQuery::Sessions(v1::SessionsQuery {}),
         DiagnosticQuery::LockExplanation("config".into()),
         DiagnosticQuery::Contention(v1::ContentionQuery {

@@ -62,6 +62,14 @@ def pages_of_lists(cell):
     equal(listed("state=contended"), [(cell.other_lock, holder.owner)])
 
 
+@promise("wait graph")
+def wait_graph(cell):
+    """No other read takes a delegation back first."""
+    holder, waiter = cell.take(), cell.queue()
+    waits = [edge for edge in cell.b.read("/v1/waits?consistency=linearizable")["edges"] if edge["lock"] == cell.lock]
+    equal([(edge["waiter"]["owner"], edge["blocker"]["owner"]) for edge in waits], [(waiter.owner, holder.owner)])
+
+
 @promise("why")
 def why(cell):
     holder, waiter = cell.take(), cell.queue()

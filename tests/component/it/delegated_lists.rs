@@ -11,7 +11,7 @@ use crate::support::{Cluster, Served, current};
 
 /// Takes a lock until the sidecar grants it by itself. Returns the claim that holds it.
 pub async fn take_locally(served: &Served, body: &Value) -> Value {
-    let lock = body["lock"].as_str().unwrap().replace('/', "-");
+    let lock = body["lock"].as_str().expect("a name").replace('/', "-");
     for attempt in 0..100 {
         let id = format!("{lock}-{attempt}");
         let answer = put(served, &id, body.clone()).await;
@@ -29,7 +29,7 @@ async fn delegate_locks(served: &Served, prefix: &str) -> Value {
     let body = |name: &str| json!({"lock": format!("{prefix}/{name}"), "ttl_ms": 600_000});
     for name in ["a", "b", "c", "d", "e", "f"] {
         let claim = take_locally(served, &body(name)).await;
-        let released = delete(served, claim["claim_id"].as_str().unwrap()).await;
+        let released = delete(served, claim["claim_id"].as_str().expect("an id")).await;
         assert_eq!(released.status, 204);
     }
     take_locally(served, &body("used")).await
@@ -52,7 +52,7 @@ async fn list(at: SocketAddr, query: &str) -> Vec<Value> {
     let (mut items, mut path) = (Vec::new(), format!("/v1/locks?{query}"));
     loop {
         let page = current(|| get(at, &path)).await.json();
-        items.extend(page["items"].as_array().unwrap().iter().cloned());
+        items.extend(page["items"].as_array().expect("a list").iter().cloned());
         match page["next_cursor"].as_str() {
             Some(cursor) => path = format!("/v1/locks?{query}&cursor={cursor}"),
             None => return items,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use sidelock::api;
 use sidelock::config::limits::LIVE_PAGES_MAX;
+use sidelock::platform::clock::{BootClock, Clock};
 use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
@@ -403,11 +404,11 @@ async fn a_stream_that_a_proxy_closes_leaves_its_claim_to_the_lease() {
             .send(&request("POST", "/v1/claims", &headers, &body))
             .await;
         proxy.read_until("event: granted").await;
-        let closed = std::time::Instant::now();
+        let closed = BootClock.now();
         proxy.disconnect(Disconnect::Close).await;
         listeners.assert_free(header, header).await;
         assert!(
-            closed.elapsed() >= Duration::from_millis(TTL_MS),
+            BootClock.now().since(closed) >= Duration::from_millis(TTL_MS),
             "{header}"
         );
     }

@@ -76,7 +76,7 @@ async fn an_implicit_owner_may_wait_for_its_own_lock() {
 
 async fn deadlocks_on(served: &Served, lock: &str) -> usize {
     let list = get(served, "/v1/deadlocks?consistency=linearizable").await;
-    let items = list["items"].as_array().unwrap().iter();
+    let items = list["items"].as_array().expect("a list").iter();
     items.filter(|it| it["edges"][0]["lock"] == lock).count()
 }
 

@@ -687,9 +687,14 @@ impl ClusterSession {
         if self.operations.resend_at().is_some_and(|at| at <= now) {
             self.operations.resend_all();
         }
+        let is_quorum_lost = self.quorum.newly_lost(now);
+        // A read-only sidecar refuses claims, so only a renewal can show that the quorum is back.
+        if is_quorum_lost && self.lease.is_resting() {
+            self.lease.renew_by(now);
+        }
         SessionTimeouts {
             is_in_jeopardy: self.lease.newly_in_jeopardy(now),
-            is_quorum_lost: self.quorum.newly_lost(now),
+            is_quorum_lost,
         }
     }
 

@@ -1,8 +1,10 @@
 //! A session without claims rests (rule L10 of `docs/internals/protocol.md`).
 
 use sidelock_sidecar::cluster_client::frame::RenewalOutcome;
-use sidelock_sidecar::service::{ClaimAnswer, SidecarMode};
+use sidelock_sidecar::service::{ClaimAnswer, Consistency, SidecarMode};
 use sidelock_table::command::Renewal;
+use sidelock_wire::queries::ListedQuery;
+use sidelock_wire::queries::sessions::ListSessions;
 
 use crate::test_bench::{Bench, RENEW_EVERY, SESSION_TTL, ms, queueing, request};
 
@@ -115,4 +117,21 @@ fn a_resting_sidecar_turns_read_only_without_a_leader_and_rests_again_with_the_n
         bench.step(|manager, now| manager.mode(now)),
         SidecarMode::Normal
     );
+}
+
+#[test]
+fn a_resting_sidecar_whose_read_gets_no_response_renews_until_the_quorum_is_back() {
+    let mut bench = resting();
+    let mode = |bench: &mut Bench| bench.step(|manager, now| manager.mode(now));
+    bench.step(|manager, now| manager.read(now, ListSessions.erase(), Consistency::Linearizable));
+    bench.send();
+    bench.pass(SESSION_TTL);
+    assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
+    let unanswered = next_renewal(&mut bench);
+    let renewal = next_renewal(&mut bench);
+    assert!(renewal.number > unanswered.number && renewal.requests_rest);
+    bench.renewed(renewal.number, RenewalOutcome::Resting(ms(SESSION_TTL)));
+    bench.pass(HOUR);
+    assert_eq!(bench.send(), []);
+    assert_eq!(mode(&mut bench), SidecarMode::Normal);
 }

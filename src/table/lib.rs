@@ -30,5 +30,6 @@ pub mod views;
 
 pub use self::state::lock_table::Table;
 pub use command::Command;
+pub use durable::grant_stage::GrantStage;
 pub use effect::Effect;
 pub use reply::Reply;

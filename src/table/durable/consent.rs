@@ -3,12 +3,13 @@
 //! The validators see the shown id of the claim, which lets them vote and nothing else.
 
 use super::ended_ids::EndedId;
+use super::grant_stage::GrantStage;
 use super::pending_consent::{PendingConsent, VoteReply};
 use crate::claim::{EndCause, LockRequest};
 use crate::collections::shares::room;
 use crate::command::{ConsentRule, ConsentVote, Take};
 use crate::effect::Effect;
-use crate::id::{ClaimRef, RenewalNumber, Revision, SessionId};
+use crate::id::{ClaimRef, Revision, SessionId};
 use crate::reply::{DurableReply, Refusal};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{StoredKey, Table};
@@ -124,7 +125,7 @@ impl Table {
         self.remove_pending(claim);
         // Nobody waits for the reply of this command, so the sidecar must confirm even a grant at once.
         let request = (&pending.id(), &pending.take);
-        let taken = self.take_lease(context, claim, request, RenewalNumber(0));
+        let taken = self.take_lease(context, claim, request, GrantStage::Unconfirmed);
         if let Err(refusal) = taken {
             self.remember_ended(pending, Some(refusal));
         }

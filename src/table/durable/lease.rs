@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::grant_stage::GrantStage;
 use crate::claim::EndCause;
 use crate::id::{ClaimId, ClaimRef, RenewalNumber, Revision, SessionId};
 use crate::team::{Team, TeamClaimId};
@@ -34,7 +35,7 @@ pub struct Lease {
     pub hold_max_ms: Option<u32>,
     /// Whether a Redis client has made the claim. Whoever may claim the lock can change it; see [`super::transaction`].
     pub is_key: bool,
-    /// The last renewal. 0 until the sidecar has confirmed the grant.
+    /// The last renewal, which also stores the [`GrantStage`].
     pub number: RenewalNumber,
     /// Whether all renewals after the first were repeated confirmations. False if there were none.
     pub is_reconfirmed: bool,
@@ -48,9 +49,13 @@ pub struct Lease {
 }
 
 impl Lease {
+    pub fn grant_stage(&self) -> GrantStage {
+        GrantStage::of(self.number)
+    }
+
     /// Whether no app has renewed the claim. The first renewal is part of the grant.
     pub fn can_be_given_back(&self) -> bool {
-        self.number <= RenewalNumber(1) || self.is_reconfirmed
+        self.grant_stage().can_be_given_back() || self.is_reconfirmed
     }
 
     /// The length that a renewal without `ttl_ms` asks for, in milliseconds.
@@ -125,7 +130,7 @@ impl Leases {
 
     /// Adds or replaces the lease of a claim. Returns whether the claim or the id had a lease before.
     pub(crate) fn insert(&mut self, claim: ClaimRef, lease: Lease) -> bool {
-        if lease.number == RenewalNumber(0) {
+        if lease.grant_stage() == GrantStage::Unconfirmed {
             self.unconfirmed.insert(claim);
         } else {
             self.unconfirmed.remove(&claim);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::ended_ids::EndedId;
+use super::grant_stage::GrantStage;
 use super::lease::{CLOCK_STEP_MS, Lease, LeaseState};
 use super::pending_consent::PendingConsent;
 use super::shown_id::with_shown_id;
@@ -62,13 +63,13 @@ impl Table {
             }
             Err(refusal) => return DurableReply::Refused(refusal),
         }
-        match self.take_lease(context, claim, (id, take), RenewalNumber(1)) {
+        match self.take_lease(context, claim, (id, take), GrantStage::Confirmed) {
             Ok(()) => self.found(id),
             Err(refusal) => DurableReply::Refused(refusal),
         }
     }
 
-    /// Grants or queues a durable claim. A claim that is granted at once gets `granted` as its first renewal.
+    /// Grants or queues a durable claim. A claim that is granted at once begins in the stage `granted`.
     ///
     /// # Errors
     /// The reason why it is refused.
@@ -77,14 +78,14 @@ impl Table {
         context: &mut ApplyContext,
         claim: ClaimRef,
         (id, take): (&TeamClaimId, &Take),
-        granted: RenewalNumber,
+        granted: GrantStage,
     ) -> Result<(), Refusal> {
         let acquire = with_shown_id(&take.acquire, claim);
-        let number = match self.acquire(context, claim, &acquire, 0) {
+        let stage = match self.acquire(context, claim, &acquire, 0) {
             OperationReply::Refused(refusal) => return Err(refusal),
             OperationReply::Granted(_) => granted,
             // The sidecar confirms the later grant with the first renewal.
-            _queued => RenewalNumber(0),
+            _queued => GrantStage::Unconfirmed,
         };
         let lease = Lease {
             id: id.clone(),
@@ -98,7 +99,7 @@ impl Table {
                 .hold_max_ms
                 .filter(|_| self.has(Feature::ClaimHoldLimits)),
             is_key: false,
-            number,
+            number: stage.first_renewal(),
             is_reconfirmed: false,
             renewed_at: self.counters.revision,
             clock_ms: self.clock_after_step(),
@@ -139,7 +140,7 @@ impl Table {
         let lease = Lease {
             number: renewed.number,
             is_reconfirmed: renewal.is_confirmation
-                && lease.number > RenewalNumber(0)
+                && lease.grant_stage().is_confirmed()
                 && lease.can_be_given_back()
                 && self.has(Feature::RepeatedConfirmations),
             ttl_ms: renewed.ttl_ms,
@@ -222,7 +223,7 @@ impl Table {
             }
             self.unstored_expiries += 1;
             match lease.state {
-                LeaseState::Renewable if lease.number == RenewalNumber(0) => {
+                LeaseState::Renewable if !lease.grant_stage().is_confirmed() => {
                     self.end_silently(context, *claim, EndCause::GrantTooLate);
                 }
                 LeaseState::Renewable if !self.spans_whole_hold(*claim, lease) => {
@@ -379,7 +380,7 @@ impl Table {
             refusal: end.refusal.map(Box::new),
             revision: end.revision,
             // No app has learned of a grant that was not confirmed.
-            is_used_up: lease.number > RenewalNumber(0),
+            is_used_up: lease.grant_stage().is_confirmed(),
         };
         self.insert_ended_id(lease.id.clone(), ended);
         self.trim_ended_ids(Revision(0));
@@ -460,6 +461,6 @@ fn is_last_renewal(lease: &Lease, number: RenewalNumber) -> bool {
 
 /// No app has learned of a grant that was not confirmed, so its minimum hold has not begun.
 fn has_min_hold(lease: &Lease) -> bool {
-    let is_confirmed = lease.number > RenewalNumber(0);
+    let is_confirmed = lease.grant_stage().is_confirmed();
     is_confirmed && lease.min_hold_ms > 0 && !mutants::is_active(Mutant::DurableMinHoldIgnored)
 }

@@ -3,11 +3,12 @@
 //! The claim continues as a durable claim in its minimum hold, with the same tokens. So it needs no session any more, and
 //! ends like any other minimum hold: by its timer, or by a break.
 
+use super::grant_stage::GrantStage;
 use super::lease::{Lease, LeaseState};
 use crate::claim::EndCause;
 use crate::collections::holders::Holder;
 use crate::command::KeepMinHold;
-use crate::id::{ClaimRef, RenewalNumber, Revision};
+use crate::id::{ClaimRef, Revision};
 use crate::reply::{OperationReply, PreviousState};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{ClaimStage, Table};
@@ -89,7 +90,7 @@ impl Table {
             is_key: false,
             requested_ttl_ms: None,
             is_reconfirmed: false,
-            number: RenewalNumber(1),
+            number: GrantStage::Confirmed.first_renewal(),
             renewed_at: revision,
             clock_ms: self.clock_after_step(),
             changed_at: revision,

@@ -6,6 +6,7 @@
 
 pub mod consent;
 pub mod ended_ids;
+pub mod grant_stage;
 mod id_lookup;
 pub mod key_view;
 pub mod lease;

@@ -1,7 +1,7 @@
 //! The leases of the table, and when they end.
 
 use super::lease::{CONFIRM_TIMEOUT_MS, Lease, LeaseState, LeaseTimer};
-use crate::id::{ClaimRef, RenewalNumber, Revision};
+use crate::id::{ClaimRef, Revision};
 use crate::state::lock_table::{ClaimStage, Table};
 use crate::team::TeamClaimId;
 use crate::version::Feature;
@@ -47,7 +47,7 @@ impl Table {
         };
         let (ttl_ms, renewed_at) = match lease.state {
             LeaseState::MinHold(_) => (lease.min_hold_ms, granted_at),
-            _ if lease.number == RenewalNumber(0) => {
+            _ if !lease.grant_stage().is_confirmed() => {
                 (lease.ttl_ms.min(CONFIRM_TIMEOUT_MS), lease.renewed_at)
             }
             LeaseState::Renewable | LeaseState::Last | LeaseState::Revoked(_) => {

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::grant_stage::GrantStage;
 use super::key_view::{KeyHolder, KeyView, KeysReply};
 use super::lease::LeaseState;
 use crate::checksum::checksum;
@@ -14,7 +15,7 @@ use crate::claim::{EndCause, LockRequest, Mode};
 use crate::collections::holders::Holder;
 use crate::command::{Change, Compare, LeaseRenewal, Take, Transaction};
 use crate::fleet::hash_slot::HashSlot;
-use crate::id::{ClaimId, ClaimRef, LockName, RenewalNumber, Revision};
+use crate::id::{ClaimId, ClaimRef, LockName, Revision};
 use crate::reply::{DurableReply, Refusal};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimStage, HistoryEvent, Table};
@@ -368,7 +369,7 @@ impl Table {
             context,
             claim,
             (&self.taken_id(take), take),
-            RenewalNumber(1),
+            GrantStage::Confirmed,
         );
         if taken.is_err() {
             return; // it was checked before

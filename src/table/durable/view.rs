@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::grant_stage::GrantStage;
 use crate::claim::{ClaimSummary, EndCause, LockRequest};
 use crate::id::{RenewalNumber, Revision, Token};
 use crate::refusal::Refusal;
@@ -28,11 +29,17 @@ pub struct DurableView {
     /// How long the leader had the request of this reply before it proposed it, in milliseconds. A lease that the request has
     /// begun cannot have begun earlier. The table states 0; the leader measures it.
     pub queued_ms: u32,
-    /// The last renewal. 0 while the claim waits, and until its sidecar has confirmed the grant.
+    /// The last renewal, which also carries the [`GrantStage`].
     pub number: RenewalNumber,
     /// Grows with every change and renewal of this claim, and when one of its locks is closed.
     pub revision: Revision,
     pub stage: DurableStage,
+}
+
+impl DurableView {
+    pub fn grant_stage(&self) -> GrantStage {
+        GrantStage::of(self.number)
+    }
 }
 
 /// An operator has closed a lock of the claim, and asks its holder to leave.

@@ -20,7 +20,7 @@ use crate::collections::lock_queue::{LockQueue, QueuedClaim};
 use crate::collections::occupancy::SemaphoreLimits;
 use crate::collections::shares::EvictionOrder;
 use crate::durable::lease::LeaseState;
-use crate::id::{ClaimRef, LockName, PRIORITY_MAX, RenewalNumber, Seq, Token};
+use crate::id::{ClaimRef, LockName, PRIORITY_MAX, Seq, Token};
 use crate::invariants::lookup::{ensure, mode};
 use crate::state::delegation_state::{DelegationState, WaitReason};
 use crate::state::history::{HISTORY_DEFAULT, HISTORY_MAX};
@@ -352,7 +352,7 @@ fn no_dead_session_holds_or_waits(table: &Table) -> Result<(), String> {
     }
     for name in table.claims.keys() {
         if let Some(lease) = table.leases.get(*name) {
-            let is_confirmed = lease.number > RenewalNumber(0);
+            let is_confirmed = lease.grant_stage().is_confirmed();
             ensure(
                 is_confirmed || table.sessions.contains_key(&name.session),
                 || format!("{name:?} is not confirmed and has no session"),

@@ -3,6 +3,7 @@
 pub mod admin;
 pub mod auth;
 pub mod backup;
+pub mod entries;
 pub mod leadership;
 mod lifecycle;
 mod listeners;
@@ -12,11 +13,14 @@ mod node_config;
 pub mod raft;
 pub mod raft_codec;
 pub mod raft_types;
+pub mod reads;
 pub mod replay_server;
+pub mod replica;
+mod reports;
 mod runtimes;
-pub mod sessions;
 pub mod settings;
 pub mod storage;
+pub mod streams;
 pub mod timings;
 pub mod tunnels;
 

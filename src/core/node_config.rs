@@ -10,10 +10,10 @@ use super::backup::restore::RestoreOptions;
 use super::membership::bootstrap_plan::ConfiguredPeer;
 use super::membership::local_node::LocalNodeConfig;
 use super::raft::group::LogRetention;
-use super::sessions::history_retention::HistoryRetention;
 use super::storage::data_dir::Storage;
 use super::storage::error::StorageError;
 use super::timings::RaftTimings;
+use sidelock_leader::history_retention::HistoryRetention;
 
 #[derive(Debug, Clone)]
 pub struct Config {

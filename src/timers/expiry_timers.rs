@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::deadlines::{Deadlines, RETRY_INTERVAL};
 use super::grace_period::GracePeriod;
 use super::revision_ages::RevisionAges;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -38,8 +39,6 @@ pub const UNSWEPT_EXPIRY_WEIGHT: usize = 8;
 const ENDING_SESSION_WEIGHT: usize = 128;
 /// Timers that one tick checks within some milliseconds.
 const TIMERS_PER_TICK: usize = 4_096;
-/// After this time, a command without effect is proposed again.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Sessions end late by up to this fraction of their TTL, so that those that died together do not end together.
 const JITTER_DIVISOR: u64 = 16;
 /// Sidecars renew three times within a TTL.
@@ -50,10 +49,8 @@ const DETACHED_REST_TTLS: u8 = 2;
 
 #[derive(Debug, Default)]
 pub struct ExpiryTimers {
-    sessions: BTreeMap<SessionId, SessionTimer>,
-    delays: BTreeMap<LockName, DelayTimer>,
-    session_queue: BTreeSet<(Instant, SessionId)>,
-    delay_queue: BTreeSet<(Instant, LockName)>,
+    sessions: Deadlines<SessionId, SessionTimer>,
+    delays: Deadlines<LockName, DelayTimer>,
     /// Whether the table has [`Feature::Sweeps`].
     has_sweeps: bool,
     /// Without that feature, the ended sessions that still have claims.
@@ -70,7 +67,6 @@ pub struct ExpiryTimers {
 struct SessionTimer {
     renewal: RenewalNumber,
     ttl_ms: u32,
-    due: Instant,
     /// The serving time (see [`GracePeriod`]) at which the session may end. Set when the timer expires.
     grace_end: Option<Duration>,
     /// For a resting session, what is left of [`DETACHED_REST_TTLS`].
@@ -81,8 +77,6 @@ struct SessionTimer {
 struct DelayTimer {
     delay: DelayNumber,
     ends_at: Instant,
-    /// When to propose the end, or to propose it again.
-    due: Instant,
 }
 
 impl ExpiryTimers {
@@ -235,7 +229,7 @@ impl ExpiryTimers {
     }
 
     pub fn has_due_delays(&self, now: Instant) -> bool {
-        self.delay_queue.first().is_some_and(|(due, _)| *due <= now)
+        self.delays.has_due(now)
     }
 
     /// The lock-delays to end, at most `room`. Subtracts their number from `room`.
@@ -245,15 +239,12 @@ impl ExpiryTimers {
         room: &mut usize,
     ) -> Vec<(LockName, DelayNumber)> {
         let mut ended = Vec::new();
-        while *room > 0
-            && self.has_due_delays(now)
-            && let Some((_, lock)) = self.delay_queue.pop_first()
-            && let Some(timer) = self.delays.get_mut(&lock)
-        {
+        while *room > 0 && self.delays.has_due(now) {
             *room -= 1;
-            timer.due = now + RETRY_INTERVAL;
-            self.delay_queue.insert((timer.due, lock.clone()));
-            ended.push((lock, timer.delay));
+            self.delays.postpone_first(now, |lock, _, timer| {
+                ended.push((lock.clone(), timer.delay));
+                RETRY_INTERVAL
+            });
         }
         ended
     }
@@ -267,52 +258,29 @@ impl ExpiryTimers {
     fn collect_due(&mut self, now: Instant, commands: &mut Vec<Command>) {
         let mut weight = 0;
         for _ in 0..TIMERS_PER_TICK {
-            let Some((due, id)) = self.session_queue.first().copied() else {
-                break;
-            };
-            if due > now || weight >= EXPIRIES_PER_TICK {
+            if weight >= EXPIRIES_PER_TICK || !self.sessions.has_due(now) {
                 break;
             }
-            self.session_queue.pop_first();
-            if let Some(next) = self.expire_session(now, id, commands, &mut weight) {
-                self.session_queue.insert((next, id));
-            }
-        }
-    }
-
-    /// Expires the session if its grace period is over. Returns when to check it again.
-    fn expire_session(
-        &mut self,
-        now: Instant,
-        session: SessionId,
-        commands: &mut Vec<Command>,
-        weight: &mut usize,
-    ) -> Option<Instant> {
-        let timer = self.sessions.get_mut(&session)?;
-        let ttl = Duration::from_millis(timer.ttl_ms.into());
-        if timer.continues_rest(self.stream_counts.contains_key(&session)) {
-            timer.due = now + ttl;
-            return Some(timer.due);
-        }
-        let renewal_interval = ttl / RENEWALS_PER_TTL;
-        let grace = self
-            .grace
-            .remaining(timer.due, renewal_interval, &mut timer.grace_end);
-        timer.due = if grace.is_zero() {
-            *weight += match (timer.ttl_ms, self.has_sweeps) {
-                (0, _) => ENDING_SESSION_WEIGHT,
-                (_, false) => UNSWEPT_EXPIRY_WEIGHT,
-                (_, true) => 1,
-            };
-            commands.push(Command::Expire {
-                session,
-                renewal: timer.renewal,
+            self.sessions.postpone_first(now, |&session, due, timer| {
+                let ttl = Duration::from_millis(timer.ttl_ms.into());
+                if timer.continues_rest(self.stream_counts.contains_key(&session)) {
+                    return ttl;
+                }
+                let interval = ttl / RENEWALS_PER_TTL;
+                let grace = self.grace.remaining(due, interval, &mut timer.grace_end);
+                if !grace.is_zero() {
+                    return grace;
+                }
+                weight += match (timer.ttl_ms, self.has_sweeps) {
+                    (0, _) => ENDING_SESSION_WEIGHT,
+                    (_, false) => UNSWEPT_EXPIRY_WEIGHT,
+                    (_, true) => 1,
+                };
+                let renewal = timer.renewal;
+                commands.push(Command::Expire { session, renewal });
+                RETRY_INTERVAL
             });
-            now + RETRY_INTERVAL
-        } else {
-            now + grace
-        };
-        Some(timer.due)
+        }
     }
 
     fn start_session_timer(
@@ -328,23 +296,18 @@ impl ExpiryTimers {
             self.ending_sessions.insert(id);
         }
         let due = now + Duration::from_millis(ttl_ms.into()) + jitter(id, renewal, ttl_ms);
-        self.session_queue.insert((due, id));
         let is_resting = table.session(id).is_some_and(|session| session.is_resting);
         let timer = SessionTimer {
             renewal,
             ttl_ms,
-            due,
             grace_end: None,
             rest_ttls: is_resting.then_some(DETACHED_REST_TTLS),
         };
-        self.sessions.insert(id, timer);
+        self.sessions.insert(id, due, timer);
     }
 
     fn drop_session_timer(&mut self, id: SessionId) {
-        let Some(timer) = self.sessions.remove(&id) else {
-            return;
-        };
-        self.session_queue.remove(&(timer.due, id));
+        self.sessions.remove(&id);
         self.ending_sessions.remove(&id);
     }
 
@@ -355,16 +318,9 @@ impl ExpiryTimers {
         delay: DelayNumber,
         delay_ms: u32,
     ) {
-        let due = now + Duration::from_millis(delay_ms.into());
-        let timer = DelayTimer {
-            delay,
-            ends_at: due,
-            due,
-        };
-        if let Some(older) = self.delays.insert(lock.clone(), timer) {
-            self.delay_queue.remove(&(older.due, lock.clone()));
-        }
-        self.delay_queue.insert((due, lock.clone()));
+        let ends_at = now + Duration::from_millis(delay_ms.into());
+        let timer = DelayTimer { delay, ends_at };
+        self.delays.insert(lock.clone(), ends_at, timer);
     }
 
     /// Removes the timer of a lock-delay that the table has ended.
@@ -374,7 +330,6 @@ impl ExpiryTimers {
         };
         let current = table.lock(lock).and_then(|lock| lock.delay);
         if current.is_none_or(|current| current.number != timer.delay) {
-            self.delay_queue.remove(&(timer.due, lock.clone()));
             self.delays.remove(lock);
         }
     }

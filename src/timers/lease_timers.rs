@@ -2,11 +2,11 @@
 //!
 //! A lease counts from the moment when this node applied its last renewal, so after the sidecar has sent it. Therefore a
 //! lease never ends before the time that the sidecar has promised. It ends on time after a change of the leader, and after
-//! a restart of all nodes: see `src/core/sessions/applied_times.rs`.
+//! a restart of all nodes: see `src/core/replica/applied_times.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::deadlines::{Deadlines, RETRY_INTERVAL};
 use super::grace_period::GracePeriod;
 use super::revision_ages::RevisionAges;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -20,13 +20,10 @@ use sidelock_table::state::lock_table::Table;
 const CHECKED_TIMERS_MAX: usize = 2_048;
 /// After an election or a stall, renewals that were under way arrive within this time. A short lease gets at most a third of its TTL.
 const GRACE_MAX: Duration = Duration::from_millis(500);
-/// After this time, an expiry without effect is proposed again.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub struct LeaseTimers {
-    timers: BTreeMap<ClaimRef, RunningTimer>,
-    queue: BTreeSet<(Instant, ClaimRef)>,
+    timers: Deadlines<ClaimRef, RunningTimer>,
 }
 
 #[derive(Debug)]
@@ -34,8 +31,6 @@ struct RunningTimer {
     number: RenewalNumber,
     lock_count: usize,
     ends_at: Instant,
-    /// When to look at the timer next.
-    due: Instant,
     grace: Duration,
     /// See [`GracePeriod::remaining`].
     grace_end: Option<Duration>,
@@ -44,7 +39,7 @@ struct RunningTimer {
 impl LeaseTimers {
     /// Whether any durable claim holds.
     pub fn is_empty(&self) -> bool {
-        self.timers.is_empty()
+        self.timers.keys().next().is_none()
     }
 
     /// Starts and stops timers after an entry was applied. `table` is the state after the entry.
@@ -57,9 +52,9 @@ impl LeaseTimers {
     ) {
         for effect in effects {
             if let Effect::DurableChanged(claim) = effect {
-                self.stop(*claim);
-                if let Some(timer) = table.lease_timer(*claim) {
-                    self.start(now, *claim, timer, applied);
+                match table.lease_timer(*claim) {
+                    Some(timer) => self.start(now, *claim, timer, applied),
+                    None => self.timers.remove(claim),
                 }
             }
         }
@@ -93,7 +88,7 @@ impl LeaseTimers {
 
     /// Whether [`Self::take_due`] has timers to check.
     pub fn has_due(&self, now: Instant) -> bool {
-        self.queue.first().is_some_and(|(due, _)| *due <= now)
+        self.timers.has_due(now)
     }
 
     /// The claims to expire, each with its last renewal. Subtracts their locks from `room`, and stops at 0. Only the leader calls this.
@@ -105,23 +100,18 @@ impl LeaseTimers {
     ) -> Vec<(ClaimRef, RenewalNumber)> {
         let mut expired = Vec::new();
         for _ in 0..CHECKED_TIMERS_MAX {
-            let first = self.queue.first().filter(|(due, _)| *due <= now);
-            let Some((_, claim)) = first.copied().filter(|_| *room > 0) else {
+            if *room == 0 || !self.timers.has_due(now) {
                 break;
-            };
-            self.queue.pop_first();
-            let Some(timer) = self.timers.get_mut(&claim) else {
-                continue;
-            };
-            let wait = grace_period.remaining(timer.due, timer.grace, &mut timer.grace_end);
-            timer.due = if wait.is_zero() || !leases_need_grace() {
-                expired.push((claim, timer.number));
+            }
+            self.timers.postpone_first(now, |claim, due, timer| {
+                let wait = grace_period.remaining(due, timer.grace, &mut timer.grace_end);
+                if !wait.is_zero() && leases_need_grace() {
+                    return wait;
+                }
+                expired.push((*claim, timer.number));
                 *room = room.saturating_sub(timer.lock_count);
-                now + RETRY_INTERVAL
-            } else {
-                now + wait
-            };
-            self.queue.insert((timer.due, claim));
+                RETRY_INTERVAL
+            });
         }
         expired
     }
@@ -131,22 +121,14 @@ impl LeaseTimers {
         let logged_age = Duration::from_millis(timer.logged_age_ms);
         let age = applied.min_age(now, timer.renewed_at).max(logged_age);
         let due = now + ttl.saturating_sub(known_age(age));
-        self.queue.insert((due, claim));
         let timer = RunningTimer {
             number: timer.number,
             lock_count: timer.lock_count,
-            due,
             ends_at: due,
             grace: GRACE_MAX.min(ttl / 3),
             grace_end: None,
         };
-        self.timers.insert(claim, timer);
-    }
-
-    fn stop(&mut self, claim: ClaimRef) {
-        if let Some(timer) = self.timers.remove(&claim) {
-            self.queue.remove(&(timer.due, claim));
-        }
+        self.timers.insert(claim, due, timer);
     }
 }
 

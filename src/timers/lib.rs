@@ -2,6 +2,7 @@
 //! get the time as an argument, so simulations run them without a node.
 
 mod arrival_times;
+pub mod deadlines;
 pub mod expiry_timers;
 pub mod give_up_ages;
 pub mod grace_period;
@@ -9,4 +10,5 @@ pub mod hot_locks;
 pub mod lease_timers;
 pub mod revision_ages;
 pub mod sweeper;
+pub mod wait_limits;
 pub mod wait_times;

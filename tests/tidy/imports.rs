@@ -13,10 +13,11 @@ const LAYERS: &[(&str, &str)] = &[
     ("config", ""),
     (
         "core",
-        "config http platform telemetry timers tls ui views wire",
+        "config http leader platform telemetry timers tls ui views wire",
     ),
     ("http", "config platform tls views wire"),
     ("injector", "config http platform telemetry tls views"),
+    ("leader", "config platform timers wire"),
     ("mutants", ""),
     ("platform", ""),
     ("redis", "config platform sidecar telemetry views wire"),
@@ -95,6 +96,22 @@ fn the_lock_table_has_no_clock_no_io_and_no_random_order() {
     let random_order = ["HashMap", "HashSet"];
     let words = [&clocks[..], &io, &random_order].concat();
     assert_used_only_in(&[], "src/table", &words);
+}
+
+/// Simulations can repeat a decision only if it depends on nothing but its arguments.
+#[test]
+fn the_leader_neither_waits_nor_reads_a_clock() {
+    let words = [
+        "async ",
+        "Mutex",
+        ".now()",
+        "std::fs",
+        "std::thread",
+        "HashMap",
+        "HashSet",
+    ];
+    assert_used_only_in(&[], "src/leader", &words);
+    assert_used_only_in(&[], "src/timers", &words);
 }
 
 /// Searches the code of a folder for words. Files with one of `exceptions` in their path may use them.

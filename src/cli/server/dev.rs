@@ -23,7 +23,7 @@ use crate::config::address::ListenAddress;
 use crate::config::duration;
 use crate::config::list::{self, List};
 use crate::core::node::{Config, CoreNode};
-use crate::core::sessions::table_quota::default_quota;
+use crate::leader::table_quota::default_quota;
 use crate::platform::clock::BootClock;
 use crate::platform::file_descriptors;
 use crate::platform::{memory_limit, private_files};

@@ -13,7 +13,7 @@ use super::routing::placement::check_served;
 use super::table_source::TableSource;
 use crate::auth::access::Rights;
 use crate::raft::group::ReadError;
-use crate::sessions::resolved_read::{ResolvedReadError, read_resolved};
+use crate::reads::resolved_read::{ResolvedReadError, read_resolved};
 use sidelock_http::json::read_response;
 use sidelock_table::Table;
 use sidelock_table::id::LockName;

@@ -13,7 +13,7 @@ use crate::auth::access::AccessControl;
 use crate::backup::replay::Replay;
 use crate::membership::local_node::LocalNode;
 use crate::raft::group::RaftGroup;
-use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
+use crate::replica::replicated_table::{CurrentTable, ReplicatedTable};
 use crate::settings::eligibility::Obstacle;
 use sidelock_table::command::Command;
 use sidelock_table::reply::Reply;

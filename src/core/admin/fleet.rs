@@ -22,7 +22,7 @@ use super::context::{AdminContext, AdminState, Server};
 use super::problem::{task_ended, unavailable};
 use super::routing::handover;
 use crate::auth::rules::Right;
-use crate::sessions::table_reader::SlotHolder;
+use crate::reads::table_reader::SlotHolder;
 use sidelock_http::json::{OK, json_response};
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_table::command::{Command, FleetCommand};

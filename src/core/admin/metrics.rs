@@ -7,7 +7,7 @@ use super::disk_gauges::DiskGauges;
 use crate::auth::access::AccessControl;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
-use crate::sessions::replicated_table::{CurrentTable, ReplicatedTable};
+use crate::replica::replicated_table::{CurrentTable, ReplicatedTable};
 use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
 use crate::tunnels::registry::TunnelRegistry;

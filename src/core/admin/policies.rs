@@ -12,7 +12,7 @@ use utoipa::OpenApi;
 use super::authorization::{authorize_and_parse, authorize_change};
 use super::context::{AdminContext, AdminState};
 use crate::auth::rules::Right;
-use crate::sessions::table_reader::TableReader;
+use crate::reads::table_reader::TableReader;
 use sidelock_http::json::NO_CONTENT;
 use sidelock_http::locks::no_policy;
 use sidelock_http::route::{ResponseFormat, Route};

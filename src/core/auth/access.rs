@@ -14,8 +14,10 @@ use super::jwt::{JwtIssuer, JwtVerifier, VerifiedToken};
 use super::reconnect_passes::ReconnectPasses;
 use super::rules::{AccessRules, Right};
 use sidelock_config::watched_file::WatchedFile;
+use sidelock_leader::requests::rights::ClaimRights;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::{BootClock, Clock, unix_nanos};
+use sidelock_table::id::LockName;
 use sidelock_table::id::SessionKey;
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_tls::chain::Usage;
@@ -229,6 +231,20 @@ pub struct Rights {
     rules: Option<Arc<WatchedFile<AccessRules>>>,
     /// Shared by all clones, so that requests under way notice it too.
     is_lapsed: Arc<AtomicBool>,
+}
+
+impl ClaimRights for Rights {
+    fn may_claim(&self, lock: &LockName) -> bool {
+        self.allows(Right::Claim, lock.as_str())
+    }
+
+    fn identity(&self) -> Option<&Arc<str>> {
+        self.identity()
+    }
+
+    fn is_lapsed(&self) -> bool {
+        self.is_lapsed()
+    }
 }
 
 impl Rights {

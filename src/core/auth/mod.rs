@@ -3,7 +3,6 @@
 pub mod access;
 pub mod access_watch;
 mod credential;
-pub(crate) mod holder_rights;
 pub mod issuer_keys;
 pub mod jwt;
 mod jwt_signature;

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::last_success::RecoveryTask;
 use super::reader::{MAGIC, end_of};
-use crate::sessions::replicated_table::ReplicatedTable;
+use crate::replica::replicated_table::ReplicatedTable;
 use crate::storage::data_dir::Storage;
 use crate::storage::frames::FrameWriter;
 use crate::storage::keys;
@@ -182,7 +182,7 @@ impl Write for ChunkWriter {
 
 /// When this node applied which revision. Only people use these times.
 fn revision_times(table: &ReplicatedTable) -> Vec<disk::RevisionTime> {
-    let times = table.applied_unix_times().into_iter();
+    let times = table.reader().applied_unix_times().into_iter();
     let times = times.map(|(revision, unix_ms)| disk::RevisionTime {
         revision: revision.0,
         unix_ms,

@@ -12,7 +12,8 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 use super::apply_runtime::OffloadedStateMachine;
 use crate::raft_types::{Member, TypeConfig};
-use crate::timings::RaftTimings;
+use crate::timings::{RaftTimings, STORE_TIMEOUT};
+use sidelock_leader::Role;
 use sidelock_mutants::{self as mutants, Mutant};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -31,6 +32,16 @@ pub struct Leadership {
     pub quorum_silence: Duration,
     /// All members, voters or not.
     pub members: MemberList,
+}
+
+impl Leadership {
+    pub fn role(&self) -> Role {
+        let is_slow = self.slowness.is_some_and(Slowness::delays_commits);
+        Role {
+            serving_term: self.serving.then_some(self.term),
+            slow_commit_timeout: is_slow.then_some(STORE_TIMEOUT),
+        }
+    }
 }
 
 /// What is slow in a cluster that has a quorum.

@@ -3,9 +3,6 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use sidelock::core::sessions::grace_period::GracePeriod;
-use sidelock::core::sessions::lease_timers::LeaseTimers;
-use sidelock::core::sessions::revision_ages::RevisionAges;
 use sidelock::platform::clock::Instant;
 use sidelock::table::Table;
 use sidelock::table::command::Change;
@@ -13,6 +10,9 @@ use sidelock::table::command::{Command, LeaseRenewal, Take};
 use sidelock::table::effect::Effect;
 use sidelock::table::id::{ClaimRef, LockName, RenewalNumber, Revision, SessionId};
 use sidelock::table::team::TeamClaimId;
+use sidelock::timers::grace_period::GracePeriod;
+use sidelock::timers::lease_timers::LeaseTimers;
+use sidelock::timers::revision_ages::RevisionAges;
 use sidelock::wire::convert::durable::DurableRequest;
 use sidelock::wire::{disk, v1};
 

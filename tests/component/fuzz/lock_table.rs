@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use prost::Message;
-use sidelock::core::sessions::expiry_timers::ExpiryTimers;
 use sidelock::platform::clock::Instant;
 use sidelock::table::Table;
 use sidelock::table::claim::Mode;
@@ -24,6 +23,7 @@ use sidelock::table::invariants::checker;
 use sidelock::table::reply::{DurableReply, OperationReply, Reply, SequencedReply};
 use sidelock::table::state::lock_table::ClaimStage;
 use sidelock::table::team::TeamClaimId;
+use sidelock::timers::expiry_timers::ExpiryTimers;
 use sidelock::wire::{convert, disk, v1};
 
 use crate::dice::Dice;

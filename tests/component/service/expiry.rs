@@ -2,10 +2,6 @@
 
 use std::time::Duration;
 
-use sidelock::core::sessions::expiry_timers::{
-    EXPIRIES_PER_TICK, ExpiryTimers, TICK_INTERVAL, UNSWEPT_EXPIRY_WEIGHT,
-};
-use sidelock::core::sessions::grace_period::{OVERLOAD_THRESHOLD, STALL_THRESHOLD};
 use sidelock::platform::clock::Instant;
 use sidelock::table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
 use sidelock::table::collections::lock_queue::QueuePosition;
@@ -19,6 +15,10 @@ use sidelock::table::id::{
 use sidelock::table::reply::Reply;
 use sidelock::table::state::deferred_queues::DeferredQueue;
 use sidelock::table::state::lock_table::{StoredObject, Table};
+use sidelock::timers::expiry_timers::{
+    EXPIRIES_PER_TICK, ExpiryTimers, TICK_INTERVAL, UNSWEPT_EXPIRY_WEIGHT,
+};
+use sidelock::timers::grace_period::{OVERLOAD_THRESHOLD, STALL_THRESHOLD};
 
 const TERM: Option<u64> = Some(7);
 

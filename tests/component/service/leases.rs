@@ -3,9 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sidelock::core::sessions::grace_period::GracePeriod;
-use sidelock::core::sessions::lease_timers::LeaseTimers;
-use sidelock::core::sessions::revision_ages::RevisionAges;
 use sidelock::platform::clock::Instant;
 use sidelock::table::claim::{ClaimInfo, LockRequest, Mode};
 use sidelock::table::command::{Acquire, Command, LeaseRenewal, OpenSession, Take};
@@ -15,6 +12,9 @@ use sidelock::table::id::{
 use sidelock::table::reply::Reply;
 use sidelock::table::state::lock_table::Table;
 use sidelock::table::team::TeamClaimId;
+use sidelock::timers::grace_period::GracePeriod;
+use sidelock::timers::lease_timers::LeaseTimers;
+use sidelock::timers::revision_ages::RevisionAges;
 
 const TERM: Option<u64> = Some(7);
 const TTL_MS: u64 = 60_000;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use sidelock::core::raft::network::MESSAGE_BYTES_MAX;
-use sidelock::core::sessions::command_bytes::ENTRY_BYTES_MAX;
+use sidelock::leader::proposals::command_bytes::ENTRY_BYTES_MAX;
 use sidelock::sidecar::cluster_client::codec::SessionSnapshotParts;
 use sidelock::wire::v1;
 use sidelock::wire::v1::diagnostic_query::Query as DiagnosticQuery;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sidelock::core::sessions::proposals::entry_limit::{
+use sidelock::leader::proposals::entry_limit::{
     ENTRY_COMMANDS_MAX, ENTRY_COMMANDS_MIN, EntryLimit,
 };
-use sidelock::core::sessions::proposals::proposal_queue::{
+use sidelock::leader::proposals::proposal_queue::{
     EntryContents, ProposalQueue, QUEUED_CLAIMS_MAX, ReplyReceiver, SidecarKey,
 };
 use sidelock::table::claim::{ClaimInfo, EndCause, LockRequest, Mode};

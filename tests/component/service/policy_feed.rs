@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use sidelock::core::sessions::policy_feed::{FeedCursor, PolicyFeed};
+use sidelock::core::entries::policy_feed::{FeedCursor, PolicyFeed};
 use sidelock::sidecar::cluster_client::codec::decode;
 use sidelock::sidecar::cluster_client::policy_copy::PolicyCopy;
 use sidelock::table::Table;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use sidelock::core::sessions::expiry_timers::ExpiryTimers;
 use sidelock::platform::clock::Instant;
 use sidelock::table::Table;
 use sidelock::table::command::{Command, OpenSession, Renewal, SequencedOperation};
 use sidelock::table::id::{Generation, RenewalNumber, SessionId, SessionKey};
 use sidelock::table::reply::{RenewalReply, Reply};
 use sidelock::table::version::{Feature, NEWEST};
+use sidelock::timers::expiry_timers::ExpiryTimers;
 use sidelock::wire::v1;
 
 use crate::client::acquire_operation;

@@ -2,10 +2,6 @@
 
 use std::time::Duration;
 
-use sidelock::core::sessions::expiry_timers::{ExpiryTimers, TICK_INTERVAL};
-use sidelock::core::sessions::lease_timers::LeaseTimers;
-use sidelock::core::sessions::revision_ages::RevisionAges;
-use sidelock::core::sessions::sweeper::{Backlog, STEP_LOCKS_MIN, Sweeper};
 use sidelock::platform::clock::Instant;
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::command::{Command, Operation, Policy, Renewal, Sweep};
@@ -13,6 +9,10 @@ use sidelock::table::effect::Effect;
 use sidelock::table::id::{ClaimRef, Generation, LockName, RenewalNumber, SessionId};
 use sidelock::table::invariants::checker;
 use sidelock::table::state::lock_table::{ClaimStage, Table};
+use sidelock::timers::expiry_timers::{ExpiryTimers, TICK_INTERVAL};
+use sidelock::timers::lease_timers::LeaseTimers;
+use sidelock::timers::revision_ages::RevisionAges;
+use sidelock::timers::sweeper::{Backlog, STEP_LOCKS_MIN, Sweeper};
 use sidelock_testkit::table::large_table::{ClaimRequest, LargeTable, locks, waits};
 
 /// The sweep takes two seconds for so many locks.

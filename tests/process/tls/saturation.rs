@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use sidelock::core::sessions::grace_period::OVERLOAD_THRESHOLD;
 use sidelock::platform::clock::{BootClock, Clock, Instant, SharedClock};
 use sidelock::platform::file_descriptors;
 use sidelock::platform::runtime_thread::RuntimeThread;
 use sidelock::sidecar::runtime::driver::{self, Driver};
 use sidelock::sidecar::service::{ClaimState, Sidecar};
+use sidelock::timers::grace_period::OVERLOAD_THRESHOLD;
 use sidelock::tls::connector::Connector;
 use sidelock::tls::node_mark::NODE_WINDOW_BYTES;
 use sidelock::tls::pem;

@@ -12,8 +12,7 @@ use sidelock_table::claim::Mode;
 use sidelock_table::invariants::checker;
 use sidelock_testkit::sidecar::test_bench::{id, request, waiting};
 
-use crate::loaded_cluster::LoadedCluster;
-use crate::world::PODS;
+use crate::world::{PODS, World};
 
 const HOLD_MS: u64 = 3;
 /// A response takes this long from the sidecar to the app's code.
@@ -85,7 +84,7 @@ struct Job {
 /// Workers that each claim the lock again and again. Claims are numbered.
 struct Workers {
     load: Load,
-    cluster: LoadedCluster,
+    world: World,
     agenda: BTreeSet<(u64, Action, u64)>,
     waiting: BTreeMap<u64, Job>,
     callers: BTreeMap<(usize, CallerId), u64>,
@@ -98,7 +97,7 @@ impl Workers {
     fn start(load: Load) -> Self {
         let mut workers = Self {
             load,
-            cluster: LoadedCluster::new(crate::number("SIDELOCK_SEED", 0)),
+            world: World::for_load(crate::number("SIDELOCK_SEED", 0)),
             agenda: BTreeSet::new(),
             waiting: BTreeMap::new(),
             callers: BTreeMap::new(),
@@ -117,32 +116,30 @@ impl Workers {
 
     fn run(&mut self, duration_ms: u64) -> Outcome {
         for _ in 0..duration_ms {
-            while self
-                .agenda
-                .first()
-                .is_some_and(|it| it.0 <= self.cluster.world.now)
+            while self.agenda.first().is_some_and(|it| it.0 <= self.world.now)
                 && let Some((_, action, claim)) = self.agenda.pop_first()
             {
                 self.act(&action, claim);
                 self.take_responses();
             }
-            self.cluster.step();
+            self.world.step_under_load();
             self.take_responses();
         }
         // The check is quadratic in the length of the queue.
         if self.load.workers < 1_000 {
-            checker::check(&self.cluster.world.table).expect("all invariants hold");
+            checker::check(&self.world.table).expect("all invariants hold");
         }
+        let counts = std::mem::take(&mut self.world.log.counts);
         Outcome {
-            entries: std::mem::take(&mut self.cluster.entries),
-            joins: std::mem::take(&mut self.cluster.joins),
-            lost_grants: std::mem::take(&mut self.cluster.lost_grants),
+            entries: counts.entries,
+            joins: counts.joins,
+            lost_grants: counts.lost_grants,
             ..std::mem::take(&mut self.outcome)
         }
     }
 
     fn claim_within(&mut self, pause_ms: u64) {
-        let world = &mut self.cluster.world;
+        let world = &mut self.world;
         self.claims += 1;
         self.agenda.insert((
             world.now + world.rng.random_range(0..=pause_ms),
@@ -173,7 +170,7 @@ impl Workers {
         match self.load.kind {
             Kind::Session | Kind::Delegated => {}
             Kind::Durable => wanted.is_durable = true,
-            Kind::Shared if self.cluster.world.rng.random() => wanted.locks[0].mode = Mode::Shared,
+            Kind::Shared if self.world.rng.random() => wanted.locks[0].mode = Mode::Shared,
             Kind::Shared => {}
             Kind::Semaphore => {
                 wanted.locks[0].mode = Mode::Semaphore {
@@ -199,7 +196,7 @@ impl Workers {
             self.request(claim),
             self.give_up_of(claim),
         );
-        let world = &mut self.cluster.world;
+        let world = &mut self.world;
         let (time, now) = (world.now, world.clock(pod));
         let manager = &mut world.pods[pod].manager;
         match (action, self.waiting.remove(&claim)) {
@@ -257,7 +254,7 @@ impl Workers {
 
     fn take_responses(&mut self) {
         for pod in 0..PODS {
-            for (caller, response) in self.cluster.world.pods[pod].manager.take_responses() {
+            for (caller, response) in self.world.pods[pod].manager.take_responses() {
                 if let (CallerResponse::Claim(result), Some(claim)) =
                     (response, self.callers.remove(&(pod, caller)))
                 {
@@ -271,7 +268,7 @@ impl Workers {
         let Some(job) = self.waiting.get_mut(&claim) else {
             return;
         };
-        let world = &mut self.cluster.world;
+        let world = &mut self.world;
         let now = world.clock(pod);
         match result.and_then(|it| world.pods[pod].manager.confirm_grant(now, it)) {
             Ok(_) => {
@@ -411,11 +408,7 @@ fn an_overload_with_deferred_waiters_ends_with_its_cause() {
     assert!(outcome.joins * 2 < outcome.give_ups, "{outcome:?}");
     workers.load.give_up = GiveUp::Never;
     assert!(workers.run(1_500).holds > 110);
-    let queue = &workers
-        .cluster
-        .world
-        .table
-        .lock(&request("hot").locks[0].name);
+    let queue = &workers.world.table.lock(&request("hot").locks[0].name);
     assert!(
         queue.is_some_and(|it| it.queue.len() > 990),
         "all workers have joined"

@@ -1,23 +1,23 @@
 //! Simulates several sidecars and one lock table on virtual time, with faults from a seed. Two incompatible claims must
-//! never be granted at the same time, and tokens must only grow. Lock managers, table, timers and encoding are real; network,
+//! never be granted at the same time, and tokens must only grow. Lock managers, leader, table and encoding are real; network,
 //! clocks and log are simulated. `make sim SEEDS=5000` runs many seeds.
 
 mod apps;
 use sidelock_testkit::sidecar::belief;
 mod checks;
-mod core;
 mod durable_apps;
-mod durable_core;
 mod hot_locks;
 #[path = "../model/listings.rs"]
 mod listings;
-mod loaded_cluster;
+mod load;
+mod log;
 mod network;
 mod queue_order;
 use sidelock_testkit::sidecar::random_claims;
 mod recovery;
 mod releases;
 mod rests;
+mod streams;
 use sidelock_testkit::sidecar::settings;
 use sidelock_testkit::sidecar::trace;
 mod world;

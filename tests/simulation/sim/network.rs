@@ -2,12 +2,14 @@
 //! Frames of one stream arrive in order and unchanged.
 
 use rand::Rng;
+use sidelock_leader::proposals::next_entry::{Proposal, RenewalPace};
 use sidelock_sidecar::cluster_client::codec;
 use sidelock_sidecar::lock_manager::state::CallerResponse;
 use sidelock_table::command::{Command, OpenSession, Renewal, SequencedOperation};
 use sidelock_wire::v1;
 
 use crate::settings::TTL_MS;
+use crate::streams::Receiver;
 use crate::world::World;
 
 impl World {
@@ -32,10 +34,9 @@ impl World {
         self.send_to_pod(pod, leader);
     }
 
-    pub fn detach(&mut self, pod: usize) {
-        if let Some(session) = self.pods[pod].session.take() {
-            self.expiry.record_detach(session);
-        }
+    fn detach(&mut self, pod: usize) {
+        let mut stream = std::mem::take(&mut self.pods[pod].at_node);
+        stream.gate.detach(&mut self.leader);
     }
 
     pub fn cut(&mut self, pod: usize) {
@@ -46,7 +47,6 @@ impl World {
             one.up = false;
             one.to_core.clear();
             one.to_pod.clear();
-            one.queries.clear();
             one.manager.remove_stream(now, stream);
         }
     }
@@ -65,23 +65,23 @@ impl World {
         one.to_pod.push_back(((self.now + delay).max(after), frame));
     }
 
-    /// Applies frames of killed processes. Nobody receives the replies.
-    pub fn apply_stale_frames(&mut self) {
-        let now = self.now;
-        let due: Vec<_> = self
-            .stale_frames
-            .extract_if(.., |(due, _)| *due <= now)
-            .collect();
-        for (_, frame) in due {
-            let renewals = frame.renewals.into_iter().map(Renewal::from).collect();
-            self.apply(&Command::Renew(renewals));
+    /// Puts the requests of killed processes into the log, past the gates that would refuse most of them. Nobody receives the replies.
+    pub fn queue_stale_frames(&mut self) {
+        let mut queue = |proposal| {
+            let queued = self.log.proposals.push(None, proposal, Receiver::default());
+            assert!(queued.is_ok(), "the leader's queue is full");
+        };
+        for (_, frame) in self.stale_frames.extract_if(.., |it| it.0 <= self.now) {
+            for renewal in frame.renewals.into_iter().map(Renewal::from) {
+                queue(Proposal::SessionRenewal(renewal, RenewalPace::AtOnce));
+            }
             if let Some(open) = frame.open {
                 let open = OpenSession::try_from(open).expect("our own frame");
-                self.apply(&Command::OpenSession(open));
+                queue(Proposal::Command(Command::OpenSession(open)));
             }
             for operation in frame.operations {
                 let operate = SequencedOperation::try_from(operation).expect("our own frame");
-                self.apply(&Command::Operate(operate));
+                queue(Proposal::Command(Command::Operate(operate)));
             }
         }
     }

@@ -41,6 +41,7 @@ struct HealthyWorld {
 impl HealthyWorld {
     fn new(seed: u64, table_version: u32) -> Self {
         let mut world = World::new(seed);
+        world.log.commit_ms = Some(0);
         world.apply(&Command::SetTableVersion(table_version));
         (0..PODS).for_each(|pod| world.connect(pod));
         (0..100).for_each(|_| world.step());

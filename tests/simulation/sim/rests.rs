@@ -17,7 +17,7 @@ impl World {
         let resting = |pod: usize| {
             let view = self.pods[pod].manager.mode_view(self.clock(pod));
             view.sessions[0].resting_ttl?;
-            let id = self.pods[pod].session?;
+            let id = self.pods[pod].at_node.gate.session()?;
             let session = self.table.session(id).filter(|it| it.is_resting)?;
             Some((id, session.last_renewal))
         };

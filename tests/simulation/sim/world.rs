@@ -6,27 +6,21 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use sidelock_leader::Leader;
 use sidelock_platform::clock::Instant;
 use sidelock_sidecar::ids::StreamRef;
 use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
 use sidelock_sidecar::recovery::record::SavedState;
 use sidelock_table::Table;
-use sidelock_table::command::Command;
-use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimId, SessionId};
-use sidelock_table::invariants::checker;
-use sidelock_timers::expiry_timers::ExpiryTimers;
-use sidelock_timers::hot_locks::HotLocks;
-use sidelock_timers::lease_timers::LeaseTimers;
-use sidelock_timers::revision_ages::RevisionAges;
-use sidelock_timers::sweeper::Sweeper;
 use sidelock_wire::v1;
 
 use crate::belief::Beliefs;
 use crate::durable_apps::DurableApps;
-use crate::durable_core::OpenQuery;
+use crate::log::Log;
 use crate::releases::Releases;
 use crate::settings::lock_manager_config;
+use crate::streams::NodeStream;
 use crate::trace::Trace;
 
 pub const STEP_MS: u64 = 5;
@@ -45,11 +39,9 @@ pub struct Pod {
     pub saved: SavedState,
     pub stream: u64,
     pub up: bool,
-    /// The session that the leader serves on the current stream.
-    pub session: Option<SessionId>,
+    pub at_node: NodeStream,
     pub to_core: VecDeque<(u64, v1::SidecarFrame)>,
     pub to_pod: VecDeque<(u64, v1::CoreFrame)>,
-    pub queries: Vec<OpenQuery>,
     /// Frames to the sidecar arrive only after this time.
     pub incoming_blocked_until: u64,
     /// The process is paused until then.
@@ -121,25 +113,15 @@ pub struct World {
     pub now: u64,
     pub rng: StdRng,
     pub table: Table,
-    pub index: u64,
     pub listings: crate::listings::Listings,
     pub pods: Vec<Pod>,
     /// Frames of killed processes that have not arrived yet.
     pub stale_frames: Vec<(u64, v1::SidecarFrame)>,
-    /// The timers of the leader, and its term.
-    pub expiry: ExpiryTimers,
-    pub leases: LeaseTimers,
-    pub sweeper: Sweeper,
-    pub applied: RevisionAges,
-    pub hot_locks: HotLocks,
-    /// The effects so far of the entry that is being applied.
-    pub entry_effects: Option<Vec<Effect>>,
+    pub leader: Leader,
+    pub log: Log,
     pub term: u64,
-    pub next_tick: u64,
     /// The leader is paused until then.
     pub stalled_until: u64,
-    /// The commands that the leader has proposed but not applied yet, each with the time when it will be applied.
-    pub proposed: VecDeque<(u64, Command)>,
     pub beliefs: Beliefs,
     pub durable: DurableApps,
     /// When each session was last renewed.
@@ -182,10 +164,9 @@ impl World {
                 saved: SavedState::default(),
                 stream: 0,
                 up: false,
-                session: None,
+                at_node: NodeStream::default(),
                 to_core: VecDeque::new(),
                 to_pod: VecDeque::new(),
-                queries: Vec::new(),
                 incoming_blocked_until: 0,
                 paused_until: 0,
                 cut_until: 0,
@@ -199,19 +180,12 @@ impl World {
             pods: pods.collect(),
             rng,
             table: Table::default(),
-            index: 0,
             stale_frames: Vec::new(),
-            expiry: ExpiryTimers::default(),
-            leases: LeaseTimers::default(),
-            sweeper: Sweeper::default(),
-            applied: RevisionAges::default(),
-            hot_locks: HotLocks::default(),
-            entry_effects: None,
+            leader: Leader::default(),
+            log: Log::default(),
             listings: Default::default(),
             term: 1,
-            next_tick: 0,
             stalled_until: 0,
-            proposed: VecDeque::new(),
             beliefs: Beliefs::default(),
             durable: DurableApps::default(),
             renewed: BTreeMap::new(),
@@ -241,24 +215,11 @@ impl World {
 
     pub fn step_by(&mut self, ms: u64) {
         self.now += ms;
-        let leads = self.stalled_until <= self.now;
-        if leads {
-            self.run_leader();
+        self.queue_stale_frames();
+        if self.stalled_until <= self.now {
+            self.run_node();
         }
-        self.apply_stale_frames();
         for pod in 0..PODS {
-            while leads
-                && let Some((due, _)) = self.pods[pod].to_core.front()
-                && *due <= self.now
-                && let Some((_, frame)) = self.pods[pod].to_core.pop_front()
-            {
-                self.receive_frame(pod, frame);
-                checker::check(&self.table).unwrap_or_else(|broken| panic!("{broken}"));
-                self.check_releases(pod);
-            }
-            if leads {
-                self.answer_queries(pod);
-            }
             if self.pods[pod].paused_until > self.now {
                 continue;
             }

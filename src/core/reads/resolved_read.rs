@@ -1,0 +1,87 @@
+//! Runs a query so that its output contains the local claims of delegated locks. Sidecars and operators both read this way.
+//!
+//! The table shows a delegated lock as held by the claim that got the delegation, and without its local waiters. So a round
+//! resolves the delegations on which the query depends, and then runs it. Unused locks drop out of a list, which leaves room
+//! for further locks that may be delegated too. Further rounds therefore fill the page.
+
+use std::time::Duration;
+
+use super::scanner::ScannerBusy;
+use super::table_reader::TableReader;
+use crate::auth::access::Rights;
+use sidelock_leader::requests::delegations::UnresolvedDelegation;
+use sidelock_table::Table;
+use sidelock_table::id::{LockName, Revision};
+use sidelock_table::state::lock_table::ClaimStage;
+use sidelock_table::views::locks::PAGE_MAX;
+use sidelock_wire::queries::{AnyOutput, AnyQuery};
+
+/// Bounds the work of one read. After the last round, a list may have a short page.
+const ROUNDS_MAX: usize = 4;
+/// No third round begins later, because a sidecar reports a missing quorum if its read has no answer after some seconds.
+const LAST_ROUND_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResolvedReadError {
+    Unresolved(UnresolvedDelegation),
+    Busy(ScannerBusy),
+}
+
+/// The caller has checked the access, and has confirmed that this node leads.
+///
+/// A delegation that is granted after its lock was resolved can be in the output. It shows a claim that got the lock during
+/// this read. The read fails rather than show an older delegation.
+pub async fn read_resolved(
+    reader: &TableReader,
+    query: &AnyQuery,
+    rights: &Rights,
+) -> Result<AnyOutput, ResolvedReadError> {
+    let (began, visible) = (reader.now(), query.visible(&rights.readable()));
+    let revision = reader.read(|table| table.counters().revision);
+    // If the first delegations are in use, a small page needs no more of them.
+    let mut count_max = query.items_max().unwrap_or(1).min(PAGE_MAX);
+    let mut shown = Vec::new();
+    let mut round = 1;
+    loop {
+        let (mut locks, bounded) = query.locks_to_resolve(reader, &visible, count_max);
+        locks.append(&mut shown);
+        let locks = only_delegated(reader, locks);
+        let resolved = reader.resolve_delegations(&locks).await;
+        resolved.map_err(ResolvedReadError::Unresolved)?;
+        let output = reader.poll_query(&bounded, rights).await;
+        let output = output.map_err(ResolvedReadError::Busy)?;
+        if !query.wait().is_zero() {
+            return Ok(output);
+        }
+        // A query that sorts all locks cannot name the ones that it shows before it has run.
+        shown = only_delegated(reader, query.shown_locks(&output));
+        let is_outdated = reader.read(|table| has_delegation_up_to(table, &shown, revision));
+        let is_late = round > 1 && reader.now().since(began) >= LAST_ROUND_AFTER;
+        if round == ROUNDS_MAX || is_late || locks.is_empty() && shown.is_empty() {
+            return match is_outdated {
+                true => Err(ResolvedReadError::Unresolved(UnresolvedDelegation)),
+                false => Ok(output),
+            };
+        }
+        // Further delegations have taken the places of the resolved ones, and more may follow.
+        if is_outdated && round > 1 {
+            shown.extend(reader.read(|table| table.delegated_locks(&visible, PAGE_MAX).0));
+        }
+        (round, count_max) = (round + 1, PAGE_MAX);
+    }
+}
+
+fn only_delegated(reader: &TableReader, mut locks: Vec<LockName>) -> Vec<LockName> {
+    locks.sort_unstable();
+    locks.dedup();
+    reader.read(|table| locks.retain(|name| !table.delegations_of(name).is_empty()));
+    locks
+}
+
+/// Whether one of these locks was delegated at this revision or before.
+fn has_delegation_up_to(table: &Table, locks: &[LockName], revision: Revision) -> bool {
+    let delegations = locks.iter().flat_map(|name| table.delegations_of(name));
+    delegations.filter_map(|it| table.claim(it)).any(
+        |it| matches!(it.stage, ClaimStage::Holding { granted_at, .. } if granted_at <= revision),
+    )
+}

@@ -1,0 +1,60 @@
+//! Runs queries that read the table in several parts, and lets the node apply commands between the parts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::queries::{AnyOutput, AnyQuery, QuerySource};
+
+/// The table's mutex is not fair: without a pause, the next part would get it before the thread that applies.
+const PAUSE: Duration = Duration::from_millis(1);
+/// A sidecar reports a missing quorum if its read has no answer after some seconds.
+const TURN_TIMEOUT: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this node is searching its locks for other readers; try again")]
+pub struct ScannerBusy;
+
+/// Runs one scan at a time, so that many readers delay commands no more than one.
+#[derive(Debug, Default)]
+pub(crate) struct Scanner(Arc<Mutex<()>>);
+
+impl Scanner {
+    /// A query with only one part neither waits nor fails.
+    pub(crate) async fn run(
+        &self,
+        query: &AnyQuery,
+        source: &(impl QuerySource + Clone + Send + Sync + 'static),
+        visible: NameFilter,
+    ) -> Result<AnyOutput, ScannerBusy> {
+        let first = query.run(source, &visible);
+        if query.next_part(&first).is_none() {
+            return Ok(first);
+        }
+        let (turns, query, source) = (self.0.clone(), query.clone(), source.clone());
+        // A task of its own, because the stream of a frozen sidecar is not polled, and would keep its turn.
+        let scan = tokio::spawn(async move {
+            let _turn = timeout(TURN_TIMEOUT, turns.lock()).await.ok()?;
+            Some(read_rest(query, first, &source, &visible).await)
+        });
+        scan.await.ok().flatten().ok_or(ScannerBusy)
+    }
+}
+
+/// Adds all further parts to the output of the first.
+pub(crate) async fn read_rest(
+    mut part: AnyQuery,
+    mut output: AnyOutput,
+    source: &(dyn QuerySource + Sync),
+    visible: &NameFilter,
+) -> AnyOutput {
+    while let Some(next) = part.next_part(&output) {
+        sleep(PAUSE).await;
+        part = next;
+        output = part.merge(output, part.run(source, visible));
+    }
+    output
+}

@@ -1,0 +1,100 @@
+//! Step 5 of a claim: the gRPC service that sidecars connect to. Each sidecar has one stream to each node, and the leader
+//! serves it.
+
+use std::sync::Arc;
+
+use futures::stream::{BoxStream, StreamExt};
+use tokio::sync::watch;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::sidecar_stream::{ConnectedSidecar, SidecarStream};
+use super::stream_permits::{StreamPermits, stated_team};
+use crate::auth::access::AccessControl;
+use crate::auth::access_watch::AccessWatch;
+use crate::entries::fleet_map::KnownFleet;
+use crate::replica::replicated_table::CurrentTable;
+use crate::settings::eligibility::Obstacle;
+use crate::settings::known::KnownSettings;
+use sidelock_tls::address_book::KnownAddresses;
+use sidelock_wire::v1::cluster_server::{Cluster, ClusterServer};
+use sidelock_wire::{FRAME_BYTES_MAX, v1};
+
+/// The gRPC service for a tonic server. Each stream takes one of the permits.
+pub fn session_server(
+    table: CurrentTable,
+    region: &str,
+    access_control: AccessControl,
+    settings: KnownSettings,
+    session_permits: Arc<StreamPermits>,
+    known_addresses: watch::Receiver<KnownAddresses>,
+) -> ClusterServer<SessionService> {
+    let service = SessionService {
+        table,
+        region: region.into(),
+        access_control,
+        settings,
+        session_permits,
+        known_addresses,
+    };
+    ClusterServer::new(service)
+        .max_decoding_message_size(FRAME_BYTES_MAX)
+        .max_encoding_message_size(FRAME_BYTES_MAX)
+}
+
+pub struct SessionService {
+    table: CurrentTable,
+    region: Arc<str>,
+    access_control: AccessControl,
+    settings: KnownSettings,
+    session_permits: Arc<StreamPermits>,
+    known_addresses: watch::Receiver<KnownAddresses>,
+}
+
+#[tonic::async_trait]
+impl Cluster for SessionService {
+    type SessionStream = BoxStream<'static, Result<v1::CoreFrame, Status>>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<v1::SidecarFrame>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let table = self.table.borrow().clone();
+        let table =
+            table.ok_or_else(|| Status::unavailable("this node belongs to no cluster yet"))?;
+        if let Some(obstacle) = self.settings.obstacle().filter(Obstacle::stops_serving) {
+            return Err(Status::unavailable(obstacle.to_string()));
+        }
+        let (caller, headers) = (request.extensions().get(), request.metadata());
+        let has_session =
+            |key, identity: &str| table.reader().read(|it| it.has_session(key, identity));
+        let admission = self
+            .access_control
+            .authenticate(caller, headers, has_session)
+            .await?;
+        let credentials = self.access_control.credentials.clone();
+        let team = stated_team(headers);
+        let charged = team.clone().unwrap_or_default();
+        let permit = self.session_permits.try_acquire(charged.clone());
+        let permit = permit.ok_or_else(|| {
+            tracing::warn!(
+                name_prefix = &*charged.0,
+                "sidecar refused: raise this node's limit of open files (ulimit -n)"
+            );
+            Status::unavailable("this node has no connections left for further sidecars")
+        })?;
+        let sidecar = ConnectedSidecar {
+            rights: admission.rights.clone(),
+            access_watch: AccessWatch::start(&self.access_control, admission),
+            credentials,
+            node_region: Arc::clone(&self.region),
+            permit: Some(Arc::new(permit)),
+            team,
+            known_addresses: Some(self.known_addresses.clone()),
+            known_fleet: KnownFleet::of_headers(headers),
+        };
+        let stream = SidecarStream::new(table, sidecar, request.into_inner());
+        let settings = self.settings.clone();
+        let stopped = async move { settings.serving_stopped().await };
+        Ok(Response::new(stream.frames().take_until(stopped).boxed()))
+    }
+}

@@ -1,0 +1,197 @@
+//! Stands in for Raft: commits the entries of the real leader after a delay, and applies them to one table. Checks that no
+//! session expires earlier than its TTL after its last renewal.
+
+use std::time::Duration;
+
+use rand::Rng;
+use sidelock_leader::proposals::next_entry::{Proposals, distribute_replies};
+use sidelock_leader::proposals::proposal_queue::EntryContents;
+use sidelock_leader::{NextEntry, Role};
+use sidelock_platform::clock::Instant;
+use sidelock_table::claim::EndCause;
+use sidelock_table::command::{Command, Operation};
+use sidelock_table::effect::Effect;
+use sidelock_table::invariants::checker;
+use sidelock_table::reply::Reply;
+use sidelock_table::team::TeamClaimId;
+use sidelock_timers::expiry_timers::TICK_INTERVAL;
+
+use crate::settings::TTL_MS;
+use crate::streams::Receiver;
+use crate::world::{PODS, World, at};
+
+#[derive(Default)]
+pub struct Log {
+    pub proposals: Proposals<Receiver>,
+    /// Without it, most commits take no time, and some take up to 200 ms.
+    pub commit_ms: Option<u64>,
+    /// The checks after each entry are quadratic in the length of a queue.
+    pub skips_checks: bool,
+    pub counts: LogCounts,
+    index: u64,
+    proposed: Option<ProposedEntry>,
+    next_wake: Option<Instant>,
+    next_tick: Instant,
+}
+
+#[derive(Default)]
+pub struct LogCounts {
+    pub entries: u64,
+    pub joins: u64,
+    pub lost_grants: u64,
+}
+
+struct ProposedEntry {
+    contents: EntryContents<Receiver>,
+    proposed_at: Instant,
+    commits_at: u64,
+}
+
+impl World {
+    pub fn role(&self) -> Role {
+        Role {
+            serving_term: Some(self.term),
+            slow_commit_timeout: None,
+        }
+    }
+
+    /// The leader's node does everything that is due.
+    pub fn run_node(&mut self) {
+        let (now, role) = (at(self.now), self.role());
+        if self.log.next_tick <= now {
+            self.log.next_tick = now + TICK_INTERVAL;
+            self.leader.tick(now, role, &mut self.log.proposals);
+        }
+        loop {
+            (0..PODS).for_each(|pod| self.serve_stream(pod));
+            self.propose();
+            if !self.commit() {
+                return;
+            }
+        }
+    }
+
+    fn propose(&mut self) {
+        let (now, log) = (at(self.now), &mut self.log);
+        let is_due = log.next_wake.is_some_and(|it| it <= now);
+        if log.proposed.is_some() || !log.proposals.take_wake() && !is_due {
+            return;
+        }
+        let (table, no_watchers) = ((&self.table, log.index), &|_, _| Vec::new());
+        match self
+            .leader
+            .next_entry(now, table, &mut log.proposals, no_watchers)
+        {
+            NextEntry::Wait(until) => log.next_wake = until,
+            NextEntry::Propose(contents) => {
+                let delay = log
+                    .commit_ms
+                    .unwrap_or_else(|| match self.rng.random_range(0..20) {
+                        0 => self.rng.random_range(0..200),
+                        _ => 0,
+                    });
+                log.next_wake = Some(now);
+                log.proposed = Some(ProposedEntry {
+                    contents,
+                    proposed_at: now,
+                    commits_at: self.now + delay,
+                });
+            }
+        }
+    }
+
+    /// Returns whether an entry was due.
+    pub fn commit(&mut self) -> bool {
+        let Some(entry) = self.log.proposed.take_if(|it| it.commits_at <= self.now) else {
+            return false;
+        };
+        let replies = self.apply_entry(&entry.contents.commands);
+        self.leader.on_committed(at(self.now), entry.proposed_at);
+        distribute_replies(entry.contents.receivers, replies, |receiver, reply| {
+            self.send_reply(receiver, reply, entry.proposed_at)
+        });
+        true
+    }
+
+    /// Applies the command of an operator.
+    pub fn apply(&mut self, command: &Command) {
+        self.apply_entry(std::slice::from_ref(command));
+    }
+
+    fn apply_entry(&mut self, commands: &[Command]) -> Vec<Reply> {
+        self.log.index += 1;
+        self.log.counts.entries += 1;
+        let (mut replies, mut effects) = (Vec::new(), Vec::new());
+        for command in commands {
+            self.count_command(command);
+            let (reply, added) = self.table.apply(self.log.index, command);
+            self.listings.step(&self.table, &added);
+            replies.push(reply);
+            effects.extend(added);
+        }
+        self.leader
+            .on_applied(at(self.now), &self.table, &effects, Some(Duration::ZERO));
+        for effect in &effects {
+            self.check_effect(effect);
+            self.send_effect(effect);
+        }
+        if !self.log.skips_checks {
+            checker::check(&self.table).unwrap_or_else(|broken| panic!("{broken}"));
+            (0..PODS).for_each(|pod| self.check_releases(pod));
+        }
+        replies
+    }
+
+    fn count_command(&mut self, command: &Command) {
+        match command {
+            Command::Operate(it) => {
+                self.log.counts.joins += u64::from(matches!(
+                    it.operation,
+                    Operation::Acquire(_)
+                        | Operation::AcquireReserved { .. }
+                        | Operation::Delegate { .. }
+                ));
+            }
+            Command::Take(_) => self.log.counts.joins += 1,
+            Command::ReleaseDurable(release) if release.attempt.is_some() => {
+                let id = TeamClaimId::without_team(&release.id);
+                self.durable.give_backs += u64::from(self.table.durable_claim(&id).is_some());
+            }
+            _ => {}
+        }
+    }
+
+    fn check_effect(&mut self, effect: &Effect) {
+        match effect {
+            Effect::Recalled { .. } => self.coverage.recalls += 1,
+            Effect::Abandoned { arrival: None, .. } => self.log.counts.lost_grants += 1,
+            Effect::StartSessionTimer { session, .. } => {
+                self.renewed.insert(*session, self.now);
+            }
+            Effect::SessionEnded {
+                session,
+                cause: EndCause::SessionExpired,
+            } => {
+                let age = self.now - self.renewed[session];
+                assert!(
+                    age >= TTL_MS,
+                    "at {}: session {session} expired {age} ms after its renewal",
+                    self.now
+                );
+            }
+            _ => {}
+        }
+    }
+
+    /// Elects another leader. All streams end, the last entry may be lost, and the timers start again.
+    pub fn elect(&mut self) {
+        self.term += 1;
+        (0..PODS).for_each(|pod| self.cut(pod));
+        self.log.proposals = Proposals::default();
+        if let Some(entry) = self.log.proposed.take().filter(|_| self.rng.random()) {
+            self.apply_entry(&entry.contents.commands);
+        }
+        self.leader.on_reloaded(at(self.now), &self.table);
+        self.coverage.elections += 1;
+    }
+}

@@ -127,6 +127,23 @@ mutants! {
     LeaseExpiresEarly by "service a_new_leader_gives_renewals_of_leases_time_to_arrive",
     /// A restart of all nodes starts the leases of durable claims anew.
     RestartRenewsLeases by "service a_restart_continues_leases_with_their_remaining_time",
+    /// The long poll of a durable waiter stays with a leader that was replaced.
+    WaitsStayWithOldLeader by "quorum",
+    /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
+    ReconfirmedGrantKept by "quorum",
+    /// The table drops the value and the lease with which a waiting claim is renewed.
+    WaiterRenewalDropped by "quorum",
+    /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
+    ShorterTtlForgotten by "quorum",
+    /// Until an upgrade is finalized, the release of one team ends another team's claim with the same id.
+    ReleaseCrossesTeams by "quorum",
+    // Lists.
+    /// Unused delegations that slide into a page are listed as held.
+    UnusedDelegationListed by "quorum",
+    /// The list of contended locks lacks those whose waiters are all within one sidecar.
+    ListMissesLocalWaiters by "quorum",
+    /// The wait-for graph lacks the waiters within a sidecar.
+    GraphMissesLocalWaiters by "quorum",
     // Policies.
     /// An identity can have more live claims than its policy allows.
     QuotaIgnored by "rules an_identity_has_at_most_the_claims_that_the_policy_allows",

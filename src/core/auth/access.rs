@@ -175,7 +175,8 @@ impl AccessControl {
         Ok((verified, false))
     }
 
-    fn identity_rights(&self, identity: Option<Arc<str>>) -> Rights {
+    /// The caller must have verified the identity.
+    pub fn identity_rights(&self, identity: Option<Arc<str>>) -> Rights {
         Rights {
             identity,
             tls_enabled: self.credentials.is_some(),

@@ -10,6 +10,7 @@ use super::scanner::ScannerBusy;
 use super::table_reader::TableReader;
 use crate::auth::access::Rights;
 use sidelock_leader::requests::delegations::UnresolvedDelegation;
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::Table;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::ClaimStage;
@@ -48,6 +49,10 @@ pub async fn read_resolved(
         let locks = only_delegated(reader, locks);
         let resolved = reader.resolve_delegations(&locks).await;
         resolved.map_err(ResolvedReadError::Unresolved)?;
+        if mutants::is_active(Mutant::UnusedDelegationListed) {
+            let output = reader.poll_query(query, rights).await;
+            return output.map_err(ResolvedReadError::Busy);
+        }
         let output = reader.poll_query(&bounded, rights).await;
         let output = output.map_err(ResolvedReadError::Busy)?;
         if !query.wait().is_zero() {

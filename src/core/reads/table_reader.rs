@@ -15,6 +15,7 @@ use sidelock_config::limits::NODE_LONG_POLL_MAX;
 use sidelock_leader::requests::delegations::{Resolution, UnresolvedDelegation};
 use sidelock_leader::requests::wait::{Wait, WaitEnd, Watched};
 use sidelock_leader::table_times::TableTimes;
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::{Instant, SharedClock, WallTime};
 use sidelock_table::Table;
 use sidelock_table::claim::ClaimSummary;
@@ -267,7 +268,8 @@ impl TableReader {
     /// change again, and the caller's next request goes to the new leader.
     async fn await_change(&self, watch: &mut ChangeWatch, deadline: Instant) -> bool {
         let mut leadership = self.0.group.leadership();
-        let is_serving = leadership.borrow().serving;
+        let is_serving =
+            leadership.borrow().serving && !mutants::is_active(Mutant::WaitsStayWithOldLeader);
         let remaining = deadline.since(self.0.clock.now());
         tokio::select! {
             biased;

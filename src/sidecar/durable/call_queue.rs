@@ -201,6 +201,9 @@ impl CallQueue {
 
     /// Calls that wait at an earlier leader go to this one. Breaks and votes stay, because a second copy has another effect.
     pub fn follow_leader(&mut self, leader: StreamRef) {
+        if mutants::is_active(Mutant::WaitsStayWithOldLeader) {
+            return;
+        }
         self.requests.resend(|on, call| {
             let is_repeatable = !matches!(
                 call.request,

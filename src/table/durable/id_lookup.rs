@@ -37,6 +37,9 @@ impl Table {
     }
 
     pub(crate) fn released_id(&self, release: &DurableRelease) -> TeamClaimId {
+        if mutants::is_active(Mutant::ReleaseCrossesTeams) && !self.has(Feature::Teams) {
+            return TeamClaimId::without_team(&release.id);
+        }
         self.own_id(&release.team, &release.id)
     }
 
@@ -44,7 +47,7 @@ impl Table {
     fn own_id(&self, team: &Team, id: &ClaimId) -> TeamClaimId {
         let (own, older) = (TeamClaimId::new(team, id), TeamClaimId::without_team(id));
         // All teams then share one set of ids, and only the access rules keep them apart.
-        if !self.has(Feature::Teams) {
+        if !self.has(Feature::Teams) && !mutants::is_active(Mutant::ReleaseCrossesTeams) {
             return older;
         }
         if !team.has_prefix() || self.knows_id(&own) {

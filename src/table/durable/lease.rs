@@ -7,6 +7,7 @@ use super::grant_stage::GrantStage;
 use crate::claim::EndCause;
 use crate::id::{ClaimId, ClaimRef, RenewalNumber, Revision, SessionId};
 use crate::team::{Team, TeamClaimId};
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// The longest time that one [`crate::command::Command::AdvanceClock`] logs, in milliseconds.
 pub const CLOCK_STEP_MS: u32 = 60_000;
@@ -55,11 +56,17 @@ impl Lease {
 
     /// Whether no app has renewed the claim. The first renewal is part of the grant.
     pub fn can_be_given_back(&self) -> bool {
+        if self.is_reconfirmed && mutants::is_active(Mutant::ReconfirmedGrantKept) {
+            return false;
+        }
         self.grant_stage().can_be_given_back() || self.is_reconfirmed
     }
 
     /// The length that a renewal without `ttl_ms` asks for, in milliseconds.
     pub fn default_ttl_ms(&self) -> u32 {
+        if mutants::is_active(Mutant::ShorterTtlForgotten) {
+            return self.ttl_ms;
+        }
         self.requested_ttl_ms.unwrap_or(self.ttl_ms)
     }
 }

@@ -4,10 +4,14 @@ use crate::command::LeaseRenewal;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::Table;
 use crate::version::Feature;
+use sidelock_mutants::{self as mutants, Mutant};
 
 impl Table {
     /// Nothing was promised to a waiter, so its lease can also get shorter.
     pub(super) fn renew_waiter(&mut self, context: &mut ApplyContext, renewal: &LeaseRenewal) {
+        if mutants::is_active(Mutant::WaiterRenewalDropped) {
+            return;
+        }
         let has_terms = renewal.requested_ttl_ms.is_some() || renewal.value.is_some();
         if has_terms && self.has(Feature::RenewedTerms) {
             self.renew_pending_consent(context, renewal)

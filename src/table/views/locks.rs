@@ -9,6 +9,7 @@ use crate::claim::{ClaimInfo, Mode};
 use crate::id::{ClaimRef, LockName, Revision, Token};
 use crate::state::delegation_state::DelegationState;
 use crate::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord, Lock, Table};
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many locks or records one page of a list has at most.
 pub const PAGE_MAX: usize = 1_000;
@@ -297,7 +298,8 @@ impl Table {
         count_max: usize,
     ) -> (Vec<LockName>, Option<LockName>) {
         let visible = visible.under(&query.prefix);
-        let may_be_hidden = query.state == Some(LockStateFilter::Contended);
+        let may_be_hidden = query.state == Some(LockStateFilter::Contended)
+            && !mutants::is_active(Mutant::ListMissesLocalWaiters);
         let mut delegated = Vec::new();
         let (mut listed, mut read) = (0, 0);
         for (name, lock) in visible.entries(&self.locks, query.after.as_ref()) {
@@ -317,6 +319,9 @@ impl Table {
 
     /// Up to `count_max` delegated locks, and whether there may be more. A shared lock appears once for each delegation.
     pub fn delegated_locks(&self, visible: &NameFilter, count_max: usize) -> (Vec<LockName>, bool) {
+        if mutants::is_active(Mutant::GraphMissesLocalWaiters) {
+            return (Vec::new(), false);
+        }
         let mut delegated = Vec::new();
         for (read, (claim, state)) in self.delegation_states.iter().enumerate() {
             if delegated.len() >= count_max || read >= SCAN_MAX {

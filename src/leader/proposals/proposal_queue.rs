@@ -52,6 +52,8 @@ enum Lane {
     Ordered,
 }
 
+type LaneKey = (SidecarKey, Lane);
+
 #[derive(Debug)]
 struct Queued<T, R> {
     /// Counts all arrivals.
@@ -64,7 +66,7 @@ struct Queued<T, R> {
 pub struct ProposalQueue<R> {
     renewals: VecDeque<Queued<Renewal, R>>,
     lease_renewals: FairQueue<SidecarKey, Queued<LeaseRenewal, R>>,
-    commands: FairQueue<(SidecarKey, Lane), Queued<Command, R>>,
+    commands: FairQueue<LaneKey, Queued<Command, R>>,
     /// Expiries, and the other commands of the timers.
     timer_commands: VecDeque<Queued<Command, R>>,
     last_arrival: u64,
@@ -236,12 +238,7 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
         }
     }
 
-    fn queue_for(
-        &self,
-        sidecar: SidecarKey,
-        command: &Command,
-        urgency: Urgency,
-    ) -> (SidecarKey, Lane) {
+    fn queue_for(&self, sidecar: SidecarKey, command: &Command, urgency: Urgency) -> LaneKey {
         match (command, urgency) {
             (Command::ReleaseDurable(release), _) => match self.queue_with(&release.id, sidecar) {
                 Some(sidecar) => (sidecar, Lane::Ordered),
@@ -305,7 +302,7 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
         }
     }
 
-    /// Urgency decides which commands get into the entry.
+    /// Turns and urgency decide which commands get into the entry.
     fn take_commands(&mut self, entry: &mut EntryContents<R>, end: usize) {
         let mut taken = Vec::new();
         while entry.has_room(end - taken.len(), ENTRY_BYTES_MAX)
@@ -317,10 +314,10 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
             }
             if queued.receiver.is_waiting() {
                 entry.bytes += estimate_bytes(&queued.request);
-                taken.push((sidecar, queued));
+                taken.push(((sidecar, lane), queued));
             }
         }
-        order_transactions(&mut taken);
+        order_by_arrival(&mut taken);
         entry.commands.reserve(taken.len());
         entry.receivers.reserve(taken.len());
         for (_, queued) in taken {
@@ -383,18 +380,25 @@ impl<R: ReplyReceiver> EntryContents<R> {
     }
 }
 
-/// If a sidecar takes keys in this entry, its commands are applied in the order of their arrival. A Redis client may have
-/// sent a take and then a release on one connection (rule R10).
-fn order_transactions<R>(taken: &mut [(SidecarKey, Queued<Command, R>)]) {
-    let takes_keys =
-        |it: &Command| matches!(it, Command::Transact(it) if it.takes().next().is_some());
-    let taking = taken.iter().filter(|(_, it)| takes_keys(&it.request));
-    let taking: BTreeSet<SidecarKey> = taking.map(|(sidecar, _)| *sidecar).collect();
-    if taking.is_empty() {
-        return;
+/// Puts the commands of an entry into the order of their arrival, which waiters then keep. Urgent commands go first, unless they
+/// follow a claim in their lane, or their sidecar takes keys in this entry: a Redis client may have sent a take and then a
+/// release on one connection (rule R10).
+fn order_by_arrival<R>(taken: &mut [(LaneKey, Queued<Command, R>)]) {
+    let mut ordered_lanes = BTreeSet::new();
+    for ((sidecar, _), queued) in &*taken {
+        if matches!(&queued.request, Command::Transact(it) if it.takes().next().is_some()) {
+            ordered_lanes.extend([(*sidecar, Lane::Passing), (*sidecar, Lane::Ordered)]);
+        }
     }
-    // Such sidecars follow the others, whose order stays.
-    taken.sort_by_key(|(sidecar, queued)| taking.contains(sidecar).then_some(queued.arrival));
+    for (lane, queued) in &mut *taken {
+        if urgency(&queued.request) == Urgency::Normal {
+            ordered_lanes.insert(*lane);
+        } else if !ordered_lanes.contains(lane) {
+            queued.arrival = 0;
+        }
+    }
+    // Commands are large, and this stable sort moves each of them only once.
+    taken.sort_by_cached_key(|(_, queued)| queued.arrival);
 }
 
 /// Commands that keep or end a claim are urgent. So is the request for a session, because renewals wait for it.

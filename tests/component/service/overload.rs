@@ -232,6 +232,20 @@ fn renewals_and_releases_pass_claims() {
 }
 
 #[test]
+fn within_an_entry_the_claims_of_all_sidecars_are_in_order_of_arrival() {
+    let mut leader = Leader::default();
+    leader.push(BUSY, "first", session_claim());
+    leader.push(BUSY, "its release", session_release());
+    leader.push(BUSY, "second", Command::Take(take("a")));
+    leader.push(QUIET, "release", session_release());
+    leader.push(QUIET, "third", session_claim());
+    assert_eq!(
+        leader.next_entry(),
+        ["release", "first", "its release", "second", "third"]
+    );
+}
+
+#[test]
 fn within_an_entry_the_transactions_of_a_sidecar_keep_their_order() {
     let set_key = Command::Transact(transaction(vec![Change::Take(take("a"))]));
     let delete_key = Command::Transact(transaction(vec![Change::Release { id: id("b") }]));

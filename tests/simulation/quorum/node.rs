@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -128,11 +128,13 @@ pub struct Node {
 
 struct Process {
     runtime: Runtime,
-    running: Arc<Mutex<Option<Running>>>,
+    running: Arc<OnceLock<Running>>,
     failed: Arc<Mutex<Option<String>>>,
     /// The time until which the process has run, in milliseconds of the node's clock.
     ran_until_ms: u64,
     was_paused: bool,
+    /// The last applied entry at the last call of [`Node::take_table_change`].
+    seen_index: Option<u64>,
     /// By the Raft id of the sender. Simulated appends are single calls, so the first one counts as opening the stream.
     append_streams: BTreeMap<u64, AppendStreamGuard>,
 }
@@ -180,8 +182,8 @@ impl Node {
     }
 
     /// `None` if the process is down or still starting.
-    pub fn running(&self) -> Option<Running> {
-        lock(&self.process.as_ref()?.running).clone()
+    pub fn running(&self) -> Option<&Running> {
+        self.process.as_ref()?.running.get()
     }
 
     pub fn serves(&self) -> bool {
@@ -192,6 +194,13 @@ impl Node {
     pub fn table<R>(&self, read: impl FnOnce(&Table, u64) -> R) -> Option<R> {
         self.running()
             .map(|running| running.group.applied_table().read(read))
+    }
+
+    /// Whether the node has loaded its table or applied an entry since the last call.
+    pub fn take_table_change(&mut self) -> bool {
+        let index = self.table(|_, index| index);
+        let process = self.process.as_mut();
+        process.is_some_and(|it| std::mem::replace(&mut it.seen_index, index) != index)
     }
 
     /// Starts the process. `first_members` is set for the node that forms the cluster.
@@ -230,6 +239,7 @@ impl Node {
             failed,
             ran_until_ms: local_us / 1_000,
             was_paused: false,
+            seen_index: None,
             append_streams: BTreeMap::new(),
         });
     }
@@ -277,7 +287,7 @@ impl Node {
     /// Handles a call of another node, or refuses it if no process is running.
     pub fn receive_call(&mut self, call: Call, duplicated: bool) {
         let from = self.id();
-        let (Some(running), Some(process)) = (self.running(), &mut self.process) else {
+        let (Some(running), Some(process)) = (self.running().cloned(), &mut self.process) else {
             return; // This drops `call.caller`, so the caller sees a broken connection.
         };
         if matches!(call.method, Method::Append | Method::Heartbeat) {
@@ -313,12 +323,12 @@ impl Node {
         &self,
         id: StreamId,
     ) -> Option<mpsc::UnboundedSender<Result<v1::SidecarFrame, Status>>> {
-        let (process, running) = (self.process.as_ref()?, self.running()?);
+        let (process, table) = (self.process.as_ref()?, self.running()?.table.clone());
         let (sender, incoming) = mpsc::unbounded();
         let sent = Arc::clone(&self.outputs.frames);
         process.runtime.spawn(async move {
             let mut frames =
-                SidecarStream::new(running.table, ConnectedSidecar::default(), incoming).frames();
+                SidecarStream::new(table, ConnectedSidecar::default(), incoming).frames();
             while let Some(Ok(frame)) = frames.next().await {
                 lock(&sent).push((id, Some(frame)));
             }
@@ -333,7 +343,7 @@ impl Node {
         F: Future<Output = ()> + Send + 'static,
     {
         if let (Some(process), Some(running)) = (&self.process, self.running()) {
-            process.runtime.spawn(request(running.group));
+            process.runtime.spawn(request(running.group.clone()));
         }
     }
 
@@ -349,7 +359,7 @@ impl Node {
         Some(
             process
                 .runtime
-                .spawn(change(running.manager))
+                .spawn(change(running.manager.clone()))
                 .abort_handle(),
         )
     }
@@ -374,7 +384,7 @@ struct ProcessParts {
     calls: Calls,
     clock: Arc<SimulatedClock>,
     first_members: Option<Vec<Member>>,
-    running: Arc<Mutex<Option<Running>>>,
+    running: Arc<OnceLock<Running>>,
     failed: Arc<Mutex<Option<String>>>,
 }
 
@@ -448,7 +458,7 @@ async fn run(parts: ProcessParts) -> String {
     let manager = runner.membership().clone();
     manager.policy().update(LeadershipPolicy::record_copy_check);
     group.run();
-    *lock(&parts.running) = Some(Running {
+    parts.running.get_or_init(|| Running {
         group: group.clone(),
         table,
         manager: manager.clone(),

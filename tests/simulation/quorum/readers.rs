@@ -116,7 +116,7 @@ impl World {
 
     /// Reads as the node's HTTP API does.
     pub fn read_at_node(&mut self, node: usize) {
-        let Some(running) = self.nodes[node].running() else {
+        let Some(running) = self.nodes[node].running().cloned() else {
             return;
         };
         let is_deposed = self.nodes[node].serves() && self.has_later_leader(node);

@@ -323,19 +323,22 @@ impl World {
 
     /// Checks that nodes with the same index have the same table.
     pub fn compare_tables(&mut self) {
-        let tables = self.nodes.iter().enumerate().filter_map(|(number, node)| {
-            let (table, index) = node.table(|table, index| (table.clone(), index))?;
-            Some((number, index, table))
+        let nodes = self.nodes.iter_mut();
+        if nodes.map(Node::take_table_change).max() != Some(true) {
+            return;
+        }
+        let expired_claims = self.newest_table(|table| {
+            let history = table.history();
+            history.filter(|it| is_session_expiry(&it.1.event)).count() as u64
         });
-        let tables: Vec<_> = tables.collect();
-        let expired_claims = tables.iter().map(|(_, _, table)| {
-            let expired = table
-                .history()
-                .filter(|(_, it)| is_session_expiry(&it.event));
-            expired.count() as u64
+        self.expired_claims = self.expired_claims.max(expired_claims.unwrap_or(0));
+        let nodes = self.nodes.iter().enumerate();
+        let applied = nodes.filter_map(|(number, node)| node.table(|_, index| (number, index)));
+        let checked = agreement::check(&applied.collect::<Vec<_>>(), |node, read| {
+            let result = self.nodes[node].table(|table, _| read(table));
+            result.expect("the node is running")
         });
-        self.expired_claims = self.expired_claims.max(expired_claims.max().unwrap_or(0));
-        agreement::check(&tables).unwrap_or_else(|broken| panic!("at {}: {broken}", self.now_us));
+        checked.unwrap_or_else(|broken| panic!("at {}: {broken}", self.now_us));
     }
 }
 

@@ -1,26 +1,25 @@
 //! Nodes that have applied the same log entries have the same lock table, and each table is consistent.
 
-use std::collections::BTreeMap;
-
 use sidelock::table::Table;
 use sidelock::table::invariants::checker;
 
-/// `tables` has the number of each node, the index of its last applied entry, and its lock table.
-pub fn check(tables: &[(usize, u64, Table)]) -> Result<(), String> {
-    let mut by_index: BTreeMap<u64, (usize, &Table)> = BTreeMap::new();
-    for (node, index, table) in tables {
-        checker::check(table).map_err(|broken| format!("node {node}: {broken}"))?;
-        match by_index.get(index) {
-            None => {
-                by_index.insert(*index, (*node, table));
-            }
-            Some((_, other)) if *other == table => {}
-            Some((other, _)) => {
-                return Err(format!(
+/// `applied` has the number of each node and the index of its last applied entry. `read` lends the lock table of a node,
+/// because copies would cost more than the checks.
+pub fn check(
+    applied: &[(usize, u64)],
+    read: impl Fn(usize, &dyn Fn(&Table) -> Result<(), String>) -> Result<(), String>,
+) -> Result<(), String> {
+    for (place, &(node, index)) in applied.iter().enumerate() {
+        let earlier = applied[..place].iter().find(|it| it.1 == index);
+        read(node, &|table| match earlier {
+            None => checker::check(table).map_err(|broken| format!("node {node}: {broken}")),
+            Some(&(other, _)) => read(other, &|checked| match checked == table {
+                true => Ok(()),
+                false => Err(format!(
                     "nodes {other} and {node} have different tables at index {index}"
-                ));
-            }
-        }
+                )),
+            }),
+        })?;
     }
     Ok(())
 }
@@ -53,11 +52,10 @@ mod tests {
 
     #[test]
     fn different_tables_at_the_same_index_are_an_error() {
-        let (one, other) = (with_session(1), with_session(2));
-        let same = [(0, 1, one.clone()), (1, 1, one.clone())];
-        check(&same).expect("the same table");
-        let later = [(0, 1, one.clone()), (1, 2, other.clone())];
-        check(&later).expect("different indexes");
-        check(&[(0, 1, one), (1, 1, other)]).expect_err("different tables");
+        let tables = [1, 1, 2].map(with_session);
+        let compare = |applied: [_; 2]| check(&applied, |node, read| read(&tables[node]));
+        compare([(0, 1), (1, 1)]).expect("the same table");
+        compare([(0, 1), (2, 2)]).expect("different indexes");
+        compare([(0, 1), (2, 1)]).expect_err("different tables");
     }
 }

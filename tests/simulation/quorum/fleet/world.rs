@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sidelock::sidecar::fleet::placement_map::PlacementMap;
 use sidelock::sidecar::service::ClaimState;
+use sidelock::table::Table;
 use sidelock::table::command::Command;
 use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::id::LockName;
@@ -316,14 +317,12 @@ impl FleetWorld {
             let closed = LOCKS.iter().map(|lock| HashSlot::of(lock));
             let closed = closed.filter(|slot| self.clusters_with_open_slot(*slot).is_empty());
             let closed: Vec<HashSlot> = closed.collect();
-            let is_done =
-                self.bringing_back.is_none() && self.tasks.is_empty() && self.requests.is_empty();
-            if is_done && closed.is_empty() && self.are_locks_free() {
+            let Some(obstacle) = self.obstacle_to_settling(&closed) else {
                 return;
-            }
+            };
             assert!(
                 self.now_us() < end,
-                "no cluster serves some slots: {}",
+                "the fleet did not settle, because {obstacle}: {}",
                 self.describe(&closed)
             );
             if self.tasks.is_empty() {
@@ -335,18 +334,25 @@ impl FleetWorld {
         }
     }
 
-    /// Whether nothing keeps a claim from being granted at once.
-    fn are_locks_free(&self) -> bool {
-        self.clusters.iter().all(|world| {
-            let is_free = world.newest_table(|table| {
-                let mut names = LOCKS
-                    .iter()
-                    .map(|lock| LockName::parse(lock).expect("a name"));
-                names.all(|name| table.lock_view(&name).holder_count == 0)
-            });
-            is_free == Some(true)
-                && world.all_sidecars_serve()
-                && !world.restores.is_in_quarantine(world.now_us)
+    /// What could keep a claim from being granted at once. Causes come before their effects.
+    fn obstacle_to_settling(&self, closed: &[HashSlot]) -> Option<&'static str> {
+        let in_any_cluster = |holds: fn(&World) -> bool| self.clusters.iter().any(holds);
+        Some(if in_any_cluster(|it| it.newest_table(|_| ()).is_none()) {
+            "no node of a cluster has applied all committed entries"
+        } else if in_any_cluster(|it| !it.all_sidecars_serve()) {
+            "a sidecar has no session or no quorum"
+        } else if self.bringing_back.is_some() {
+            "a restored cluster has not rejoined"
+        } else if in_any_cluster(|it| it.restores.is_in_quarantine(it.now_us)) {
+            "a restored cluster is in quarantine"
+        } else if !closed.is_empty() {
+            "no cluster serves some slots"
+        } else if !self.tasks.is_empty() || !self.requests.is_empty() {
+            "an operator has not finished a move"
+        } else if in_any_cluster(|it| it.newest_table(has_holders) == Some(true)) {
+            "a lock is still held"
+        } else {
+            return None;
         })
     }
 
@@ -446,4 +452,9 @@ impl FleetWorld {
         self.coverage.add("runs", 1);
         self.coverage.clone()
     }
+}
+
+fn has_holders(table: &Table) -> bool {
+    let mut names = LOCKS.iter().map(|it| LockName::parse(it).expect("a name"));
+    names.any(|name| table.lock_view(&name).holder_count > 0)
 }

@@ -54,7 +54,7 @@ slow: setup ## Run the slow tests
 sim: setup ## Simulate sidecars and whole clusters under faults: make sim SEEDS=5000 SEED=0
 	@echo "to repeat this run: make sim SEEDS=$(or $(SEEDS),1000) SEED=$(seed)"
 	@scripts/sim $(or $(SEEDS),1000) $(seed)
-	@scripts/quorum $(or $(SEEDS),1000) $(seed)
+	@scripts/quorum --search $(or $(SEEDS),1000) $(seed)
 
 .PHONY: mutants
 mutants: setup ## Check that the tests find each of the deliberate bugs (src/mutants/lib.rs)

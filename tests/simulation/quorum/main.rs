@@ -15,6 +15,7 @@ use sidelock_testkit::sidecar::guarded;
 mod invariants;
 mod late_replies;
 mod liveness;
+mod log;
 mod members;
 mod network;
 mod node;

@@ -35,6 +35,7 @@ use tokio::task::AbortHandle;
 use tonic::Status;
 
 use crate::disk::Disk;
+use crate::log;
 use crate::node_settings::SimulatedSettings;
 use crate::raft_network::{Call, Calls, Method, Network, Receiver, Reply};
 
@@ -272,6 +273,7 @@ impl Node {
         let elapsed = Duration::from_millis(local_us / 1_000 - process.ran_until_ms);
         process.ran_until_ms = local_us / 1_000;
         let was_paused = std::mem::take(&mut process.was_paused);
+        log::set_context(now_us, self.member.node_id);
         process.runtime.block_on(async {
             if was_paused {
                 // The clock went on during the pause.

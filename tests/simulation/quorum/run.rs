@@ -1,6 +1,8 @@
 //! Runs many seeds on all processors. Each seed has a process of its own, so that it gives the same result alone.
-//! SIDELOCK_SEED is the first seed, SIDELOCK_SEEDS their number. `make sim` runs more seeds than the tests.
+//! SIDELOCK_SEED is the first seed, SIDELOCK_SEEDS their number. `make sim` runs more seeds than the tests. With
+//! SIDELOCK_KEEP_GOING=1, a failure does not stop the other seeds.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use sidelock::platform::clock::{BootClock, Clock};
 
 use crate::coverage::Coverage;
+use crate::node::lock;
 use crate::{fault_names, gray, run_fleet_seed, run_gray_seed, run_liveness_seed, run_seed};
 
 const SEEDS: u64 = 24;
@@ -55,6 +58,7 @@ fn one_seed_with_late_replies() {
 
 fn run_one(run: fn(u64) -> (Coverage, (u64, u64)), frames_min: u64) {
     let seed = number_from_env("SIDELOCK_SEED", 0);
+    crate::log::print_if_requested();
     let result = std::thread::spawn(move || run(seed)).join();
     let (coverage, (frames, digest)) = result.expect("all invariants hold");
     assert!(frames > frames_min, "the run had only {frames} frames");
@@ -129,34 +133,26 @@ fn late_replies_confirm_no_read_at_a_deposed_leader() {
     assert!(reads >= LATE_REPLY_SEEDS, "only {reads} such reads");
 }
 
-/// Runs this many seeds on all processors. Returns what has happened.
+/// Runs this many seeds on all processors. Returns what has happened. Panics with a list of the seeds that failed.
 fn run_seeds(test: &str, seeds: u64) -> Coverage {
     let first = number_from_env("SIDELOCK_SEED", 0);
+    let keeps_going = number_from_env("SIDELOCK_KEEP_GOING", 0) > 0;
     let next = AtomicU64::new(first);
-    let total = Mutex::new(Coverage::default());
-    let failed = Mutex::new(None);
+    let results = Mutex::new(Results::default());
     let started = BootClock.now();
     let run_seeds = || {
-        while failed.lock().expect("no panic").is_none()
+        while (keeps_going || lock(&results).failures.is_empty())
             && let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed < first + seeds
         {
-            match run_in_new_process(test, seed) {
-                Ok(line) => {
-                    let coverage = Coverage::parse(&line);
-                    let mut total = total.lock().expect("no panic");
-                    total.add("idle", coverage.is_idle().into());
-                    total.merge(&coverage);
-                    let done = total.count("runs");
-                    if done.is_multiple_of(PROGRESS_EVERY) {
-                        let minutes = BootClock.now().since(started).as_secs_f64() / 60.0;
-                        println!(
-                            "{done} of {seeds} seeds, {:.0} a minute",
-                            done as f64 / minutes
-                        );
-                    }
-                }
-                Err(output) => *failed.lock().expect("no panic") = Some((seed, output)),
+            let result = run_in_new_process(test, seed);
+            if result.is_err() {
+                println!("{test}: seed {seed} failed");
+            }
+            let done = lock(&results).record(seed, result);
+            if done.is_multiple_of(PROGRESS_EVERY) {
+                let rate = done as f64 * 60.0 / BootClock.now().since(started).as_secs_f64();
+                println!("{test}: {done} of {seeds} seeds, {rate:.0} a minute");
             }
         }
     };
@@ -166,14 +162,39 @@ fn run_seeds(test: &str, seeds: u64) -> Coverage {
             scope.spawn(run_seeds);
         }
     });
-    if let Some((seed, output)) = failed.into_inner().expect("no panic") {
-        panic!(
-            "seed {seed}: {output}\nreplay: SIDELOCK_SEED={seed} cargo test -p sidelock-quorum {test}"
-        );
+    let Results { coverage, failures } = results.into_inner().expect("no panic");
+    let (passed, failed) = (coverage.count("runs"), Vec::from_iter(failures.keys()));
+    println!("{test}: {passed} seeds from {first} passed:{coverage}");
+    for (seed, output) in &failures {
+        println!("seed {seed}: {output}\nreplay: scripts/quorum --replay {test} {seed}\n");
     }
-    let coverage = total.into_inner().expect("no panic");
-    println!("{seeds} seeds from {first}:{coverage}");
+    assert!(failed.is_empty(), "{test}: these seeds failed: {failed:?}");
     coverage
+}
+
+#[derive(Default)]
+struct Results {
+    /// Of the seeds that passed.
+    coverage: Coverage,
+    /// The output of each other seed.
+    failures: BTreeMap<u64, String>,
+}
+
+impl Results {
+    /// Returns the number of results so far.
+    fn record(&mut self, seed: u64, result: Result<String, String>) -> u64 {
+        match result {
+            Ok(line) => {
+                let coverage = Coverage::parse(&line);
+                self.coverage.add("idle", coverage.is_idle().into());
+                self.coverage.merge(&coverage);
+            }
+            Err(output) => {
+                self.failures.insert(seed, output);
+            }
+        }
+        self.coverage.count("runs") + self.failures.len() as u64
+    }
 }
 
 fn check_activity(coverage: &Coverage, seeds: u64) {

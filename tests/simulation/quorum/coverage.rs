@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use sidelock::table::claim::Mode;
+use sidelock::table::version;
+
+use crate::model::{Kind, ModelClaim};
+
 /// Events that must happen at least once per run on average.
 const FREQUENT: &[&str] = &[
     "grants",
@@ -13,12 +18,42 @@ const FREQUENT: &[&str] = &[
     "messages_lost",
     "messages_duplicated",
     "updates",
-    "durable_steps",
+    "durable_grants",
+    "key_grants",
+    "shared_grants",
+    "semaphore_grants",
+    "grants_of_two_locks",
+    "grants_before_finalize",
+    "grants_with_equal_ids",
+    "durable_waiters_granted",
+    "wait_timeouts",
+    "hang_ups",
+    "repeated_requests",
+    "streams_closed_by_apps",
+    "dead_holders",
+    "min_holds",
+    "renewals_of_waiters",
+    "renewals_at_other_sidecars",
+    "keys_renewed",
+    "key_values_replaced",
+    "ids_refused_before_finalize",
+    "locks_read",
+    "tokens_verified",
+    "list_pages",
+    "sorted_lists",
+    "wait_graphs",
+    "answers_checked",
+    "values_checked",
+    "leases_checked",
+    "failed_claims_checked",
+    "unblocked_waiters",
     "reads_at_nodes",
     "reads_at_sidecars",
 ];
 /// Events that must happen in at least one run.
 const OCCASIONAL: &[&str] = &[
+    "max_holds",
+    "transactions_over_two_keys",
     "disks_failed",
     "disks_replaced",
     "nodes_removed",
@@ -60,6 +95,28 @@ impl Coverage {
 
     pub fn count(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
+    }
+
+    pub fn add_grant(&mut self, claim: &ModelClaim) {
+        let mode = claim.locks[0].mode;
+        for (name, applies) in [
+            ("grants", true),
+            ("durable_grants", claim.kind == Kind::Durable),
+            ("key_grants", claim.kind == Kind::Key),
+            ("shared_grants", mode == Mode::Shared),
+            ("semaphore_grants", mode.limit().is_some()),
+            ("grants_of_two_locks", claim.locks.len() > 1),
+            (
+                "grants_before_finalize",
+                claim.table_version < version::NEWEST,
+            ),
+            (
+                "grants_with_equal_ids",
+                claim.id_shared_at_version.is_some(),
+            ),
+        ] {
+            self.add(name, applies.into());
+        }
     }
 
     /// Parses the output of [`fmt::Display`].

@@ -74,6 +74,10 @@ impl Disk {
         state.sync_us = time.map(|time| time.as_micros() as u64);
     }
 
+    pub fn has_sync_time(&self) -> bool {
+        self.state().sync_us.is_some()
+    }
+
     /// The value that a crash would leave at least.
     pub fn durable_value(&self, space: Keyspace, key: &[u8]) -> Option<Vec<u8>> {
         self.state().durable.get(&(space, key.to_vec())).cloned()

@@ -10,6 +10,7 @@ use sidelock::table::version;
 use tokio::sync::oneshot;
 
 use crate::raft_network::Reply;
+use crate::transcript;
 use crate::world::{PODS, World};
 
 /// When the current faults end, in microseconds of simulated time.
@@ -158,9 +159,13 @@ impl Faults {
         self.slow_until[from] > now_us || self.slow_until[to] > now_us
     }
 
+    pub fn is_lossy(&self, now_us: u64) -> bool {
+        self.lossy_until > now_us
+    }
+
     /// Whether the next message is lost, and whether it is delivered twice.
     pub fn loses_or_duplicates(&self, now_us: u64, rng: &mut StdRng) -> (bool, bool) {
-        let lost = self.lossy_until > now_us && rng.random_range(0..5) == 0;
+        let lost = self.is_lossy(now_us) && rng.random_range(0..5) == 0;
         let duplicated = self.duplicating_until > now_us && rng.random_range(0..3) == 0;
         (lost, duplicated)
     }
@@ -187,6 +192,7 @@ impl World {
     /// Injects a random fault.
     pub fn inject_fault(&mut self) {
         let (name, inject) = FAULTS[self.rng.random_range(0..FAULTS.len())];
+        transcript::record(self.now_us, format_args!("fault {name}"));
         inject(self);
         self.coverage.add(name, 1);
         self.coverage.add("faults", 1);
@@ -242,6 +248,16 @@ impl World {
     fn leader_or_random_node(&mut self) -> usize {
         let leader = (0..self.nodes.len()).find(|node| self.nodes[*node].serves());
         leader.unwrap_or_else(|| self.random_node())
+    }
+
+    pub fn raise_table_version(&mut self, version: u32) {
+        let leader = self.leader_or_random_node();
+        self.nodes[leader].spawn_request(async move |group| {
+            group
+                .propose(vec![Command::SetTableVersion(version)])
+                .await
+                .ok();
+        });
     }
 
     pub fn kill(&mut self, node: usize, down_us: u64) {
@@ -437,11 +453,7 @@ fn snapshot(world: &mut World) {
 
 /// The end of an upgrade. From then on, the table behaves as in the newest version.
 fn finalize(world: &mut World) {
-    let leader = world.leader_or_random_node();
-    world.nodes[leader].spawn_request(async move |group| {
-        let command = Command::SetTableVersion(version::NEWEST);
-        group.propose(vec![command]).await.ok();
-    });
+    world.raise_table_version(version::NEWEST);
 }
 
 fn isolate_pod(world: &mut World) {
@@ -479,7 +491,9 @@ fn restart_process(world: &mut World, pod: usize, seed: Option<[u8; 32]>) -> usi
             world.close_stream(crate::node::StreamId { pod, node, number });
         }
     }
-    world.readers.forget_reads_at(pod);
+    world
+        .model
+        .record_restart(world.now_us, pod, seed.is_some());
     let resumed = world.pods[pod].restart(world.now_us, seed);
     world.pods[pod].paused_until = world.random_end(1_500);
     resumed

@@ -10,22 +10,21 @@ use sidelock::core::raft::group::LogRetention;
 use sidelock::sidecar::lock_manager::state::LockManager;
 use sidelock::sidecar::runtime::driver;
 use sidelock::sidecar::service::SidecarMode;
-use sidelock::table::id::ClaimId;
 
+use crate::apps::plan::Plan;
 use crate::invariants::sessions;
+use crate::model::{ClaimNumber, Kind};
 use crate::world::{PODS, STEP_US, World};
 
 const SECOND_US: u64 = 1_000_000;
 const FAULT_US: u64 = 24 * SECOND_US;
 /// Within what the default clock margin tolerates.
 pub const DRIFT_PPM_MAX: i64 = 4_000;
-const DURABLE_TTL_MS: u32 = 10_000;
-/// A third of the lease.
-const DURABLE_RENEWAL_INTERVAL: Duration = Duration::from_millis(3_333);
+const DURABLE_TTL: Duration = Duration::from_secs(10);
 /// Several round trips, but less than any slow fsync.
 const READ_TIME_MAX: Duration = Duration::from_millis(300);
-/// Average time between two claims or releases of other apps.
-const REQUEST_INTERVAL_US: u64 = 200_000;
+/// Average time between two claims of other apps.
+const REQUEST_INTERVAL_US: u64 = 400_000;
 
 /// After slow disks have recovered, so many claims follow each other. On average, each needs less than this time.
 const CLAIMS_IN_A_ROW: u64 = 20;
@@ -193,12 +192,6 @@ fn transfer_to_slow_node(world: &mut World, leader: usize) {
     });
 }
 
-/// An app that renews a durable claim as client packages do.
-struct DurableHolder {
-    id: ClaimId,
-    renew_at: u64,
-}
-
 /// Runs the row that the seed chooses. Panics if a holder loses its lock.
 pub fn run(seed: u64) -> World {
     let row = &ROWS[(seed % ROW_COUNT) as usize];
@@ -208,17 +201,19 @@ pub fn run(seed: u64) -> World {
         world.use_tls();
     }
     world.form_cluster();
-    let mut holders: Vec<_> = (0..PODS).map(|pod| world.start_holder(pod)).collect();
     let start = world.now_us + world.rng.random_range(4 * SECOND_US..8 * SECOND_US);
+    let holders: Vec<_> = (0..PODS)
+        .map(|pod| world.start_holder(pod, start + FAULT_US))
+        .collect();
     while world.now_us < start {
-        world.step_with_apps(&mut holders);
+        world.step_with_apps();
     }
     let leader = world.leader.expect("a leader serves");
     let term = world.term();
     let has_slow_read = Arc::new(AtomicBool::new(false));
     (row.inject)(&mut world, leader);
     while world.now_us < start + FAULT_US {
-        world.step_with_apps(&mut holders);
+        world.step_with_apps();
         let at = format!("{} after {} ms", row.name, (world.now_us - start) / 1_000);
         world.check_holders(row, &holders, &at);
         if row.leader == Leader::Stays && world.steps.is_multiple_of(SECOND_US / STEP_US) {
@@ -332,33 +327,21 @@ impl World {
             .unwrap_or(0)
     }
 
-    fn start_holder(&mut self, pod: usize) -> DurableHolder {
-        DurableHolder {
-            id: self.take_own_lock(pod, &format!("held-{pod}"), DURABLE_TTL_MS),
-            renew_at: self.now_us + self.rng.random_range(SECOND_US..3 * SECOND_US),
-        }
+    fn start_holder(&mut self, pod: usize, until_us: u64) -> ClaimNumber {
+        let plan = Plan::steady_holder(&format!("held-{pod}"), DURABLE_TTL, until_us - self.now_us);
+        self.start_app(pod, plan)
     }
 
-    fn step_with_apps(&mut self, holders: &mut [DurableHolder]) {
+    fn step_with_apps(&mut self) {
         if self.rng.random_range(0..REQUEST_INTERVAL_US / STEP_US) == 0 {
-            self.claim_or_release();
-        }
-        for (pod, holder) in holders.iter_mut().enumerate() {
-            // A renewal that fails is repeated soon.
-            if holder.renew_at <= self.now_us && !self.pods[pod].durable_claims.has_requests() {
-                self.renew_if_due(pod, &holder.id, DURABLE_RENEWAL_INTERVAL);
-                if self.pods[pod].durable_claims.has_requests() {
-                    holder.renew_at = self.now_us + SECOND_US / 4;
-                }
-            }
+            self.start_app_on_hot_locks(Kind::Session);
         }
         self.restart_nodes();
         self.step();
     }
 
     /// Every claim of a session is safe for as long as the session is.
-    fn check_holders(&self, row: &Row, holders: &[DurableHolder], at: &str) {
-        let safe = self.safe_durable_claims();
+    fn check_holders(&self, row: &Row, holders: &[ClaimNumber], at: &str) {
         for (pod, holder) in self.pods.iter().zip(holders) {
             let session = sessions::relied_on(&pod.manager, pod.clock(self.now_us));
             assert!(
@@ -366,9 +349,7 @@ impl World {
                 "{at}: the session of pod {} is not safe",
                 pod.number
             );
-            let now = pod.clock(self.now_us);
-            let is_safe = safe.contains_key(&holder.id)
-                && pod.durable_claims.is_safe_for_app(&holder.id, now);
+            let is_safe = self.model[*holder].safe_from_request_until > self.now_us;
             assert!(
                 is_safe || !row.covers_durable_claims,
                 "{at}: the durable claim of pod {} is not safe for an app that counts from its request",

@@ -5,18 +5,20 @@
 //! only real files are snapshots.
 
 mod apps;
+mod connections;
 pub mod coverage;
 mod disk;
-mod durable_apps;
 mod faults;
 mod fleet;
 mod gray;
 use sidelock_testkit::sidecar::guarded;
+mod guarded_data;
 mod invariants;
 mod late_replies;
 mod liveness;
 mod log;
 mod members;
+mod model;
 mod network;
 mod node;
 mod node_settings;
@@ -30,10 +32,14 @@ mod restored;
 mod run;
 use sidelock_testkit::sidecar::settings;
 use sidelock_testkit::sidecar::trace;
+mod teams;
+mod transcript;
 mod world;
 
 use rand::Rng;
+use sidelock::table::version;
 
+use apps::workload::Workload;
 use coverage::Coverage;
 use faults::FAULTS;
 use fleet::FleetWorld;
@@ -42,14 +48,8 @@ use world::{STEP_US, World};
 /// Duration of the phase with faults, in microseconds.
 const FAULT_PHASE_US: u64 = 40_000_000;
 
-/// Average time in microseconds after which the apps may become busy or quiet.
+/// Average time in microseconds after which the apps get another workload.
 const ACTIVITY_CHANGE_US: u64 = 3_000_000;
-
-/// Average time between two requests about durable claims, in microseconds.
-const DURABLE_REQUEST_INTERVAL_US: u64 = 300_000;
-
-/// Average time between two linearizable reads, in microseconds.
-const READ_INTERVAL_US: u64 = 150_000;
 
 /// Average time between two faults, in microseconds.
 const FAULT_INTERVAL_US: u64 = 1_500_000;
@@ -70,32 +70,38 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
     randomness::seed(seed);
     let nodes = if seed % 3 == 2 { 5 } else { 3 };
     let mut world = World::new("simulated", nodes, seed);
+    world.checks_progress = world.clocks_in_bounds;
+    // The other clusters are in an upgrade, until a fault finalizes it.
+    let table_version = match world.rng.random_bool(0.6) {
+        true => version::NEWEST,
+        false => world.rng.random_range(0..version::NEWEST),
+    };
+    if world.rng.random_bool(0.5) {
+        world.use_teams(table_version);
+    }
     world.form_cluster();
+    world.reach_table_version(table_version);
     let end = world.now_us + FAULT_PHASE_US;
-    let mut quiet = false;
+    let mut workload = Workload::random(&mut world.rng);
     while world.now_us < end {
         if world.rng.random_range(0..ACTIVITY_CHANGE_US / STEP_US) == 0 {
-            quiet = world.rng.random_bool(0.5);
+            workload = Workload::random(&mut world.rng);
         }
-        // Quiet apps make so few claims that leases expire in between.
-        let actions = match quiet {
-            true => u32::from(world.rng.random_range(0..30) == 0),
-            false => world.rng.random_range(0..3),
-        };
-        for _ in 0..actions {
-            world.claim_or_release();
+        if world
+            .rng
+            .random_range(0..workload.app_interval_us / STEP_US)
+            == 0
+        {
+            world.start_random_app(&workload);
         }
         if world.rng.random_range(0..FAULT_INTERVAL_US / STEP_US) == 0 {
             world.inject_fault();
         }
         if world
             .rng
-            .random_range(0..DURABLE_REQUEST_INTERVAL_US / STEP_US)
+            .random_range(0..workload.read_interval_us / STEP_US)
             == 0
         {
-            world.request_durable_claim();
-        }
-        if world.rng.random_range(0..READ_INTERVAL_US / STEP_US) == 0 {
             world.read_lock();
         }
         world.write_backup();

@@ -231,7 +231,7 @@ impl World {
                 if self.nodes[node].paused_until <= now && self.nodes[node].running().is_some() {
                     let id = self.pods[pod].add_stream(node);
                     let upstream = self.nodes[node]
-                        .open_stream(id)
+                        .open_stream(id, self.pods[pod].as_caller())
                         .expect("the node is running");
                     self.upstreams.insert(id, upstream);
                     self.coverage.add("streams", 1);

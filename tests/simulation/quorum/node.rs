@@ -324,13 +324,13 @@ impl Node {
     pub fn open_stream(
         &self,
         id: StreamId,
+        sidecar: ConnectedSidecar,
     ) -> Option<mpsc::UnboundedSender<Result<v1::SidecarFrame, Status>>> {
         let (process, table) = (self.process.as_ref()?, self.running()?.table.clone());
         let (sender, incoming) = mpsc::unbounded();
         let sent = Arc::clone(&self.outputs.frames);
         process.runtime.spawn(async move {
-            let mut frames =
-                SidecarStream::new(table, ConnectedSidecar::default(), incoming).frames();
+            let mut frames = SidecarStream::new(table, sidecar, incoming).frames();
             while let Some(Ok(frame)) = frames.next().await {
                 lock(&sent).push((id, Some(frame)));
             }

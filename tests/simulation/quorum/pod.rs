@@ -1,8 +1,11 @@
 //! A pod's sidecar: the real lock manager, with its clock, its saved state and its streams to all nodes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
+use sidelock::core::auth::access::Rights;
+use sidelock::core::sessions::sidecar_stream::ConnectedSidecar;
 use sidelock::platform::clock::Instant;
 use sidelock::sidecar::cluster_client::cluster_identity::{
     ClusterIdentity, ClusterLineage, NodeOrigin,
@@ -16,14 +19,14 @@ use sidelock::sidecar::recovery::record_codec;
 use sidelock::sidecar::service::{ClaimAnswer, ClaimError, ClaimState, Unavailable};
 use sidelock::table::fleet::placement::MovedSlot;
 use sidelock::table::id::ClaimId;
+use sidelock::table::team::Team;
 use sidelock::wire::convert::fleet::FleetView;
-use sidelock::wire::queries::AnyOutput;
 use sidelock::wire::v1;
 
-use crate::durable_apps::DurableClaims;
 use crate::invariants::read_only::ReadOnlyCheck;
 use crate::node::{ClockDrift, StreamId};
 use crate::settings::lock_manager_config;
+use crate::transcript;
 
 pub struct Pod {
     pub number: usize,
@@ -38,10 +41,14 @@ pub struct Pod {
     pub paused_until: u64,
     /// Frames that the sidecar has not read yet. `None` means that the node has ended the stream.
     pub inbox: VecDeque<(StreamId, Option<v1::CoreFrame>)>,
+    /// What the nodes allow this sidecar.
+    pub rights: Rights,
+    /// Counts the restarts of the sidecar.
+    pub process: u64,
+    /// The claims that no app follows.
     pub claims: Vec<ClaimId>,
-    pub durable_claims: DurableClaims,
-    /// Answers to reads that the simulation has not checked yet.
-    pub read_answers: Vec<(CallerId, AnyOutput)>,
+    /// Responses that no app has read yet, by process and caller.
+    pub responses: BTreeMap<(u64, CallerId), CallerResponse>,
     /// News about other clusters of the fleet.
     pub fleet_news: Vec<FleetNews>,
     read_only_check: ReadOnlyCheck,
@@ -89,8 +96,9 @@ impl Pod {
             paused_until: 0,
             inbox: VecDeque::new(),
             claims: Vec::new(),
-            durable_claims: DurableClaims::default(),
-            read_answers: Vec::new(),
+            rights: Rights::default(),
+            process: 0,
+            responses: BTreeMap::new(),
             fleet_news: Vec::new(),
             read_only_check: ReadOnlyCheck::default(),
         }
@@ -104,6 +112,43 @@ impl Pod {
 
     pub fn clock(&self, now_us: u64) -> Instant {
         Instant::from_boot(Duration::from_micros(self.clock_drift.local_us(now_us)))
+    }
+
+    /// When the pod's clock shows this time.
+    pub fn simulated_us(&self, local: Instant) -> u64 {
+        let ClockDrift {
+            offset_us,
+            drift_ppm,
+        } = self.clock_drift;
+        let elapsed_us = (local.since_boot().as_micros() as u64).saturating_sub(offset_us);
+        elapsed_us * 1_000_000 / (1_000_000 + drift_ppm).unsigned_abs()
+    }
+
+    /// The name prefix.
+    pub fn team(&self) -> &Arc<str> {
+        self.config.name_prefix.own()
+    }
+
+    /// What a node learns about the sidecar when it opens a stream.
+    pub fn as_caller(&self) -> ConnectedSidecar {
+        ConnectedSidecar {
+            rights: self.rights.clone(),
+            team: Some(Team(self.team().clone())),
+            ..ConnectedSidecar::default()
+        }
+    }
+
+    /// One step of the lock manager for an app.
+    pub fn change<T>(
+        &mut self,
+        now_us: u64,
+        change: impl FnOnce(&mut LockManager, Instant) -> T,
+    ) -> T {
+        let now = self.clock(now_us);
+        self.manager.advance(now);
+        let result = change(&mut self.manager, now);
+        self.check_and_save(now);
+        result
     }
 
     pub fn add_stream(&mut self, node: usize) -> StreamId {
@@ -135,6 +180,7 @@ impl Pod {
             if self.links[id.node].stream != Some(id.number) {
                 continue;
             }
+            transcript::record(now_us, format_args!("from {id:?}: {frame:?}"));
             let Some(frame) = frame else {
                 self.remove_stream(now_us, id.node);
                 continue;
@@ -175,29 +221,30 @@ impl Pod {
                     node,
                     number,
                 };
+                transcript::record(now_us, format_args!("to {id:?}: {frame:?}"));
                 sent.push((id, frame));
             }
         }
+        self.collect_responses();
+        sent
+    }
+
+    pub fn collect_responses(&mut self) {
         for (caller, response) in self.manager.take_responses() {
-            match response {
+            match &response {
                 CallerResponse::Claim(Ok(ClaimAnswer::Granted(view))) => assert_eq!(
                     view.state,
                     ClaimState::Granted,
                     "a grant was reported after its deadline"
                 ),
-                CallerResponse::Read(Ok(read)) => self.read_answers.push((caller, read.value)),
-                CallerResponse::Call(reply) => {
-                    let margin = self.config.clock_margin;
-                    self.durable_claims.receive(now, caller, reply, margin);
-                }
                 CallerResponse::Claim(Err(ClaimError::Unavailable(Unavailable::Moved {
                     slot,
                     ..
-                }))) => self.fleet_news.push(FleetNews::Moved(slot)),
+                }))) => self.fleet_news.push(FleetNews::Moved(slot.clone())),
                 _ => {}
             }
+            self.responses.insert((self.process, caller), response);
         }
-        sent
     }
 
     fn next_frame(&mut self, now: Instant, stream: StreamRef) -> Option<OutgoingFrame> {
@@ -218,7 +265,6 @@ impl Pod {
             NodeOrigin::Same => {}
             NodeOrigin::First => self.manager.set_lineage(lineage()),
             NodeOrigin::Successor => {
-                self.durable_claims.forget_promises();
                 self.manager.advance(now);
                 self.manager.change_cluster(now, lineage());
                 self.check_and_save(now);
@@ -250,7 +296,8 @@ impl Pod {
             self.remove_stream(now_us, node);
         }
         self.inbox.clear();
-        self.durable_claims.forget_requests();
+        self.collect_responses();
+        self.process += 1;
         self.save_records();
         let now = self.clock(now_us);
         let saved = std::mem::take(&mut self.saved);

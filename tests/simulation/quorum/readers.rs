@@ -1,20 +1,14 @@
-//! Apps and resources make linearizable reads, at sidecars and at nodes. No answer may show a holder that another one had
-//! followed before the read began, or call its token current.
+//! Operators and resources make linearizable reads at nodes. No answer may show a holder that another one had followed before
+//! the read began, or call its token current. Unlike the answers of sidecars, these are right with any clocks.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use rand::Rng;
-use sidelock::sidecar::ids::CallerId;
-use sidelock::sidecar::lock_manager::state::Completion;
-use sidelock::sidecar::service::{ClaimView, Consistency};
-use sidelock::table::claim::{LockRequest, Mode};
-use sidelock::table::durable::view::{DurableStage, DurableView};
-use sidelock::table::id::{ClaimId, LockName, Token};
+use sidelock::table::claim::Mode;
+use sidelock::table::id::{LockName, Token};
+use sidelock::wire::queries::AnyOutput;
 use sidelock::wire::queries::locks::GetLock;
 use sidelock::wire::queries::token::VerifyToken;
-use sidelock::wire::queries::{AnyOutput, ListedQuery};
 
 use crate::node::lock;
 use crate::random_claims::LOCKS;
@@ -22,10 +16,6 @@ use crate::world::{PODS, World};
 
 #[derive(Default)]
 pub struct Readers {
-    /// For each lock, the two greatest exclusive tokens that apps have got: the former one, and the newest one.
-    granted: BTreeMap<LockName, [Option<Token>; 2]>,
-    /// Reads without an answer, by pod.
-    at_sidecars: BTreeMap<(usize, CallerId), Expectation>,
     /// Answers of nodes that are not checked yet.
     from_nodes: Arc<Mutex<Vec<NodeAnswer>>>,
 }
@@ -36,7 +26,6 @@ type NodeAnswer = (Expectation, u64, Vec<AnyOutput>);
 /// What was acknowledged before a read began.
 #[derive(Debug, Clone)]
 struct Expectation {
-    began_us: u64,
     lock: LockName,
     /// The token that the read verifies.
     former_token: Option<Token>,
@@ -56,57 +45,30 @@ impl Expectation {
     }
 }
 
-impl Readers {
-    pub fn record_grants(
-        &mut self,
-        new: &[(usize, ClaimView)],
-        durable: &BTreeMap<ClaimId, DurableView>,
-    ) {
-        for (_, view) in new {
-            self.record_tokens(&view.locks, &view.tokens);
-        }
-        for view in durable.values() {
-            if let DurableStage::Holding { tokens, .. } = &view.stage {
-                self.record_tokens(&view.locks, tokens);
-            }
-        }
-    }
-
-    fn record_tokens(&mut self, locks: &[LockRequest], tokens: &[Token]) {
-        let granted = locks.iter().zip(tokens);
-        for (request, token) in granted.filter(|(it, _)| it.mode == Mode::Exclusive) {
-            let known = self.granted.entry(request.name.clone()).or_default();
-            if Some(*token) > known[1] {
-                *known = [known[1], Some(*token)];
-            }
-        }
-    }
-
-    /// The next process of the sidecar uses the same caller ids.
-    pub fn forget_reads_at(&mut self, pod: usize) {
-        self.at_sidecars.retain(|(at, _), _| *at != pod);
-    }
-}
-
 impl World {
     /// Reads a random lock, at a random node or sidecar.
     pub fn read_lock(&mut self) {
-        if self.rng.random_bool(0.5) {
+        if self.rng.random_ratio(1, 3) {
             let node = self.rng.random_range(0..self.nodes.len());
             self.read_at_node(node);
         } else {
             let pod = self.rng.random_range(0..PODS);
-            self.read_at_sidecar(pod);
+            self.start_reader(pod);
         }
     }
 
     fn expectation(&mut self) -> Expectation {
         let lock = LockName::parse(LOCKS[self.rng.random_range(0..LOCKS.len())]).expect("a name");
-        let granted = self.readers.granted.get(&lock);
-        let [former_token, newest_token] = granted.copied().unwrap_or_default();
+        let lock = self.pods[0].config.name_prefix.add(&lock).expect("a name");
+        let exclusive = self
+            .model
+            .on_lock(&lock)
+            .filter(|(_, it)| it.mode_on(&lock) == Some(Mode::Exclusive));
+        let mut tokens: Vec<_> = exclusive.filter_map(|(_, it)| it.token_on(&lock)).collect();
+        tokens.sort_unstable();
+        let (newest_token, former_token) = (tokens.pop(), tokens.pop());
         let applied = self.nodes.iter().map(|node| node.table(|_, index| index));
         Expectation {
-            began_us: self.now_us,
             lock,
             former_token,
             newest_token,
@@ -152,45 +114,8 @@ impl World {
         (0..self.nodes.len()).any(|other| self.nodes[other].serves() && term(other) > term(node))
     }
 
-    fn read_at_sidecar(&mut self, number: usize) {
-        // A sidecar reads a delegated lock by itself, which rests on its clock.
-        if self.pods[number].paused_until > self.now_us || !self.clocks_in_bounds {
-            return;
-        }
-        let expected = self.expectation();
-        let name = expected.lock.clone();
-        let request = match expected.former_token.filter(|_| self.rng.random_bool(0.5)) {
-            Some(token) => VerifyToken { name, token }.erase(),
-            None => GetLock {
-                name,
-                after: None,
-                wait: Duration::ZERO,
-            }
-            .erase(),
-        };
-        let pod = &mut self.pods[number];
-        let now = pod.clock(self.now_us);
-        pod.manager.advance(now);
-        let completion = pod.manager.read(now, request, Consistency::Linearizable);
-        pod.check_and_save(now);
-        match completion {
-            Completion::Ready(Ok(result)) => self.check_sidecar_answer(&expected, &result.value),
-            Completion::Ready(Err(_unavailable)) => {}
-            Completion::Pending(caller) => {
-                self.readers.at_sidecars.insert((number, caller), expected);
-            }
-        }
-    }
-
     /// Checks the answers that have come since the last step.
     pub fn check_reads(&mut self) {
-        for pod in 0..PODS {
-            for (caller, reply) in std::mem::take(&mut self.pods[pod].read_answers) {
-                if let Some(expected) = self.readers.at_sidecars.remove(&(pod, caller)) {
-                    self.check_sidecar_answer(&expected, &reply);
-                }
-            }
-        }
         let answers = std::mem::take(&mut *lock(&self.readers.from_nodes));
         for (expected, index, replies) in answers {
             self.coverage.add("reads_at_nodes", 1);
@@ -201,15 +126,5 @@ impl World {
                 self.now_us
             );
         }
-    }
-
-    fn check_sidecar_answer(&mut self, expected: &Expectation, reply: &AnyOutput) {
-        self.coverage.add("reads_at_sidecars", 1);
-        assert!(
-            expected.is_met_by(reply),
-            "at {}: a stale read at a sidecar, begun at {}: {reply:?}, but {expected:?}",
-            self.now_us,
-            expected.began_us
-        );
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use sidelock::sidecar::service::{ClaimState, SidecarMode};
+use sidelock::sidecar::service::SidecarMode;
 use sidelock::table::id::SessionId;
 
 use crate::coverage::Coverage;
+use crate::node::Node;
 use crate::world::{PODS, World};
 
 /// Timeouts for both phases, in microseconds.
@@ -19,6 +20,21 @@ impl World {
         while !self.all_sidecars_serve() {
             assert!(self.now_us < end, "the cluster did not form");
             self.restart_nodes();
+            self.step();
+        }
+    }
+
+    /// Runs until all founders have applied the version.
+    pub fn reach_table_version(&mut self, version: u32) {
+        let end = self.now_us + FORM_TIMEOUT_US;
+        let lacks_it =
+            |node: &Node| node.table(|table, _| table.counters().table_version) < Some(version);
+        self.raise_table_version(version);
+        while self.nodes[..self.founders].iter().any(lacks_it) {
+            assert!(
+                self.now_us < end,
+                "the table did not reach version {version}"
+            );
             self.step();
         }
     }
@@ -48,7 +64,7 @@ impl World {
         }
     }
 
-    /// Ends all faults and releases all claims. Then all members must soon have the same lock table, without claims and
+    /// Ends all faults, and lets all apps end. Then all members must soon have the same lock table, without claims and
     /// without sessions of replaced pods.
     pub fn check_recovery(&mut self) {
         self.end_faults();
@@ -56,21 +72,19 @@ impl World {
         loop {
             self.restart_nodes();
             self.step();
-            let mut claims = 0;
             for pod in 0..PODS {
-                let now = self.pods[pod].clock(self.now_us);
-                let manager = &mut self.pods[pod].manager;
-                for view in manager.list_claims(now, 10_000, None).items {
-                    claims += 1;
-                    if view.state == ClaimState::Granted {
-                        manager.release(now, &view.claim_id);
-                    }
+                while !self.pods[pod].claims.is_empty() {
+                    self.release(pod, 0);
                 }
-                self.pods[pod].check_and_save(now);
             }
-            let idle = claims == 0 && self.pods.iter().all(|pod| pod.manager.is_idle());
-            let is_whole = self.has_settled_members() && self.is_replicated();
-            if idle && self.all_sidecars_serve() && is_whole && self.has_no_leftovers() {
+            let mut managers = self.pods.iter().map(|pod| &pod.manager);
+            if self.apps.have_ended()
+                && managers.all(|it| it.live_claims() == 0 && it.is_idle())
+                && self.all_sidecars_serve()
+                && self.has_settled_members()
+                && self.is_replicated()
+                && self.has_no_leftovers()
+            {
                 break;
             }
             assert!(
@@ -80,6 +94,7 @@ impl World {
             );
         }
         self.compare_tables();
+        self.check_answers();
     }
 
     /// Whether all members have applied the same entries.
@@ -146,9 +161,9 @@ impl World {
 
     pub fn coverage(&mut self) -> Coverage {
         self.coverage.add("expired_claims", self.expired_claims);
-        self.coverage.add("updates", self.apps.updates());
-        self.coverage.add("updates_refused", self.apps.refused());
-        let lost = self.apps.lost_without_tokens();
+        self.coverage.add("updates", self.data.updates());
+        self.coverage.add("updates_refused", self.data.refused());
+        let lost = self.data.lost_without_tokens();
         self.coverage.add("lost_without_tokens", lost);
         self.coverage.clone()
     }

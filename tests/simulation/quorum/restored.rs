@@ -54,6 +54,11 @@ impl Restores {
 }
 
 impl World {
+    /// False until the sidecar has learned of the last restore.
+    pub fn follows_cluster(&self, pod: usize) -> bool {
+        *self.pods[pod].cluster_identity.id() == *self.nodes[0].cluster_id
+    }
+
     /// Copies the table of any node now and then.
     pub fn write_backup(&mut self) {
         if self.steps.is_multiple_of(BACKUP_EVERY) {
@@ -73,6 +78,7 @@ impl World {
             return;
         };
         self.restores.count += 1;
+        self.model.record_restore(self.now_us);
         let predecessor = self.nodes[0].cluster_id.clone();
         let cluster_id = format!("{}-{}", self.restores.first_id, self.restores.count);
         let counters = table.counters();

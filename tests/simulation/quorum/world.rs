@@ -14,12 +14,16 @@ use sidelock::wire::v1;
 use tonic::Status;
 
 use crate::apps::Apps;
+use crate::connections::Connections;
 use crate::coverage::Coverage;
-use crate::durable_apps::DurableApps;
 use crate::faults::Faults;
-use crate::invariants::{agreement, belief::Beliefs, leadership, sessions, votes};
+use crate::guarded_data::GuardedData;
+use crate::invariants::answers::Answer;
+use crate::invariants::waiters::{UnblockedWaiters, WaiterCheck};
+use crate::invariants::{agreement, leadership, leftovers, sessions, votes};
 use crate::liveness::PossibleVoters;
 use crate::members::Operator;
+use crate::model::Model;
 use crate::network::Message;
 use crate::node::{ClockDrift, Node, NodeOutputs, StreamId};
 use crate::node_settings::Rules;
@@ -36,6 +40,8 @@ const DRIFT_PPM_MAX: i64 = 45_000;
 const EXCESSIVE_DRIFT_PPM_MAX: i64 = 400_000;
 /// Steps between two comparisons of the nodes' lock tables.
 const COMPARE_EVERY: u64 = 40;
+/// Steps between two checks of the progress. No fault of the network is shorter.
+const PROGRESS_EVERY: u64 = 10;
 
 /// Sends frames into a sidecar's stream at its node.
 pub type Upstream = mpsc::UnboundedSender<Result<v1::SidecarFrame, Status>>;
@@ -65,9 +71,15 @@ pub struct World {
     pub faults: Faults,
     pub restores: Restores,
     pub apps: Apps,
-    pub durable_apps: DurableApps,
+    pub data: GuardedData,
     pub readers: Readers,
-    pub beliefs: Beliefs,
+    pub model: Model,
+    /// All linearizable answers that apps have got.
+    pub answers: Vec<Answer>,
+    /// The bounds for progress do not hold while locks move between clusters, or with other settings of the sidecars.
+    pub checks_progress: bool,
+    pub connections: Connections,
+    unblocked_waiters: UnblockedWaiters,
     pub leader: Option<usize>,
     /// The index of the last log entry that any node has applied so far.
     greatest_applied_index: u64,
@@ -141,9 +153,13 @@ impl World {
             faults: Faults::new(count),
             restores: Restores::new(cluster_id),
             apps: Apps::default(),
-            durable_apps: DurableApps::new(cluster_id),
+            data: GuardedData::default(),
             readers: Readers::default(),
-            beliefs: Beliefs::default(),
+            model: Model::default(),
+            answers: Vec::new(),
+            checks_progress: false,
+            connections: Connections::default(),
+            unblocked_waiters: UnblockedWaiters::default(),
             leader: None,
             greatest_applied_index: 0,
             expired_claims: 0,
@@ -207,6 +223,7 @@ impl World {
                 }
             }
         }
+        self.run_apps();
         self.check_invariants();
     }
 
@@ -251,26 +268,6 @@ impl World {
     /// Checks all invariants.
     fn check_invariants(&mut self) {
         let now = self.now_us;
-        let managers = self
-            .pods
-            .iter()
-            .map(|pod| (pod.number, &pod.manager, pod.clock(now)));
-        // A restored claim can be renewed at once, although others may still hold its locks in the old cluster.
-        let durable = match self.restores.is_in_quarantine(now) {
-            true => BTreeMap::new(),
-            false => self.safe_durable_claims(),
-        };
-        self.coverage.add("durable_steps", durable.len() as u64);
-        let new = match self.beliefs.look(managers, &durable) {
-            Ok(new) => new,
-            // If clocks drift too much, two apps may believe that they hold the same lock. Fencing tokens still protect
-            // the data.
-            Err(_) if !self.clocks_in_bounds => {
-                self.coverage.add("incompatible_grants", 1);
-                Vec::new()
-            }
-            Err(broken) => panic!("at {now}: {broken}"),
-        };
         for pod in &self.pods {
             let mode = pod.manager.mode(pod.clock(now));
             match mode {
@@ -279,16 +276,9 @@ impl World {
                 SidecarMode::ReadOnly => self.coverage.add("read_only_steps", 1),
             }
         }
-        for (_, view) in &new {
-            self.coverage.add("grants", 1);
-            self.coverage
-                .add("local_grants", u64::from(view.granted_locally));
-        }
         self.check_reads();
-        self.readers.record_grants(&new, &durable);
-        self.apps.plan_updates(now, &new, &mut self.rng);
-        self.apps.run_updates(now);
-        let lost = self.apps.lost();
+        self.data.run_updates(now);
+        let lost = self.data.lost();
         assert_eq!(
             lost, 0,
             "at {now}: an update was lost although tokens were compared"
@@ -301,16 +291,64 @@ impl World {
         if self.clocks_in_bounds {
             self.check_sessions();
         }
+        if self.checks_progress && self.steps.is_multiple_of(PROGRESS_EVERY) {
+            self.check_progress();
+        }
         if self.steps.is_multiple_of(COMPARE_EVERY) {
             self.compare_tables();
         }
     }
 
+    /// Checks that no lock is held by nobody, and that no waiter is forgotten.
+    fn check_progress(&mut self) {
+        let now = self.now_us;
+        self.update_connections();
+        self.model.expire(now, |claim| {
+            let is_due = leftovers::deadline(claim, &self.connections) < now;
+            self.coverage.add(
+                "failed_claims_checked",
+                u64::from(is_due && claim.tokens.is_empty()),
+            );
+            is_due
+        });
+        let (model, connections) = (&self.model, &self.connections);
+        let checked = self.newest_table(|table| {
+            leftovers::check(now, model, table)?;
+            // The quarantine after a restore closes all locks.
+            match table.closures().next().is_some() {
+                true => Ok(UnblockedWaiters::default()),
+                false => WaiterCheck {
+                    now,
+                    model,
+                    table,
+                    connections,
+                }
+                .run(&self.unblocked_waiters),
+            }
+        });
+        let checked = checked
+            .transpose()
+            .unwrap_or_else(|broken| panic!("at {now}: {broken}"));
+        self.unblocked_waiters = checked.unwrap_or_default();
+        self.coverage
+            .add("unblocked_waiters", self.unblocked_waiters.count());
+    }
+
+    /// A sidecar reads a delegated lock by itself, which rests on its clock. So do the safe times in the model.
+    pub fn check_answers(&mut self) {
+        for answer in self.answers.iter().filter(|_| self.clocks_in_bounds) {
+            answer
+                .check(&self.model)
+                .unwrap_or_else(|broken| panic!("{broken}"));
+            self.coverage.add("answers_checked", 1);
+            self.coverage.add("values_checked", answer.value_count());
+        }
+    }
+
     fn check_sessions(&mut self) {
         // The sessions of the old cluster end with its last renewal.
-        let cluster_id = &self.nodes[0].cluster_id;
         let pods = self.pods.iter();
-        let pods = pods.filter(|pod| *pod.cluster_identity.id() == **cluster_id);
+        let pods = pods.filter(|pod| self.follows_cluster(pod.number));
         let relied_on = pods.filter_map(|pod| {
             let session = sessions::relied_on(&pod.manager, pod.clock(self.now_us))?;
             Some((pod.number, session))

@@ -24,6 +24,14 @@ pub struct Beliefs {
 /// A claim that a sidecar reports as granted: pod, claim, mode and token.
 type Holder = (usize, ClaimId, Mode, u64);
 
+/// A claim on which an app relies.
+pub struct SafeClaim<'a> {
+    pub pod: usize,
+    pub id: &'a ClaimId,
+    pub locks: &'a [LockRequest],
+    pub tokens: &'a [Token],
+}
+
 impl Beliefs {
     /// Checks all sidecars and the safe durable claims at one moment. Returns the other claims that were granted since the last
     /// check.
@@ -31,6 +39,24 @@ impl Beliefs {
         &mut self,
         managers: impl Iterator<Item = (usize, &'m LockManager, Instant)>,
         durable: &BTreeMap<ClaimId, DurableView>,
+    ) -> Result<Vec<(usize, ClaimView)>, String> {
+        let durable = durable.iter().filter_map(|(id, claim)| match &claim.stage {
+            DurableStage::Holding { tokens, .. } => Some(SafeClaim {
+                pod: ANY_POD,
+                id,
+                locks: &claim.locks,
+                tokens,
+            }),
+            _ => None,
+        });
+        self.look_with(managers, durable)
+    }
+
+    /// As [`Self::look`], with safe claims of any kind that are in no session of the `managers`.
+    pub fn look_with<'m, 'c>(
+        &mut self,
+        managers: impl Iterator<Item = (usize, &'m LockManager, Instant)>,
+        others: impl Iterator<Item = SafeClaim<'c>>,
     ) -> Result<Vec<(usize, ClaimView)>, String> {
         let mut held: BTreeMap<String, Vec<Holder>> = BTreeMap::new();
         let mut new = Vec::new();
@@ -52,17 +78,20 @@ impl Beliefs {
                 }
             }
         }
-        for (id, claim) in durable {
-            let DurableStage::Holding { tokens, .. } = &claim.stage else {
-                continue;
-            };
-            for (request, token) in claim.locks.iter().zip(tokens) {
-                let holder = (ANY_POD, id.clone(), request.mode, token.get());
+        for SafeClaim {
+            pod,
+            id,
+            locks,
+            tokens,
+        } in others
+        {
+            for (request, token) in locks.iter().zip(tokens) {
+                let holder = (pod, id.clone(), request.mode, token.get());
                 let holders = held.entry(request.name.to_string());
                 holders.or_default().push(holder);
             }
-            if self.known.insert((ANY_POD, id.clone())) {
-                self.check_tokens(id, &claim.locks, tokens)?;
+            if self.known.insert((pod, id.clone())) {
+                self.check_tokens(id, locks, tokens)?;
             }
         }
         let incompatible = held.iter().find(|(_, holders)| !compatible(holders));

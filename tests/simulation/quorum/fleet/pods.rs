@@ -45,7 +45,7 @@ impl FleetWorld {
             self.coverage.add("claims_over_two_clusters", 1);
             return;
         }
-        let id = self.apps.next_id();
+        let id = self.clusters[0].apps.next_id();
         for cluster in places {
             self.clusters[cluster].claim(pod, id.clone(), request.clone());
         }

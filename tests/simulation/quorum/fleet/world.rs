@@ -17,9 +17,10 @@ use sidelock::table::version;
 use super::operator::Operator;
 use super::operator_network::{OperatorNetwork, Request};
 use super::pods::claim_one;
-use crate::apps::Apps;
 use crate::coverage::Coverage;
+use crate::guarded_data::GuardedData;
 use crate::invariants::belief::Beliefs;
+use crate::model::Kind;
 use crate::random_claims::LOCKS;
 use crate::world::{PODS, STEP_US, World};
 
@@ -39,7 +40,7 @@ pub struct FleetWorld {
     pub clusters: Vec<World>,
     /// What the sidecar of each pod knows.
     pub placements: Vec<PlacementMap>,
-    pub apps: Apps,
+    data: GuardedData,
     pub rng: StdRng,
     pub coverage: Coverage,
     network: OperatorNetwork,
@@ -69,7 +70,7 @@ impl FleetWorld {
             served_ids: served_ids.collect(),
             clusters,
             placements: vec![PlacementMap::default(); PODS],
-            apps: Apps::default(),
+            data: GuardedData::default(),
             rng: StdRng::seed_from_u64(!seed),
             coverage: Coverage::default(),
             network: OperatorNetwork::default(),
@@ -140,7 +141,8 @@ impl FleetWorld {
                     }
                 }
                 if self.is_due(FAULT_INTERVAL_US) {
-                    self.clusters[cluster].request_durable_claim();
+                    let kind = [Kind::Durable, Kind::Key][self.rng.random_range(0..2)];
+                    self.clusters[cluster].start_app_on_hot_locks(kind);
                 }
                 self.clusters[cluster].write_backup();
                 let restores = &mut self.clusters[cluster].restores;
@@ -264,25 +266,29 @@ impl FleetWorld {
                 let pods = world.pods.iter();
                 pods.map(move |pod| (cluster * 10 + pod.number, &pod.manager, pod.clock(now)))
             });
-        let mut durable = BTreeMap::new();
+        let mut durable = Vec::new();
         if self
             .clusters
             .iter()
             .all(|it| !it.restores.is_in_quarantine(now))
         {
             for world in &self.clusters {
-                durable.append(&mut world.safe_durable_claims());
+                durable.extend(world.model.safe_leases(now));
             }
         }
-        let new = match self.beliefs.look(managers, &durable) {
+        let new = match self.beliefs.look_with(managers, durable.into_iter()) {
             Ok(new) => new,
             Err(_) if !self.clusters[0].clocks_in_bounds => Vec::new(),
             Err(broken) => panic!("at {now}: {broken}"),
         };
-        self.apps.plan_updates(now, &new, &mut self.rng);
-        self.apps.run_updates(now);
+        for (_, view) in &new {
+            self.coverage.add("grants", 1);
+            self.data
+                .plan_updates(now, &view.locks, &view.tokens, &mut self.rng);
+        }
+        self.data.run_updates(now);
         assert_eq!(
-            self.apps.lost(),
+            self.data.lost(),
             0,
             "at {now}: an update was lost although tokens were compared"
         );
@@ -407,7 +413,7 @@ impl FleetWorld {
             let Some(cluster) = cluster.first().filter(|cluster| **cluster != stopped) else {
                 continue;
             };
-            let (pod, id) = (number % PODS, self.apps.next_id());
+            let (pod, id) = (number % PODS, self.clusters[0].apps.next_id());
             self.clusters[*cluster].claim(pod, id.clone(), claim_one(lock));
             claims.push((*cluster, pod, id, HashSlot::of(lock)));
         }

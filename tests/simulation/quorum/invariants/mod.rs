@@ -2,7 +2,12 @@
 
 pub mod agreement;
 pub use sidelock_testkit::sidecar::belief;
+pub mod answers;
+pub mod isolation;
 pub mod leadership;
+pub mod leases;
+pub mod leftovers;
 pub mod read_only;
 pub mod sessions;
 pub mod votes;
+pub mod waiters;

@@ -73,6 +73,7 @@ const OCCASIONAL: &[&str] = &[
 const FLEET: &[&str] = &[
     "moves",
     "moves_interrupted",
+    "handovers_refused",
     "clusters_brought_back",
     "claims_over_two_clusters",
     "claims_sent_on",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sidelock::core::auth::access::Rights;
-use sidelock::core::sessions::sidecar_stream::ConnectedSidecar;
+use sidelock::core::streams::sidecar_stream::ConnectedSidecar;
 use sidelock::platform::clock::Instant;
 use sidelock::sidecar::cluster_client::cluster_identity::{
     ClusterIdentity, ClusterLineage, NodeOrigin,

@@ -53,7 +53,7 @@ impl World {
             self.read_at_node(node);
         } else {
             let pod = self.rng.random_range(0..PODS);
-            self.start_reader(pod);
+            self.start_reader(pod, None);
         }
     }
 

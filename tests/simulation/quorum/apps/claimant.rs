@@ -251,7 +251,7 @@ impl Claimant {
         let is_queued = view.state == ClaimState::Queued;
         context.count("renewals_of_waiters", is_queued);
         context.count("renewals_at_other_sidecars", is_elsewhere);
-        let claim = &mut context.model[self.number];
+        let claim = &context.model[self.number];
         let keeps_terms = claim.kind == Kind::Session || claim.had(Feature::RenewedTerms);
         self.lease.acknowledge();
         if is_queued {
@@ -261,11 +261,17 @@ impl Claimant {
             return;
         }
         if self.is_publishing {
-            claim.acknowledge_value(now);
+            context.acknowledge_value(self.number);
         }
-        if keeps_terms && context.connections.all_served_since() <= claim.requested_at {
-            let checked = self.lease.check_renewal(call.sent_at..now, claim, view);
-            context.count("leases_checked", true);
+        if keeps_terms {
+            let served_since = context.connections.all_served_since();
+            let checked = self.lease.check_renewal(
+                call.sent_at..now,
+                served_since,
+                &context.model[self.number],
+                view,
+            );
+            context.count("leases_checked", served_since <= call.sent_at);
             context.check(self.number, checked);
         }
     }
@@ -302,7 +308,7 @@ impl Claimant {
         let claim = &mut context.model[self.number];
         claim.safe_from_request_until = call.sent_at + safe_until.saturating_sub(now);
         if std::mem::take(&mut self.has_value_for_grant) && safe_until > now {
-            claim.acknowledge_value(now);
+            context.acknowledge_value(self.number);
         }
     }
 
@@ -315,7 +321,10 @@ impl Claimant {
             view.is_durable && view.queue_entry.is_some(),
         );
         context.model[self.number].is_awaited = false;
-        self.lease.start(now, &context.model[self.number]);
+        if let Some(entry) = view.queue_entry.as_ref().filter(|_| !view.is_durable) {
+            context.model[self.number].queued_at =
+                context.pods[self.pod].simulated_us(entry.queued_at) + 1;
+        }
         self.renew_at = now + context.rng.random_range(0..self.plan.renewal_us.end);
         if self.plan.binds_stream && !context.is_paused(self.pod) {
             let pod = &mut context.pods[self.pod];

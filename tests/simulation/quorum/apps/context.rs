@@ -26,6 +26,8 @@ pub struct Context<'a> {
     pub rng: &'a mut StdRng,
     pub coverage: &'a mut Coverage,
     pub clocks_in_bounds: bool,
+    /// The claims that have published a value in this step. Somebody reads it at once.
+    pub published: Vec<ClaimNumber>,
 }
 
 impl Context<'_> {
@@ -53,6 +55,11 @@ impl Context<'_> {
         {
             panic!("at {}: {broken}\n{claim:?}", self.now_us);
         }
+    }
+
+    pub fn acknowledge_value(&mut self, number: ClaimNumber) {
+        self.model[number].acknowledge_value(self.now_us);
+        self.published.push(number);
     }
 
     /// An app was told that its claim is safe until then, and starts to work under it.

@@ -92,6 +92,7 @@ impl Plan {
             (_, 0..4) => {}
             (Kind::Session, 4..9) => {
                 plan.move_to(rng, &POD_LOCKS[pod]);
+                plan.work_us = any_scale(rng, 5_000, 7);
                 if rng.random_ratio(7, 8) {
                     plan.suit_delegation();
                 }

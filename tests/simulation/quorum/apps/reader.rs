@@ -34,10 +34,13 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn start(context: &mut Context<'_>, pod: usize) -> Self {
+    pub fn start(context: &mut Context<'_>, pod: usize, lock: Option<LockName>) -> Self {
         let prefix = &context.pods[pod].config.name_prefix;
         let locks: Vec<_> = all_locks().flat_map(|it| prefix.add(&it)).collect();
-        let (name, query) = random_query(context, pod, &locks);
+        let (name, query) = match lock {
+            Some(name) => ("locks_read", GetLock::now(name).erase()),
+            None => random_query(context, pod, &locks),
+        };
         let call = Call::send(
             context.now_us,
             &mut context.pods[pod],
@@ -96,10 +99,10 @@ fn random_query(
     let limit = [1, 2, 3, 100][rng.random_range(0..4)];
     match (rng.random_range(0..16), grant) {
         (0..3, Some((name, token))) => ("tokens_verified", VerifyToken { name, token }.erase()),
-        (3..8, Some((name, _))) => ("locks_read", GetLock::now(name).erase()),
-        (0..10, _) => ("locks_read", GetLock::now(any_lock).erase()),
-        (10, _) => ("wait_graphs", GetWaits::with_local_waiters().erase()),
-        (11, _) => {
+        (3..6, Some((name, _))) => ("locks_read", GetLock::now(name).erase()),
+        (0..7, _) => ("locks_read", GetLock::now(any_lock).erase()),
+        (7..9, _) => ("wait_graphs", GetWaits::with_local_waiters().erase()),
+        (9, _) => {
             let sort = [SortKey::Age, SortKey::Waiters, SortKey::Name][rng.random_range(0..3)];
             (
                 "sorted_lists",
@@ -116,7 +119,7 @@ fn random_query(
                 prefix: context.pods[pod].team().to_string(),
                 state: states[rng.random_range(0..states.len())],
                 limit: limit as usize,
-                cursor: rng.random_bool(0.5).then(|| any_lock.to_string()),
+                cursor: rng.random_ratio(1, 3).then(|| any_lock.to_string()),
                 last: None,
             };
             ("list_pages", list.erase())

@@ -184,7 +184,7 @@ impl RedisClient {
                 claim.gone_at = now;
                 return self.end(context, Remainder::Nothing);
             }
-            (Command::Replace, true) => claim.acknowledge_value(now),
+            (Command::Replace, true) => context.acknowledge_value(self.number),
             _ => {}
         }
         let Some(tokens) = self.own_tokens(reply) else {

@@ -1,7 +1,7 @@
 //! Starts apps, and runs them in each step.
 
 use rand::Rng;
-use sidelock::table::id::ClaimId;
+use sidelock::table::id::{ClaimId, LockName};
 
 use super::claimant::Claimant;
 use super::context::{App, Context};
@@ -81,9 +81,10 @@ impl World {
         number
     }
 
-    pub fn start_reader(&mut self, pod: usize) {
+    /// Without a lock, the reader chooses a random query.
+    pub fn start_reader(&mut self, pod: usize, lock: Option<LockName>) {
         if self.pods[pod].paused_until <= self.now_us && self.follows_cluster(pod) {
-            let reader = Reader::start(&mut self.context(), pod);
+            let reader = Reader::start(&mut self.context(), pod, lock);
             self.apps.running.push(Box::new(reader));
         }
     }
@@ -98,7 +99,12 @@ impl World {
         let mut running = std::mem::take(&mut self.apps.running);
         let mut context = self.context();
         running.retain_mut(|app| app.step(&mut context));
+        let published = context.published;
         self.apps.running = running;
+        for number in published {
+            let claim = &self.model[number];
+            self.start_reader(claim.pod, Some(claim.locks[0].name.clone()));
+        }
         for (pod, older) in self.pods.iter_mut().zip(older) {
             pod.responses.retain(|key, _| !older.contains(key));
         }
@@ -115,6 +121,7 @@ impl World {
             rng: &mut self.rng,
             coverage: &mut self.coverage,
             clocks_in_bounds: self.clocks_in_bounds,
+            published: Vec::new(),
         }
     }
 }

@@ -113,7 +113,10 @@ impl Operator {
             match self.network.ask(from, &give_away).await?.0 {
                 Ok(FleetReply::GivenAway(handover)) => {
                     let to = step.request().to;
-                    handover.check_destination(&to).ok()?;
+                    if handover.check_destination(&to).is_err() {
+                        self.network.refused_handovers.update(|it| it + 1);
+                        return None;
+                    }
                     // Like the command line of 0.4.0, the operator relies on the node, and ignores the name in the handover.
                     return Some(GiveAwayResult::GivenAway(HandoverBody {
                         cluster: to,

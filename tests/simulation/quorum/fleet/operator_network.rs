@@ -26,6 +26,8 @@ pub type Answer = (Result<FleetReply, FleetError>, FleetBody);
 pub struct OperatorNetwork {
     now_us: Rc<Cell<u64>>,
     sent: Rc<RefCell<Vec<Request>>>,
+    /// How often a node has refused an operator the handover of another move.
+    pub refused_handovers: Rc<Cell<u64>>,
 }
 
 pub struct Request {

@@ -177,7 +177,9 @@ impl FleetWorld {
     }
 
     fn start_move(&mut self) {
-        let lock = LOCKS[self.rng.random_range(0..LOCKS.len())];
+        // Some slots move more often than others, so that operators get in each other's way.
+        let count = self.rng.random_range(1..=LOCKS.len());
+        let lock = LOCKS[self.rng.random_range(0..count)];
         let to = self.rng.random_range(0..self.clusters.len());
         let max_closed_ms = self.rng.random_range(100..3_000);
         let moving = self
@@ -455,6 +457,8 @@ impl FleetWorld {
         for world in &mut self.clusters {
             self.coverage.merge(&world.coverage());
         }
+        self.coverage
+            .add("handovers_refused", self.network.refused_handovers.get());
         self.coverage.add("runs", 1);
         self.coverage.clone()
     }

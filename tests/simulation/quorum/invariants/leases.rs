@@ -8,6 +8,9 @@ use sidelock::sidecar::service::{ClaimRequest, ClaimView};
 
 use crate::model::{ModelClaim, NEVER, at_least_us, at_most_us};
 
+/// The nodes round the age of a lease.
+const ROUNDING_US: u64 = 20_000;
+
 pub struct ExpectedLease {
     ttl: Duration,
     hold_max: Option<Duration>,
@@ -15,8 +18,8 @@ pub struct ExpectedLease {
     is_changing: bool,
     /// Whether such a renewal got no response.
     is_in_doubt: bool,
-    /// The latest end of the lease.
-    end: u64,
+    /// The last renewal, and the most that was left of the lease at its response.
+    last: Option<(Range<u64>, u64)>,
 }
 
 impl ExpectedLease {
@@ -26,12 +29,8 @@ impl ExpectedLease {
             hold_max: request.hold_max,
             is_changing: false,
             is_in_doubt: false,
-            end: NEVER,
+            last: None,
         }
-    }
-
-    pub fn start(&mut self, now: u64, claim: &ModelClaim) {
-        self.end = now + at_most_us(claim.longest_ttl);
     }
 
     pub fn request(&mut self, ttl: Duration) {
@@ -45,29 +44,39 @@ impl ExpectedLease {
     /// A request got no response.
     pub fn doubt(&mut self) {
         self.is_in_doubt |= self.is_changing;
+        self.last = None;
     }
 
     pub fn check_renewal(
         &mut self,
         call: Range<u64>,
+        served_since: u64,
         claim: &ModelClaim,
         view: &ClaimView,
     ) -> Result<(), String> {
-        let (now, took) = (call.end, call.end - call.start);
-        // The leader measures the rest before the commit, and the lease begins after it.
-        self.end = (self.end + took).max(now + at_most_us(self.ttl));
-        let hold_end = self
-            .hold_max
-            .map_or(NEVER, |it| claim.granted_at + at_most_us(it) + took);
-        let safe_until = now + view.safe_for.map_or(0, at_least_us);
-        let expires_at = now + view.expires_in.map_or(0, at_most_us);
-        let problem = if safe_until > hold_end.max(now) {
+        let (now, took) = (
+            call.end,
+            at_most_us(Duration::from_micros(call.end - call.start)) + ROUNDING_US,
+        );
+        let (ttl, left) = (
+            self.ttl.as_micros() as u64,
+            view.expires_in.unwrap_or_default().as_micros() as u64,
+        );
+        let last = self.last.replace((call.clone(), left + took));
+        let rest =
+            last.filter(|(last, _)| served_since <= last.start)
+                .map_or(NEVER, |(last, left)| {
+                    left.saturating_sub(at_least_us(Duration::from_micros(call.start - last.end)))
+                });
+        let hold_max = self.hold_max.filter(|_| served_since <= claim.requested_at);
+        let hold_end = hold_max.map_or(NEVER, |it| claim.granted_at + at_most_us(it) + took);
+        let problem = if now + view.safe_for.map_or(0, at_least_us) > hold_end.max(now) {
             "beyond the maximum hold time"
-        } else if self.is_in_doubt {
+        } else if self.is_in_doubt || served_since > claim.queued_at.min(call.start) {
             return Ok(());
-        } else if safe_until > self.end {
+        } else if left > ttl.max(rest) + ROUNDING_US {
             "too long"
-        } else if self.hold_max.is_none() && expires_at < call.start + at_least_us(self.ttl) {
+        } else if self.hold_max.is_none() && left + took < ttl {
             "too short"
         } else {
             return Ok(());

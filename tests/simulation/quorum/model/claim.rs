@@ -199,7 +199,8 @@ impl ModelClaim {
                 && it.sent_at <= at
                 && (Some(index) >= newest || it.acknowledged_at == NEVER)
         });
-        is_possible || self.released_at <= at || !self.is_known(at)
+        let is_in_min_hold = self.released_at <= at && !self.min_hold.is_zero();
+        is_possible || is_in_min_hold || !self.is_known(at)
     }
 
     pub fn mode_on(&self, lock: &LockName) -> Option<Mode> {

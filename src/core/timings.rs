@@ -74,6 +74,12 @@ impl RaftTimings {
         self.lease().saturating_add(self.election_timeout_max)
     }
 
+    /// A slow leader that hands over does not stand for election for this time. Its last messages arrive late, and only then
+    /// does the followers' wait begin.
+    pub const fn successor_head_start(self) -> Duration {
+        self.election_delay_max().saturating_mul(2)
+    }
+
     /// Time for a call while followers check whether their leader is dead.
     pub const fn failover_call_timeout(self) -> Duration {
         self.half_round_trips(3)
@@ -148,6 +154,8 @@ const _: () = {
     let rest = SESSION_TTL_DEFAULT.as_millis() * 2 / 3;
     let outage = timings.quorum_timeout().as_millis() + timings.election_delay_max().as_millis();
     assert!(outage + 2_000 < rest);
+    // The same if a slow leader hands over, and then only that node can win.
+    assert!(timings.successor_head_start().as_millis() <= outage);
     // A slow leader is found after half of the window, and a slow sync then still fits into the rest.
     assert!(POLL_WINDOW.as_millis() / 2 + 2 * SYNC_TIME_MAX.as_millis() < rest);
     assert!(STORE_TIMEOUT.as_millis() < rest);

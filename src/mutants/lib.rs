@@ -306,6 +306,8 @@ mutants! {
     BulkSharesConnection by "cluster a_node_catches_up_over_a_thin_link",
     /// A leader stays although its disk or its network is clearly worse than that of a follower.
     LimpingLeaderStays by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    /// A slow leader whose transfer has failed stands for election before its followers.
+    LimpingLeaderStandsAgain by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// Sidecars do not learn that the cluster is slow, and take it for one without a quorum.
     SlowClusterUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// The promise for a durable claim lacks the time that its request has waited in the leader's queue.

@@ -185,6 +185,7 @@ impl LeadershipPolicy {
             true => self.peers.start_calls(now, calls_all),
             false => Vec::new(),
         };
+        let transfer = self.next_transfer(now);
         Decision {
             stands_for_election: self.stands_for_election(now),
             serving: ServingState {
@@ -193,7 +194,7 @@ impl LeadershipPolicy {
             },
             is_silent: self.is_silent(now),
             calls,
-            transfer: self.next_transfer(now),
+            transfer,
             finishes_change: self.can_finish_change(),
         }
     }
@@ -227,7 +228,17 @@ impl LeadershipPolicy {
     fn stands_for_election(&self, now: Instant) -> bool {
         let patience = self.config.timings.call_timeout();
         let is_needed = self.node.leader.is_none() && now >= self.leader_changed_at + patience;
-        self.own_report.can_lead || is_needed && self.is_copy_checked && !self.node.has_diverged
+        let may_lead = self.own_report.can_lead
+            || is_needed && self.is_copy_checked && !self.node.has_diverged;
+        may_lead && !self.gives_way(now)
+    }
+
+    /// A slow leader's transfer can fail, because its request or its last entries are late. openraft would then let it stand
+    /// before the followers, which first wait for its lease to end. It would win, and have to hand over once more.
+    fn gives_way(&self, now: Instant) -> bool {
+        let is_recent = |at| now < at + self.config.timings.successor_head_start();
+        self.limped_at.is_some_and(is_recent)
+            && !mutants::is_active(Mutant::LimpingLeaderStandsAgain)
     }
 
     /// A leader that only differs from a majority keeps its permit: files reach the nodes one after the other.

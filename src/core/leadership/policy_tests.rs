@@ -153,6 +153,22 @@ fn a_node_that_may_not_lead_stands_only_if_no_other_has_won_for_a_while() {
 }
 
 #[test]
+fn a_slow_leader_that_hands_over_lets_the_others_stand_first() {
+    let mut bench = Bench::new();
+    bench.round_trip = Duration::from_millis(300);
+    let decision = bench.run(20);
+    assert!(matches!(
+        decision.transfer,
+        Some((_, TransferReason::Limping(..)))
+    ));
+    assert!(!decision.stands_for_election);
+    bench.round_trip = Duration::from_millis(1);
+    (bench.node.leader, bench.node.is_serving) = (None, false);
+    assert!(!bench.run(8).stands_for_election);
+    assert!(bench.run(2).stands_for_election, "no other node has won");
+}
+
+#[test]
 fn a_node_that_has_diverged_neither_stands_nor_serves() {
     let mut bench = Bench::new();
     (bench.node.has_diverged, bench.node.leader) = (true, None);

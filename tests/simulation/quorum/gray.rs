@@ -5,15 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use prost::Message as _;
 use rand::Rng;
 use sidelock::core::raft::group::LogRetention;
 use sidelock::sidecar::lock_manager::state::LockManager;
 use sidelock::sidecar::runtime::driver;
 use sidelock::sidecar::service::SidecarMode;
+use sidelock::wire::v1;
 
 use crate::apps::plan::Plan;
 use crate::invariants::sessions;
 use crate::model::{ClaimNumber, Kind};
+use crate::network::Message;
+use crate::raft_network::Method;
 use crate::world::{PODS, STEP_US, World};
 
 const SECOND_US: u64 = 1_000_000;
@@ -87,6 +91,7 @@ const ROWS: &[Row] = &[
         |world, leader| world.slow_disk(leader, 60_000),
         Leader::HandsOver,
     ),
+    row("failed_transfer", failed_transfer, Leader::HandsOver),
     row("uncallable_leader", uncallable_leader, Leader::HandsOver),
     row("distant_leader", distant_leader, Leader::Changes),
     row(
@@ -134,6 +139,25 @@ fn slow_follower(world: &mut World, leader: usize) {
 fn slow_leader(world: &mut World, leader: usize) {
     let sync_ms = world.rng.random_range(300..2_000);
     world.slow_disk(leader, sync_ms);
+}
+
+/// Only the third node learns of the transfer, so it would vote for the slow leader again at once.
+fn failed_transfer(world: &mut World, leader: usize) {
+    world.slow_disk(leader, 300);
+    lose_call_to_successor(world, leader);
+}
+
+fn lose_call_to_successor(world: &mut World, leader: usize) {
+    let mut calls = world.messages.extract_if(.., |_, message| match message {
+        Message::Call { call, .. } if call.method == Method::Transfer => {
+            v1::TransferRequest::decode(&*call.body).is_ok_and(|it| it.to_node == call.to)
+        }
+        _ => false,
+    });
+    if calls.next().is_none() {
+        let planned = &mut world.faults.planned;
+        planned.push((world.now_us, leader, lose_call_to_successor));
+    }
 }
 
 /// The leader's lease expires, but the followers go on hearing from it.
@@ -197,7 +221,7 @@ pub fn run(seed: u64) -> World {
     let row = &ROWS[(seed % ROW_COUNT) as usize];
     let mut world = World::stopped("simulated", 3, seed, DRIFT_PPM_MAX);
     world.use_default_settings();
-    if seed.is_multiple_of(2) {
+    if (seed / ROW_COUNT).is_multiple_of(2) {
         world.use_tls();
     }
     world.form_cluster();
@@ -238,6 +262,11 @@ pub fn run(seed: u64) -> World {
             );
         }
     }
+    assert!(
+        world.faults.planned.is_empty(),
+        "{}: a part of the fault did not happen",
+        row.name
+    );
     let handovers = |node: usize| Some(world.nodes[node].running()?.group.handover_count());
     let outcome = (
         world.term() > term,

@@ -14,7 +14,7 @@ use super::responses::mode::freshness_of;
 use super::spans::RequestTrace;
 use sidelock_http::locks::{BreakOutcome, LockBackend, LockFeeds, LockServer, ReadOutcome};
 use sidelock_http::server::ClientConnection;
-use sidelock_sidecar::service::{BreakAnswer, ReadResult, Sidecar};
+use sidelock_sidecar::service::{BreakAnswer, ClusterScope, ReadResult, Sidecar};
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
@@ -27,6 +27,8 @@ use sidelock_wire::queries::{AnyOutput, AnyQuery};
 #[derive(Clone)]
 struct SidecarBackend {
     sidecar: Arc<dyn Sidecar>,
+    /// The clusters that the request is about.
+    scope: Arc<dyn ClusterScope>,
     allows_breaks: bool,
     client: Option<Arc<ClientConnection>>,
     lock_feeds: LockFeeds,
@@ -38,6 +40,7 @@ impl LockServer for AppState {
         let trace = request.extensions.get::<RequestTrace>();
         Arc::new(SidecarBackend {
             sidecar: self.sidecar.clone(),
+            scope: self.sidecar.clone(),
             allows_breaks: self.config.operator_routes,
             client: request.extensions.get().cloned(),
             lock_feeds: self.lock_feeds.clone(),
@@ -48,7 +51,7 @@ impl LockServer for AppState {
 
 impl SidecarBackend {
     fn with_freshness<T>(&self, read: ReadResult<T>) -> (T, Freshness) {
-        let freshness = freshness_of(&read, self.sidecar.current_mode());
+        let freshness = freshness_of(&read, self.scope.current_mode());
         (read.value, freshness)
     }
 }
@@ -56,7 +59,7 @@ impl SidecarBackend {
 #[async_trait]
 impl LockBackend for SidecarBackend {
     async fn read_any(&self, query: AnyQuery, consistency: Consistency) -> ReadOutcome<AnyOutput> {
-        let read = self.sidecar.read_any(query, consistency).await?;
+        let read = self.scope.read_any(query, consistency).await?;
         // Only the history is read with less consistency than was requested.
         if consistency == Consistency::Linearizable && !read.linearizable {
             let text = "the cluster cannot confirm that the history is complete; try again later";
@@ -73,7 +76,7 @@ impl LockBackend for SidecarBackend {
             return Err(Problem::invalid(text));
         }
         Ok(self.with_freshness(ReadResult {
-            value: self.sidecar.policies().await?,
+            value: self.scope.policies().await?,
             linearizable: false,
             age: Duration::from_millis(UNKNOWN_AGE_MS.into()),
             missing_clusters: Vec::new(),
@@ -81,7 +84,7 @@ impl LockBackend for SidecarBackend {
     }
 
     fn full_name(&self, name: &LockName) -> Option<LockName> {
-        self.sidecar.full_name(name)
+        self.scope.full_name(name)
     }
 
     fn authorize_break(&self, name: &LockName) -> Result<(), Problem> {
@@ -109,7 +112,7 @@ impl LockBackend for SidecarBackend {
         force: bool,
     ) -> Result<BreakOutcome, Problem> {
         self.authorize_break(name)?;
-        Ok(match self.sidecar.break_lock(name, reason, force).await? {
+        Ok(match self.scope.break_lock(name, reason, force).await? {
             BreakAnswer::NotHeld => BreakOutcome::NotHeld,
             BreakAnswer::Freed => BreakOutcome::Freed,
             BreakAnswer::Requested { lease_left } => BreakOutcome::Requested { lease_left },
@@ -118,25 +121,25 @@ impl LockBackend for SidecarBackend {
 
     fn of_cluster(&self, name: &str) -> Result<Arc<dyn LockBackend>, Problem> {
         let text = "the parameter `cluster` must be the name of a cluster that `sidelock fleet status` shows";
-        let sidecar = self.sidecar.part_with_cluster(name);
-        if sidecar.is_none() && !self.sidecar.knows_clusters() {
+        let scope = self.sidecar.part_with_cluster(name);
+        if scope.is_none() && !self.sidecar.knows_clusters() {
             let text = "this sidecar does not know the clusters yet; try again";
             let problem = Problem::new(ProblemCode::CoreUnreachable, text);
             return Err(problem.with_retry_after(Duration::from_secs(1)));
         }
         Ok(Arc::new(Self {
-            sidecar: sidecar.ok_or_else(|| Problem::invalid(text))?,
+            scope: scope.ok_or_else(|| Problem::invalid(text))?,
             lock_feeds: LockFeeds::default(),
             ..self.clone()
         }))
     }
 
     fn mode(&self) -> &'static str {
-        self.sidecar.current_mode().as_str()
+        self.scope.current_mode().as_str()
     }
 
     fn mode_events(&self) -> BoxStream<'static, Event> {
-        mode_changes(self.sidecar.clone()).boxed()
+        mode_changes(self.scope.clone()).boxed()
     }
 
     fn lock_feeds(&self) -> LockFeeds {
@@ -144,7 +147,7 @@ impl LockBackend for SidecarBackend {
     }
 
     fn pod_contention(&self, window: TimeWindow, limit: usize) -> Option<ContentionView> {
-        Some(self.sidecar.contention(window, limit))
+        Some(self.scope.contention(window, limit))
     }
 
     fn trace_id(&self) -> &str {

@@ -27,7 +27,7 @@ use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_platform::memory_budget::{MemoryUse, Reservation};
 use sidelock_sidecar::outage::OutageKind;
 use sidelock_sidecar::service::{
-    ClaimError, ClaimRequest, LockContention, Sidecar, TraceContext, Unavailable,
+    ClaimError, ClaimRequest, LockContention, ReleaseMode, Sidecar, TraceContext, Unavailable,
 };
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::command::{Compare, Transaction};
@@ -359,7 +359,7 @@ impl Executor {
             loop {
                 match self
                     .sidecar
-                    .transact_traced(transaction.clone(), trace.clone())
+                    .transact(transaction.clone(), trace.clone())
                     .await
                 {
                     // Nothing was sent. The connection's own commands may have used up the sidecar's limit.
@@ -468,7 +468,7 @@ impl Executor {
             .sidecar
             .claim(id.clone(), request, TraceContext::default());
         match claimed.await {
-            Ok(_) => match self.sidecar.release(&id).await {
+            Ok(_) => match self.sidecar.release(&id, ReleaseMode::Sync).await {
                 Ok(_) => {
                     let free = KeyView {
                         version: Revision(0),

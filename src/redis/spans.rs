@@ -1,7 +1,7 @@
 //! The span `lock.acquire` of a transaction that takes keys. The sidecar adds `lock.hold` below it.
 
 use super::keyspace::Caller;
-use sidelock_sidecar::lock_manager::transactions::shown_key_id;
+use sidelock_sidecar::lock_manager::calls::transactions::shown_key_id;
 use sidelock_sidecar::service::{ClaimError, Sampling, TraceContext};
 use sidelock_table::command::{Change, Transaction};
 use sidelock_table::durable::key_view::KeysReply;

@@ -89,6 +89,11 @@ pub enum ClaimReason {
 }
 
 impl ClaimReason {
+    /// Whether a DELETE has ended the claim before a grant.
+    pub fn is_deleted(self) -> bool {
+        matches!(self, Self::Deleted | Self::DeletedBeforeClaimed)
+    }
+
     /// Why a claim ends that the cluster has refused.
     pub fn of(refusal: &Refusal) -> Self {
         match refusal {

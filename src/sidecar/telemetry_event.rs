@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::claims::claim::Claim;
-use super::claims::lifecycle::EndOptions;
+use super::claims::endings::EndTerms;
 use super::service::{ClaimError, ClaimReason, ClaimState, QueueEntry, TraceContext};
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, LockRequest, Mode};
 use sidelock_table::id::{ClaimId, LockName, OwnerId, Token};
@@ -220,7 +220,7 @@ impl TelemetryLog {
     }
 
     /// A claim has ended after it held for this time, if it held.
-    pub fn record_end(&mut self, claim: &Claim, how: &EndOptions, held: Option<Duration>) {
+    pub fn record_end(&mut self, claim: &Claim, how: &EndTerms, held: Option<Duration>) {
         // An id that a DELETE has used up before any PUT has no locks.
         let (Some(events), Some(lock)) = (&mut self.0, claim.request.locks.first()) else {
             return;

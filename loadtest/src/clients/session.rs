@@ -7,7 +7,7 @@ use std::time::Duration;
 use sidelock::config::limits::SESSION_TTL_DEFAULT;
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 use sidelock::sidecar::runtime::driver::{Config, Driver};
-use sidelock::sidecar::service::{ClaimRequest, Sidecar, TraceContext};
+use sidelock::sidecar::service::{ClaimRequest, ClusterScope, TraceContext};
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::id::{ClaimId, LockName};
 use sidelock::telemetry::sidecar_metrics::SidecarMetrics;

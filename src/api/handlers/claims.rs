@@ -24,7 +24,8 @@ use sidelock_http::json::{ACCEPTED, CREATED, NO_CONTENT, OK, json_response};
 use sidelock_http::long_poll::long_poll;
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_sidecar::service::{
-    Binding, ClaimAnswer, ClaimError, ClaimRequest, ClaimView, ReleaseAnswer, Unavailable,
+    Binding, ClaimAnswer, ClaimError, ClaimRequest, ClaimView, ReleaseAnswer, ReleaseMode,
+    Unavailable,
 };
 use sidelock_table::id::ClaimId;
 use sidelock_telemetry::sidecar_metrics::DecisionOutcome;
@@ -305,11 +306,12 @@ pub(crate) async fn release_claim(
     let client = params.get("client").map(client_id).transpose()?;
     let binding = client.and_then(|client| state.clients.get(client).ok()?.remove(&id));
     let is_async = !is_unused && prefers_async(request.headers());
-    let answer = match (is_unused, is_async) {
-        (true, _) => state.sidecar.release_unused(&id).await?,
-        (false, true) => state.sidecar.release_async(&id).await?,
-        (false, false) => state.sidecar.release(&id).await?,
+    let mode = match (is_unused, is_async) {
+        (true, _) => ReleaseMode::Unused,
+        (false, true) => ReleaseMode::Async,
+        (false, false) => ReleaseMode::Sync,
     };
+    let answer = state.sidecar.release(&id, mode).await?;
     if let Some(binding) = binding {
         binding.finish();
     }

@@ -10,6 +10,7 @@ use crate::openapi_params::ClaimIdPath;
 use crate::requests::action_bodies::{ConsentRequestBody, parse_consent};
 use crate::requests::query::{QueryParams, claim_id};
 use sidelock_http::json::{NO_CONTENT, OK, json_response};
+use sidelock_sidecar::service::Consistency;
 use sidelock_table::reply::VoteReply;
 use sidelock_views::consents::ConsentList;
 use sidelock_views::problem::{Problem, ProblemCode};
@@ -28,11 +29,9 @@ pub(crate) async fn list_consents(
     request: Request,
 ) -> Result<Response, Problem> {
     QueryParams::parse(request.uri(), &[])?;
-    let (pending, missing) = state.sidecar.known_consents().await?;
-    Ok(json_response(
-        OK,
-        &ConsentList::new(&pending).without(&missing),
-    ))
+    let read = state.sidecar.consents(Consistency::Available).await?;
+    let list = ConsentList::new(&read.value).without(&read.missing_clusters);
+    Ok(json_response(OK, &list))
 }
 
 /// Agree to a claim, or deny it

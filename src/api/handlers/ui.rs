@@ -82,7 +82,8 @@ async fn overview(state: &AppState) -> Value {
 /// The claims that await the consent of this sidecar's identity.
 async fn pending_consents(state: &AppState) -> Option<Value> {
     // Without a quorum, the other panels must not wait for this one.
-    let pending = timeout(CONSENTS_TIMEOUT, state.sidecar.known_consents()).await;
-    let (pending, missing) = pending.ok()?.ok()?;
-    Some(json!(ConsentList::new(&pending).without(&missing)))
+    let read = state.sidecar.consents(Consistency::Available);
+    let read = timeout(CONSENTS_TIMEOUT, read).await.ok()?.ok()?;
+    let list = ConsentList::new(&read.value).without(&read.missing_clusters);
+    Some(json!(list))
 }

@@ -9,11 +9,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::sidecar::ModeBody;
 use sidelock_http::event_stream::{json_event, stream_response};
-use sidelock_sidecar::service::Sidecar;
+use sidelock_sidecar::service::ClusterScope;
 
 /// Streams these events and the modes of `sidecar` until the events end or the server stops.
 pub(crate) fn event_stream_response(
-    sidecar: Arc<dyn Sidecar>,
+    sidecar: Arc<dyn ClusterScope>,
     events: impl Stream<Item = Event> + Send + 'static,
     shutdown: CancellationToken,
 ) -> Response {
@@ -22,7 +22,7 @@ pub(crate) fn event_stream_response(
 
 /// An event for each change of the mode or its reason. These events have no `id`: a client that reconnects reads the
 /// current mode from the response.
-pub(crate) fn mode_changes(sidecar: Arc<dyn Sidecar>) -> impl Stream<Item = Event> + Send {
+pub(crate) fn mode_changes(sidecar: Arc<dyn ClusterScope>) -> impl Stream<Item = Event> + Send {
     let status = sidecar.subscribe_mode();
     unfold((sidecar, status), |(sidecar, mut status)| async move {
         status.changed().await.ok()?;

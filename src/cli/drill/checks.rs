@@ -18,9 +18,7 @@ use crate::cli::operator::routing::coverage::note_other_backups;
 use crate::core::backup::reader::BackupReader;
 use crate::platform::clock::{BootClock, Clock};
 use crate::sidecar::runtime::driver::{Config, Driver};
-use crate::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimRequest, ClaimView, Sidecar, TraceContext,
-};
+use crate::sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, ClaimView, TraceContext};
 use crate::table::Table;
 use crate::table::claim::{LockRequest, Mode};
 use crate::table::id::{ClaimId, LockName};

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::recent::Recent;
 use sidelock_config::limits::REDIS_WATCHED_LOCKS_MAX;
 use sidelock_platform::memory_budget::{BudgetFull, MemoryUse, Reservation};
-use sidelock_sidecar::service::{Consistency, Sidecar, TypedRead};
+use sidelock_sidecar::service::{Consistency, Sidecar, TraceContext, TypedRead};
 use sidelock_table::command::{Compare, Transaction};
 use sidelock_table::id::{LockName, Revision, SessionId};
 use sidelock_wire::queries::locks::GetLock;
@@ -155,7 +155,7 @@ impl Watchers {
             compares: vec![Compare::new(lock.clone(), Revision(0))],
             changes: Vec::new(),
         };
-        let reply = self.sidecar.transact(read).await;
+        let reply = self.sidecar.transact(read, TraceContext::default()).await;
         reply.is_ok_and(|reply| {
             reply
                 .keys

@@ -3,30 +3,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claim::{Claim, ClaimPhase, WaitingCaller};
-use super::lease::ClaimLease;
+use super::claim::{Claim, ClaimPhase};
+use super::parts::callers::{Callers, WaitingCaller};
+use super::parts::lease::ClaimLease;
 use super::store::Claims;
 use crate::ids::{CallerId, ClaimKey};
 use crate::service::{Binding, ClaimError, ClaimEventKind, ClaimRequest};
-use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::id::{ClaimId, Seq};
+use sidelock_table::id::ClaimId;
 
 /// The result of a repeated request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Repeat {
-    /// The claim holds.
-    Granted,
-    /// The claim is queued, which is a response for this caller.
-    Queued,
+    /// The claim holds, or it is queued and that is a response for this caller.
+    Answered,
     /// The caller waits with the others.
     Waits,
 }
 
 impl Claims {
-    /// A caller waits for the response to the request.
-    pub fn add_caller(&mut self, key: ClaimKey, caller: WaitingCaller) {
-        self.touch(key, |claim| claim.callers.push(caller));
+    /// Changes who waits for a claim.
+    pub fn change_callers<R: Default>(
+        &mut self,
+        key: ClaimKey,
+        change: impl FnOnce(&mut Callers) -> R,
+    ) -> R {
+        self.touch(key, |claim| change(&mut claim.callers))
+            .unwrap_or_default()
     }
 
     /// See [`Claim::outer_claim`].
@@ -54,22 +57,18 @@ impl Claims {
         caller: WaitingCaller,
     ) -> Result<Repeat, ClaimError> {
         let claim = self.get(key).expect("the caller has found it");
-        if !claim.matches_request(request) {
+        if !claim.request.is_same_claim(request) {
             return Err(ClaimError::Conflict(claim.id.clone()));
         }
         if claim.is_held() {
             self.touch(key, |claim| {
                 claim.attended_until = now + claim.ttl;
-                claim.is_grant_shown = true;
+                claim.delivery.mark_shown();
             });
-            return Ok(Repeat::Granted);
+            return Ok(Repeat::Answered);
         }
-        let is_queued = matches!(
-            claim.phase,
-            ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. }
-        );
-        let outcome = match request.queue && is_queued {
-            true => Repeat::Queued,
+        let outcome = match request.queue && !claim.is_requested() {
+            true => Repeat::Answered,
             false => Repeat::Waits,
         };
         self.change(key, |claim| {
@@ -93,31 +92,17 @@ impl Claims {
                 claim.request.is_resumable = false;
             }
             if outcome == Repeat::Waits {
-                claim.callers.push(caller);
+                claim.callers.add(caller);
             }
         });
         Ok(outcome)
     }
 
-    /// A caller has left. True if it waited for the response to the claim request.
-    pub fn remove_caller(&mut self, key: ClaimKey, caller: CallerId) -> bool {
-        let removed = self.touch(key, |claim| {
-            claim.watchers.retain(|watcher| *watcher != caller);
-            let before = claim.callers.len();
-            claim.callers.retain(|waiting| waiting.id != caller);
-            claim.callers.len() < before
-        });
-        removed.unwrap_or(false)
-    }
-
     /// Wakes the caller when the claim changes. False if there is no such claim, or if it has ended.
     pub fn watch(&mut self, id: &ClaimId, caller: CallerId) -> bool {
-        let key = self.key_of(id);
-        let Some(key) = key.filter(|key| self.get(*key).is_some_and(|it| !it.has_ended())) else {
-            return false;
-        };
-        self.touch(key, |claim| claim.watchers.push(caller));
-        true
+        let key = self.key_of(id).filter(|key| self.live(*key).is_some());
+        key.and_then(|key| self.touch(key, |claim| claim.callers.add_watcher(caller)))
+            .is_some()
     }
 
     /// An app has read the claim. That keeps a claim with `queue` alive, but does not renew a lease.
@@ -136,17 +121,15 @@ impl Claims {
         key: ClaimKey,
         ttl: Option<Duration>,
         value: Option<Arc<str>>,
-    ) -> Option<(Seq, Arc<str>)> {
+    ) -> Option<Arc<str>> {
         let has_value = value.is_some();
         let publish = self.change(key, |claim| {
             claim.ttl = ttl.unwrap_or(claim.ttl);
-            claim.attended_until = now + claim.ttl;
+            restart_lease(claim, now);
             claim.events.push(ClaimEventKind::Renewed);
-            let seq = claim.seq();
-            if let ClaimPhase::Held { until, .. } = &mut claim.phase {
-                *until = now + claim.ttl;
-                claim.is_grant_shown = true;
-                return seq.zip(value);
+            if claim.is_held() {
+                claim.delivery.mark_shown();
+                return claim.seq().and(value);
             }
             if value.is_some() {
                 claim.unpublished_value = value;
@@ -163,23 +146,19 @@ impl Claims {
     pub fn join(&mut self, key: ClaimKey, other: &Claim) {
         self.change(key, |claim| {
             claim.queue |= other.queue;
-            claim.bound_streams += other.bound_streams;
-            claim.keeping_streams += other.keeping_streams;
+            claim.bindings.add_all(&other.bindings);
         });
     }
 
     /// The claim ends with an open stream.
     pub fn bind_stream(&mut self, key: ClaimKey, binding: Binding) {
-        self.change(key, |claim| {
-            claim.bound_streams += 1;
-            claim.keeping_streams += u32::from(keeps_alive(binding));
-        });
+        self.change(key, |claim| claim.bindings.add(binding));
     }
 
     /// Starts the lease of a bound claim anew. This needs no record: a later process gives such a claim its whole lease.
     pub fn extend_bound_lease(&mut self, now: Instant, key: ClaimKey) {
         self.touch(key, |claim| {
-            if claim.bound_streams > 0 {
+            if claim.bindings.is_bound() {
                 restart_lease(claim, now);
             }
         });
@@ -188,38 +167,33 @@ impl Claims {
     /// A stream of the claim is gone. The claim keeps its whole lease from now on. True if the claim is live and has no
     /// other stream.
     pub fn unbind_stream(&mut self, now: Instant, key: ClaimKey, binding: Binding) -> bool {
-        let is_last = self
-            .get(key)
-            .is_some_and(|it| it.bound_streams <= 1 && !it.has_ended());
-        let unbind = |claim: &mut Claim| {
-            claim.bound_streams = claim.bound_streams.saturating_sub(1);
-            claim.keeping_streams = claim
-                .keeping_streams
-                .saturating_sub(keeps_alive(binding).into());
+        let is_last = self.touch(key, |claim| {
+            claim.bindings.remove(binding);
             restart_lease(claim, now);
-        };
-        match is_last {
-            true => self.change(key, unbind),
-            false => self.touch(key, unbind),
-        };
+            !claim.bindings.is_bound() && !claim.has_ended()
+        }) == Some(true);
+        if is_last {
+            self.mark_unsaved(key);
+        }
         is_last
     }
 
     /// A response shows the claim. If the claim holds, no caller that leaves can end it any more.
     pub fn mark_shown(&mut self, key: ClaimKey) {
-        self.touch(key, |claim| claim.is_grant_shown |= claim.is_held());
-    }
-
-    /// A caller left before its response with the grant was written.
-    pub fn remove_granted_caller(&mut self, key: ClaimKey) {
         self.touch(key, |claim| {
-            claim.granted_callers = claim.granted_callers.saturating_sub(1);
+            claim.is_held().then(|| claim.delivery.mark_shown())
         });
     }
-}
 
-fn keeps_alive(binding: Binding) -> bool {
-    binding == Binding::KeepsAlive || mutants::is_active(Mutant::FrozenAppKept)
+    /// A caller has left before its response with the grant was written. True if the claim holds, and no app knows that or will
+    /// find out.
+    pub fn record_undelivered_grant(&mut self, key: ClaimKey) -> bool {
+        let is_unknown = self.touch(key, |claim| {
+            let is_followed = claim.queue || claim.bindings.is_bound();
+            claim.delivery.record_failure() && claim.is_held() && !is_followed
+        });
+        is_unknown == Some(true)
+    }
 }
 
 fn restart_lease(claim: &mut Claim, now: Instant) {

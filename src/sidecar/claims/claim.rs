@@ -3,44 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::lease::ClaimLease;
-use super::withdrawal::Withdrawal;
-use crate::ids::{CallerId, ClaimKey, LocalLockId};
+use super::long_queues::QueueReport;
+use super::parts::bindings::Bindings;
+use super::parts::callers::Callers;
+use super::parts::delivery::Delivery;
+use super::parts::lease::ClaimLease;
+use super::parts::placement::{Place, Placement};
+use super::parts::withdrawal::Withdrawal;
+use crate::ids::{ClaimKey, LocalLockId};
 use crate::service::{
     ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
 };
 use sidelock_platform::clock::Instant;
-use sidelock_table::claim::{ClaimInfo, ClaimSummary};
-use sidelock_table::id::{ClaimId, OwnerId, Revision, Seq, Token};
+use sidelock_table::claim::{ClaimInfo, Mode};
+use sidelock_table::command::{Acquire, RetainedClaim};
+use sidelock_table::duration::millis;
+use sidelock_table::id::{ClaimId, OwnerId, Seq, Token};
+use sidelock_wire::queries::NamePrefix;
 
 /// A stream that resumes can get this many past events of a claim. If it missed more, it reads the present state.
 pub const EVENTS_MAX: usize = 16;
-
-/// A call that waits for the response to its claim request.
-#[derive(Debug, Clone, Copy)]
-pub struct WaitingCaller {
-    /// The caller.
-    pub id: CallerId,
-    /// End of the wait, once the cluster has queued the claim.
-    pub wait_deadline: Instant,
-    /// The caller gets an error if the cluster has not replied by then.
-    pub reply_deadline: Instant,
-    /// Replaces `reply_deadline` if the cluster is slow by then.
-    pub slow_reply_deadline: Instant,
-    /// Whether "queued" is a response for this caller.
-    pub wants_queued_response: bool,
-    /// Whether the caller prefers waiting to a refusal.
-    pub is_willing_to_wait: bool,
-}
-
-/// The place where a claim waits for its locks or holds them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Placement {
-    /// At this sidecar, under a delegation or in the queue for one. The cluster does not know the claim by name.
-    LocalLock(LocalLockId),
-    /// In the cluster, under this number from the request until the cluster has forgotten the claim.
-    Cluster(Option<Seq>),
-}
 
 /// A claim. Fields that only one phase has are in [`ClaimPhase`].
 #[derive(Debug)]
@@ -70,51 +52,34 @@ pub struct Claim {
     pub handover_time: Option<Duration>,
     pub placement: Placement,
     pub(super) withdrawal: Withdrawal,
-    /// Whether the claim was granted without a request to the cluster.
-    pub granted_locally: bool,
-    /// The delegation under which the claim was granted.
-    pub delegation_seq: Option<Seq>,
-    /// The return of a delegation that the end of this claim caused.
-    pub return_seq: Option<Seq>,
     /// The claim of an enclosing block that held the same exclusive lock when this claim was requested.
     pub outer_claim: Option<ClaimKey>,
     /// Whether the cluster was told that a nested block has waited for this claim.
     pub is_self_wait_reported: bool,
-    /// Events of the cluster up to this revision are old.
-    pub last_revision: Revision,
-    /// The cluster has applied the request, but did not list the claim when a stream attached. So the reply that is
-    /// still to come is outdated.
-    pub missing_in_snapshot: bool,
-    /// Whether the request allowed the cluster to queue the claim.
-    pub requested_queueing: bool,
     /// A value to publish once the claim is granted.
     pub unpublished_value: Option<Arc<str>>,
-    /// The change of the claim.
+    /// The newest events, for streams that resume.
     pub events: ClaimEventLog,
-    /// Calls that wait for the response to the claim request.
-    pub callers: Vec<WaitingCaller>,
-    /// Calls that wait for any change.
-    pub watchers: Vec<CallerId>,
-    /// Callers whose claim request was answered with the grant, without those that left before the response was written.
-    pub granted_callers: u32,
-    /// Whether any other response has shown the grant. An app may rely on it from then on.
-    pub is_grant_shown: bool,
-    /// Open streams with which the claim ends.
-    pub bound_streams: u32,
-    /// How many of them keep the claim alive without renewals.
-    pub keeping_streams: u32,
+    pub callers: Callers,
+    pub delivery: Delivery,
+    pub bindings: Bindings,
+    /// Set if an operator has closed the lock.
+    pub leave_notice: Option<LeaveNotice>,
+    pub entry: StoreEntry,
+    pub phase: ClaimPhase,
+}
+
+/// What the store notes about a claim for its own use.
+#[derive(Debug, Default)]
+pub struct StoreEntry {
     /// Whether the state directory has a record of the claim.
     pub is_saved: bool,
     /// Whether the claim was restored from a tombstone to answer a request.
-    pub from_tombstone: bool,
-    /// Set if an operator has closed the lock.
-    pub leave_notice: Option<LeaveNotice>,
+    pub(super) from_tombstone: bool,
     /// When the timer of the claim fires. It may be too early, never too late.
-    pub timer: Option<Instant>,
+    pub(super) timer: Option<Instant>,
     /// What the claim takes of the memory budget while the store has it.
-    pub charged_bytes: usize,
-    /// The phase.
-    pub phase: ClaimPhase,
+    pub(super) charged_bytes: usize,
 }
 
 /// The phase of a claim, with the fields that only this phase has.
@@ -122,13 +87,8 @@ pub struct Claim {
 pub enum ClaimPhase {
     /// The cluster has not replied, or the request was not sent yet.
     Requested,
-    /// In the queue of a lock.
-    Queued {
-        /// Claims that were ahead at that time.
-        claims_ahead: u32,
-        /// One of the claims it waits for, if known.
-        blocked_by: Option<Box<ClaimSummary>>,
-    },
+    /// In the queue of a lock, as that was when the claim joined it.
+    Queued(QueueReport),
     /// Granted by the cluster after the session's safe deadline. The app is not notified until the session is safe again.
     Withheld {
         /// One for each lock.
@@ -257,29 +217,17 @@ impl Claim {
             trace,
             queue_entry: None,
             handover_time: None,
-            placement: Placement::Cluster(None),
+            placement: Placement::default(),
             withdrawal: Withdrawal::Unplanned,
-            granted_locally: false,
-            delegation_seq: None,
-            return_seq: None,
             outer_claim: None,
             is_self_wait_reported: false,
-            last_revision: Revision(0),
-            missing_in_snapshot: false,
-            requested_queueing: false,
             unpublished_value: None,
             events,
-            callers: Vec::new(),
-            watchers: Vec::new(),
-            granted_callers: 0,
-            is_grant_shown: false,
-            bound_streams: 0,
-            keeping_streams: 0,
-            is_saved: false,
-            from_tombstone: false,
+            callers: Callers::default(),
+            delivery: Delivery::default(),
+            bindings: Bindings::default(),
             leave_notice: None,
-            timer: None,
-            charged_bytes: 0,
+            entry: StoreEntry::default(),
             phase: ClaimPhase::Requested,
             request: Box::new(request),
         }
@@ -315,14 +263,8 @@ impl Claim {
 
     /// Whether the claim only records that a DELETE has used up its id.
     pub fn is_placeholder(&self) -> bool {
-        let is_deleted = |reason| {
-            matches!(
-                reason,
-                ClaimReason::Deleted | ClaimReason::DeletedBeforeClaimed
-            )
-        };
-        self.request.locks.is_empty()
-            && matches!(&self.phase, ClaimPhase::Ended(outcome) if outcome.reason.is_some_and(is_deleted))
+        let reason = self.outcome().and_then(|outcome| outcome.reason);
+        self.request.locks.is_empty() && reason.is_some_and(ClaimReason::is_deleted)
     }
 
     /// Whether the claim is live, and its app does not hold it yet.
@@ -335,29 +277,52 @@ impl Claim {
         self.request.claim_info(&self.id, &self.trace.linkable_id())
     }
 
+    /// The request for the cluster. `None` if a name is too long, which the admission of a claim rules out.
+    pub fn to_acquire(&self, name_prefix: &NamePrefix, wait: bool) -> Option<Acquire> {
+        let value = self.unpublished_value.clone();
+        Some(Acquire {
+            info: self.info(),
+            locks: name_prefix.prefixed_locks(&self.request.locks).ok()?,
+            wait,
+            metadata: self.request.metadata.clone(),
+            value: value.or_else(|| self.request.value.clone()),
+        })
+    }
+
+    /// The claim as the return of its delegation names it.
+    pub fn to_retained(&self, now: Instant, mode: Mode, token: Token) -> RetainedClaim {
+        let held_ms = match self.phase {
+            ClaimPhase::Held { since, .. } => millis(now.since(since)),
+            _ => 0,
+        };
+        RetainedClaim {
+            info: self.info(),
+            mode,
+            token,
+            metadata: self.request.metadata.clone(),
+            waited_ms: millis(self.waited.unwrap_or_default()),
+            granted_at_ms: now.as_millis().saturating_sub(held_ms),
+            held_ms,
+        }
+    }
+
     /// The claim's number in the cluster, if it has one.
     pub fn seq(&self) -> Option<Seq> {
-        match self.placement {
-            Placement::Cluster(seq) => seq,
-            Placement::LocalLock(_) => None,
+        match self.placement.place() {
+            Place::Cluster(seq) => Some(seq),
+            Place::LocalLock(_) | Place::Nowhere => None,
         }
     }
 
     /// The lock at this sidecar that the claim waits for or holds.
     pub fn local_lock(&self) -> Option<LocalLockId> {
-        match self.placement {
-            Placement::LocalLock(lock) => Some(lock),
-            Placement::Cluster(_) => None,
+        match self.placement.place() {
+            Place::LocalLock(lock) => Some(lock),
+            Place::Cluster(_) | Place::Nowhere => None,
         }
     }
 
-    /// Whether a repeated request has the same body. `wait` and `queue` are not compared.
-    pub fn matches_request(&self, other: &ClaimRequest) -> bool {
-        self.request.is_same_claim(other)
-    }
-
-    /// The next timeout of this claim, and when it is due. Handling a timeout always removes its cause. So no claim has a
-    /// timeout in the past once [`super::store::Claims::take_due_timeout`] has returned `None` for it.
+    /// The next timeout of this claim, and when it is due. Handling a timeout always removes its cause.
     pub fn next_timeout(&self) -> Option<(Instant, NextTimeout)> {
         let of_phase = self.next_phase_timeout();
         match self.lease.at_cluster().and_then(|lease| lease.call_at) {
@@ -370,11 +335,11 @@ impl Claim {
 
     fn next_phase_timeout(&self) -> Option<(Instant, NextTimeout)> {
         match &self.phase {
-            ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. } => {
+            ClaimPhase::Requested | ClaimPhase::Queued(_) | ClaimPhase::Withheld { .. } => {
                 self.next_wait_timeout()
             }
             ClaimPhase::Held { until, .. } => {
-                let lease = (self.keeping_streams == 0).then_some((*until, NextTimeout::Lease));
+                let lease = (!self.bindings.keep_alive()).then_some((*until, NextTimeout::Lease));
                 let hold = self.hold_end().map(|at| (at, NextTimeout::HoldLimit));
                 let drain = self
                     .drain_deadline
@@ -391,12 +356,13 @@ impl Claim {
     }
 
     fn next_wait_timeout(&self) -> Option<(Instant, NextTimeout)> {
-        let caller = self.callers.iter().map(|caller| self.deadline_of(caller));
+        let queued = self.queued_withdrawal();
+        let caller = self.callers.iter().map(|caller| caller.deadline(queued));
         let caller = caller.min().map(|at| (at, NextTimeout::CallerWait));
         // While a caller waits, the claim waits too, even if its own wait is over.
         let queue_wait = self
             .queue_wait_deadline()
-            .filter(|_| self.callers.is_empty())
+            .filter(|_| !self.callers.has_waiting())
             .map(|at| (self.withdrawal().timeout_at(at), NextTimeout::QueueWait));
         let withdrawal = self
             .withdrawal()
@@ -411,20 +377,14 @@ impl Claim {
         timeouts.min_by_key(|(at, _)| *at)
     }
 
-    /// When a caller gets an error, if nothing happens before. A grant that the sidecar withholds counts as no reply.
-    pub fn deadline_of(&self, caller: &WaitingCaller) -> Instant {
-        match self.phase {
-            ClaimPhase::Queued { .. } => self.withdrawal.timeout_at(caller.wait_deadline),
-            _ => caller.reply_deadline,
-        }
+    /// The state of the withdrawal while the claim is queued.
+    pub(super) fn queued_withdrawal(&self) -> Option<Withdrawal> {
+        matches!(self.phase, ClaimPhase::Queued(_)).then_some(self.withdrawal)
     }
 
-    /// The state of the withdrawal while the claim is queued.
+    /// [`Withdrawal::Unplanned`] unless the claim is queued.
     pub fn withdrawal(&self) -> Withdrawal {
-        match self.phase {
-            ClaimPhase::Queued { .. } => self.withdrawal,
-            _ => Withdrawal::Unplanned,
-        }
+        self.queued_withdrawal().unwrap_or(Withdrawal::Unplanned)
     }
 
     /// Whether the cluster has yet to decide between a grant and the end of the wait.
@@ -462,17 +422,19 @@ impl Claim {
 
     /// Whether an app has an open stream or a long poll for the claim.
     pub fn is_watched(&self) -> bool {
-        self.bound_streams > 0 || !self.watchers.is_empty()
+        self.bindings.is_bound() || self.callers.has_watchers()
+    }
+
+    /// Whether a claim with `queue` goes on waiting although no app has read or renewed it.
+    pub fn is_attended(&self) -> bool {
+        // People take longer to consent than a lease lasts.
+        let awaits_consent = matches!(self.lease.at_cluster(), Some(it) if it.consents.is_some());
+        awaits_consent || self.is_watched() || self.callers.has_waiting()
     }
 
     /// Whether nobody waits for the claim any more.
     pub fn is_abandoned(&self) -> bool {
-        self.callers.is_empty() && !self.queue
-    }
-
-    /// Whether an app knows that the claim was granted, or will find out.
-    pub fn is_known_to_app(&self) -> bool {
-        self.is_grant_shown || self.granted_callers > 0 || self.queue || self.bound_streams > 0
+        !self.callers.has_waiting() && !self.queue
     }
 
     /// Whether the claim holds its locks and the app knows.
@@ -493,17 +455,30 @@ impl Claim {
         }
     }
 
-    /// How long the claim has held so far.
-    pub fn held_for(&self, now: Instant) -> Duration {
+    /// How the claim has ended, if it has.
+    pub fn outcome(&self) -> Option<&ClaimOutcome> {
         match &self.phase {
-            ClaimPhase::Held { since, .. } => now.since(*since),
-            _ => Duration::ZERO,
+            ClaimPhase::Ended(outcome) => Some(outcome),
+            _ => None,
         }
+    }
+
+    /// Whether the cluster has yet to queue, grant or refuse the claim.
+    pub fn is_requested(&self) -> bool {
+        matches!(self.phase, ClaimPhase::Requested)
     }
 
     /// Whether the claim has ended.
     pub fn has_ended(&self) -> bool {
         matches!(self.phase, ClaimPhase::Ended(_))
+    }
+}
+
+/// Stands for the request of a claim that was never requested, or whose request was forgotten.
+pub fn empty_request(id: &ClaimId) -> ClaimRequest {
+    ClaimRequest {
+        owner: OwnerId::parse(id.as_str()).ok(),
+        ..ClaimRequest::default()
     }
 }
 
@@ -521,8 +496,9 @@ pub(super) fn end_event_kind(state: ClaimState) -> ClaimEventKind {
 
 #[cfg(test)]
 mod tests {
-    use super::super::view::empty_request;
     use super::*;
+    use crate::claims::parts::callers::WaitingCaller;
+    use crate::ids::CallerId;
 
     fn at(ms: u64) -> Instant {
         Instant::from_boot(Duration::from_millis(ms))
@@ -546,7 +522,7 @@ mod tests {
             claim.next_timeout(),
             Some((at(1_000), NextTimeout::QueueWait))
         );
-        claim.callers.push(WaitingCaller {
+        claim.callers.add(WaitingCaller {
             id: CallerId(1),
             wait_deadline: at(5_000),
             reply_deadline: at(3_000),
@@ -558,10 +534,7 @@ mod tests {
             claim.next_timeout(),
             Some((at(3_000), NextTimeout::CallerWait))
         );
-        claim.phase = ClaimPhase::Queued {
-            claims_ahead: 0,
-            blocked_by: None,
-        };
+        claim.phase = ClaimPhase::Queued(QueueReport::default());
         assert_eq!(
             claim.next_timeout(),
             Some((at(5_000), NextTimeout::CallerWait))

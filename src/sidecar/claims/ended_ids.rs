@@ -30,7 +30,7 @@ const EXPIRED_PER_CALL_MAX: usize = 1_024;
 
 /// How a claim has ended, without anything that is its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ending {
+pub struct EndSummary {
     pub state: ClaimState,
     pub reason: Option<ClaimReason>,
     pub revision: u64,
@@ -58,7 +58,7 @@ pub struct EndedIds {
     /// The bucket of each entry, oldest first.
     by_age: VecDeque<u16>,
     /// Claims end in few different ways.
-    endings: Vec<Ending>,
+    endings: Vec<EndSummary>,
     memory: Reservation,
 }
 
@@ -73,7 +73,7 @@ impl EndedIds {
     }
 
     /// Forgets the oldest id if the store is full.
-    pub fn insert(&mut self, hash: u64, ending: Ending, forget_at: Instant) {
+    pub fn insert(&mut self, hash: u64, ending: EndSummary, forget_at: Instant) {
         let count = self.by_age.len();
         let lacks_memory = count >= ENDED_IDS_MIN && self.memory.is_use_beyond(BUDGET_DIVISOR);
         if count >= ENDED_IDS_MAX || lacks_memory {
@@ -101,7 +101,7 @@ impl EndedIds {
     }
 
     /// The ending, and when it may be forgotten. That time may have passed.
-    pub fn get(&self, hash: u64) -> Option<(Ending, Instant)> {
+    pub fn get(&self, hash: u64) -> Option<(EndSummary, Instant)> {
         let (number, tag) = split(hash);
         let bucket = self.buckets.get(usize::from(number))?;
         let entry = bucket.iter().rfind(|entry| entry.tag == tag)?;
@@ -110,7 +110,7 @@ impl EndedIds {
     }
 
     /// Changes the ending of an id, which keeps its age. False if the id is not known.
-    pub fn update(&mut self, hash: u64, ending: Ending) -> bool {
+    pub fn update(&mut self, hash: u64, ending: EndSummary) -> bool {
         let ending = self.index_of(ending);
         let found = self.entry_mut(hash).zip(ending);
         found.map(|(entry, ending)| entry.ending = ending).is_some()
@@ -155,7 +155,7 @@ impl EndedIds {
     }
 
     /// Rounds the revision up, so that a client never sees it decrease.
-    fn index_of(&mut self, mut ending: Ending) -> Option<u16> {
+    fn index_of(&mut self, mut ending: EndSummary) -> Option<u16> {
         if ending.revision > EXACT_REVISIONS_MAX {
             let rounded = ending.revision.checked_next_power_of_two();
             ending.revision = rounded.unwrap_or(ending.revision);
@@ -184,7 +184,7 @@ fn seconds(at: Instant) -> u32 {
 mod tests {
     use super::*;
 
-    const RELEASED: Ending = Ending {
+    const RELEASED: EndSummary = EndSummary {
         state: ClaimState::Released,
         reason: None,
         revision: 3,
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn no_id_expires_early_and_no_revision_decreases() {
         let mut ids = EndedIds::new(&MemoryBudget::default());
-        let renewed_often = Ending {
+        let renewed_often = EndSummary {
             revision: 100,
             ..RELEASED
         };

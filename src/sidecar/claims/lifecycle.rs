@@ -3,39 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claim::{Claim, ClaimOutcome, ClaimPhase, Placement, end_event_kind};
-use super::lease::ClaimLease;
+use super::claim::{Claim, ClaimOutcome, ClaimPhase, end_event_kind};
+use super::endings::{EndTerms, Ending};
+use super::long_queues::QueueReport;
+use super::parts::lease::ClaimLease;
+use super::parts::placement::{Place, Placement};
 use super::store::Claims;
 use crate::ids::{CallerId, ClaimKey, LocalLockId};
 use crate::service::{ClaimEventKind, ClaimReason, ClaimState, QueueEntry};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::claim::{ClaimSummary, EndCause};
 use sidelock_table::durable::shown_id::shown_id;
 use sidelock_table::id::{Revision, Seq, Token};
 
 /// An ended claim is remembered at least this long.
 pub const TOMBSTONE_TTL_MIN: Duration = Duration::from_secs(60);
 
-/// How a claim ends.
-#[derive(Debug, Clone, Copy)]
-pub struct EndOptions {
-    /// The final state.
-    pub state: ClaimState,
-    /// The reason, unless the app released the claim.
-    pub reason: Option<ClaimReason>,
-    /// The cause to report to the cluster; `None` if the cluster knows that the claim has ended.
-    pub cause: Option<EndCause>,
-    /// Whether the id cannot be claimed again.
-    pub id_used_up: bool,
-    /// The end is reported to the cluster only at this time.
-    pub release_at: Option<Instant>,
-}
-
-/// The state of a claim right before it ended.
+/// How a claim has ended, and its state right before.
 #[derive(Debug, Clone, Copy)]
 pub struct EndedClaimFacts {
-    pub placement: Placement,
+    pub terms: EndTerms,
+    pub place: Place,
     /// How long it waited.
     pub waited: Duration,
     /// How long it held, if it held.
@@ -84,23 +72,18 @@ impl Claims {
         self.touch(key, |claim| {
             let freed_at = facts.freed_at.map(|at| at.max(claim.requested_at));
             claim.handover_time = freed_at.map(|at| now.since(at));
-            claim.granted_locally = facts.without_request;
-            claim.delegation_seq = Some(facts.delegation);
+            claim
+                .placement
+                .record_delegation(facts.delegation, facts.without_request);
         });
     }
 
     /// The claim is in a queue. False if it is no news, or if the claim is a try: that one waits only until the
     /// cluster knows whether a delegated lock is in use.
-    pub fn queue(
-        &mut self,
-        now: Instant,
-        key: ClaimKey,
-        claims_ahead: u32,
-        blocked_by: Option<Box<ClaimSummary>>,
-    ) -> bool {
+    pub fn queue(&mut self, now: Instant, key: ClaimKey, report: QueueReport) -> bool {
         let applies = self.get(key).is_some_and(|claim| {
-            let is_try = claim.local_lock().is_none() && !claim.requested_queueing;
-            matches!(claim.phase, ClaimPhase::Requested) && !is_try
+            let is_try = claim.local_lock().is_none() && !claim.placement.may_be_queued();
+            claim.is_requested() && !is_try
         });
         if applies {
             self.change(key, |claim| {
@@ -108,14 +91,11 @@ impl Claims {
                 claim.queue_entry.get_or_insert_with(|| {
                     Arc::new(QueueEntry {
                         queued_at: now,
-                        claims_ahead,
-                        blocked_by: blocked_by.as_deref().cloned(),
+                        claims_ahead: report.claims_ahead,
+                        blocked_by: report.blocked_by.as_deref().cloned(),
                     })
                 });
-                claim.phase = ClaimPhase::Queued {
-                    claims_ahead,
-                    blocked_by,
-                };
+                claim.phase = ClaimPhase::Queued(report);
             });
         }
         applies
@@ -124,7 +104,7 @@ impl Claims {
     /// The claim is about to wait without a request to the cluster. The id of a durable one is looked up at `lookup_at`.
     pub fn prepare_deferral(&mut self, key: ClaimKey, lookup_at: Instant) {
         self.touch(key, |claim| {
-            claim.requested_queueing = true;
+            claim.placement.record_request(true);
             if let ClaimLease::Cluster(lease) = &mut claim.lease {
                 // Telemetry reports the wait, and must not see the whole id.
                 lease.shown_id = Some(shown_id(&claim.id, Revision(0)));
@@ -134,26 +114,25 @@ impl Claims {
     }
 
     /// Ends a claim. `None` if it had ended before.
-    pub fn end(
-        &mut self,
-        now: Instant,
-        key: ClaimKey,
-        how: &EndOptions,
-    ) -> Option<EndedClaimFacts> {
-        if self.get(key)?.has_ended() {
-            return None;
-        }
+    pub fn end(&mut self, now: Instant, key: ClaimKey, ending: Ending) -> Option<EndedClaimFacts> {
+        let terms = ending.terms(&self.live(key)?.phase);
         self.note_end(key);
         self.change(key, |claim| {
             let waited = *claim
                 .waited
                 .get_or_insert_with(|| now.since(claim.requested_at));
+            let release_at = match (ending, &claim.phase) {
+                (Ending::Deleted, ClaimPhase::Held { since, .. }) => {
+                    *since + claim.request.min_hold
+                }
+                _ => now,
+            };
             let (tokens, held) = match &mut claim.phase {
                 ClaimPhase::Held { tokens, since, .. } => {
                     (std::mem::take(tokens), Some(now.since(*since)))
                 }
                 ClaimPhase::Withheld { tokens } => (std::mem::take(tokens), None),
-                ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Ended(_) => {
+                ClaimPhase::Requested | ClaimPhase::Queued(_) | ClaimPhase::Ended(_) => {
                     (Vec::new(), None)
                 }
             };
@@ -162,20 +141,21 @@ impl Claims {
                 false => claim.request.wait,
             };
             claim.phase = ClaimPhase::Ended(ClaimOutcome {
-                state: how.state,
-                reason: how.reason,
+                state: terms.state,
+                reason: terms.reason,
                 tokens,
-                id_used_up: how.id_used_up,
-                release_at: how.release_at,
+                id_used_up: terms.id_used_up,
+                release_at: (release_at > now).then_some(release_at),
                 forget_at: now + (claim.ttl + wait).max(TOMBSTONE_TTL_MIN),
             });
-            claim.events.push(end_event_kind(how.state));
-            let placement = claim.placement;
-            if let Placement::LocalLock(_) = placement {
-                claim.placement = Placement::Cluster(None);
+            claim.events.push(end_event_kind(terms.state));
+            let place = claim.placement.place();
+            if let Place::LocalLock(_) = place {
+                claim.placement.move_to(Place::Nowhere);
             }
             EndedClaimFacts {
-                placement,
+                terms,
+                place,
                 waited,
                 held,
             }
@@ -235,40 +215,38 @@ impl Claims {
 
     /// The claim waits for a lock at this sidecar.
     pub fn place_at_local_lock(&mut self, key: ClaimKey, lock: LocalLockId) {
-        self.touch(key, |claim| claim.placement = Placement::LocalLock(lock));
+        self.change_placement(key, |it| it.move_to(Place::LocalLock(lock)));
     }
 
     /// The claim has left its lock at this sidecar, and the cluster does not know it.
     pub fn unplace(&mut self, key: ClaimKey) {
-        self.touch(key, |claim| claim.placement = Placement::Cluster(None));
+        self.touch(key, |claim| claim.placement.move_to(Place::Nowhere));
     }
 
     /// The cluster knows the claim under this number. The claim keeps its phase.
     pub fn place_in_cluster(&mut self, key: ClaimKey, seq: Seq) {
-        self.change(key, |claim| claim.placement = Placement::Cluster(Some(seq)));
+        self.change(key, |claim| claim.placement.move_to(Place::Cluster(seq)));
         self.index_seq(seq, key);
     }
 
     /// The request for a lock at this sidecar becomes the request of one claim.
     pub fn take_over_request(&mut self, key: ClaimKey, seq: Seq, may_be_queued: bool) {
-        self.touch(key, |claim| claim.requested_queueing = may_be_queued);
+        self.touch(key, |claim| claim.placement.record_request(may_be_queued));
         self.place_in_cluster(key, seq);
     }
 
     /// The request of the claim leaves under this number. `None` if there is nothing to request any more.
-    pub fn start_request(&mut self, key: ClaimKey, seq: Seq) -> Option<()> {
+    pub fn start_request(&mut self, key: ClaimKey, seq: Seq) -> Option<&Claim> {
         let claim = self.get(key)?;
-        if claim.local_lock().is_some() || !matches!(claim.phase, ClaimPhase::Requested) {
+        if claim.local_lock().is_some() || !claim.is_requested() {
             return None;
         }
         self.touch(key, |claim| {
-            claim.requested_queueing = claim.would_wait();
-            claim.placement = Placement::Cluster(Some(seq));
-            // That was true of an earlier request.
-            claim.missing_in_snapshot = false;
+            claim.placement.record_request(claim.would_wait());
+            claim.placement.move_to(Place::Cluster(seq));
         });
         self.index_seq(seq, key);
-        Some(())
+        self.get(key)
     }
 
     /// The request of the claim had a number, but was not sent before the session was lost.
@@ -282,7 +260,7 @@ impl Claims {
     /// The claim must be requested from the cluster (again), by name.
     pub fn restart_request(&mut self, key: ClaimKey) {
         self.touch(key, |claim| {
-            claim.placement = Placement::Cluster(None);
+            claim.placement.move_to(Place::Nowhere);
             claim.phase = ClaimPhase::Requested;
         });
     }
@@ -311,55 +289,36 @@ impl Claims {
     pub fn renumber(&mut self, key: ClaimKey, delegation: Seq, seq: Seq) {
         self.unindex_seq(delegation);
         self.touch(key, |claim| {
-            claim.delegation_seq = Some(delegation);
-            claim.last_revision = Revision(0);
+            claim.placement.record_delegation(delegation, false);
+            claim.placement.set_revision(Revision(0));
         });
         self.place_in_cluster(key, seq);
     }
 
-    /// The end of this claim caused the return of a delegation.
-    pub fn set_return_seq(&mut self, key: ClaimKey, seq: Seq) {
-        self.touch(key, |claim| claim.return_seq = Some(seq));
+    pub fn change_placement(&mut self, key: ClaimKey, change: impl FnOnce(&mut Placement)) {
+        self.touch(key, |claim| change(&mut claim.placement));
     }
 
     /// The claim that an event of the cluster is about, if the event is newer than what is known of the claim.
     pub fn claim_if_newer(&mut self, seq: Seq, revision: Revision) -> Option<ClaimKey> {
         let key = self.key_by_seq(seq)?;
-        let is_newer = self.touch(key, |claim| {
-            let is_newer = revision > claim.last_revision;
-            claim.last_revision = claim.last_revision.max(revision);
-            is_newer
-        });
-        is_newer.unwrap_or(false).then_some(key)
+        self.touch(key, |Claim { placement, .. }| {
+            (revision > placement.revision()).then(|| placement.set_revision(revision))
+        })??;
+        Some(key)
     }
 
     /// Sets the revision up to which events of a claim are old.
     pub fn set_revision(&mut self, key: ClaimKey, revision: Revision) {
-        self.touch(key, |claim| claim.last_revision = revision);
-    }
-
-    /// The cluster has applied the request of the claim, but did not list the claim.
-    pub fn mark_missing(&mut self, key: ClaimKey) {
-        self.touch(key, |claim| claim.missing_in_snapshot = true);
+        self.touch(key, |claim| claim.placement.set_revision(revision));
     }
 
     /// Takes all callers that wait for the claim. They are about to get a response.
     pub fn take_callers(&mut self, key: ClaimKey) -> Vec<CallerId> {
         let callers = self.touch(key, |claim| {
-            claim.granted_callers = u32::try_from(claim.callers.len()).unwrap_or(u32::MAX);
-            std::mem::take(&mut claim.callers)
-        });
-        let callers = callers.into_iter().flatten();
-        callers.map(|caller| caller.id).collect()
-    }
-
-    /// Takes the callers for whom "queued" is a response.
-    pub fn take_queueing_callers(&mut self, key: ClaimKey) -> Vec<CallerId> {
-        let callers = self.touch(key, |claim| {
-            let callers = claim
-                .callers
-                .extract_if(.., |caller| caller.wants_queued_response);
-            callers.map(|caller| caller.id).collect()
+            let callers = claim.callers.take_if(|_| true);
+            claim.delivery.start(callers.len());
+            callers
         });
         callers.unwrap_or_default()
     }

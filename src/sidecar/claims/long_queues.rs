@@ -46,6 +46,15 @@ pub struct QueueReport {
     pub blocked_by: Option<Box<ClaimSummary>>,
 }
 
+impl QueueReport {
+    pub fn new(claims_ahead: u32, blocked_by: Option<Box<ClaimSummary>>) -> Self {
+        Self {
+            claims_ahead,
+            blocked_by,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub enum Admission {
     /// The claim joins the queue, after these deferred claims.

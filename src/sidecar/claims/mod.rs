@@ -3,14 +3,14 @@
 pub mod access;
 pub mod claim;
 pub mod ended_ids;
+pub mod endings;
 pub mod footprint;
-pub mod lease;
 pub mod lifecycle;
 pub mod long_queues;
 pub mod moving;
+pub mod parts;
 pub mod reports;
 pub mod store;
 pub mod timeouts;
 pub mod tombstones;
 pub mod view;
-pub mod withdrawal;

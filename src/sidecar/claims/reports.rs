@@ -4,22 +4,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase, end_event_kind};
-use super::lease::{ClaimLease, ClusterLease};
-use super::lifecycle::EndOptions;
+use super::endings::Ending;
+use super::parts::lease::{ClaimLease, ClusterLease};
 use super::store::Claims;
 use crate::ids::ClaimKey;
 use crate::service::{
-    ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
+    ClaimEventKind, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
 };
 use sidelock_platform::clock::Instant;
+use sidelock_table::GrantStage;
 use sidelock_table::claim::{EndCause, LockRequest};
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::duration::millis_u32;
-use sidelock_table::id::{ClaimId, OwnerId, RenewalNumber, Token};
-use sidelock_table::reply::Refusal;
+use sidelock_table::id::{ClaimId, OwnerId, Token};
 use sidelock_wire::queries::NamePrefix;
 
 impl Claims {
+    /// A durable claim that has not ended, and its lease.
+    pub fn live_lease(&self, key: ClaimKey) -> Option<(&Claim, &ClusterLease)> {
+        let claim = self.live(key)?;
+        Some((claim, claim.lease.at_cluster()?))
+    }
+
     /// Changes the lease of a durable claim. `None` for other claims.
     pub fn change_lease<R>(
         &mut self,
@@ -34,7 +40,9 @@ impl Claims {
 
     /// The request for a durable claim is about to be sent.
     pub fn start_attempt(&mut self, key: ClaimKey, attempt: u64) {
-        self.touch(key, |claim| claim.requested_queueing = claim.would_wait());
+        self.touch(key, |claim| {
+            claim.placement.record_request(claim.would_wait())
+        });
         self.change_lease(key, |lease| lease.attempt = Some(attempt));
         self.mark_terms_unsent(key);
     }
@@ -128,7 +136,7 @@ fn reported_phase(now: Instant, report: &DurableView) -> ClaimPhase {
         | DurableStage::Waiting { .. }
         | DurableStage::Holding { .. } => ClaimPhase::Requested,
         DurableStage::Ended { cause, refusal } => {
-            let how = reported_end(*cause, refusal.as_ref());
+            let how = Ending::reported(*cause, refusal.as_ref()).terms(&ClaimPhase::Requested);
             ClaimPhase::Ended(ClaimOutcome {
                 state: how.state,
                 reason: how.reason,
@@ -180,7 +188,7 @@ fn copy_report(now: Instant, claim: &mut Claim, report: &DurableView) {
 
 /// Whether the claim was granted after a wait, and its sidecar, which may be dead, has not confirmed the grant.
 pub fn is_unconfirmed(report: &DurableView) -> bool {
-    matches!(report.stage, DurableStage::Holding { .. }) && report.number == RenewalNumber(0)
+    matches!(report.stage, DurableStage::Holding { .. }) && !report.grant_stage().is_confirmed()
 }
 
 /// Whether the claim has left the queue at the request of a sidecar.
@@ -192,33 +200,6 @@ pub fn is_cancelled(report: &DurableView) -> bool {
             refusal: None
         }
     )
-}
-
-/// How a claim ends that the cluster has ended.
-pub fn reported_end(cause: EndCause, refusal: Option<&Refusal>) -> EndOptions {
-    let cancelled = |reason| (ClaimState::Cancelled, Some(reason));
-    let (state, reason) = match (refusal, cause) {
-        (Some(refusal), _) => cancelled(ClaimReason::of(refusal)),
-        (_, EndCause::Released) => (ClaimState::Released, None),
-        (_, EndCause::LeaseExpired) => (ClaimState::Expired, Some(ClaimReason::TtlExpired)),
-        (_, EndCause::StreamClosed) => (ClaimState::Expired, Some(ClaimReason::StreamClosed)),
-        (_, EndCause::Broken) => (ClaimState::Revoked, Some(ClaimReason::Broken)),
-        (_, EndCause::MaxHold) => (ClaimState::Revoked, Some(ClaimReason::MaxHold)),
-        (_, EndCause::Cancelled) => cancelled(ClaimReason::Deleted),
-        (_, EndCause::GrantTooLate) => cancelled(ClaimReason::CallerGone),
-        (_, EndCause::SessionExpired | EndCause::SessionClosed) => {
-            cancelled(ClaimReason::SessionLost)
-        }
-        (_, EndCause::ClusterRestored) => cancelled(ClaimReason::ClusterRestored),
-        (_, EndCause::Deadlock) => cancelled(ClaimReason::Deadlock),
-    };
-    EndOptions {
-        state,
-        reason,
-        cause: None,
-        id_used_up: state != ClaimState::Cancelled,
-        release_at: None,
-    }
 }
 
 /// The event that has led to `state`, for a client that knows the claim up to revision `after`. The cluster keeps no
@@ -248,7 +229,7 @@ fn holder_event(report: &DurableView, after: u64) -> ClaimEventKind {
             ..
         } if request.since.0 > after => ClaimEventKind::RecallRequested,
         // The client has seen the claim between the grant and its confirmation.
-        _ if report.number == RenewalNumber(1) => ClaimEventKind::Granted,
+        _ if report.grant_stage() == GrantStage::Confirmed => ClaimEventKind::Granted,
         _ => ClaimEventKind::Renewed,
     }
 }

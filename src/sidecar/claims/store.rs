@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::claim::{Claim, ClaimPhase};
+use super::claim::Claim;
 use super::footprint::{claim_bytes, text_bytes};
-use super::lease::ClaimLease;
+use super::parts::lease::ClaimLease;
 use super::tombstones::Tombstones;
 use crate::ids::{CallerId, ClaimKey};
 use crate::recovery::claim_record::save_claim;
@@ -101,7 +101,7 @@ impl Claims {
         let bytes = self.get(key).map_or(0, |claim| self.bytes_of(claim));
         if let Some(claim) = self.by_key.get_mut(&key) {
             self.memory
-                .shrink(std::mem::replace(&mut claim.charged_bytes, bytes));
+                .shrink(std::mem::replace(&mut claim.entry.charged_bytes, bytes));
             self.memory.grow(bytes);
         }
     }
@@ -114,6 +114,31 @@ impl Claims {
     /// A claim.
     pub fn get(&self, key: ClaimKey) -> Option<&Claim> {
         self.by_key.get(&key).map(Box::as_ref)
+    }
+
+    /// A claim that has not ended.
+    pub fn live(&self, key: ClaimKey) -> Option<&Claim> {
+        self.get(key).filter(|claim| !claim.has_ended())
+    }
+
+    /// A claim that is no tombstone.
+    pub fn with_id(&self, id: &ClaimId) -> Option<&Claim> {
+        self.get(self.key_of(id)?)
+    }
+
+    /// Whether the claim exists and meets the condition.
+    pub fn is(&self, key: ClaimKey, condition: impl FnOnce(&Claim) -> bool) -> bool {
+        self.get(key).is_some_and(condition)
+    }
+
+    /// Walks over all claims.
+    pub fn keys_where(&self, condition: impl Fn(&Claim) -> bool) -> Vec<ClaimKey> {
+        let found = self.iter().filter(|(_, claim)| condition(claim));
+        found.map(|(key, _)| key).collect()
+    }
+
+    pub fn held_in_session(&self) -> Vec<ClaimKey> {
+        self.keys_where(|claim| claim.is_held() && !claim.is_durable())
     }
 
     /// All claims in the order in which they were requested, without tombstones.
@@ -208,9 +233,14 @@ impl Claims {
         self.counts.queued + self.counts.held_in_session
     }
 
-    /// Claims that Redis clients hold.
-    pub fn key_count(&self) -> u64 {
-        self.counts.held_keys
+    /// Live claims that need this sidecar. Other sidecars can serve durable claims, but a Redis client knows only this one.
+    pub fn dependent_count(&self) -> u64 {
+        self.in_session_count() + self.counts.held_keys
+    }
+
+    /// Claims that have not ended.
+    pub fn live_count(&self) -> u64 {
+        self.granted_count() + self.queued_count()
     }
 
     /// Claims that wait.
@@ -235,8 +265,8 @@ impl Claims {
             self.keys_by_seq.insert(seq, key);
         }
         self.counts.add(&claim);
-        claim.charged_bytes = self.bytes_of(&claim);
-        self.memory.grow(claim.charged_bytes);
+        claim.entry.charged_bytes = self.bytes_of(&claim);
+        self.memory.grow(claim.entry.charged_bytes);
         set_timer(&mut self.timers, key, &mut claim);
         if claim.has_ended() {
             self.tombstone_candidates.push(key);
@@ -271,16 +301,16 @@ impl Claims {
     pub fn extract(&mut self, key: ClaimKey) -> Option<Claim> {
         self.remove_from_owner(key);
         let mut claim = *self.take_out(key)?;
-        if claim.from_tombstone {
+        if claim.entry.from_tombstone {
             self.tombstones.forget(&claim.id);
         }
-        if claim.is_saved {
+        if claim.entry.is_saved {
             self.unsaved.mark_removed(claim.id.clone());
-            claim.is_saved = false;
+            claim.entry.is_saved = false;
         }
-        self.woken_watchers.append(&mut claim.watchers);
+        claim.callers.wake_watchers(&mut self.woken_watchers);
         self.counts.remove(&claim);
-        claim.timer = None;
+        claim.entry.timer = None;
         Some(claim)
     }
 
@@ -292,8 +322,8 @@ impl Claims {
                 claim.has_ended()
                     && !claim.is_in_min_hold()
                     && claim.seq().is_none()
-                    && claim.callers.is_empty()
-                    && claim.watchers.is_empty()
+                    && !claim.callers.has_waiting()
+                    && !claim.callers.has_watchers()
             });
             if is_done && let Some(claim) = self.take_out(key) {
                 self.tombstones.insert(*claim);
@@ -308,15 +338,9 @@ impl Claims {
         let Some(claim) = self.get(key) else {
             return;
         };
-        let stays = match &claim.phase {
-            ClaimPhase::Held { .. } => true,
-            // A DELETE arrived in the meantime, and the id cannot be used again.
-            ClaimPhase::Ended(outcome) => outcome.id_used_up,
-            ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. } => {
-                false
-            }
-        };
-        if claim.seq().is_none() && !claim.queue && claim.watchers.is_empty() && !stays {
+        // If a DELETE has arrived in the meantime, the id cannot be used again.
+        let stays = claim.is_held() || claim.outcome().is_some_and(|it| it.id_used_up);
+        if claim.seq().is_none() && !claim.queue && !claim.callers.has_watchers() && !stays {
             let id = claim.id.clone();
             self.remove(key);
             self.record_failed_attempt(&id);
@@ -345,12 +369,27 @@ impl Claims {
         self.change(key, |claim| claim.events.push(kind));
     }
 
-    /// An operator asks the holder to leave.
-    pub fn record_leave_notice(&mut self, key: ClaimKey, notice: LeaveNotice) {
-        self.change(key, |claim| {
-            claim.leave_notice = Some(notice);
-            claim.events.push(ClaimEventKind::RecallRequested);
-        });
+    /// The lock of a holder was closed. The claim goes on, but the app should leave. A repeated notice counts only if its reason
+    /// is new.
+    pub fn record_leave_notice(&mut self, key: ClaimKey, notice: &LeaveNotice, is_repeated: bool) {
+        let knows = |it: &Claim| matches!(&it.leave_notice, Some(it) if it.reason == notice.reason);
+        if self.is(key, |it| it.is_held() && !(is_repeated && knows(it))) {
+            self.touch(key, |claim| claim.leave_notice = Some(notice.clone()));
+            self.record_event(key, ClaimEventKind::RecallRequested);
+        }
+    }
+
+    /// Notifies holders whose delegation was returned just before its notice came, usually because of the same closure. Walks
+    /// over all claims, so it takes all notices of a frame.
+    pub fn notify_retained_holders(&mut self, notices: &BTreeMap<Seq, LeaveNotice>) {
+        if notices.is_empty() {
+            return;
+        }
+        let notice = |claim: &Claim| notices.get(&claim.placement.delegation()?);
+        let retained = self.iter().filter_map(|(key, it)| Some((key, notice(it)?)));
+        for (key, notice) in retained.collect::<Vec<_>>() {
+            self.record_leave_notice(key, notice, true);
+        }
     }
 
     /// Removes the notices of claims whose locks are all open again. Walks over all claims.
@@ -371,13 +410,13 @@ impl Claims {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    /// Takes the next timer that has fired. The caller must call [`Self::take_due_timeout`] until nothing is due for
+    /// Takes the next timer that has fired. The caller must handle [`Self::due_timeout`] until nothing is due for
     /// this claim.
     pub fn pop_timer(&mut self, now: Instant) -> Option<ClaimKey> {
         let (_, key) = *self.timers.first().filter(|(at, _)| *at <= now)?;
         self.timers.pop_first();
         if let Some(claim) = self.by_key.get_mut(&key) {
-            claim.timer = None;
+            claim.entry.timer = None;
             // The timer was too early. If it was not, the timer is set again when the timeout has been handled.
             if claim.next_timeout().is_some_and(|(at, _)| at > now) {
                 set_timer(&mut self.timers, key, claim);
@@ -405,9 +444,9 @@ impl Claims {
                 continue;
             };
             if let Some(saved) = save_claim(claim) {
-                claim.is_saved = true;
+                claim.entry.is_saved = true;
                 records.push(SavedRecord::Claim(Box::new(saved)));
-            } else if claim.is_durable() && std::mem::take(&mut claim.is_saved) {
+            } else if claim.is_durable() && std::mem::take(&mut claim.entry.is_saved) {
                 records.push(SavedRecord::ClaimRemoved(claim.id.clone()));
             }
         }
@@ -445,7 +484,7 @@ impl Claims {
         let result = change(claim);
         self.counts.add(claim);
         if claim.events.revision() != revision_before {
-            self.woken_watchers.append(&mut claim.watchers);
+            claim.callers.wake_watchers(&mut self.woken_watchers);
         }
         set_timer(&mut self.timers, key, claim);
         Some(result)
@@ -474,8 +513,8 @@ impl Claims {
 
     fn take_out(&mut self, key: ClaimKey) -> Option<Box<Claim>> {
         let claim = self.by_key.remove(&key)?;
-        self.memory.shrink(claim.charged_bytes);
-        if let Some(timer) = claim.timer {
+        self.memory.shrink(claim.entry.charged_bytes);
+        if let Some(timer) = claim.entry.timer {
             self.timers.remove(&(timer, key));
         }
         if self.key_of(&claim.id) == Some(key) {
@@ -516,13 +555,13 @@ fn set_timer(timers: &mut BTreeSet<(Instant, ClaimKey)>, key: ClaimKey, claim: &
     let Some((due, _)) = claim.next_timeout() else {
         return;
     };
-    match claim.timer {
+    match claim.entry.timer {
         Some(timer) if timer <= due => return,
         Some(timer) => _ = timers.remove(&(timer, key)),
         None => {}
     }
     timers.insert((due, key));
-    claim.timer = Some(due);
+    claim.entry.timer = Some(due);
 }
 
 impl ClaimCounts {

@@ -7,9 +7,9 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase, end_event_kind};
-use super::ended_ids::{EndedIds, Ending};
-use super::view::empty_request;
+use super::claim::{Claim, ClaimEventLog, ClaimOutcome, ClaimPhase, empty_request, end_event_kind};
+use super::ended_ids::{EndSummary, EndedIds};
+use super::parts::placement::Placement;
 use crate::service::{ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, TraceContext};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
@@ -39,7 +39,7 @@ struct Tombstone {
     id: ClaimId,
     /// Counts the tombstones of all groups.
     number: u64,
-    ending: Ending,
+    ending: EndSummary,
     locks: Box<[LockRequest]>,
     tokens: Box<[Token]>,
     /// The last few events, oldest first: enough for a stream that was open when the claim ended.
@@ -51,14 +51,14 @@ struct Tombstone {
 /// The tombstones of a group, oldest first. Some may have been forgotten or replaced.
 #[derive(Debug, Default)]
 struct GroupQueue {
-    places: VecDeque<Place>,
+    places: VecDeque<QueuePlace>,
     /// So many of the oldest have lost their locks.
     stripped: usize,
     locks_bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct QueuePlace {
     hash: u64,
     number: u64,
     forget_at: Instant,
@@ -103,7 +103,7 @@ impl Tombstones {
         if claim.lease.at_cluster().is_some_and(|lease| lease.is_key) {
             return;
         }
-        let (hash, was_restored) = (self.hash(&claim.id), claim.from_tombstone);
+        let (hash, was_restored) = (self.hash(&claim.id), claim.entry.from_tombstone);
         let Some(tombstone) = Tombstone::of(claim, self.last_number + 1) else {
             return;
         };
@@ -120,7 +120,7 @@ impl Tombstones {
         let (group, locks_bytes) = (tombstone.group(), tombstone.locks_bytes());
         let queue = &mut self.groups[group as usize];
         queue.locks_bytes += locks_bytes;
-        queue.places.push_back(Place {
+        queue.places.push_back(QueuePlace {
             hash,
             number: tombstone.number,
             forget_at: tombstone.forget_at,
@@ -138,10 +138,9 @@ impl Tombstones {
             Some(tombstone) => tombstone.clone(),
             None => Tombstone::bare(id, self.older.get(hash)?),
         };
-        (tombstone.forget_at > now).then(|| Claim {
-            from_tombstone: true,
-            ..tombstone.into_claim(now)
-        })
+        let mut claim = (tombstone.forget_at > now).then(|| tombstone.into_claim(now))?;
+        claim.entry.from_tombstone = true;
+        Some(claim)
     }
 
     /// The id is free for another claim.
@@ -173,7 +172,7 @@ impl Tombstones {
     /// Frees the oldest tombstones, as far as their time is over.
     pub fn remove_expired(&mut self, now: Instant) {
         for group in [Group::EndedByApp, Group::EndedOtherwise, Group::Durable] {
-            let is_over = |place: &Place| place.forget_at <= now;
+            let is_over = |place: &QueuePlace| place.forget_at <= now;
             while self.groups[group as usize]
                 .places
                 .front()
@@ -256,15 +255,15 @@ impl Tombstone {
         Some(Self {
             id: claim.id,
             number,
-            ending: Ending {
+            ending: EndSummary {
                 state: outcome.state,
                 reason: outcome.reason,
                 revision: claim.events.revision(),
                 id_used_up: outcome.id_used_up,
                 was_queued: claim.queue,
                 is_durable: claim.request.is_durable,
-                granted_locally: claim.granted_locally,
-                is_saved: claim.is_saved,
+                granted_locally: claim.placement.granted_locally(),
+                is_saved: claim.entry.is_saved,
             },
             locks: claim.request.locks.into_boxed_slice(),
             tokens: outcome.tokens.into_boxed_slice(),
@@ -274,7 +273,7 @@ impl Tombstone {
         })
     }
 
-    fn bare(id: &ClaimId, (ending, forget_at): (Ending, Instant)) -> Self {
+    fn bare(id: &ClaimId, (ending, forget_at): (EndSummary, Instant)) -> Self {
         Self {
             id: id.clone(),
             number: 0,
@@ -288,10 +287,7 @@ impl Tombstone {
     }
 
     fn group(&self) -> Group {
-        let is_deleted = matches!(
-            self.ending.reason,
-            Some(ClaimReason::Deleted | ClaimReason::DeletedBeforeClaimed)
-        );
+        let is_deleted = self.ending.reason.is_some_and(ClaimReason::is_deleted);
         match self.ending.state {
             _ if self.ending.is_durable => Group::Durable,
             ClaimState::Released => Group::EndedByApp,
@@ -317,8 +313,8 @@ impl Tombstone {
         let mut claim = Claim::new(self.id, request, TraceContext::default(), now);
         claim.waited = Some(Duration::from_micros(self.waited_us));
         claim.queue = ending.was_queued;
-        claim.granted_locally = ending.granted_locally;
-        claim.is_saved = ending.is_saved;
+        claim.placement = Placement::restored(None, None, ending.granted_locally);
+        claim.entry.is_saved = ending.is_saved;
         claim.events = ClaimEventLog::after_revision(earlier);
         kinds.for_each(|kind| claim.events.push(kind));
         claim.phase = ClaimPhase::Ended(ClaimOutcome {

@@ -3,31 +3,22 @@
 use std::time::Duration;
 
 use super::claim::{Claim, ClaimPhase};
+use super::parts::lease::ClusterLease;
 use crate::durable::promises::Promises;
-use crate::service::{
-    ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, ClaimView, SidecarMode,
-};
+use crate::service::{ClaimError, ClaimEvent, ClaimEventKind, ClaimReason, ClaimState, ClaimView};
+use crate::session::cluster_session::ClusterSession;
 use crate::session::safe_deadline::time_left;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::id::ClaimId;
-
-/// The inputs of a view besides the claim.
-#[derive(Debug, Clone, Copy)]
-pub struct ViewContext<'a> {
-    /// The time of the response.
-    pub now: Instant,
-    /// The session's safe deadline, if it has not passed.
-    pub safe_deadline: Option<Instant>,
-    /// The safe times of durable claims.
-    pub promises: &'a Promises,
-    /// The mode of the sidecar.
-    pub mode: SidecarMode,
-}
 
 /// The present state of a claim. Its lease counts from a time at which the sidecar already had the request. The app
 /// counts from when it sent the request, which is earlier. So the app always stops first.
-pub fn claim_view(claim: &Claim, context: ViewContext<'_>) -> ClaimView {
+pub fn claim_view(
+    now: Instant,
+    claim: &Claim,
+    session: &ClusterSession,
+    promises: &Promises,
+) -> ClaimView {
     let waited = claim.waited;
     let cluster_lease = claim.lease.at_cluster();
     let mut view = ClaimView {
@@ -40,8 +31,8 @@ pub fn claim_view(claim: &Claim, context: ViewContext<'_>) -> ClaimView {
         expires_in: None,
         safe_for: None,
         safe_until: None,
-        waited: waited.unwrap_or_else(|| context.now.since(claim.requested_at)),
-        granted_locally: claim.granted_locally,
+        waited: waited.unwrap_or_else(|| now.since(claim.requested_at)),
+        granted_locally: claim.placement.granted_locally(),
         replayed: false,
         is_durable: claim.is_durable(),
         leave_notice: claim.leave_notice.clone(),
@@ -49,24 +40,34 @@ pub fn claim_view(claim: &Claim, context: ViewContext<'_>) -> ClaimView {
         revision: claim.events.revision(),
         queue_entry: claim.queue_entry.clone(),
         owner: claim.owner(),
-        mode: context.mode,
+        mode: session.mode(now),
     };
     match &claim.phase {
-        ClaimPhase::Requested | ClaimPhase::Withheld { .. } | ClaimPhase::Queued { .. } => {
+        ClaimPhase::Requested | ClaimPhase::Withheld { .. } | ClaimPhase::Queued(_) => {
             view.consents = cluster_lease.and_then(|lease| lease.consents.clone());
             view.reason = view.consents.as_ref().map(|_| ClaimReason::AwaitingConsent);
             view.expires_in = claim
                 .queue
-                .then(|| lease_end(claim, claim.attended_until, context.now).since(context.now));
+                .then(|| lease_end(claim, claim.attended_until, now).since(now));
         }
         ClaimPhase::Held { tokens, until, .. } => {
             view.tokens.clone_from(tokens);
-            show_hold(
-                &mut view,
-                claim,
-                lease_end(claim, *until, context.now),
-                context,
-            );
+            let lease_end = lease_end(claim, *until, now);
+            view.state = ClaimState::Granted;
+            view.expires_in = Some(lease_end.since(now));
+            match (cluster_lease, session.safe_deadline(now)) {
+                (Some(lease), _) => show_promise(&mut view, now, lease, promises),
+                (None, Some(deadline)) => {
+                    let deadline = claim.drain_deadline.map_or(deadline, |at| at.min(deadline));
+                    view.safe_until = Some(deadline.min(lease_end));
+                }
+                (None, None) => {
+                    (view.state, view.reason) = state_past_deadline();
+                    return view;
+                }
+            }
+            let safe_for = view.safe_until.and_then(|until| time_left(until, now));
+            view.safe_for = Some(safe_for.unwrap_or(Duration::ZERO));
         }
         ClaimPhase::Ended(outcome) => {
             view.state = outcome.state;
@@ -77,35 +78,34 @@ pub fn claim_view(claim: &Claim, context: ViewContext<'_>) -> ClaimView {
     view
 }
 
-/// Sets the state and the times of a claim that holds.
-fn show_hold(view: &mut ClaimView, claim: &Claim, lease_end: Instant, context: ViewContext<'_>) {
-    view.state = ClaimState::Granted;
-    view.expires_in = Some(lease_end.since(context.now));
-    match (claim.lease.at_cluster(), context.safe_deadline) {
-        (None, Some(deadline)) => {
-            let deadline = claim.drain_deadline.map_or(deadline, |at| at.min(deadline));
-            view.safe_until = Some(deadline.min(lease_end));
-        }
-        (None, None) => {
-            (view.state, view.reason) = state_past_deadline();
-            return;
-        }
-        (Some(lease), _) => {
-            // Only the sidecar that has sent the last renewal knows a safe time.
-            if let Some(promise) = context.promises.of(&claim.id, lease.number) {
-                view.expires_in = Some(promise.expires_at.since(context.now));
-                view.safe_until = Some(promise.safe_until);
-            }
-            if lease.is_restored {
-                (view.state, view.reason) =
-                    (ClaimState::Jeopardy, Some(ClaimReason::ClusterRestored));
-            }
+/// Only the sidecar that has sent the last renewal of a durable claim knows a safe time.
+fn show_promise(view: &mut ClaimView, now: Instant, lease: &ClusterLease, promises: &Promises) {
+    if let Some(promise) = promises.of(&view.claim_id, lease.number) {
+        view.expires_in = Some(promise.expires_at.since(now));
+        view.safe_until = Some(promise.safe_until);
+    }
+    if lease.is_restored {
+        (view.state, view.reason) = (ClaimState::Jeopardy, Some(ClaimReason::ClusterRestored));
+    }
+}
+
+impl ClaimView {
+    /// The event that has led to this view.
+    pub(crate) fn into_event(self, kind: ClaimEventKind) -> ClaimEvent {
+        ClaimEvent {
+            revision: self.revision,
+            kind,
+            view: self,
         }
     }
-    let safe_for = view
-        .safe_until
-        .and_then(|until| time_left(until, context.now));
-    view.safe_for = Some(safe_for.unwrap_or(Duration::ZERO));
+
+    /// The error for a request that finds its claim in jeopardy or ended.
+    pub(crate) fn into_error(self) -> ClaimError {
+        match self.state {
+            ClaimState::Jeopardy => ClaimError::Jeopardy(Box::new(self)),
+            _ => ClaimError::Ended(Box::new(self)),
+        }
+    }
 }
 
 /// The claim as it was after one of its events. `present` is the present state, `later` are the events since then. The
@@ -164,17 +164,9 @@ fn state_past_deadline() -> (ClaimState, Option<ClaimReason>) {
 /// A claim that an open stream keeps alive always has its whole lease left: this is what it keeps if the stream breaks
 /// now. Its longest hold may end earlier.
 fn lease_end(claim: &Claim, until: Instant, now: Instant) -> Instant {
-    let until = match claim.keeping_streams > 0 {
+    let until = match claim.bindings.keep_alive() {
         true => now + claim.ttl,
         false => until,
     };
     claim.hold_end().map_or(until, |end| until.min(end))
-}
-
-/// Stands for the request of a claim that was never requested, or whose request was forgotten.
-pub fn empty_request(id: &ClaimId) -> ClaimRequest {
-    ClaimRequest {
-        owner: sidelock_table::id::OwnerId::parse(id.as_str()).ok(),
-        ..ClaimRequest::default()
-    }
 }

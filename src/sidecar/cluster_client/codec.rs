@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use super::frame::{
-    CallReply, CallRequest, ClosedLocks, ClusterEvent, ClusterMember, IncomingFrame, LeaderStatus,
-    NodeRefusal, NodeReport, NodeResponse, OperationResponse, OutgoingCall, OutgoingFrame,
-    OutgoingQuery, RenewalOutcome, RenewalResponse, Slowness,
+    CallReply, CallRequest, ClosedLocks, ClusterMember, IncomingFrame, LeaderStatus, NodeRefusal,
+    NodeReport, NodeResponse, OperationResponse, OutgoingCall, OutgoingFrame, OutgoingQuery,
+    RenewalOutcome, RenewalResponse, Slowness,
 };
 use super::pending_requests::RequestKind;
 use crate::service::BreakAnswer;
-use sidelock_table::effect::Effect;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::SessionId;
 use sidelock_table::reply::{BreakReply, RenewalReply};
@@ -110,8 +109,8 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
     let attached = frame.attached.map(TryInto::try_into).transpose()?;
     let renewals = frame.renewals.into_iter().map(decode_renewal);
     let replies = frame.replies.into_iter().map(decode_operation);
-    let events = frame.events.into_iter().map(decode_event);
-    let events: Result<Vec<_>, _> = events.collect();
+    let events = frame.events.into_iter();
+    let events = events.map(|event| convert::decode_event(SessionId(0), event));
     let (mut call_responses, mut query_responses) = (Vec::new(), Vec::new());
     for reply in frame.queries {
         match RequestKind::of_id(reply.id) {
@@ -125,7 +124,7 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
         session_snapshot: attached,
         renewal_responses: renewals.collect::<Result<_, _>>()?,
         operation_responses: replies.collect::<Result<_, _>>()?,
-        events: events?.into_iter().flatten().collect(),
+        events: events.collect::<Result<_, _>>()?,
         call_responses,
         query_responses,
         policies: frame.policies.map(decode_policies).transpose()?,
@@ -202,87 +201,6 @@ fn decode_operation(reply: v1::OperationReply) -> Result<OperationResponse, Conv
         NodeAnswer::NotLeader => None,
     };
     Ok(OperationResponse { seq, reply })
-}
-
-fn decode_event(event: v1::Event) -> Result<Option<ClusterEvent>, ConvertError> {
-    Ok(match convert::decode_event(SessionId(0), event)? {
-        Effect::Granted(grant) => Some(ClusterEvent::Granted {
-            claim: grant.claim.seq,
-            revision: grant.revision,
-            tokens: grant.tokens,
-        }),
-        Effect::ClaimEnded {
-            claim,
-            revision,
-            cause,
-            cycle,
-        } => Some(ClusterEvent::ClaimEnded {
-            claim: claim.seq,
-            revision,
-            cause,
-            cycle,
-        }),
-        Effect::BreakRequested { claim, revision } => Some(ClusterEvent::BreakRequested {
-            claim: claim.seq,
-            revision,
-        }),
-        Effect::LeaveRequested {
-            claim,
-            revision,
-            reason,
-            grace_ms,
-        } => Some(ClusterEvent::LeaveRequested {
-            claim: claim.seq,
-            revision,
-            reason,
-            grace: Duration::from_millis(grace_ms.into()),
-        }),
-        Effect::Delegated(delegated) => Some(ClusterEvent::Delegated {
-            claim: delegated.grant.claim.seq,
-            revision: delegated.grant.revision,
-            tokens: delegated.grant.tokens,
-            token_block: delegated.block,
-        }),
-        Effect::Recalled {
-            claim,
-            revision,
-            usage_requested: answer,
-            requested_by: wanted_by,
-        } => Some(ClusterEvent::Recalled {
-            claim: claim.seq,
-            revision,
-            usage_requested: answer,
-            requested_by: wanted_by,
-        }),
-        Effect::ResolveRequested { claim } => {
-            Some(ClusterEvent::ResolveRequested { claim: claim.seq })
-        }
-        Effect::Refused {
-            claim,
-            revision,
-            refusal,
-        } => Some(ClusterEvent::Refused {
-            claim: claim.seq,
-            revision,
-            refusal,
-        }),
-        Effect::SessionEnded { session, cause } => {
-            Some(ClusterEvent::SessionEnded { session, cause })
-        }
-        Effect::StartSessionTimer { .. }
-        | Effect::StartDelayTimer { .. }
-        | Effect::OrderInverted(_)
-        | Effect::UnmeasuredHold { .. }
-        | Effect::Abandoned { .. }
-        | Effect::DurableChanged(_)
-        | Effect::PoliciesChanged
-        | Effect::ClosuresChanged
-        | Effect::ConsentsChanged
-        | Effect::SlotsChanged
-        | Effect::ClosingSlotChanged(_)
-        | Effect::FleetChanged
-        | Effect::LockChanged { .. } => None,
-    })
 }
 
 /// A malformed reply fails its request, not the stream. `decode` returns `None` for a reply of another kind.

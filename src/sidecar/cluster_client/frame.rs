@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use crate::service::{BreakAnswer, Unavailable};
 use sidelock_platform::clock::Instant;
-use sidelock_table::claim::{ClaimSummary, EndCause, WaitEdge};
-use sidelock_table::command::PolicySet;
-use sidelock_table::command::{OpenSession, Operation, Renewal, SequencedOperation};
+use sidelock_table::command::{OpenSession, Operation, PolicySet, Renewal, SequencedOperation};
+use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
-use sidelock_table::id::TokenBlock;
-use sidelock_table::id::{LockName, RenewalNumber, Revision, Seq, SessionId, Token};
-use sidelock_table::reply::{DurableReply, Refusal, SequencedReply};
+use sidelock_table::id::{LockName, RenewalNumber, Seq, SessionId};
+use sidelock_table::reply::{DurableReply, SequencedReply};
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_table::views::session_snapshot::SessionSnapshot;
 use sidelock_wire::convert::durable::DurableRequest;
@@ -180,8 +178,8 @@ pub struct IncomingFrame {
     pub renewal_responses: Vec<RenewalResponse>,
     /// Replies to operations.
     pub operation_responses: Vec<OperationResponse>,
-    /// Events of claims and of the session.
-    pub events: Vec<ClusterEvent>,
+    /// Events of claims and of the session. The session of a claim follows from the stream, and is 0 here.
+    pub events: Vec<Effect>,
     /// Replies to calls.
     pub call_responses: Vec<CallResponse>,
     /// Replies to reads.
@@ -327,92 +325,6 @@ pub struct OperationResponse {
     pub reply: Option<SequencedReply>,
 }
 
-/// An event that the cluster sends without a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClusterEvent {
-    /// A waiting claim was granted.
-    Granted {
-        /// Number of the claim.
-        claim: Seq,
-        /// Revision of the change.
-        revision: Revision,
-        /// One for each lock.
-        tokens: Vec<Token>,
-    },
-    /// A claim has ended, but not because of a release.
-    ClaimEnded {
-        /// Number of the claim.
-        claim: Seq,
-        /// Revision of the change.
-        revision: Revision,
-        /// The reason.
-        cause: EndCause,
-        /// The deadlock, if that is the cause.
-        cycle: Vec<WaitEdge>,
-    },
-    /// An operator wants a claim to end.
-    BreakRequested {
-        /// Number of the claim.
-        claim: Seq,
-        /// Revision of the change.
-        revision: Revision,
-    },
-    /// The lock of a claim was closed for maintenance.
-    LeaveRequested {
-        /// Number of the claim.
-        claim: Seq,
-        /// Revision of the change.
-        revision: Revision,
-        /// The reason.
-        reason: Arc<str>,
-        /// How long the app may stay.
-        grace: Duration,
-    },
-    /// A waiting delegation was granted.
-    Delegated {
-        /// Number of the claim.
-        claim: Seq,
-        /// Revision of the change.
-        revision: Revision,
-        /// Tokens of the claim that the request named.
-        tokens: Vec<Token>,
-        /// Tokens for further claims.
-        token_block: TokenBlock,
-    },
-    /// Others wait for a delegated lock.
-    Recalled {
-        /// Number of the claim.
-        claim: Seq,
-        /// Revision of the change.
-        revision: Revision,
-        /// Whether the cluster requests a report if the lock is in use.
-        usage_requested: bool,
-        /// The first claim that waits for the lock.
-        requested_by: Option<ClaimSummary>,
-    },
-    /// Somebody outside of this sidecar reads a delegated lock.
-    ResolveRequested {
-        /// Number of the claim.
-        claim: Seq,
-    },
-    /// A request was refused after a recall.
-    Refused {
-        /// Number of the claim.
-        claim: Seq,
-        /// Revision of the change.
-        revision: Revision,
-        /// The reason.
-        refusal: Refusal,
-    },
-    /// The session has ended.
-    SessionEnded {
-        /// The session.
-        session: SessionId,
-        /// The reason.
-        cause: EndCause,
-    },
-}
-
 pub type QueryResponse = NodeResponse<AnyOutput>;
 pub type CallResponse = NodeResponse<CallReply>;
 
@@ -429,11 +341,39 @@ pub struct NodeResponse<T> {
     pub result: Result<T, NodeRefusal>,
 }
 
+/// What a response shows about the quorum.
+#[derive(Debug, Clone, Copy)]
+pub enum QuorumEvidence {
+    Confirmed,
+    /// The request has failed for a reason other than the quorum.
+    OtherRefusal,
+    Nothing,
+}
+
+impl<T> NodeResponse<T> {
+    pub fn quorum_evidence(&self) -> QuorumEvidence {
+        match &self.result {
+            Ok(_) if self.linearizable => QuorumEvidence::Confirmed,
+            Err(refusal) if !refusal.needs_leader() => QuorumEvidence::OtherRefusal,
+            Ok(_) | Err(_) => QuorumEvidence::Nothing,
+        }
+    }
+}
+
 /// The result of a [`CallRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CallReply {
     Break(BreakAnswer),
     Durable(Box<DurableReply>),
+}
+
+impl CallReply {
+    pub fn into_durable(self) -> Option<DurableReply> {
+        match self {
+            Self::Durable(reply) => Some(*reply),
+            Self::Break(_) => None,
+        }
+    }
 }
 
 /// Why a node did not answer a read or a call.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::calls::Call;
 use crate::cluster_client::frame::{
     CallReply, CallRequest, CallResponse, NodeRefusal, OutgoingCall,
 };
@@ -21,12 +22,14 @@ pub const DURABLE_REQUESTS_MAX: usize = 10_000;
 /// connection of the sidecar.
 pub const UPKEEP_REQUESTS_MAX: usize = 30_000;
 
-pub type QueuedCall = PendingRequest<QueryClass, CallRequest>;
+pub type QueuedCall = PendingRequest<QueryClass, Call>;
 
 #[derive(Debug)]
 pub struct CallQueue {
-    requests: PendingRequests<QueryClass, CallRequest>,
+    requests: PendingRequests<QueryClass, Call>,
     counts: [usize; QueryClass::ALL.len()],
+    take_count: usize,
+    watch_count: usize,
     /// Whether lookups, on which a renewal may depend, ignore [`StreamRole::query_barrier`]. Renewals themselves always do.
     renewals_pass_barrier: bool,
 }
@@ -36,26 +39,19 @@ impl Default for CallQueue {
         Self {
             requests: PendingRequests::new(RequestKind::Call),
             counts: Default::default(),
+            take_count: 0,
+            watch_count: 0,
             renewals_pass_barrier: false,
         }
     }
 }
 
 impl CallQueue {
-    /// Adds a call that ends at the deadline. False if too many of its class are pending. Calls on which no claim depends share
-    /// the limit of reads.
-    #[must_use]
-    pub fn start(
-        &mut self,
-        caller: CallerId,
-        request: CallRequest,
-        class: QueryClass,
-        deadline: Instant,
-        has_room_for_read: bool,
-    ) -> bool {
-        let class = own_class(class);
+    /// False if too many calls of its class are pending. Calls on which no claim depends share the limit of reads.
+    pub fn has_room_for(&self, call: &Call, has_room_for_read: bool) -> bool {
+        let class = own_class(call.class());
         let count = self.count(class);
-        let has_room = match (class, &request) {
+        match (class, &call.message) {
             // Each new claim can cause a give-back. Those are repeated, and must leave room for the apps.
             (_, CallRequest::Durable(DurableRequest::Release(it))) if it.attempt.is_some() => {
                 count < DURABLE_REQUESTS_MAX
@@ -63,14 +59,29 @@ impl CallQueue {
             (QueryClass::Upkeep | QueryClass::Lookup, _) => count < UPKEEP_REQUESTS_MAX,
             (QueryClass::Claim | QueryClass::GrantWait, _) => count < DURABLE_REQUESTS_MAX,
             (QueryClass::Read, _) => has_room_for_read,
-        };
-        if has_room {
-            self.counts[class as usize] += 1;
-            let awaits_quorum = request.wait().is_zero();
-            self.requests
-                .insert(caller, class, request, deadline, awaits_quorum);
         }
-        has_room
+    }
+
+    /// Adds a call that ends at the deadline. A call for an app has the app's caller id. All others have an id of their own.
+    pub fn start(&mut self, caller: CallerId, call: Call, deadline: Instant) {
+        let (class, awaits_quorum) = (own_class(call.class()), call.message.wait().is_zero());
+        self.counts[class as usize] += 1;
+        self.take_count += usize::from(call.is_take());
+        self.watch_count += usize::from(call.is_watch());
+        self.requests
+            .insert(caller, class, call, deadline, awaits_quorum);
+    }
+
+    pub fn of_caller(&self, caller: CallerId) -> Option<&QueuedCall> {
+        self.requests.get(self.requests.id_of(caller)?)
+    }
+
+    pub fn take_count(&self) -> usize {
+        self.take_count
+    }
+
+    pub fn watch_count(&self) -> usize {
+        self.watch_count
     }
 
     pub fn count(&self, class: QueryClass) -> usize {
@@ -100,7 +111,7 @@ impl CallQueue {
         classes
             .flat_map(unsent_of)
             .filter(move |(_, call)| call.refused_by != Some(stream))
-            .filter(move |(_, call)| role.is_attached || !call.request.needs_session())
+            .filter(move |(_, call)| role.is_attached || !call.request.message.needs_session())
             .map(|(id, _)| id)
     }
 
@@ -115,7 +126,7 @@ impl CallQueue {
         self.order_key_changes(&mut ids);
         let calls = ids.into_iter().filter_map(|id| {
             let call = self.requests.mark_sent(id, stream)?;
-            let mut request = call.request.clone();
+            let mut request = call.request.message.clone();
             if let CallRequest::Durable(DurableRequest::Get { wait_ms, .. }) = &mut request
                 && !call.may_wait()
             {
@@ -130,7 +141,7 @@ impl CallQueue {
     /// would pass the take that its connection has sent before it.
     fn order_key_changes(&self, ids: &mut [u64]) {
         let changes_keys = |id: u64| {
-            let request = self.requests.get(id).map(|call| &call.request);
+            let request = self.requests.get(id).map(|call| &call.request.message);
             matches!(request, Some(CallRequest::Durable(DurableRequest::Transact(it))) if !it.changes.is_empty())
         };
         let places: Vec<&mut u64> = ids.iter_mut().filter(|id| changes_keys(**id)).collect();
@@ -171,9 +182,7 @@ impl CallQueue {
 
     /// Whether a node may have received the pending request of this caller.
     pub fn was_sent(&self, caller: CallerId) -> bool {
-        let id = self.requests.id_of(caller);
-        let call = id.and_then(|id| self.requests.get(id));
-        call.is_some_and(|call| call.times_sent > 0)
+        self.of_caller(caller).is_some_and(|it| it.times_sent > 0)
     }
 
     /// The caller has left.
@@ -206,7 +215,7 @@ impl CallQueue {
         }
         self.requests.resend(|on, call| {
             let is_repeatable = !matches!(
-                call.request,
+                call.request.message,
                 CallRequest::Break { .. } | CallRequest::Durable(DurableRequest::Vote(_))
             );
             on != leader && is_repeatable
@@ -220,6 +229,8 @@ impl CallQueue {
     fn finish(&mut self, id: u64) -> Option<QueuedCall> {
         let call = self.requests.remove(id)?;
         self.counts[call.lane as usize] -= 1;
+        self.take_count -= usize::from(call.request.is_take());
+        self.watch_count -= usize::from(call.request.is_watch());
         Some(call)
     }
 }

@@ -1,14 +1,23 @@
-//! Requests about durable claims that the leader has not answered, each with its purpose.
+//! A request for the leader, and what its reply is for.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ids::{CallerId, ClaimKey};
-use crate::service::TraceContext;
+use crate::cluster_client::frame::CallRequest;
+use crate::ids::ClaimKey;
+use crate::service::{TraceContext, Unavailable};
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::Transaction;
-use sidelock_table::id::ClaimId;
+use sidelock_table::duration::millis_u32;
+use sidelock_table::id::{ClaimId, Revision};
+use sidelock_table::reply::DurableReply;
+use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::query_class::QueryClass;
+
+/// The longest wait of one long poll. The next one continues.
+pub const LONG_POLL: Duration = Duration::from_secs(30);
+
+pub type CallResult = Result<DurableReply, Unavailable>;
 
 /// What the lock manager asks the cluster about one of its claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +54,8 @@ pub enum Access {
 
 #[derive(Debug)]
 pub enum CallPurpose {
+    /// Only the caller needs the reply.
+    Caller,
     Lease(ClaimKey, LeaseStep),
     GiveBack(ClaimId),
     Access(ClaimId, Access),
@@ -53,57 +64,49 @@ pub enum CallPurpose {
 
 #[derive(Debug)]
 pub struct Call {
+    pub message: CallRequest,
     pub purpose: CallPurpose,
     /// Read before the request was sent, so a promise may count from here.
     pub started_at: Instant,
 }
 
-/// A call for an app has the app's caller id. All others have an id of their own.
-#[derive(Debug, Default)]
-pub struct Calls {
-    by_caller: BTreeMap<CallerId, Call>,
-    take_count: usize,
-    watch_count: usize,
-}
-
-impl CallPurpose {
-    /// Whether the call requests locks.
-    pub fn is_take(&self) -> bool {
-        match self {
-            Self::Lease(_, step) => *step == LeaseStep::Take,
-            Self::Transact(transaction, _) => transaction.takes().next().is_some(),
-            Self::GiveBack(_) | Self::Access(..) => false,
+impl Call {
+    pub fn new(now: Instant, message: CallRequest, purpose: CallPurpose) -> Self {
+        Self {
+            message,
+            purpose,
+            started_at: now,
         }
     }
 
-    fn is_watch(&self) -> bool {
-        matches!(self, Self::Lease(_, LeaseStep::Watch))
+    pub fn class(&self) -> QueryClass {
+        match (self.message.class(), &self.purpose) {
+            (class, CallPurpose::Lease(_, LeaseStep::AwaitGrant) | CallPurpose::Caller) => class,
+            // No grant depends on other long polls.
+            (QueryClass::GrantWait, _) => QueryClass::Read,
+            (class, _) => class,
+        }
+    }
+
+    /// Whether the call requests locks.
+    pub fn is_take(&self) -> bool {
+        match &self.purpose {
+            CallPurpose::Lease(_, step) => *step == LeaseStep::Take,
+            CallPurpose::Transact(transaction, _) => transaction.takes().next().is_some(),
+            CallPurpose::Caller | CallPurpose::GiveBack(_) | CallPurpose::Access(..) => false,
+        }
+    }
+
+    pub fn is_watch(&self) -> bool {
+        matches!(self.purpose, CallPurpose::Lease(_, LeaseStep::Watch))
     }
 }
 
-impl Calls {
-    pub fn insert(&mut self, caller: CallerId, call: Call) {
-        self.take_count += usize::from(call.purpose.is_take());
-        self.watch_count += usize::from(call.purpose.is_watch());
-        self.by_caller.insert(caller, call);
-    }
-
-    pub fn remove(&mut self, caller: CallerId) -> Option<Call> {
-        let call = self.by_caller.remove(&caller)?;
-        self.take_count -= usize::from(call.purpose.is_take());
-        self.watch_count -= usize::from(call.purpose.is_watch());
-        Some(call)
-    }
-
-    pub fn purpose(&self, caller: CallerId) -> Option<&CallPurpose> {
-        self.by_caller.get(&caller).map(|call| &call.purpose)
-    }
-
-    pub fn take_count(&self) -> usize {
-        self.take_count
-    }
-
-    pub fn watch_count(&self) -> usize {
-        self.watch_count
+/// Reads a claim. With `after`, the leader waits for a greater revision.
+pub fn get_request(id: &ClaimId, after: Option<u64>, wait: Duration) -> DurableRequest {
+    DurableRequest::Get {
+        id: id.clone(),
+        after_revision: Revision(after.unwrap_or(0)),
+        wait_ms: after.map_or(0, |_| millis_u32(wait.min(LONG_POLL))),
     }
 }

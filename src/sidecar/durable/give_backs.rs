@@ -5,6 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rand::Rng;
+use rand::rngs::StdRng;
+
 use crate::recovery::record::SavedRecord;
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::EndCause;
@@ -13,7 +16,7 @@ use sidelock_table::id::ClaimId;
 use sidelock_table::team::Team;
 
 /// Has at most one request for each id. The next request with the id waits until the earlier one is undone.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct GiveBacks {
     /// The attempt of each request whose app still waits for it.
     open: BTreeMap<ClaimId, u64>,
@@ -23,14 +26,23 @@ pub struct GiveBacks {
     unsent: BTreeSet<(Instant, ClaimId)>,
     /// `None` without a state directory.
     unsaved: Option<Vec<SavedRecord>>,
+    attempt_rng: StdRng,
 }
 
 impl GiveBacks {
-    pub fn new(is_persistent: bool) -> Self {
+    pub fn new(is_persistent: bool, attempt_rng: StdRng) -> Self {
         Self {
+            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            unsent: BTreeSet::new(),
             unsaved: is_persistent.then(Vec::new),
-            ..Self::default()
+            attempt_rng,
         }
+    }
+
+    /// See [`sidelock_table::command::Take::attempt`].
+    pub fn new_attempt(&mut self) -> u64 {
+        self.attempt_rng.random()
     }
 
     /// A request is about to be sent.
@@ -47,16 +59,8 @@ impl GiveBacks {
     }
 
     /// Undoes the request with this id, if one is registered.
-    pub fn start(&mut self, now: Instant, id: &ClaimId, cause: EndCause) {
-        self.start_release(now, id, cause, false);
-    }
-
-    /// As [`Self::start`], for a claim that its app has given up. Renewals do not keep it.
-    pub fn start_unused(&mut self, now: Instant, id: &ClaimId) {
-        self.start_release(now, id, EndCause::GrantTooLate, true);
-    }
-
-    fn start_release(&mut self, now: Instant, id: &ClaimId, cause: EndCause, is_unused: bool) {
+    /// With `is_unused`, its app has given the claim up, and renewals do not keep it.
+    pub fn start(&mut self, now: Instant, id: &ClaimId, cause: EndCause, is_unused: bool) {
         let Some(attempt) = self.open.remove(id) else {
             return;
         };

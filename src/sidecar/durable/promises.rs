@@ -62,25 +62,25 @@ pub struct Promises {
     by_id: BTreeMap<ClaimId, Promise>,
     by_end: BTreeSet<(Instant, ClaimId)>,
     memory: Reservation,
-}
-
-impl Default for Promises {
-    fn default() -> Self {
-        Self::new(&MemoryBudget::default())
-    }
+    margin: ClockMargin,
 }
 
 impl Promises {
-    pub fn new(memory: &MemoryBudget) -> Self {
+    pub fn new(memory: &MemoryBudget, margin: ClockMargin) -> Self {
         Self {
             by_id: BTreeMap::new(),
             by_end: BTreeSet::new(),
             memory: memory.charge(MemoryUse::Claims, 0),
+            margin,
         }
     }
 
+    pub fn clear(&mut self) {
+        *self = Self::new(self.memory.budget(), self.margin);
+    }
+
     /// The cluster has renewed a claim. `sent` must be read before the request is sent.
-    pub fn record(&mut self, id: &ClaimId, claim: DurableView, sent: Instant, margin: ClockMargin) {
+    pub fn record(&mut self, id: &ClaimId, claim: DurableView, sent: Instant) {
         // The leader's clock has measured both times, so the margin applies to their sum.
         let ttl = Duration::from_millis(u64::from(claim.queued_ms) + u64::from(claim.ttl_ms));
         let newest = self.by_id.get(id).map(|known| known.claim.number);
@@ -89,7 +89,7 @@ impl Promises {
         }
         self.forget(id);
         let promise = Promise {
-            safe_until: safe_deadline(sent, ttl, margin),
+            safe_until: safe_deadline(sent, ttl, self.margin),
             expires_at: sent + ttl,
             // No response to an app has these.
             claim: DurableView {
@@ -208,25 +208,25 @@ mod tests {
 
     #[test]
     fn a_promise_counts_from_the_sending_and_only_for_the_last_renewal() {
-        let mut promises = Promises::default();
-        promises.record(&id("a"), renewed(2, 10_000), at(1_000), MARGIN);
+        let mut promises = Promises::new(&MemoryBudget::default(), MARGIN);
+        promises.record(&id("a"), renewed(2, 10_000), at(1_000));
         let promise = promises.of(&id("a"), RenewalNumber(2)).expect("known");
         assert_eq!(promise.safe_until, at(1_000 + 9_900 - 100));
         assert_eq!(promises.of(&id("a"), RenewalNumber(3)), None);
-        promises.record(&id("a"), renewed(1, 60_000), at(500), MARGIN);
+        promises.record(&id("a"), renewed(1, 60_000), at(500));
         assert!(promises.of(&id("a"), RenewalNumber(2)).is_some());
     }
 
     #[test]
     fn a_release_withdraws_only_the_promise_that_it_ends() {
-        let mut promises = Promises::default();
+        let mut promises = Promises::new(&MemoryBudget::default(), MARGIN);
         for (number, attempt, is_kept) in [
             (1, Some(1), false),
             (1, Some(2), true),
             (2, Some(1), false),
             (2, None, false),
         ] {
-            promises.record(&id("a"), renewed(number, 1_000), at(0), MARGIN);
+            promises.record(&id("a"), renewed(number, 1_000), at(0));
             promises.withdraw(&id("a"), attempt);
             assert_eq!(
                 promises.last(&id("a")).is_some(),
@@ -239,10 +239,10 @@ mod tests {
 
     #[test]
     fn promises_that_have_ended_are_forgotten() {
-        let mut promises = Promises::default();
-        promises.record(&id("a"), renewed(1, 1_000), at(0), MARGIN);
-        promises.record(&id("b"), renewed(1, 5_000), at(0), MARGIN);
-        promises.record(&id("c"), renewed(1, 5_000), at(1_000), MARGIN);
+        let mut promises = Promises::new(&MemoryBudget::default(), MARGIN);
+        promises.record(&id("a"), renewed(1, 1_000), at(0));
+        promises.record(&id("b"), renewed(1, 5_000), at(0));
+        promises.record(&id("c"), renewed(1, 5_000), at(1_000));
         assert_eq!(promises.last(&id("a")), None);
         assert!(promises.last(&id("b")).is_some());
     }

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::fan_out::Answers;
 use super::members::Member;
 use super::router::FleetSidecar;
-use crate::service::{ClaimError, ClaimReason, ClaimState, ClaimView, Sidecar};
+use crate::service::{ClaimError, ClaimReason, ClaimState, ClaimView};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::ClaimId;
@@ -63,7 +63,8 @@ impl FleetSidecar {
             Some(error) => Err(error.into()),
             None => {
                 // Only the driver that has refused a claim knows that its id is not mistyped.
-                let refused = members.iter().find(|it| it.driver.has_refused(id));
+                let has_refused = |it: &&Arc<Member>| it.driver.step(|it, _| it.has_refused(id));
+                let refused = members.iter().find(has_refused);
                 Ok(self
                     .member_with(id)
                     .unwrap_or_else(|| refused.unwrap_or(self.home()).clone()))

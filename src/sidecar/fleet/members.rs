@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::placement_map::PlacementMap;
 use crate::recovery::state_dir::{StateDir, StateError};
 use crate::runtime::driver::{Config, Driver, FleetObserver};
-use crate::service::{Sidecar, SidecarMode};
+use crate::service::{ClusterScope, SidecarMode};
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_wire::convert::fleet::FleetView;

@@ -9,217 +9,38 @@ use tokio::sync::watch;
 use super::members::Member;
 use super::merged_lists::{merge_claims, merge_contention, merge_modes, merge_status};
 use super::router::FleetSidecar;
+use crate::lock_manager::responses::{
+    ClaimResult, EventsResult, KeysResult, ReadAnswer, ReleaseResult, ViewResult,
+};
+use crate::lock_manager::state::LockManager;
 use crate::service::{
-    Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
-    Consistency, ContentionView, DrainView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer,
+    Binding, BreakAnswer, ClaimError, ClaimRequest, ClaimView, ClusterScope, Consistency,
+    ContentionView, DrainView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, ReleaseMode,
     Sidecar, SidecarMode, StatusView, TimeWindow, TraceContext, Unavailable,
 };
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::claim::ClaimInfo;
 use sidelock_table::command::{PolicySet, Transaction};
-use sidelock_table::durable::key_view::KeysReply;
 use sidelock_table::durable::pending_consent::PendingConsent;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::FIRST_CLUSTER;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::reply::VoteReply;
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, Scope};
+use sidelock_wire::queries::{AnyQuery, Scope};
 
 /// How long a transaction waits for a slot that moves: longer than a slot stays closed by default, and shorter than the Redis
 /// port waits before it assumes an outage.
 const TRANSACTION_MOVE_WAIT: Duration = Duration::from_millis(2_100);
 
 #[async_trait]
-impl Sidecar for FleetSidecar {
-    async fn claim(
-        &self,
-        id: ClaimId,
-        request: ClaimRequest,
-        trace: TraceContext,
-    ) -> Result<ClaimAnswer, ClaimError> {
-        if request.is_durable && !self.knows_clusters() {
-            // Another cluster may have the id. After an error, the driver refuses the claim.
-            self.home().driver.policies().await.ok();
-        }
-        let started = self.now();
-        if !self.has_fleet() {
-            let driver = &self.home().driver;
-            let claimed = driver.claim(id.clone(), request.clone(), trace.clone());
-            match claimed.await {
-                // The cluster has become part of a fleet meanwhile.
-                Err(ClaimError::Unavailable(Unavailable::Moved { .. })) => {}
-                result => return result,
-            }
-        }
-        // Boxed, so that claims without a fleet need less memory.
-        Box::pin(self.claim_in_fleet(id, request, trace, started)).await
-    }
-
-    fn slot_for_id(&self, request: &ClaimRequest) -> Option<HashSlot> {
-        let lock = request.locks.first().filter(|_| self.has_fleet())?;
-        Some(self.slot_of(&lock.name))
-    }
-
+impl ClusterScope for FleetSidecar {
     async fn policies(&self) -> Result<Arc<PolicySet>, Unavailable> {
         self.default_member().driver.policies().await
     }
 
-    async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError> {
-        Ok(self.read_consents(Consistency::Linearizable).await?.value)
-    }
-
-    async fn known_consents(&self) -> Result<(Vec<PendingConsent>, Vec<Arc<str>>), ClaimError> {
-        let read = self.read_consents(Consistency::Available).await?;
-        Ok((read.value, read.missing_clusters))
-    }
-
-    async fn vote(
-        &self,
-        id: &ClaimId,
-        approves: bool,
-        reason: Arc<str>,
-    ) -> Result<VoteReply, ClaimError> {
-        if !self.has_fleet() {
-            match self.home().driver.vote(id, approves, reason.clone()).await {
-                Ok(VoteReply::UnknownClaim) if self.has_fleet() => {}
-                result => return result,
-            }
-        }
-        let mut outage = None;
-        for member in self.members_for_vote(id).await? {
-            match member.driver.vote(id, approves, reason.clone()).await {
-                Ok(VoteReply::UnknownClaim) => {}
-                Err(ClaimError::Unavailable(error)) => outage = Some(error),
-                decided => return decided,
-            }
-        }
-        match outage {
-            Some(error) => Err(error.into()),
-            None => Ok(VoteReply::UnknownClaim),
-        }
-    }
-
-    async fn claim_view(
-        &self,
-        id: &ClaimId,
-        after: Option<u64>,
-        wait: Duration,
-    ) -> Result<ClaimView, ClaimError> {
-        let deadline = self.now() + wait;
-        self.follow_claim(id, |member| async move {
-            let left = deadline.since(self.now());
-            member.driver.claim_view(id, after, left).await
-        })
-        .await
-    }
-
-    async fn renew(
-        &self,
-        id: &ClaimId,
-        ttl: Option<Duration>,
-        value: Option<Arc<str>>,
-    ) -> Result<ClaimView, ClaimError> {
-        self.follow_claim(id, |member| {
-            let value = value.clone();
-            async move { member.driver.renew(id, ttl, value).await }
-        })
-        .await
-    }
-
-    async fn transact(&self, transaction: Transaction) -> Result<KeysReply, ClaimError> {
-        self.transact_traced(transaction, TraceContext::default())
-            .await
-    }
-
-    async fn transact_traced(
-        &self,
-        transaction: Transaction,
-        trace: TraceContext,
-    ) -> Result<KeysReply, ClaimError> {
-        let names: Vec<&LockName> = transaction.compares.iter().map(|it| &it.lock).collect();
-        let Some(first) = names.first() else {
-            return self.home().driver.transact_traced(transaction, trace).await;
-        };
-        let (names, transaction, trace) = (&names, &transaction, &trace);
-        let result = self.follow_for(
-            TRANSACTION_MOVE_WAIT,
-            self.slot_of(first),
-            |member| async move {
-                // Each attempt can show that another key has moved.
-                if names.len() > 1
-                    && let Err(error) = self.common_cluster(names).await
-                {
-                    return Ok(Err(error));
-                }
-                match member
-                    .driver
-                    .transact_traced(transaction.clone(), trace.clone())
-                    .await
-                {
-                    Err(ClaimError::Unavailable(error)) => Err(error),
-                    result => Ok(result),
-                }
-            },
-        );
-        result.await?
-    }
-
-    async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
-        let release = |member: Arc<Member>| async move { member.driver.release(id).await };
-        self.follow_claim(id, release).await
-    }
-
-    async fn release_async(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
-        let release = |member: Arc<Member>| async move { member.driver.release_async(id).await };
-        self.follow_claim(id, release).await
-    }
-
-    async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
-        let release =
-            |member: Arc<Member>| async move { member.driver.release_claim(id, true).await };
-        match self.known_member(id).driver.give_back(id).await {
-            ReleaseAnswer::Released => self.follow_claim(id, release).await,
-            ReleaseAnswer::Accepted => Ok(ReleaseAnswer::Accepted),
-        }
-    }
-
-    fn claims(&self, limit: usize, cursor: Option<&str>) -> Page<ClaimView> {
-        let members = self.members_in_use();
-        let pages = members.iter();
-        let pages = pages.map(|member| member.driver.claims(limit, cursor));
-        merge_claims(pages.collect(), limit)
-    }
-
-    async fn claim_events(
-        &self,
-        id: &ClaimId,
-        after: Option<u64>,
-    ) -> Result<Vec<ClaimEvent>, ClaimError> {
-        let read = |member: Arc<Member>| async move { member.driver.claim_events(id, after).await };
-        self.follow_claim(id, read).await
-    }
-
-    fn bind_stream(&self, id: &ClaimId, binding: Binding) -> Result<(), ClaimError> {
-        self.known_member(id).driver.bind_stream(id, binding)
-    }
-
-    fn extend_bound_lease(&self, id: &ClaimId) {
-        self.known_member(id).driver.extend_bound_lease(id);
-    }
-
-    fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool) {
-        self.known_member(id)
-            .driver
-            .unbind_stream(id, binding, closed_by_app);
-    }
-
-    async fn read_any(
-        &self,
-        query: AnyQuery,
-        consistency: Consistency,
-    ) -> Result<ReadResult<AnyOutput>, Unavailable> {
+    async fn read_any(&self, query: AnyQuery, consistency: Consistency) -> ReadAnswer {
         let (query, consistency) = (&query, query.consistency(consistency));
         let read = |member: Arc<Member>| async move {
             member.driver.read_any(query.clone(), consistency).await
@@ -247,7 +68,7 @@ impl Sidecar for FleetSidecar {
         reason: Arc<str>,
         force: bool,
     ) -> Result<BreakAnswer, Unavailable> {
-        self.follow(self.slot_of(name), |member| {
+        self.follow_for(self.outage_timeout(), self.slot_of(name), |member| {
             let reason = reason.clone();
             async move { member.driver.break_lock(name, reason, force).await }
         })
@@ -261,12 +82,6 @@ impl Sidecar for FleetSidecar {
         merge_modes(views.collect())
     }
 
-    fn end_rest(&self) {
-        for member in self.members_in_use() {
-            member.driver.end_rest();
-        }
-    }
-
     fn current_mode(&self) -> SidecarMode {
         match self.has_fleet() {
             true => self.mode.borrow().mode,
@@ -274,12 +89,185 @@ impl Sidecar for FleetSidecar {
         }
     }
 
-    fn part_with_claim(&self, id: &ClaimId) -> Option<Arc<dyn Sidecar>> {
+    fn subscribe_mode(&self) -> watch::Receiver<ModeStatus> {
+        self.mode.subscribe()
+    }
+
+    fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView {
+        let members = self.members_in_use();
+        let views = members.iter();
+        let views = views.map(|member| member.driver.contention(window, limit));
+        merge_contention(views.collect(), window, limit)
+    }
+
+    fn full_name(&self, name: &LockName) -> Option<LockName> {
+        self.home().driver.full_name(name)
+    }
+}
+
+#[async_trait]
+impl Sidecar for FleetSidecar {
+    async fn claim(&self, id: ClaimId, request: ClaimRequest, trace: TraceContext) -> ClaimResult {
+        if request.is_durable && !self.knows_clusters() {
+            // Another cluster may have the id. After an error, the driver refuses the claim.
+            self.home().driver.policies().await.ok();
+        }
+        let started = self.now();
+        if !self.has_fleet() {
+            let driver = &self.home().driver;
+            let claimed = driver.claim(id.clone(), request.clone(), trace.clone());
+            match claimed.await {
+                // The cluster has become part of a fleet meanwhile.
+                Err(ClaimError::Unavailable(Unavailable::Moved { .. })) => {}
+                result => return result,
+            }
+        }
+        // Boxed, so that claims without a fleet need less memory.
+        Box::pin(self.claim_in_fleet(id, request, trace, started)).await
+    }
+
+    fn slot_for_id(&self, request: &ClaimRequest) -> Option<HashSlot> {
+        let lock = request.locks.first().filter(|_| self.has_fleet())?;
+        Some(self.slot_of(&lock.name))
+    }
+
+    async fn consents(
+        &self,
+        consistency: Consistency,
+    ) -> Result<ReadResult<Vec<PendingConsent>>, Unavailable> {
+        let read = |member: Arc<Member>| async move {
+            member.driver.consents().await.map(ReadResult::current)
+        };
+        let merge = |one: Vec<PendingConsent>, other| [one, other].concat();
+        self.read_all(consistency, read, merge).await
+    }
+
+    async fn vote(
+        &self,
+        id: &ClaimId,
+        approves: bool,
+        reason: Arc<str>,
+    ) -> Result<VoteReply, ClaimError> {
+        if !self.has_fleet() {
+            match self.home().driver.vote(id, approves, reason.clone()).await {
+                Ok(VoteReply::UnknownClaim) if self.has_fleet() => {}
+                result => return Ok(result?),
+            }
+        }
+        let mut outage = None;
+        for member in self.members_for_vote(id).await? {
+            match member.driver.vote(id, approves, reason.clone()).await {
+                Ok(VoteReply::UnknownClaim) => {}
+                Ok(decided) => return Ok(decided),
+                Err(error) => outage = Some(error),
+            }
+        }
+        match outage {
+            Some(error) => Err(error.into()),
+            None => Ok(VoteReply::UnknownClaim),
+        }
+    }
+
+    async fn claim_view(&self, id: &ClaimId, after: Option<u64>, wait: Duration) -> ViewResult {
+        let deadline = self.now() + wait;
+        self.follow_claim(id, |member| async move {
+            let left = deadline.since(self.now());
+            member.driver.claim_view(id, after, left).await
+        })
+        .await
+    }
+
+    async fn renew(
+        &self,
+        id: &ClaimId,
+        ttl: Option<Duration>,
+        value: Option<Arc<str>>,
+    ) -> ViewResult {
+        self.follow_claim(id, |member| {
+            let value = value.clone();
+            async move { member.driver.renew(id, ttl, value).await }
+        })
+        .await
+    }
+
+    async fn transact(&self, transaction: Transaction, trace: TraceContext) -> KeysResult {
+        let names: Vec<&LockName> = transaction.compares.iter().map(|it| &it.lock).collect();
+        let Some(first) = names.first() else {
+            return self.home().driver.transact(transaction, trace).await;
+        };
+        let (names, transaction, trace) = (&names, &transaction, &trace);
+        let result = self.follow_for(
+            TRANSACTION_MOVE_WAIT,
+            self.slot_of(first),
+            |member| async move {
+                // Each attempt can show that another key has moved.
+                if names.len() > 1
+                    && let Err(error) = self.common_cluster(names).await
+                {
+                    return Ok(Err(error));
+                }
+                match member
+                    .driver
+                    .transact(transaction.clone(), trace.clone())
+                    .await
+                {
+                    Err(ClaimError::Unavailable(error)) => Err(error),
+                    result => Ok(result),
+                }
+            },
+        );
+        result.await?
+    }
+
+    async fn release(&self, id: &ClaimId, mode: ReleaseMode) -> ReleaseResult {
+        if mode == ReleaseMode::Unused
+            && self.known_member(id).driver.give_back(id).await == ReleaseAnswer::Accepted
+        {
+            return Ok(ReleaseAnswer::Accepted);
+        }
+        let release = |member: Arc<Member>| async move { member.driver.release(id, mode).await };
+        self.follow_claim(id, release).await
+    }
+
+    fn claims(&self, limit: usize, cursor: Option<&str>) -> Page<ClaimView> {
+        let members = self.members_in_use();
+        let pages = members.iter();
+        let pages = pages.map(|member| member.driver.claims(limit, cursor));
+        merge_claims(pages.collect(), limit)
+    }
+
+    async fn claim_events(&self, id: &ClaimId, after: Option<u64>) -> EventsResult {
+        let read = |member: Arc<Member>| async move { member.driver.claim_events(id, after).await };
+        self.follow_claim(id, read).await
+    }
+
+    fn bind_stream(&self, id: &ClaimId, binding: Binding) -> Result<(), ClaimError> {
+        let driver = &self.known_member(id).driver;
+        driver.step(|manager, now| manager.bind_stream(now, id, binding))
+    }
+
+    fn extend_bound_lease(&self, id: &ClaimId) {
+        let driver = &self.known_member(id).driver;
+        driver.step(|manager, now| manager.extend_bound_lease(now, id));
+    }
+
+    fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool) {
+        let driver = &self.known_member(id).driver;
+        driver.step(|manager, now| manager.unbind_stream(now, id, binding, closed_by_app));
+    }
+
+    fn end_rest(&self) {
+        for member in self.members_in_use() {
+            member.driver.step(LockManager::end_rest);
+        }
+    }
+
+    fn part_with_claim(&self, id: &ClaimId) -> Option<Arc<dyn ClusterScope>> {
         let member = self.has_fleet().then(|| self.member_with(id)).flatten()?;
         Some(member.driver.clone())
     }
 
-    fn part_with_cluster(&self, name: &str) -> Option<Arc<dyn Sidecar>> {
+    fn part_with_cluster(&self, name: &str) -> Option<Arc<dyn ClusterScope>> {
         let member = match self.has_fleet() {
             true => self.member(&name.into())?,
             false if name == FIRST_CLUSTER => self.home().clone(),
@@ -293,12 +281,8 @@ impl Sidecar for FleetSidecar {
         self.has_fleet() || self.home().driver.policies.all().is_some()
     }
 
-    fn subscribe_mode(&self) -> watch::Receiver<ModeStatus> {
-        self.mode.subscribe()
-    }
-
     fn is_draining(&self) -> bool {
-        self.home().driver.is_draining()
+        self.home().driver.step(|manager, _| manager.is_draining())
     }
 
     fn drain(&self) -> DrainView {
@@ -314,29 +298,18 @@ impl Sidecar for FleetSidecar {
         }
     }
 
-    fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView {
-        let members = self.members_in_use();
-        let views = members.iter();
-        let views = views.map(|member| member.driver.contention(window, limit));
-        merge_contention(views.collect(), window, limit)
-    }
-
     fn record_refused_key(&self, lock: &LockName, info: ClaimInfo, token: u64) {
         if let Some(member) = self.member_for_slot(self.slot_of(lock)) {
             member.driver.record_refused_key(lock, info, token);
         }
     }
 
-    fn full_name(&self, name: &LockName) -> Option<LockName> {
-        self.home().driver.full_name(name)
-    }
-
     fn memory_budget(&self) -> &MemoryBudget {
-        self.home().driver.memory_budget()
+        &self.home().driver.memory
     }
 
     fn metrics(&self) -> &SidecarMetrics {
-        self.home().driver.metrics()
+        &self.home().driver.telemetry.metrics
     }
 }
 
@@ -347,7 +320,7 @@ impl FleetSidecar {
         name: &LockName,
         query: &AnyQuery,
         consistency: Consistency,
-    ) -> Result<ReadResult<AnyOutput>, Unavailable> {
+    ) -> ReadAnswer {
         let wait = query.wait();
         let deadline = self.now() + wait;
         let mut is_repeated = false;
@@ -369,28 +342,6 @@ impl FleetSidecar {
             .await
     }
 
-    async fn read_consents(
-        &self,
-        consistency: Consistency,
-    ) -> Result<ReadResult<Vec<PendingConsent>>, Unavailable> {
-        let read = |member: Arc<Member>| async move {
-            match member.driver.consents().await {
-                Ok(value) => Ok(ReadResult {
-                    value,
-                    linearizable: true,
-                    age: Duration::ZERO,
-                    missing_clusters: Vec::new(),
-                }),
-                Err(ClaimError::Unavailable(error)) => Err(error),
-                Err(_) => Err(Unavailable::WRONG_REPLY),
-            }
-        };
-        self.read_all(consistency, read, |one: Vec<PendingConsent>, other| {
-            [one, other].concat()
-        })
-        .await
-    }
-
     /// Claims at the cluster that serves the locks, and follows them if they move.
     async fn claim_in_fleet(
         &self,
@@ -398,7 +349,7 @@ impl FleetSidecar {
         request: ClaimRequest,
         trace: TraceContext,
         started: Instant,
-    ) -> Result<ClaimAnswer, ClaimError> {
+    ) -> ClaimResult {
         if self.is_draining() {
             return Err(Unavailable::Draining.into());
         }

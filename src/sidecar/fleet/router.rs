@@ -16,8 +16,8 @@ use crate::claims::moving::DepartedClaim;
 use crate::recovery::state_dir::StateError;
 use crate::runtime::driver::{Config, FleetObserver};
 use crate::service::{
-    ClaimError, ClaimRequest, Consistency, DrainView, ModeStatus, Sidecar, SidecarMode, TypedRead,
-    Unavailable,
+    ClaimError, ClaimRequest, ClusterScope, Consistency, DrainView, ModeStatus, Sidecar,
+    SidecarMode, TypedRead, Unavailable,
 };
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::fleet::hash_slot::HashSlot;
@@ -282,20 +282,8 @@ impl FleetSidecar {
         HashSlot::of(prefixed.as_str())
     }
 
-    /// Calls the cluster that serves a slot, and follows the slot if it moves. A lock between two clusters is waited for, at
-    /// most as long as an outage.
-    pub(super) async fn follow<T, F>(
-        &self,
-        slot: HashSlot,
-        call: impl FnMut(Arc<Member>) -> F,
-    ) -> Result<T, Unavailable>
-    where
-        F: Future<Output = Result<T, Unavailable>>,
-    {
-        self.follow_for(self.outage_timeout(), slot, call).await
-    }
-
-    /// As [`Self::follow`], but gives up `longest` after the first call began.
+    /// Calls the cluster that serves a slot, and follows the slot if it moves. A lock between two clusters is waited for, until
+    /// `longest` after the first call began.
     pub(super) async fn follow_for<T, F>(
         &self,
         longest: Duration,
@@ -355,14 +343,14 @@ impl FleetSidecar {
     /// The driver that knows a claim, without asking its cluster.
     pub(super) fn member_with(&self, id: &ClaimId) -> Option<Arc<Member>> {
         let mut members = self.members_in_use().into_iter();
-        let first = members.find(|member| member.driver.knows_claim(id))?;
+        let first = members.find(|member| member.driver.step(|it, now| it.has_claim(now, id)))?;
         Some(self.member_owning(id).unwrap_or(first))
     }
 
     /// As [`Self::member_with`], if the id cannot refer to a newer claim at another cluster.
     pub(super) fn member_owning(&self, id: &ClaimId) -> Option<Arc<Member>> {
         let mut members = self.members_in_use().into_iter();
-        members.find(|member| member.driver.owns_id(id))
+        members.find(|member| member.driver.step(|it, now| it.owns_id(now, id)))
     }
 
     /// The driver for a new claim.
@@ -542,7 +530,8 @@ impl FleetObserver for MemberObserver {
         let member = sidecar.member_for_slot(departed.slot.slot);
         // If the cluster is not known yet, the old one refuses the claim again until it is.
         let member = member.unwrap_or_else(|| sidecar.home().clone());
-        member.driver.adopt_claim(departed.claim);
+        let driver = &member.driver;
+        driver.step(|manager, now| manager.adopt_claim(now, departed.claim));
     }
 
     fn mode_changed(&self) {

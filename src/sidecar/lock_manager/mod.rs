@@ -1,31 +1,18 @@
-//! The lock manager: decides what a request, a reply of the cluster or a timeout changes. Start with `state.rs`.
+//! The lock manager: decides what a request, a reply of the cluster or a timeout changes.
+//!
+//! `state.rs` has its parts, and `interface/` its public methods. They change claims only through a `Step` (`step.rs`), whose
+//! rules are in three folders:
+//! - `lifecycle/`: what happens to every kind of claim, from its admission to its end.
+//! - `session_claims/`: the operations and events of the session, and the locks that are delegated to it.
+//! - `calls/`: requests outside of the session, for durable claims, Redis keys and reads.
 
-pub mod app_requests;
-pub mod claim_access;
-pub mod claim_effects;
-pub mod claim_lookup;
-pub mod cluster_calls;
-pub mod cluster_leases;
-mod deferred_waiters;
-mod drain;
-pub mod incoming_frame;
-mod leave_notices;
-pub mod lock_effects;
-pub mod lock_events;
-mod min_hold;
-pub mod moving_claims;
-mod node_responses;
-pub mod outgoing_frame;
-pub mod reads;
-pub mod reconcile;
-pub mod records;
-mod refusals;
+pub mod calls;
+mod drain_stage;
+mod errors;
+mod interface;
+mod lifecycle;
 pub mod responses;
-pub mod retry_estimator;
-mod self_waits;
-mod silent_drain;
+mod retry_estimator;
+mod session_claims;
 pub mod state;
-pub mod status;
-pub mod timeouts;
-pub mod transactions;
-mod withdrawals;
+mod step;

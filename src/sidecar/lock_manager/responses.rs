@@ -60,6 +60,41 @@ pub enum Completion<T> {
     Pending(CallerId),
 }
 
+impl<T, E> From<Result<CallerId, E>> for Completion<Result<T, E>> {
+    fn from(started: Result<CallerId, E>) -> Self {
+        started.map_or_else(|error| Self::Ready(Err(error)), Self::Pending)
+    }
+}
+
+/// The type in a [`Completion`]. It selects the response, so no caller has to tell the kinds of responses apart.
+pub trait CallerResult: Sized {
+    /// `None` for a response without such a result, as [`CallerResponse::ClaimChanged`] is.
+    fn of(response: CallerResponse) -> Option<Self>;
+}
+
+macro_rules! caller_results {
+    ($($result:ty: $($variant:ident)|+,)*) => {$(
+        impl CallerResult for $result {
+            fn of(response: CallerResponse) -> Option<Self> {
+                match response {
+                    $(CallerResponse::$variant(result))|+ => Some(result),
+                    _ => None,
+                }
+            }
+        }
+    )*};
+}
+
+caller_results! {
+    ClaimResult: Claim,
+    ReleaseResult: Release,
+    ViewResult: View | Renew,
+    EventsResult: Events,
+    KeysResult: Keys,
+    ReadAnswer: Read,
+    CallAnswer: Call,
+}
+
 /// The reply that completes a release. Numbers alone are ambiguous: a holder that outlasts its delegation gets the number of
 /// the operation that returns the delegation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -99,16 +134,11 @@ impl Responses {
         std::mem::take(&mut self.ready)
     }
 
-    /// The response to a claim request, if it is ready already.
-    pub fn take_claim_result(&mut self, caller: CallerId) -> Option<ClaimResult> {
-        let is_result = |(id, response): &(CallerId, CallerResponse)| {
-            *id == caller && matches!(response, CallerResponse::Claim(_))
-        };
-        let index = self.ready.iter().position(is_result)?;
-        match self.ready.remove(index).1 {
-            CallerResponse::Claim(result) => Some(result),
-            _ => None,
-        }
+    /// Takes the result for a caller if it is ready already.
+    pub fn complete<T: CallerResult>(&mut self, caller: CallerId) -> Completion<T> {
+        let index = self.ready.iter().position(|(id, _)| *id == caller);
+        let result = index.and_then(|index| T::of(self.ready.remove(index).1));
+        result.map_or(Completion::Pending(caller), Completion::Ready)
     }
 
     /// A new caller that gets a response when this reply arrives.

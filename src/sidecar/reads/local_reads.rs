@@ -58,7 +58,7 @@ impl LocalReads<'_> {
             }
             None => AnyOutput::new::<GetLock>(self.delegated_lock_view(name, lock, delegation)),
         };
-        Some(linearizable(value))
+        Some(ReadResult::current(value))
     }
 
     /// Confirms a token to its holder here while there is no quorum, until the safe deadline. With a quorum, the
@@ -68,11 +68,12 @@ impl LocalReads<'_> {
         self.session.safe_deadline(self.now)?;
         let mut holders = self.holders(name);
         holders.find(|(_, _, held)| held == token)?;
-        Some(linearizable(AnyOutput::new::<VerifyToken>(TokenStatus {
+        let status = TokenStatus {
             is_current: true,
             is_held: true,
             newest_token: Some(*token),
-        })))
+        };
+        Some(ReadResult::current(AnyOutput::new::<VerifyToken>(status)))
     }
 
     /// A lock that claims of this sidecar hold, as far as the sidecar knows. Others may wait for it.
@@ -81,8 +82,9 @@ impl LocalReads<'_> {
         let session = self.session.id()?;
         let mut revision = Revision(0);
         let holders = self.holders(name).map(|(claim, mode, token)| {
-            revision = revision.max(claim.last_revision);
-            let seq = claim.seq().or(claim.delegation_seq).unwrap_or_default();
+            revision = revision.max(claim.placement.revision());
+            let seq = claim.seq().or(claim.placement.delegation());
+            let seq = seq.unwrap_or_default();
             HolderView {
                 value: claim.request.value.clone(),
                 ..self.holder_view(claim, ClaimRef { session, seq }, mode, token)
@@ -179,13 +181,4 @@ impl LocalReads<'_> {
 fn knows_all_claims(delegation: &Delegation) -> bool {
     let is_recalled = delegation.is_recalled && !mutants::is_active(Mutant::StaleReadLinearizable);
     delegation.mode == Mode::Exclusive && !is_recalled && delegation.first_token.is_none()
-}
-
-fn linearizable(value: AnyOutput) -> ReadResult<AnyOutput> {
-    ReadResult {
-        value,
-        linearizable: true,
-        age: Duration::ZERO,
-        missing_clusters: Vec::new(),
-    }
 }

@@ -1,8 +1,10 @@
 //! The record of a claim in the state directory, and the claim that a later process makes of it.
 
 use super::record::{SavedClaim, SavedPhase};
-use crate::claims::claim::{Claim, ClaimEventLog, ClaimPhase, Placement};
-use crate::claims::lease::ClaimLease;
+use crate::claims::claim::{Claim, ClaimEventLog, ClaimPhase};
+use crate::claims::long_queues::QueueReport;
+use crate::claims::parts::lease::ClaimLease;
+use crate::claims::parts::placement::Placement;
 use crate::service::ClaimEventKind;
 use sidelock_config::limits::CLIENT_RESUME_TIMEOUT;
 use sidelock_platform::clock::Instant;
@@ -10,19 +12,12 @@ use sidelock_platform::clock::Instant;
 /// The part of a claim that a later process needs because an app knows of it, or was promised it. `None` if there is none.
 pub fn save_claim(claim: &Claim) -> Option<SavedClaim> {
     // Most claims are granted without a wait, and need no record before that.
-    let has_place = claim.is_waiting() && (claim.queue_entry.is_some() || claim.is_saved);
+    let has_place = claim.is_waiting() && (claim.queue_entry.is_some() || claim.entry.is_saved);
     let queue = claim.queue || claim.request.is_resumable && has_place;
     let phase = match &claim.phase {
-        ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. }
-            if queue =>
-        {
-            SavedPhase::Queued
-        }
+        _ if queue && claim.is_waiting() => SavedPhase::Queued,
         // The cluster keeps durable claims that hold or have ended.
         _ if claim.is_durable() => return None,
-        ClaimPhase::Requested | ClaimPhase::Queued { .. } | ClaimPhase::Withheld { .. } => {
-            return None;
-        }
         ClaimPhase::Held {
             tokens,
             since,
@@ -32,10 +27,10 @@ pub fn save_claim(claim: &Claim) -> Option<SavedClaim> {
             since: *since,
             until: *until,
         },
-        ClaimPhase::Ended(outcome) if outcome.id_used_up || claim.queue || claim.is_saved => {
+        ClaimPhase::Ended(outcome) if outcome.id_used_up || claim.queue || claim.entry.is_saved => {
             SavedPhase::Ended(outcome.clone())
         }
-        ClaimPhase::Ended(_) => return None,
+        _ => return None,
     };
     Some(SavedClaim {
         id: claim.id.clone(),
@@ -47,9 +42,9 @@ pub fn save_claim(claim: &Claim) -> Option<SavedClaim> {
         waited: claim.waited,
         revision: claim.events.revision(),
         seq: claim.seq(),
-        delegation_seq: claim.delegation_seq,
-        granted_locally: claim.granted_locally,
-        is_bound: claim.bound_streams > 0,
+        delegation_seq: claim.placement.delegation(),
+        granted_locally: claim.placement.granted_locally(),
+        is_bound: claim.bindings.is_bound(),
         unpublished_value: claim.unpublished_value.clone(),
         phase,
     })
@@ -67,21 +62,16 @@ pub fn load_claim(saved: SavedClaim, now: Instant) -> Claim {
     claim.queue = saved.queue;
     claim.waited = saved.waited;
     claim.attended_until = now + saved.ttl;
-    claim.placement = Placement::Cluster(saved.seq);
-    claim.delegation_seq = saved.delegation_seq;
-    claim.granted_locally = saved.granted_locally;
+    claim.placement = Placement::restored(saved.seq, saved.delegation_seq, saved.granted_locally);
     claim.unpublished_value = saved.unpublished_value;
-    claim.is_grant_shown = true;
-    claim.is_saved = true;
+    claim.delivery.mark_shown();
+    claim.entry.is_saved = true;
     if let ClaimLease::Cluster(lease) = &mut claim.lease {
         (lease.is_inherited, lease.call_at) = (true, Some(now));
     }
     claim.events = ClaimEventLog::after_revision(saved.revision);
     claim.phase = match saved.phase {
-        SavedPhase::Queued => ClaimPhase::Queued {
-            claims_ahead: 0,
-            blocked_by: None,
-        },
+        SavedPhase::Queued => ClaimPhase::Queued(QueueReport::default()),
         SavedPhase::Held {
             tokens,
             since,

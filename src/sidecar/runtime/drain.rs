@@ -14,15 +14,15 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 impl Driver {
     /// Starts to stop; see [`crate::service::Sidecar::drain`].
     pub fn start_drain(&self) -> DrainView {
-        let (view, is_new) = self.step(|state, now| {
-            let is_new = !state.lock_manager.is_draining();
+        let (view, is_new) = self.step(|manager, now| {
+            let is_new = !manager.is_draining();
             if is_new {
-                state.lock_manager.start_drain(now);
+                manager.start_drain(now);
             }
             let until = *self.drain.deadline.get_or_init(|| now + self.drain.timeout);
             (
                 DrainView {
-                    live_claims: state.lock_manager.dependent_claims(),
+                    live_claims: manager.dependent_claims(),
                     time_left: until.since(now),
                 },
                 is_new,
@@ -48,7 +48,7 @@ impl Driver {
         let left = until.map_or(self.drain.timeout, |until| until.since(self.clock.now()));
         let idle = self.drain.wait_for(|it| it.unfinished_claims == 0);
         if timeout(left, idle).await.is_err() {
-            let unfinished_claims = self.step(|state, _| state.lock_manager.unfinished_claims());
+            let unfinished_claims = self.step(|manager, _| manager.unfinished_claims());
             tracing::warn!(
                 unfinished_claims,
                 "stopping although claims hold; their session will expire"
@@ -66,14 +66,14 @@ impl Driver {
         if timeout(CLOSE_TIMEOUT, idle).await.is_err() {
             tracing::info!("the cluster did not confirm all releases in time");
         }
-        let give_backs = self.step(|state, _| state.lock_manager.pending_give_backs());
+        let give_backs = self.step(|manager, _| manager.pending_give_backs());
         if give_backs > 0 {
             tracing::warn!(
                 give_backs,
                 "stopping before durable claims were given back; a process with the same state directory continues, or their leases expire"
             );
         }
-        let closing = self.step(|state, now| {
+        let closing = self.step_state(|state, now| {
             let can_close = !state.lock_manager.needs_session();
             let caller = can_close
                 .then(|| state.lock_manager.close_session(now))

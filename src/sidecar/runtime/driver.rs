@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +19,6 @@ use tokio::time::{sleep, timeout};
 use super::drain_state::Drain;
 use super::held_frames::HeldFrames;
 use super::telemetry::SidecarTelemetry;
-use crate::claims::claim::Claim;
 use crate::claims::moving::DepartedClaim;
 use crate::cluster_client::cluster_identity::{ClusterIdentity, ClusterLineage, NodeOrigin};
 use crate::cluster_client::connection::{ConnectOptions, StreamHost};
@@ -32,12 +32,13 @@ use crate::cluster_client::remembered_nodes::RememberedNodes;
 use crate::cluster_client::stream_error::StreamError;
 use crate::cluster_client::{connection, tunnel};
 use crate::ids::{CallerId, StreamRef};
-use crate::lock_manager::state::{CallerResponse, Completion, LockManager, LockManagerConfig};
+use crate::lock_manager::responses::{CallerResponse, CallerResult, Completion};
+use crate::lock_manager::state::{LockManager, LockManagerConfig};
 use crate::policies::Policies;
 use crate::recovery::record::SavedState;
 use crate::recovery::state_dir::StateDir;
 use crate::recovery::state_writer::StateWriter;
-use crate::service::{ModeReason, ModeStatus, SidecarMode};
+use crate::service::{ModeReason, ModeStatus, SidecarMode, Unavailable};
 use crate::session::safe_deadline::ClockMargin;
 use sidelock_config::limits::SESSION_TTL_DEFAULT;
 use sidelock_config::token_file::TokenFile;
@@ -219,7 +220,7 @@ impl Driver {
     /// The fleet has a restored cluster in the place of this driver's, perhaps at other addresses. Or the cluster has other
     /// nodes, which matters only if none of the known ones can report that.
     pub(crate) fn follow_replacement(self: &Arc<Self>, cluster: &FleetCluster) {
-        let is_connected = self.step(|state, _| state.lock_manager.streams().next().is_some());
+        let is_connected = self.step(|manager, _| manager.streams().next().is_some());
         if self.cluster_identity.id() == cluster.id && is_connected {
             return;
         }
@@ -269,14 +270,14 @@ impl Driver {
         let telemetry = SidecarTelemetry::new(
             config.metrics,
             config.lock_manager.identity,
-            manager.name_prefix().clone(),
+            config.lock_manager.name_prefix.clone(),
         );
         let driver = Arc::new(Self {
             clock,
             policies: Policies::default(),
             policy_copy: Mutex::default(),
-            name_prefix: manager.name_prefix().clone(),
-            no_quorum_after: manager.no_quorum_after(),
+            name_prefix: config.lock_manager.name_prefix.clone(),
+            no_quorum_after: config.lock_manager.no_quorum_after,
             memory: config.lock_manager.memory,
             region: config.region,
             stream_wakers: (0..=nodes_max).map(|_| AtomicWaker::new()).collect(),
@@ -336,34 +337,12 @@ impl Driver {
         driver
     }
 
-    /// Continues with a claim of another cluster's lock manager.
-    pub fn adopt_claim(&self, claim: Claim) {
-        self.step(|state, now| state.lock_manager.adopt_claim(now, claim));
-    }
-
-    /// Whether this sidecar has a claim at the cluster, without asking the cluster.
-    pub fn knows_claim(&self, id: &ClaimId) -> bool {
-        self.step(|state, now| state.lock_manager.has_claim(now, id))
-    }
-
-    /// See [`LockManager::has_refused`].
-    pub(crate) fn has_refused(&self, id: &ClaimId) -> bool {
-        self.step(|state, _| state.lock_manager.has_refused(id))
-    }
-
-    /// See [`LockManager::owns_id`].
-    pub(crate) fn owns_id(&self, id: &ClaimId) -> bool {
-        self.step(|state, now| state.lock_manager.owns_id(now, id))
-    }
-
     /// Waits until the cluster has confirmed the session of an earlier process, but not long. Before that, all requests of
     /// apps would be refused, although nothing is wrong.
     pub async fn wait_until_resumed(&self) {
         let resumed = async {
             // Each step also updates the mode. Without requests of apps, there are few other steps.
-            while self.step(|state, _| state.lock_manager.mode_status().mode)
-                == SidecarMode::Jeopardy
-            {
+            while self.step(|manager, _| manager.mode_status().mode) == SidecarMode::Jeopardy {
                 sleep(RESUME_POLL_INTERVAL).await;
             }
         };
@@ -392,7 +371,12 @@ impl Driver {
     }
 
     /// One step of the lock manager, and everything that follows from it.
-    pub(crate) fn step<R>(&self, act: impl FnOnce(&mut DriverState, Instant) -> R) -> R {
+    pub(crate) fn step<R>(&self, act: impl FnOnce(&mut LockManager, Instant) -> R) -> R {
+        self.step_state(|state, now| act(&mut state.lock_manager, now))
+    }
+
+    /// As [`Self::step`], with the driver's own state.
+    pub(super) fn step_state<R>(&self, act: impl FnOnce(&mut DriverState, Instant) -> R) -> R {
         let mut state = self.lock_state();
         // The clock is read under the lock, because waiting for the lock takes time.
         let now = self.clock.now();
@@ -436,23 +420,56 @@ impl Driver {
     pub(crate) fn step_or_wait<'a, T>(
         &'a self,
         id: Option<&'a ClaimId>,
-        act: impl FnOnce(&mut DriverState, Instant) -> Completion<T>,
-    ) -> Result<T, PendingCall<'a>> {
-        self.step(|state, now| match act(state, now) {
+        act: impl FnOnce(&mut LockManager, Instant) -> Completion<T>,
+    ) -> Result<T, PendingCall<'a, T>> {
+        self.step_state(|state, now| match act(&mut state.lock_manager, now) {
             Completion::Ready(done) => Ok(done),
             Completion::Pending(caller) => Err(PendingCall {
                 driver: self,
                 claim_id: id,
                 caller,
                 response: Some(state.register_caller(caller)),
+                result: PhantomData,
             }),
         })
+    }
+
+    /// Makes a call and waits for its result. Only for calls that the lock manager answers by a deadline of its own.
+    pub(super) async fn ask<T: CallerResult>(
+        &self,
+        act: impl FnOnce(&mut LockManager, Instant) -> Completion<T>,
+    ) -> Result<T, Unavailable> {
+        match self.step_or_wait(None, act) {
+            Ok(result) => Ok(result),
+            Err(waiting) => waiting.result().await.ok_or(Unavailable::Draining),
+        }
+    }
+
+    /// Makes a call about a claim, and repeats it whenever the claim has changed. `None` if a response has taken longer than
+    /// `bound` allows at that time.
+    pub(super) async fn ask_within<T: CallerResult>(
+        &self,
+        id: Option<&ClaimId>,
+        bound: impl Fn() -> Option<Duration>,
+        act: impl Fn(&mut LockManager, Instant) -> Completion<T>,
+    ) -> Option<T> {
+        loop {
+            let bound = bound();
+            let result = match (self.step_or_wait(id, &act), bound) {
+                (Ok(result), _) => Some(result),
+                (Err(waiting), None) => waiting.result().await,
+                (Err(waiting), Some(bound)) => T::of(waiting.response_within(bound).await?),
+            };
+            if result.is_some() {
+                return result;
+            }
+        }
     }
 
     /// Makes a step whenever something is due.
     async fn run_timers(self: Arc<Self>) {
         loop {
-            let sleep = self.step(|state, now| {
+            let sleep = self.step_state(|state, now| {
                 state.timer_deadline = state.lock_manager.next_wake(now);
                 state
                     .timer_deadline
@@ -483,7 +500,7 @@ impl Driver {
         loop {
             writer.wants_step().await;
             let streams: Vec<StreamRef> =
-                self.step(|state, _| state.held_frames.saved_streams(writer).collect());
+                self.step_state(|state, _| state.held_frames.saved_streams(writer).collect());
             for stream in streams {
                 self.stream_wakers[stream.node].wake();
             }
@@ -492,7 +509,7 @@ impl Driver {
 
     /// The next frame, or the part of it that waits for no write.
     fn take_saved_frame(&self, stream: StreamRef) -> Option<OutgoingFrame> {
-        self.step(|state, now| {
+        self.step_state(|state, now| {
             let Some(writer) = self.deferred_writer() else {
                 return state.lock_manager.take_frame(now, stream);
             };
@@ -549,7 +566,7 @@ impl Driver {
                 // A drain was requested, so it is no reason to warn.
                 Some(ModeReason::Draining) => tracing::info!(mode, reason, "sidecar mode changed"),
                 Some(ModeReason::Outage(_)) => {
-                    tracing::warn!(mode, reason, cause = %manager.outage(), "sidecar mode changed");
+                    tracing::warn!(mode, reason, cause = %manager.session().outage(), "sidecar mode changed");
                 }
                 _ => tracing::warn!(mode, reason, "sidecar mode changed"),
             }
@@ -582,11 +599,12 @@ impl StreamHost for Driver {
     }
 
     fn session_key(&self) -> SessionKey {
-        self.lock_state().lock_manager.session_key()
+        self.lock_state().lock_manager.session().lease().key()
     }
 
     fn known_leader(&self) -> Option<(u64, Arc<str>)> {
-        let leader = self.lock_state().lock_manager.known_leader()?;
+        let state = self.lock_state();
+        let leader = state.lock_manager.session().node_reports().leader()?;
         Some((leader.raft_id, leader.address))
     }
 
@@ -615,14 +633,14 @@ impl StreamHost for Driver {
         let change_cluster = |origin| match origin {
             NodeOrigin::Same | NodeOrigin::Other => {}
             NodeOrigin::First => {
-                self.step(|state, _| state.lock_manager.set_lineage(lineage()));
+                self.step(|manager, _| manager.set_lineage(lineage()));
             }
             NodeOrigin::Successor => {
                 tracing::warn!(
                     cluster_id = theirs,
                     "the cluster was restored from a backup: all claims are lost, except for durable ones"
                 );
-                self.step(|state, now| state.lock_manager.change_cluster(now, lineage()));
+                self.step(|manager, now| manager.change_cluster(now, lineage()));
             }
         };
         let identity = &self.cluster_identity;
@@ -641,18 +659,18 @@ impl StreamHost for Driver {
     }
 
     fn add_stream(&self, stream: StreamRef) {
-        self.step(|state, now| state.lock_manager.add_stream(now, stream));
+        self.step(|manager, now| manager.add_stream(now, stream));
     }
 
     fn remove_stream(&self, stream: StreamRef) {
-        self.step(|state, now| {
+        self.step_state(|state, now| {
             state.held_frames.remove_stream(stream);
             state.lock_manager.remove_stream(now, stream);
         });
     }
 
     fn record_connect_failure(&self, node: usize, failure: Option<ConnectFailure>) {
-        self.step(|state, _| state.lock_manager.record_connect_failure(node, failure));
+        self.step(|manager, _| manager.record_connect_failure(node, failure));
     }
 
     fn receive_frame(
@@ -667,11 +685,11 @@ impl StreamHost for Driver {
             observer.update_fleet(&fleet);
         }
         let is_near = !self.region.is_empty() && *self.region == *frame.region;
-        self.step(|state, now| {
+        self.step(|manager, now| {
             if is_near {
-                state.lock_manager.prefer_for_reads(stream);
+                manager.prefer_for_reads(stream);
             }
-            state.lock_manager.receive_frame(now, stream, frame);
+            manager.receive_frame(now, stream, frame);
         });
         Ok(())
     }
@@ -685,7 +703,7 @@ impl StreamHost for Driver {
         if !self.deferred_writer().is_none_or(is_saved) {
             return None;
         }
-        let mut frame = self.step(|state, now| state.lock_manager.first_frame(now, stream))?;
+        let mut frame = self.step(|manager, now| manager.first_frame(now, stream))?;
         self.subscribe_to_policies(&mut frame);
         Some(frame)
     }
@@ -745,38 +763,36 @@ impl DriverState {
 
 /// A call that waits for its response. If it is dropped before, it cancels its claim, unless the claim has `queue` or
 /// other callers.
-pub(crate) struct PendingCall<'a> {
+pub(crate) struct PendingCall<'a, T> {
     driver: &'a Driver,
     claim_id: Option<&'a ClaimId>,
     caller: CallerId,
     /// `None` once the response was taken.
     response: Option<oneshot::Receiver<CallerResponse>>,
+    result: PhantomData<T>,
 }
 
-impl PendingCall<'_> {
-    /// The response. `None` only if the sidecar has stopped.
-    pub(crate) async fn response(mut self) -> Option<CallerResponse> {
-        let receiver = self.response.as_mut()?;
-        let answer = receiver.await.ok();
+impl<T: CallerResult> PendingCall<'_, T> {
+    /// `None` if the claim has changed, and the call must be repeated.
+    pub(crate) async fn result(mut self) -> Option<T> {
+        let response = self.response.as_mut()?.await;
         self.response = None;
-        answer
+        T::of(response.ok()?)
     }
 
-    /// As [`Self::response`], but also `None` after `bound`, or later if the cluster is slow then. A timeout of the lock
+    /// The response, or `None` after `bound`, or later if the cluster is slow then. A timeout of the lock
     /// manager that is due by then comes first.
-    pub(crate) async fn response_within(mut self, bound: Duration) -> Option<CallerResponse> {
-        let receiver = self.response.as_mut()?;
+    async fn response_within(mut self, bound: Duration) -> Option<CallerResponse> {
+        let (driver, receiver) = (self.driver, self.response.as_mut()?);
         let mut answer = timeout(bound, &mut *receiver).await;
         if answer.is_err() {
-            let extension = self
-                .driver
-                .step(|state, _| state.lock_manager.timeout_extension());
+            let extension = driver.step(|manager, _| manager.session().timeout_extension());
             answer = timeout(extension, &mut *receiver).await;
         }
         let answer = match answer {
             Ok(answer) => answer.ok(),
             Err(_elapsed) => {
-                self.driver.step(|_, _| ());
+                driver.step(|_, _| ());
                 Some(receiver.try_recv().ok()?)
             }
         };
@@ -785,12 +801,12 @@ impl PendingCall<'_> {
     }
 }
 
-impl Drop for PendingCall<'_> {
+impl<T> Drop for PendingCall<'_, T> {
     fn drop(&mut self) {
         let Some(mut receiver) = self.response.take() else {
             return;
         };
-        self.driver.step(|state, now| {
+        self.driver.step_state(|state, now| {
             state.response_senders.remove(&self.caller);
             match receiver.try_recv() {
                 Ok(response) => state.lock_manager.discard_response(now, &response),

@@ -110,7 +110,7 @@ struct UndeliveredGrant<'a>(Option<(&'a Driver, &'a ClaimId)>);
 impl Drop for UndeliveredGrant<'_> {
     fn drop(&mut self) {
         if let Some((driver, id)) = self.0 {
-            driver.step(|state, now| state.lock_manager.release_undelivered_grant(now, id));
+            driver.step(|manager, now| manager.release_undelivered_grant(now, id));
         }
     }
 }

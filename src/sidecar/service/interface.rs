@@ -1,4 +1,4 @@
-//! The trait through which the HTTP API and the Redis port call the sidecar.
+//! The traits through which the HTTP API and the Redis port call the sidecar.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,9 +24,61 @@ use sidelock_table::views::locks::Consistency;
 use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
 use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery, Page};
 
+/// The locks and the mode of one cluster, or of all clusters that a sidecar uses.
+#[async_trait]
+pub trait ClusterScope: Send + Sync + 'static {
+    /// The policies of the cluster. Waits for the first connection to a leader, who sends them.
+    async fn policies(&self) -> Result<Arc<PolicySet>, Unavailable>;
+
+    /// Answers a query, with the app's lock names. [`TypedRead::read`] keeps the type of the output.
+    async fn read_any(
+        &self,
+        query: AnyQuery,
+        consistency: Consistency,
+    ) -> Result<ReadResult<AnyOutput>, Unavailable>;
+
+    /// Breaks a lock for an operator.
+    async fn break_lock(
+        &self,
+        name: &LockName,
+        reason: Arc<str>,
+        force: bool,
+    ) -> Result<BreakAnswer, Unavailable>;
+
+    /// The mode.
+    fn mode_view(&self) -> ModeView;
+
+    /// The mode alone. Each response has it in a header, so this must be cheap.
+    fn current_mode(&self) -> SidecarMode {
+        self.mode_view().status.mode
+    }
+
+    /// Reports the mode and its reason after every change.
+    fn subscribe_mode(&self) -> watch::Receiver<ModeStatus>;
+
+    /// The locks for which claims of this sidecar have waited most.
+    fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView;
+
+    /// The name that the cluster uses for an app's lock. `None` if it would be too long.
+    fn full_name(&self, name: &LockName) -> Option<LockName> {
+        Some(name.clone())
+    }
+}
+
+/// What a release waits for, and whether the minimum hold applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReleaseMode {
+    /// Waits until the cluster has applied the release.
+    Sync,
+    /// Does not wait for the cluster unless the claim is durable. Later requests of this sidecar take effect after the release.
+    Async,
+    /// The grant has not reached the app, so its minimum hold does not apply.
+    Unused,
+}
+
 /// The sidecar. Each call returns after its wait plus the time for which requests are held without a quorum.
 #[async_trait]
-pub trait Sidecar: Send + Sync + 'static {
+pub trait Sidecar: ClusterScope {
     /// Requests a claim. Times in the view count from the grant. An app that counts them from when it sent the request
     /// stops too early, never too late. If the future is dropped while it waits, the claim is cancelled, unless it has
     /// `queue` or other callers.
@@ -42,16 +94,11 @@ pub trait Sidecar: Send + Sync + 'static {
         None
     }
 
-    /// The policies of the cluster. Waits for the first connection to a leader, who sends them.
-    async fn policies(&self) -> Result<Arc<PolicySet>, Unavailable>;
-
     /// The claims that await the consent of this sidecar's identity, without their ids.
-    async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError>;
-
-    /// As [`Self::consents`], as far as the clusters of a fleet answer. Also returns the names of the others.
-    async fn known_consents(&self) -> Result<(Vec<PendingConsent>, Vec<Arc<str>>), ClaimError> {
-        Ok((self.consents().await?, Vec::new()))
-    }
+    async fn consents(
+        &self,
+        consistency: Consistency,
+    ) -> Result<ReadResult<Vec<PendingConsent>>, Unavailable>;
 
     /// Agrees to a claim that awaits consent, or denies it. `id` is the shown id.
     async fn vote(
@@ -77,33 +124,18 @@ pub trait Sidecar: Send + Sync + 'static {
         value: Option<Arc<str>>,
     ) -> Result<ClaimView, ClaimError>;
 
-    /// Reads and changes keys; see [`Transaction`]. The node sets the session. If the call fails or its future is dropped,
-    /// the keys that it may have taken are given back.
+    /// Reads and changes keys; see [`Transaction`]. The node sets the session. The keys that it takes get their spans in `trace`.
     ///
     /// # Errors
     /// The cluster refuses a change, or does not answer.
-    async fn transact(&self, transaction: Transaction) -> Result<KeysReply, ClaimError>;
-
-    /// As [`Self::transact`]. The keys that it takes get their spans in this trace.
-    async fn transact_traced(
+    async fn transact(
         &self,
         transaction: Transaction,
-        _trace: TraceContext,
-    ) -> Result<KeysReply, ClaimError> {
-        self.transact(transaction).await
-    }
+        trace: TraceContext,
+    ) -> Result<KeysReply, ClaimError>;
 
     /// Releases or cancels.
-    async fn release(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError>;
-
-    /// As [`Self::release`], but does not wait for the cluster unless the claim is durable. Later requests of this sidecar take
-    /// effect after the release.
-    async fn release_async(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
-        self.release(id).await
-    }
-
-    /// As [`Self::release`], for a claim whose grant has not reached the app. Its minimum hold does not apply.
-    async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError>;
+    async fn release(&self, id: &ClaimId, mode: ReleaseMode) -> Result<ReleaseAnswer, ClaimError>;
 
     /// The live claims of this sidecar, by id. Durable claims have their shown id, because the whole one is a secret.
     fn claims(&self, limit: usize, cursor: Option<&str>) -> Page<ClaimView>;
@@ -126,39 +158,16 @@ pub trait Sidecar: Send + Sync + 'static {
     /// whole lease from now on.
     fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool);
 
-    /// Answers a query, with the app's lock names. [`TypedRead::read`] keeps the type of the output.
-    async fn read_any(
-        &self,
-        query: AnyQuery,
-        consistency: Consistency,
-    ) -> Result<ReadResult<AnyOutput>, Unavailable>;
-
-    /// Breaks a lock for an operator.
-    async fn break_lock(
-        &self,
-        name: &LockName,
-        reason: Arc<str>,
-        force: bool,
-    ) -> Result<BreakAnswer, Unavailable>;
-
-    /// The mode.
-    fn mode_view(&self) -> ModeView;
-
     /// Renews the sessions that rest, so that the mode will show whether the cluster still answers.
     fn end_rest(&self) {}
 
-    /// The mode alone. Each response has it in a header, so this must be cheap.
-    fn current_mode(&self) -> SidecarMode {
-        self.mode_view().status.mode
-    }
-
     /// The part of the sidecar that serves a claim, if there are several clusters. Its mode is the one that counts for the claim.
-    fn part_with_claim(&self, _id: &ClaimId) -> Option<Arc<dyn Sidecar>> {
+    fn part_with_claim(&self, _id: &ClaimId) -> Option<Arc<dyn ClusterScope>> {
         None
     }
 
     /// The part of the sidecar that uses one cluster of a fleet. `None` if the fleet has no cluster of this name.
-    fn part_with_cluster(&self, _name: &str) -> Option<Arc<dyn Sidecar>> {
+    fn part_with_cluster(&self, _name: &str) -> Option<Arc<dyn ClusterScope>> {
         None
     }
 
@@ -166,9 +175,6 @@ pub trait Sidecar: Send + Sync + 'static {
     fn knows_clusters(&self) -> bool {
         true
     }
-
-    /// Reports the mode and its reason after every change.
-    fn subscribe_mode(&self) -> watch::Receiver<ModeStatus>;
 
     /// Whether the sidecar accepts no new claims because it stops.
     fn is_draining(&self) -> bool;
@@ -180,16 +186,8 @@ pub trait Sidecar: Send + Sync + 'static {
     /// The mode, counts and connections, for operators.
     fn status(&self) -> StatusView;
 
-    /// The locks for which claims of this sidecar have waited most.
-    fn contention(&self, window: TimeWindow, limit: usize) -> ContentionView;
-
     /// Counts as contention that a Redis client could not take a key. `token` is that of the holder, or 0.
     fn record_refused_key(&self, _lock: &LockName, _info: ClaimInfo, _token: u64) {}
-
-    /// The name that the cluster uses for an app's lock. `None` if it would be too long.
-    fn full_name(&self, name: &LockName) -> Option<LockName> {
-        Some(name.clone())
-    }
 
     /// Everything that apps can make the sidecar keep counts against this budget.
     fn memory_budget(&self) -> &MemoryBudget;
@@ -198,8 +196,8 @@ pub trait Sidecar: Send + Sync + 'static {
     fn metrics(&self) -> &SidecarMetrics;
 }
 
-/// Apart from [`Sidecar`], because a trait object has no generic methods.
-pub trait TypedRead: Sidecar {
+/// Apart from [`ClusterScope`], because a trait object has no generic methods.
+pub trait TypedRead: ClusterScope {
     fn read<Q: ListedQuery>(
         &self,
         query: Q,
@@ -210,4 +208,4 @@ pub trait TypedRead: Sidecar {
     }
 }
 
-impl<S: Sidecar + ?Sized> TypedRead for S {}
+impl<S: ClusterScope + ?Sized> TypedRead for S {}

@@ -17,6 +17,16 @@ pub struct ReadResult<T> {
 }
 
 impl<T> ReadResult<T> {
+    /// A linearizable result.
+    pub fn current(value: T) -> Self {
+        Self {
+            value,
+            linearizable: true,
+            age: Duration::ZERO,
+            missing_clusters: Vec::new(),
+        }
+    }
+
     /// Converts the value.
     pub fn map<U>(self, make: impl FnOnce(T) -> U) -> ReadResult<U> {
         ReadResult {

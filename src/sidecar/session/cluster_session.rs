@@ -9,20 +9,21 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::lease::{AttachOutcome, RETRY_PAUSE, SessionConfig, SessionLease, earliest};
-use super::node_reports::{KnownLeader, NodeReports};
+use super::node_reports::NodeReports;
 use super::operation_queue::{OperationPurpose, OperationQueue, RequestTarget, TracedOperation};
 use super::quorum::QuorumMonitor;
 use crate::cluster_client::frame::{
     ConnectFailure, LeaderStatus, NodeReport, OperationResponse, OutgoingFrame, RenewalOutcome,
     RenewalResponse, Slowness,
 };
-use crate::ids::{CallerId, ClaimKey, StreamRef};
+use crate::ids::{CallerId, StreamRef};
 use crate::recovery::record::SavedSession;
 use crate::service::{ClaimReason, ModeReason, ModeStatus, Outage, SidecarMode};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
+use sidelock_table::claim::{ClaimInfo, ClaimSummary};
 use sidelock_table::command::{DelegationReturn, OpenSession, Operation};
-use sidelock_table::id::{Seq, SessionId, SessionKey};
+use sidelock_table::id::{ClaimRef, Seq, SessionId, SessionKey};
 use sidelock_table::reply::{OperationReply, SequencedReply};
 use sidelock_table::views::session_snapshot::SessionSnapshot;
 
@@ -127,18 +128,35 @@ impl ClusterSession {
         self.lease.id()
     }
 
-    pub fn key(&self) -> SessionKey {
-        self.lease.key()
+    pub fn lease(&self) -> &SessionLease {
+        &self.lease
+    }
+
+    pub fn operations(&self) -> &OperationQueue {
+        &self.operations
+    }
+
+    pub fn quorum(&self) -> &QuorumMonitor {
+        &self.quorum
+    }
+
+    pub fn node_reports(&self) -> &NodeReports {
+        &self.node_reports
+    }
+
+    /// A claim of this sidecar as others see it.
+    pub fn summary(&self, seq: Seq, info: ClaimInfo) -> ClaimSummary {
+        let session = self.id().unwrap_or(SessionId(0));
+        ClaimSummary {
+            claim: ClaimRef { session, seq },
+            info,
+            identity: self.identity().clone(),
+        }
     }
 
     /// Name of this sidecar, for people.
     pub fn identity(&self) -> &Arc<str> {
         self.lease.identity()
-    }
-
-    /// The data with which a later process takes the session over.
-    pub fn saved(&self) -> SavedSession {
-        self.lease.saved()
     }
 
     // Streams to the nodes.
@@ -210,16 +228,6 @@ impl ClusterSession {
     /// A node has reported what it knows of its cluster.
     pub fn record_node_report(&mut self, stream: StreamRef, report: NodeReport) {
         self.node_reports.record_report(stream.node, report);
-    }
-
-    /// The leader that the nodes name, whether or not the sidecar reaches it.
-    pub fn known_leader(&self) -> Option<KnownLeader> {
-        self.node_reports.leader()
-    }
-
-    /// See [`NodeReports::lapsed_credential`].
-    pub fn lapsed_credential(&self) -> Option<Outage> {
-        self.node_reports.lapsed_credential()
     }
 
     /// Why requests are not answered, if they are not.
@@ -313,10 +321,6 @@ impl ClusterSession {
         self.lease.renew_by(now);
     }
 
-    pub fn is_resting(&self) -> bool {
-        self.lease.is_resting()
-    }
-
     /// See [`SessionLease::record_use`].
     pub fn record_use(&mut self, now: Instant) {
         self.lease.record_use(now);
@@ -401,29 +405,9 @@ impl ClusterSession {
         self.operations.hold_queries_after(caller);
     }
 
-    /// See [`OperationQueue::is_unanswered`].
-    pub fn is_unanswered(&self, purpose: OperationPurpose) -> bool {
-        self.operations.is_unanswered(purpose)
-    }
-
-    /// See [`OperationQueue::query_barrier`].
-    pub fn query_barrier(&self) -> Option<CallerId> {
-        self.operations.query_barrier()
-    }
-
     /// Whether one more claim can be requested.
     pub fn has_capacity(&self) -> bool {
         self.operations.has_capacity()
-    }
-
-    /// See [`OperationQueue::first_unanswered`].
-    pub fn first_unanswered(&self) -> Seq {
-        self.operations.first_unanswered()
-    }
-
-    /// See [`OperationQueue::is_busy`].
-    pub fn is_busy(&self) -> bool {
-        self.operations.is_busy()
     }
 
     /// So many requests for durable claims are unanswered. They count for [`Self::has_capacity`].
@@ -505,11 +489,6 @@ impl ClusterSession {
         self.operations.resend_on_new_stream(now);
     }
 
-    /// Claims for which a request waits to be sent or answered.
-    pub fn claims_awaiting_reply(&self) -> Vec<ClaimKey> {
-        self.operations.claims_awaiting_reply()
-    }
-
     /// Removes requests that are not sent yet, because their claims were refused.
     pub fn clear_unsent_requests(&mut self) {
         self.operations.clear_unsent_requests();
@@ -518,21 +497,6 @@ impl ClusterSession {
     /// How long requests wait for their replies at present.
     pub fn average_delay(&self) -> Duration {
         self.operations.average_delay()
-    }
-
-    /// Whether the cluster has answered all operations.
-    pub fn is_idle(&self) -> bool {
-        self.operations.is_idle()
-    }
-
-    /// Operations that were sent and not answered.
-    pub fn unanswered_count(&self) -> usize {
-        self.operations.unanswered_count()
-    }
-
-    /// Operations that were sent so far.
-    pub fn sent_count(&self) -> u64 {
-        self.operations.sent_total
     }
 
     // Frames.
@@ -626,11 +590,6 @@ impl ClusterSession {
         self.quorum.extension()
     }
 
-    /// When a quorum was last seen.
-    pub fn quorum_confirmed_at(&self) -> Option<Instant> {
-        self.quorum.confirmed_at()
-    }
-
     fn has_unanswered_work(&self) -> bool {
         !self.operations.is_idle() || self.lease.has_unanswered_renewals()
     }
@@ -665,19 +624,9 @@ impl ClusterSession {
         ModeStatus { mode, reason }
     }
 
-    /// The mode as it was recorded last.
-    pub fn recorded_mode(&self) -> ModeStatus {
-        self.quorum.mode_status()
-    }
-
     /// Records the mode, from which its duration is counted.
     pub fn record_mode(&mut self, now: Instant, status: ModeStatus) {
         self.quorum.set_mode_status(now, status);
-    }
-
-    /// How long the recorded mode has lasted.
-    pub fn mode_duration(&self, now: Instant) -> Duration {
-        self.quorum.mode_duration(now)
     }
 
     // Time.

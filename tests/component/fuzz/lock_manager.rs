@@ -95,7 +95,7 @@ impl Setup {
             4 => drop(self.lock_manager.release(now, &id)),
             5 => {
                 let value = dice.once_in(2).then(|| Arc::from("v"));
-                drop(self.lock_manager.renew_claim(now, &id, None, value));
+                drop(self.lock_manager.renew_by_id(now, &id, None, value));
             }
             6 => {
                 let ms = dice.pick(&[1, 100, 1_000, 4_000, 70_000]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sidelock::platform::clock::BootClock;
 use sidelock::platform::memory_budget::{MemoryBudget, MemoryUse};
-use sidelock::sidecar::runtime::driver::Driver;
+use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock_testkit::cluster::wait::in_time;
 use tokio::io::AsyncWriteExt;
 
@@ -15,11 +15,14 @@ use crate::support::{Answer, Cluster, Served, request};
 
 const BUDGET: usize = 1 << 20;
 
-fn sidecar_with_budget(cluster: &Cluster) -> (Arc<Driver>, MemoryBudget) {
+fn sidecar_with_budget(cluster: &Cluster) -> (Arc<FleetSidecar>, MemoryBudget) {
     let mut config = cluster.core.sidecar_config("small");
     let memory = MemoryBudget::new(Some(BUDGET));
     config.lock_manager.memory = memory.clone();
-    (Driver::start(config, Arc::new(BootClock)), memory)
+    (
+        FleetSidecar::start(config, Arc::new(BootClock), None).expect("needs no directory"),
+        memory,
+    )
 }
 
 async fn claim(api: &Served, name: &str, is_durable: bool) -> Answer {

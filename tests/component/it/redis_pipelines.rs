@@ -7,7 +7,7 @@ use futures::FutureExt;
 use serde_json::{Value, json};
 use sidelock::platform::clock::BootClock;
 use sidelock::platform::memory_budget::{MemoryBudget, MemoryUse};
-use sidelock::sidecar::runtime::driver::Driver;
+use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::Sidecar;
 use sidelock_testkit::cluster::wait::{in_time, until};
 
@@ -216,7 +216,8 @@ async fn small_sidecar(cluster: &Cluster) -> (Redis, MemoryBudget) {
     let mut config = cluster.core.sidecar_config("small");
     let memory = MemoryBudget::new(Some(BUDGET));
     config.lock_manager.memory = memory.clone();
-    let sidecar: Arc<dyn Sidecar> = Driver::start(config, Arc::new(BootClock));
+    let sidecar: Arc<dyn Sidecar> =
+        FleetSidecar::start(config, Arc::new(BootClock), None).expect("needs no directory");
     (Redis::start(sidecar, None).await, memory)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sidelock::api;
-use sidelock::sidecar::runtime::driver::Driver;
+use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::Sidecar;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::in_call_time;
@@ -222,7 +222,7 @@ pub async fn current<F: Future<Output = Answer>>(mut read: impl FnMut() -> F) ->
 /// A real cluster of one node, and a sidecar, both in this process.
 pub struct Cluster {
     pub core: TestCluster,
-    pub driver: Arc<Driver>,
+    pub driver: Arc<FleetSidecar>,
 }
 
 impl Cluster {

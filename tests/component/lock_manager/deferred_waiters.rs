@@ -1,16 +1,17 @@
 //! The surplus waiters of an overloaded lock stay at the sidecar.
 
-use sidelock_sidecar::cluster_client::frame::{CallRequest, ClusterEvent};
+use sidelock_sidecar::cluster_client::frame::CallRequest;
 use sidelock_sidecar::ids::CallerId;
 use sidelock_sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, ClaimState};
 use sidelock_sidecar::telemetry_event::TelemetryEvent;
+use sidelock_table::Effect;
 use sidelock_table::command::Operation;
 use sidelock_table::id::{OwnerId, Revision, Seq};
 use sidelock_table::reply::{DurableReply, OperationReply, PreviousState, Refusal};
 use sidelock_wire::convert::durable::DurableRequest;
 
 use crate::durable::{durable, granted, respond};
-use crate::test_bench::{Bench, queueing, request, waiting};
+use crate::test_bench::{Bench, claim_ref, queueing, request, waiting};
 
 const WAIT_MS: u64 = 500;
 const SECRET: &str = "0123456789-the-secret";
@@ -211,8 +212,8 @@ fn deferred_claims_learn_of_refusals_before_their_waits_end() {
     let queued = operations.filter(|(_, it)| matches!(it, Operation::Acquire(_)));
     for claim in queued.map(|(seq, _)| *seq).collect::<Vec<_>>() {
         let (revision, refusal) = (Revision(1 << 20), refusal.clone());
-        bench.event(ClusterEvent::Refused {
-            claim,
+        bench.event(Effect::Refused {
+            claim: claim_ref(claim),
             revision,
             refusal,
         });

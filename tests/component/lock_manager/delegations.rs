@@ -2,11 +2,11 @@
 
 use prost::Message;
 use sidelock_sidecar::cluster_client::codec;
-use sidelock_sidecar::cluster_client::frame::ClusterEvent;
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion, LockManagerConfig};
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimState, Consistency, ReleaseAnswer, Unavailable,
 };
+use sidelock_table::Effect;
 use sidelock_table::claim::Mode;
 use sidelock_table::command::Operation;
 use sidelock_table::id::{ClaimRef, LockName, OwnerId, Revision, Seq, SessionId, TokenBlock};
@@ -16,7 +16,7 @@ use sidelock_wire::queries::ListedQuery;
 use sidelock_wire::queries::locks::GetLock;
 
 use crate::test_bench::{
-    Bench, NO_QUORUM_AFTER, SESSION_SAFE, config, id, ms, request, token, waiting,
+    Bench, NO_QUORUM_AFTER, SESSION_SAFE, claim_ref, config, id, ms, request, token, waiting,
 };
 
 /// A lock manager that has used `a` once and requests its delegation for a second claim.
@@ -50,8 +50,8 @@ fn with_delegation() -> (Bench, Seq) {
 }
 
 fn recall(bench: &mut Bench, claim: Seq) {
-    bench.event(ClusterEvent::Recalled {
-        claim,
+    bench.event(Effect::Recalled {
+        claim: claim_ref(claim),
         revision: Revision(bench.revision + 1),
         usage_requested: false,
         requested_by: None,
@@ -202,8 +202,8 @@ fn a_writer_does_not_wait_locally_behind_the_request_of_a_reader() {
 fn local_waiters_of_a_returned_lock_survive_a_lost_session() {
     let (mut bench, seq) = with_delegation();
     let waits = bench.claim_later("waits", waiting("a", 60_000));
-    bench.event(ClusterEvent::Recalled {
-        claim: seq,
+    bench.event(Effect::Recalled {
+        claim: claim_ref(seq),
         revision: Revision(99),
         usage_requested: false,
         requested_by: None,
@@ -246,7 +246,9 @@ fn with_many_readers() -> (Bench, Seq) {
 fn a_delegation_with_many_readers_is_returned_in_several_messages() {
     let (mut bench, seq) = with_many_readers();
     bench.send();
-    bench.event(ClusterEvent::ResolveRequested { claim: seq });
+    bench.event(Effect::ResolveRequested {
+        claim: claim_ref(seq),
+    });
     let frames = bench.send();
     let mut retained = 0;
     let mut more = Vec::new();
@@ -274,7 +276,9 @@ fn a_delegation_with_many_readers_is_returned_in_several_messages() {
 fn the_reply_to_a_return_does_not_answer_a_later_release_of_its_holder() {
     for is_retained in [true, false] {
         let (mut bench, seq) = with_delegation();
-        bench.event(ClusterEvent::ResolveRequested { claim: seq });
+        bench.event(Effect::ResolveRequested {
+            claim: claim_ref(seq),
+        });
         bench.send();
         let Some(&(return_seq, Operation::ReturnDelegation(_))) = bench.operations.last() else {
             panic!("{:?}", bench.operations)
@@ -311,8 +315,8 @@ fn an_unused_lock_is_returned_at_once_when_it_is_recalled() {
     let (mut bench, seq) = with_delegation();
     bench.release("first");
     let before = sent_count(&mut bench);
-    bench.event(ClusterEvent::Recalled {
-        claim: seq,
+    bench.event(Effect::Recalled {
+        claim: claim_ref(seq),
         revision: Revision(99),
         usage_requested: true,
         requested_by: None,
@@ -408,8 +412,8 @@ fn a_claim_beyond_the_delegated_permits_is_sent_to_the_cluster() {
         assert!(matches!(answer, Ok(ClaimAnswer::Granted(view)) if view.granted_locally));
     }
     assert_eq!(sent_count(&mut bench), before, "both permits are delegated");
-    bench.event(ClusterEvent::Recalled {
-        claim: second,
+    bench.event(Effect::Recalled {
+        claim: claim_ref(second),
         revision: Revision(bench.revision + 1),
         usage_requested: true,
         requested_by: None,
@@ -452,8 +456,8 @@ fn in_read_only_mode_local_waiters_are_not_granted_a_released_lock() {
 #[test]
 fn a_recall_that_arrives_before_its_delegation_still_counts() {
     let (mut bench, seq) = with_second_request();
-    bench.event(ClusterEvent::Recalled {
-        claim: seq,
+    bench.event(Effect::Recalled {
+        claim: claim_ref(seq),
         revision: Revision(bench.revision + 1),
         usage_requested: false,
         requested_by: None,
@@ -544,8 +548,8 @@ fn a_recalled_lock_is_not_read_locally() {
         bench.step(|manager, now| manager.read(now, request, Consistency::Linearizable))
     };
     assert!(matches!(read(&mut bench), Completion::Ready(Ok(_))));
-    bench.event(ClusterEvent::Recalled {
-        claim: seq,
+    bench.event(Effect::Recalled {
+        claim: claim_ref(seq),
         revision: Revision(99),
         usage_requested: false,
         requested_by: None,

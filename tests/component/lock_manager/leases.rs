@@ -29,7 +29,7 @@ fn a_claim_expires_its_ttl_after_the_last_renewal() {
 fn a_renewal_can_change_the_ttl_of_a_claim() {
     let mut bench = Bench::open();
     bench.claim_granted("c", request("a"), 42);
-    bench.step(|manager, now| manager.renew_claim(now, &id("c"), Some(ms(60_000)), None));
+    bench.step(|manager, now| manager.renew_by_id(now, &id("c"), Some(ms(60_000)), None));
     bench.pass_renewed(59_000);
     assert_eq!(bench.view("c").state, ClaimState::Granted);
 }

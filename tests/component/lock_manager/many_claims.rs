@@ -51,13 +51,13 @@ fn check_leases(count: u64) {
         let name = format!("c{}", rng.random_range(0..count));
         let claim = crate::test_bench::id(&name);
         let ttl = Duration::from_millis(rng.random_range(5_000..3_600_000));
-        bench.step(|manager, now| manager.renew_claim(now, &claim, Some(ttl), None));
+        bench.step(|manager, now| manager.renew_by_id(now, &claim, Some(ttl), None));
     }
     assert_eq!(bench.manager.live_claims(), count);
     for n in 0..count {
         let claim = crate::test_bench::id(&format!("c{n}"));
         let ttl = Duration::from_millis(5_000 + n % 4_000);
-        bench.step(|manager, now| manager.renew_claim(now, &claim, Some(ttl), None));
+        bench.step(|manager, now| manager.renew_by_id(now, &claim, Some(ttl), None));
     }
     bench.pass(4_999);
     assert_eq!(bench.manager.live_claims(), count);

@@ -1,18 +1,17 @@
 //! The session with the cluster: safe deadline, jeopardy, lost sessions, and operations that are sent again.
 
-use sidelock_sidecar::cluster_client::frame::{
-    ClusterEvent, IncomingFrame, OperationResponse, RenewalOutcome,
-};
+use sidelock_sidecar::cluster_client::frame::{IncomingFrame, OperationResponse, RenewalOutcome};
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimReason, ClaimState, ReleaseAnswer, Unavailable,
 };
+use sidelock_table::Effect;
 use sidelock_table::claim::EndCause;
 use sidelock_table::id::{Revision, Seq, SessionId};
 use sidelock_table::reply::{OperationReply, SequencedReply};
 
 use crate::test_bench::{
-    Bench, RENEW_EVERY, SESSION_SAFE, SESSION_TTL, id, ms, queueing, request, waiting,
+    Bench, RENEW_EVERY, SESSION_SAFE, SESSION_TTL, claim_ref, id, ms, queueing, request, waiting,
 };
 
 #[test]
@@ -139,7 +138,7 @@ fn past_the_deadline_all_claims_are_in_jeopardy() {
         bench.claim_now("c", long),
         Err(ClaimError::Jeopardy(_))
     ));
-    let (events, _) = bench
+    let events = bench
         .step(|manager, now| manager.claim_events(now, &id("c"), Some(2)))
         .expect("known");
     let kinds: Vec<_> = events.iter().map(|event| event.kind).collect();
@@ -184,7 +183,7 @@ fn claims_can_leave_jeopardy_with_the_same_token() {
     let view = bench.view("c");
     assert_eq!(view.state, ClaimState::Granted);
     assert_eq!(view.tokens[0].get(), 42);
-    let (events, _) = bench
+    let events = bench
         .step(|manager, now| manager.claim_events(now, &id("c"), Some(2)))
         .expect("known");
     let kinds: Vec<_> = events.iter().map(|event| event.kind).collect();
@@ -224,7 +223,7 @@ fn claims_are_lost_if_the_cluster_reports_the_session_ended() {
     let mut bench = Bench::open();
     bench.claim_granted("c", request("a"), 42);
     let session = bench.session;
-    bench.event(ClusterEvent::SessionEnded {
+    bench.event(Effect::SessionEnded {
         session,
         cause: EndCause::SessionExpired,
     });
@@ -442,7 +441,7 @@ fn waiting_claims_of_a_lost_session_end_with_an_error() {
     bench.claim_later("q", queueing("a", 0));
     bench.enqueue();
     let session = bench.session;
-    bench.event(ClusterEvent::SessionEnded {
+    bench.event(Effect::SessionEnded {
         session,
         cause: EndCause::SessionExpired,
     });
@@ -484,7 +483,10 @@ fn a_broken_claim_is_revoked_and_released() {
     let (claim, _) = bench.claim_granted("c", request("a"), 42);
     bench.revision += 1;
     let revision = Revision(bench.revision);
-    bench.event(ClusterEvent::BreakRequested { claim, revision });
+    bench.event(Effect::BreakRequested {
+        claim: claim_ref(claim),
+        revision,
+    });
     assert_eq!(
         bench.state("c"),
         (ClaimState::Revoked, Some(ClaimReason::Broken))

@@ -83,7 +83,7 @@ fn rewrite_in(dir: &Path) {
                 id(&format!("c{number}")),
                 Duration::from_millis(60_000 + step),
             );
-            bench.step(|manager, now| manager.renew_claim(now, &claim, Some(ttl), None));
+            bench.step(|manager, now| manager.renew_by_id(now, &claim, Some(ttl), None));
         }
     }
     drop(writer);

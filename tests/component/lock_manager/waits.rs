@@ -1,15 +1,15 @@
 //! How long claims and callers wait, and what ends a wait.
 
-use sidelock_sidecar::cluster_client::frame::ClusterEvent;
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimReason, ClaimState, ClaimView, Unavailable,
 };
+use sidelock_table::Effect;
 use sidelock_table::claim::EndCause;
 use sidelock_table::id::Revision;
 use sidelock_table::reply::Refusal;
 
-use crate::test_bench::{Bench, held_by_other, id, ms, queueing, request, waiting};
+use crate::test_bench::{Bench, claim_ref, held_by_other, id, ms, queueing, request, waiting};
 
 #[test]
 fn a_try_does_not_wait_and_a_wait_does() {
@@ -307,8 +307,8 @@ fn the_victim_of_a_deadlock_gets_an_error() {
     let claim = bench.enqueue();
     bench.revision += 1;
     let revision = Revision(bench.revision);
-    bench.event(ClusterEvent::ClaimEnded {
-        claim,
+    bench.event(Effect::ClaimEnded {
+        claim: claim_ref(claim),
         revision,
         cause: EndCause::Deadlock,
         cycle: Vec::new(),
@@ -331,8 +331,8 @@ fn events_that_are_not_newer_are_ignored() {
     let claim = bench.enqueue();
     bench.grant_waiter(claim, 42);
     let revision = Revision(bench.revision);
-    bench.event(ClusterEvent::ClaimEnded {
-        claim,
+    bench.event(Effect::ClaimEnded {
+        claim: claim_ref(claim),
         revision,
         cause: EndCause::Broken,
         cycle: Vec::new(),
@@ -363,10 +363,11 @@ fn events_arrive_in_order_and_resume_after_the_last_one() {
     bench.claim_later("c", queueing("a", 0));
     let claim = bench.enqueue();
     let kinds = |bench: &mut Bench, after| {
-        let (events, more) = bench
+        let events = bench
             .step(|manager, now| manager.claim_events(now, &id("c"), after))
             .expect("the claim is known");
         let kinds: Vec<Kind> = events.iter().map(|event| event.kind).collect();
+        let more = bench.manager.watch_claim(&id("c")).is_some();
         (kinds, events.last().map(|event| event.revision), more)
     };
     let (first, revision, more) = kinds(&mut bench, None);
@@ -391,7 +392,7 @@ fn replayed_events_carry_the_state_of_their_time() {
     bench.grant_waiter(claim, 42);
     bench.renew("c").expect("it holds");
     let replay = |bench: &mut Bench, after| {
-        let (events, _) = bench
+        let events = bench
             .step(|manager, now| manager.claim_events(now, &id("c"), Some(after)))
             .expect("the claim is known");
         let views = events.into_iter().map(|event| {

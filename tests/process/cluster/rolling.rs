@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use sidelock::sidecar::runtime::driver::Driver;
+use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
-    ClaimAnswer, ClaimRequest, ClaimState, ReleaseAnswer, Sidecar, TraceContext,
+    ClaimAnswer, ClaimRequest, ClaimState, ReleaseAnswer, ReleaseMode, Sidecar, TraceContext,
 };
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::id::{ClaimId, LockName};
@@ -31,7 +31,7 @@ pub fn exclusive_claim(lock: &str) -> ClaimRequest {
 }
 
 /// Claims and releases its own lock until told to stop. Any refusal fails the test.
-async fn work(driver: Arc<Driver>, worker: u64, stop: Arc<AtomicBool>, done: Arc<AtomicU64>) {
+async fn work(driver: Arc<FleetSidecar>, worker: u64, stop: Arc<AtomicBool>, done: Arc<AtomicU64>) {
     let mut turn = 0;
     while !stop.load(Ordering::Relaxed) {
         turn += 1;
@@ -43,7 +43,10 @@ async fn work(driver: Arc<Driver>, worker: u64, stop: Arc<AtomicBool>, done: Arc
         );
         let answer = answer.await;
         assert!(matches!(answer, Ok(ClaimAnswer::Granted(_))), "{answer:?}");
-        assert_eq!(driver.release(&id).await, Ok(ReleaseAnswer::Released));
+        assert_eq!(
+            driver.release(&id, ReleaseMode::Sync).await,
+            Ok(ReleaseAnswer::Released)
+        );
         done.fetch_add(1, Ordering::Relaxed);
         // A delegated lock is granted without waiting for anything. Apps use a socket, which gives the sidecar's tasks
         // time to run. These workers have to do that themselves.

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, Consistency, Sidecar,
-    TraceContext, TypedRead,
+    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, ClusterScope, Consistency,
+    ReleaseMode, Sidecar, TraceContext, TypedRead,
 };
 use sidelock::table::command::{Compare, Transaction};
 use sidelock::table::id::{Revision, SessionId};
@@ -72,7 +72,7 @@ impl TestFleet {
     /// Releases a claim as soon as its lock is to move.
     async fn leave_when_asked(&self, claim: &str) {
         until_asked(&*self.sidecar, claim).await;
-        in_time(self.sidecar.release(&id(claim)))
+        in_time(self.sidecar.release(&id(claim), ReleaseMode::Sync))
             .await
             .expect("released");
     }
@@ -229,7 +229,7 @@ async fn a_transaction_over_two_clusters_is_refused() {
             compares: compares.collect(),
             changes: Vec::new(),
         };
-        in_time(fleet.sidecar.transact(transaction))
+        in_time(fleet.sidecar.transact(transaction, TraceContext::default()))
     };
     let reply = transact("{b}/1").await.expect("both are free");
     assert!(reply.is_applied);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency, ReleaseAnswer,
-    Sidecar, TraceContext, TypedRead,
+    ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, ClusterScope, Consistency,
+    ReleaseAnswer, ReleaseMode, Sidecar, TraceContext, TypedRead,
 };
 use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::fleet::last_values::SLOT_VALUES_MAX;
@@ -56,7 +56,9 @@ async fn the_sessions_with_all_clusters_rest_and_serve_claims_afterwards() {
             let answer = sidecar.claim(claim.clone(), exclusive(lock), TraceContext::default());
             let answer = in_time(answer).await;
             assert!(matches!(answer, Ok(ClaimAnswer::Granted(_))), "{answer:?}");
-            in_time(sidecar.release(&claim)).await.unwrap();
+            in_time(sidecar.release(&claim, ReleaseMode::Sync))
+                .await
+                .unwrap();
         }
     };
     use_both_clusters(1).await;
@@ -90,7 +92,7 @@ async fn the_first_request_of_a_sidecar_covers_the_fleet() {
     let again = in_time(new().claim(id(ID), durable("b"), TraceContext::default())).await;
     assert_eq!(again, Err(ClaimError::Conflict(id(ID))));
     assert_eq!(
-        in_time(new().release(&id(ID))).await,
+        in_time(new().release(&id(ID), ReleaseMode::Sync)).await,
         Ok(ReleaseAnswer::Released)
     );
 }
@@ -108,12 +110,12 @@ async fn requests_do_not_wait_out_the_outage_of_another_cluster() {
         .unwrap();
     let (locks, consents) = tokio::join!(
         in_time(sidecar.read(all_locks(), Consistency::Available)),
-        in_time(sidecar.known_consents())
+        in_time(sidecar.consents(Consistency::Available))
     );
     let locks = locks.unwrap();
     assert_eq!(locks.value.items.len(), 2);
     assert_eq!(locks.missing_clusters, [Arc::from("second")]);
-    assert_eq!(consents.unwrap().1, locks.missing_clusters);
+    assert_eq!(consents.unwrap().missing_clusters, locks.missing_clusters);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,7 +153,9 @@ async fn a_redis_client_is_told_to_try_again_during_a_move() {
         until_asked(&*holder, "holder").await;
         let reply = redis_call(&redis, &["SET", "{a}/2", "me", "NX", "PX", "60000"]).await;
         assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
-        in_time(holder.release(&id("holder"))).await.unwrap();
+        in_time(holder.release(&id("holder"), ReleaseMode::Sync))
+            .await
+            .unwrap();
     });
 }
 
@@ -231,7 +235,9 @@ async fn an_id_with_live_claims_in_two_clusters_is_refused() {
         read().await.err(),
         in_time(third.renew(&twice, None, None)).await.err(),
         in_time(third.claim_events(&twice, None)).await.err(),
-        in_time(third.release(&twice)).await.err(),
+        in_time(third.release(&twice, ReleaseMode::Sync))
+            .await
+            .err(),
     ] {
         assert!(
             matches!(error, Some(ClaimError::AmbiguousId(_))),
@@ -239,7 +245,9 @@ async fn an_id_with_live_claims_in_two_clusters_is_refused() {
         );
     }
     // A claim that has ended does not hide the live one.
-    in_time(second.release(&twice)).await.unwrap();
+    in_time(second.release(&twice, ReleaseMode::Sync))
+        .await
+        .unwrap();
     assert_eq!(read().await.unwrap().locks[0].name, name("b"));
 }
 
@@ -252,7 +260,7 @@ async fn claims_under_a_delegation_are_asked_to_leave_in_turn() {
         .await
         .granted_locally
     {
-        in_time(sidecar.release(&id(&holder.to_string())))
+        in_time(sidecar.release(&id(&holder.to_string()), ReleaseMode::Sync))
             .await
             .unwrap();
         holder += 1;
@@ -270,7 +278,9 @@ async fn claims_under_a_delegation_are_asked_to_leave_in_turn() {
     tokio::join!(fleet.run(&options), async {
         for claim in [&holder.to_string()[..], "waiter"] {
             until_asked(&*sidecar, claim).await;
-            in_time(sidecar.release(&id(claim))).await.unwrap();
+            in_time(sidecar.release(&id(claim), ReleaseMode::Sync))
+                .await
+                .unwrap();
         }
     });
 }
@@ -308,9 +318,13 @@ async fn used_ids_stay_used_and_free_ids_stay_free_after_a_move() {
         ..durable("{a}/1")
     };
     claim(&*first, &refused, impatient).await.unwrap_err();
-    in_time(first.release(&released)).await.unwrap();
+    in_time(first.release(&released, ReleaseMode::Sync))
+        .await
+        .unwrap();
     claim(&*first, &unused, durable("{a}/2")).await.unwrap();
-    in_time(first.release_unused(&unused)).await.unwrap();
+    in_time(first.release(&unused, ReleaseMode::Unused))
+        .await
+        .unwrap();
     fleet
         .run(&["move", "{a}", "--to", "second", "--max-closed", "20s"])
         .await;
@@ -337,7 +351,9 @@ async fn a_used_id_stays_used_if_its_slot_moves_during_the_look_up() {
     in_time(first.claim(id(ID), durable("{a}/1"), trace()))
         .await
         .unwrap();
-    in_time(first.release(&id(ID))).await.unwrap();
+    in_time(first.release(&id(ID), ReleaseMode::Sync))
+        .await
+        .unwrap();
     let read = || late.read(GetLock::now(name("{a}/1")), Consistency::Linearizable);
     in_time(read()).await.unwrap();
     // The request stops while it asks the second cluster for the id.
@@ -386,7 +402,7 @@ async fn unused_lifts_the_minimum_hold_at_another_cluster() {
     claim_granted(&fleet.second.sidecar("first"), ID, request).await;
     let other = patient_sidecar(&fleet.main, "other", 10 * OUTAGE_TIMEOUT);
     assert_eq!(
-        in_time(other.release_unused(&id(ID))).await,
+        in_time(other.release(&id(ID), ReleaseMode::Unused)).await,
         Ok(ReleaseAnswer::Released)
     );
     in_time(other.claim(id("next"), exclusive("{a}/1"), TraceContext::default()))

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sidelock::sidecar::service::{
-    BreakAnswer, ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, Consistency,
-    ReleaseAnswer, Sidecar, SidecarMode, TypedRead,
+    BreakAnswer, ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, ClusterScope,
+    Consistency, ReleaseAnswer, ReleaseMode, Sidecar, SidecarMode, TypedRead,
 };
 use sidelock::wire::queries::history::GetHistory;
 use sidelock::wire::queries::locks::{GetLock, ListLocks};
@@ -27,7 +27,7 @@ async fn a_claim_is_granted_renewed_and_released() {
     let renewed = in_time(driver.renew(&id("c"), Some(Duration::from_secs(60)), None)).await;
     let left = renewed.expect("it holds").expires_in.expect("it holds");
     assert!(left > Duration::from_secs(59));
-    let released = in_time(driver.release(&id("c"))).await;
+    let released = in_time(driver.release(&id("c"), ReleaseMode::Sync)).await;
     assert_eq!(released, Ok(ReleaseAnswer::Released));
     let next = claim_granted(&driver, "d", exclusive("a")).await;
     assert!(next.tokens[0] > view.tokens[0]);
@@ -51,7 +51,9 @@ async fn a_lock_of_another_sidecar_is_refused_or_waited_for() {
         tokio::spawn(async move { claim_granted(&two, "c", waiting("a")).await })
     };
     until_waiters(&one, "a", 1).await;
-    in_time(one.release(&id("c"))).await.expect("it holds");
+    in_time(one.release(&id("c"), ReleaseMode::Sync))
+        .await
+        .expect("it holds");
     let second = in_time(waiter).await.expect("no panic");
     assert!(second.tokens[0] > first.tokens[0]);
     assert!(second.waited > Duration::ZERO);
@@ -115,7 +117,9 @@ async fn a_queued_claim_is_granted_without_a_connection() {
         claim(&driver, "q", queued).await,
         Ok(ClaimAnswer::Queued(_))
     ));
-    in_time(driver.release(&id("c"))).await.expect("it holds");
+    in_time(driver.release(&id("c"), ReleaseMode::Sync))
+        .await
+        .expect("it holds");
     until(&driver, "q", ClaimEventKind::Granted).await;
 }
 
@@ -139,7 +143,9 @@ async fn a_deadlock_ends_one_of_its_claims() {
         Err(ClaimError::Deadlock(cycle)) => assert_eq!(cycle.len(), 2),
         other => panic!("{other:?}"),
     }
-    in_time(driver.release(&id("yb"))).await.expect("it holds");
+    in_time(driver.release(&id("yb"), ReleaseMode::Sync))
+        .await
+        .expect("it holds");
     assert!(in_time(x).await.expect("no panic").is_ok());
 }
 
@@ -230,7 +236,9 @@ async fn a_stopped_sidecar_without_claims_closes_its_session() {
     let cluster = TestCluster::of(1).start_in_process().await;
     let driver = cluster.sidecar("one");
     claim_granted(&driver, "c", exclusive("a")).await;
-    in_time(driver.release(&id("c"))).await.expect("it holds");
+    in_time(driver.release(&id("c"), ReleaseMode::Sync))
+        .await
+        .expect("it holds");
     assert!(driver.status().mode.sessions[0].session_id.is_some());
     in_time(driver.shutdown()).await;
     assert!(driver.status().mode.sessions[0].session_id.is_none());
@@ -259,7 +267,7 @@ async fn many_at_once_are_all_served() {
             for turn in 0..20 {
                 let claim = format!("w{worker}-{turn}");
                 claim_granted(&driver, &claim, waiting(&format!("l{}", worker % 8))).await;
-                let released = in_time(driver.release(&id(&claim))).await;
+                let released = in_time(driver.release(&id(&claim), ReleaseMode::Sync)).await;
                 assert_eq!(released, Ok(ReleaseAnswer::Released));
             }
         });

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sidelock::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, Consistency,
-    Outage, ReleaseAnswer, Sidecar, SidecarMode, TypedRead, Unavailable,
+    ClaimAnswer, ClaimError, ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, ClusterScope,
+    Consistency, Outage, ReleaseAnswer, ReleaseMode, Sidecar, SidecarMode, TypedRead, Unavailable,
 };
 use sidelock::wire::queries::locks::{GetLock, ListLocks};
 use sidelock::wire::queries::token::VerifyToken;
@@ -32,7 +32,7 @@ async fn claims_survive_an_interruption_shorter_than_the_session() {
     let view = view.expect("known");
     assert_eq!(view.state, ClaimState::Granted);
     assert_eq!(view.tokens, before.tokens);
-    let released = in_time(driver.release(&id("c"))).await;
+    let released = in_time(driver.release(&id("c"), ReleaseMode::Sync)).await;
     assert_eq!(released, Ok(ReleaseAnswer::Released));
 }
 
@@ -49,7 +49,9 @@ async fn a_grant_during_an_interruption_is_reported_afterwards() {
     until_waiters(&other, "a", 1).await;
     proxy.cut();
     proxy.until_called().await;
-    in_time(other.release(&id("c"))).await.expect("it holds");
+    in_time(other.release(&id("c"), ReleaseMode::Sync))
+        .await
+        .expect("it holds");
     until_waiters(&other, "a", 0).await;
     proxy.restore();
     in_time(waiter).await.expect("granted");
@@ -70,7 +72,9 @@ async fn interruptions_under_load_lose_and_repeat_no_claims() {
                 let view =
                     claim_granted(&driver, &claim, waiting(&format!("l{}", worker % 4))).await;
                 grant.send(view.tokens[0]).await.expect("it is read");
-                in_time(driver.release(&id(&claim))).await.expect("it held");
+                in_time(driver.release(&id(&claim), ReleaseMode::Sync))
+                    .await
+                    .expect("it held");
             }
         });
     }
@@ -170,7 +174,7 @@ async fn without_a_connection_claims_are_refused_and_releases_accepted() {
         })
     ));
     assert!(in_time(driver.renew(&id("c"), None, None)).await.is_ok());
-    let released = in_time(driver.release(&id("c"))).await;
+    let released = in_time(driver.release(&id("c"), ReleaseMode::Sync)).await;
     assert_eq!(released, Ok(ReleaseAnswer::Accepted));
     proxy.restore();
     // The sidecar sends the release without another request, so the lock becomes free.
@@ -206,7 +210,7 @@ async fn a_release_through_another_sidecar_ends_the_promise() {
     };
     claim_granted(&driver, "released", durable("a")).await;
     claim_granted(&driver, "kept", durable("b")).await;
-    let released = in_time(other.release(&id("released"))).await;
+    let released = in_time(other.release(&id("released"), ReleaseMode::Sync)).await;
     assert_eq!(released, Ok(ReleaseAnswer::Released));
     let read = async |claim: &str| {
         let view = in_time(driver.claim_view(&id(claim), None, Duration::ZERO)).await;

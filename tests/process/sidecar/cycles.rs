@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use sidelock::sidecar::runtime::driver::Driver;
-use sidelock::sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, Sidecar};
+use sidelock::sidecar::fleet::router::FleetSidecar;
+use sidelock::sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, ReleaseMode, Sidecar};
 use sidelock::table::claim::WaitEdge;
 use sidelock::table::id::OwnerId;
 use sidelock_testkit::cluster::claims::{
@@ -20,12 +20,12 @@ fn owned(owner: usize, request: ClaimRequest) -> ClaimRequest {
 }
 
 /// Claims a lock that is delegated to this sidecar, without a message to the cluster.
-async fn claim_locally(driver: &Driver, pod: usize) {
+async fn claim_locally(driver: &FleetSidecar, pod: usize) {
     let lock = format!("lock-{pod}");
     for round in 0..3 {
         let before = format!("before-{pod}-{round}");
         claim_granted(driver, &before, exclusive(&lock)).await;
-        in_time(driver.release(&id(&before)))
+        in_time(driver.release(&id(&before), ReleaseMode::Sync))
             .await
             .expect("it holds");
     }
@@ -36,7 +36,7 @@ async fn claim_locally(driver: &Driver, pod: usize) {
 /// Each owner has its own sidecar and waits for the lock of the next owner.
 async fn check_deadlock(pods: usize) {
     let cluster = TestCluster::of(1).start_in_process().await;
-    let drivers: Vec<Arc<Driver>> = (0..pods)
+    let drivers: Vec<Arc<FleetSidecar>> = (0..pods)
         .map(|pod| cluster.sidecar(&format!("pod-{pod}")))
         .collect();
     for (pod, driver) in drivers.iter().enumerate() {
@@ -69,7 +69,7 @@ async fn check_deadlock(pods: usize) {
     // The victim releases its lock. Then all others are granted, in reverse order.
     let mut freed = format!("hold-{last}");
     for pod in (0..last).rev() {
-        in_time(drivers[pod + 1].release(&id(&freed)))
+        in_time(drivers[pod + 1].release(&id(&freed), ReleaseMode::Sync))
             .await
             .expect("it holds");
         let granted = in_time(waits.pop().expect("one each"))
@@ -79,7 +79,7 @@ async fn check_deadlock(pods: usize) {
             matches!(granted, Ok(ClaimAnswer::Granted(_))),
             "{granted:?}"
         );
-        in_time(drivers[pod].release(&id(&format!("wait-{pod}"))))
+        in_time(drivers[pod].release(&id(&format!("wait-{pod}")), ReleaseMode::Sync))
             .await
             .expect("it holds");
         freed = format!("hold-{pod}");
@@ -113,10 +113,14 @@ async fn waits_across_sidecars_without_a_cycle_are_not_a_deadlock() {
         ));
         until_waiters(&other, "lock-0", place).await;
     }
-    in_time(one.release(&id("hold-0"))).await.expect("it holds");
+    in_time(one.release(&id("hold-0"), ReleaseMode::Sync))
+        .await
+        .expect("it holds");
     for (wait, owner) in waits.into_iter().zip([1, 7]) {
         assert!(in_time(wait).await.expect("no panic").is_ok());
         let name = format!("wait-{owner}");
-        in_time(other.release(&id(&name))).await.expect("it holds");
+        in_time(other.release(&id(&name), ReleaseMode::Sync))
+            .await
+            .expect("it holds");
     }
 }

@@ -11,8 +11,9 @@ use std::time::Duration;
 use sidelock::platform::clock::{BootClock, Clock, Instant, SharedClock};
 use sidelock::platform::file_descriptors;
 use sidelock::platform::runtime_thread::RuntimeThread;
-use sidelock::sidecar::runtime::driver::{self, Driver};
-use sidelock::sidecar::service::{ClaimState, Sidecar};
+use sidelock::sidecar::fleet::router::FleetSidecar;
+use sidelock::sidecar::runtime::driver;
+use sidelock::sidecar::service::{ClaimState, ClusterScope, Sidecar};
 use sidelock::timers::grace_period::OVERLOAD_THRESHOLD;
 use sidelock::tls::connector::Connector;
 use sidelock::tls::node_mark::NODE_WINDOW_BYTES;
@@ -97,7 +98,7 @@ impl Nodes {
     }
 
     /// A sidecar that holds a lock, with a proxy to each node.
-    async fn holder(&self, lock: &str, session_ttl: Duration) -> (Arc<Driver>, Vec<Proxy>) {
+    async fn holder(&self, lock: &str, session_ttl: Duration) -> (Arc<FleetSidecar>, Vec<Proxy>) {
         let mut proxies = Vec::new();
         for node in 1..=3 {
             proxies.push(self.cluster.proxy(node).await);
@@ -106,7 +107,8 @@ impl Nodes {
         let mut config = driver::Config::new(addresses.collect(), lock.to_owned());
         config.tls = self.cluster.credentials("pod");
         config.lock_manager.session_ttl = session_ttl;
-        let sidecar = Driver::start(config, Arc::new(BootClock));
+        let sidecar =
+            FleetSidecar::start(config, Arc::new(BootClock), None).expect("needs no directory");
         let has_session = || sidecar.mode_view().sessions.first()?.session_id;
         until("a session", async || has_session()).await;
         let mut request = exclusive(lock);
@@ -145,7 +147,7 @@ impl Nodes {
     }
 }
 
-async fn assert_holds(sidecar: &Driver, claim: &str) {
+async fn assert_holds(sidecar: &FleetSidecar, claim: &str) {
     let view = in_time(sidecar.claim_view(&id(claim), None, Duration::ZERO)).await;
     assert_eq!(view.expect("a known claim").state, ClaimState::Granted);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sidelock_sidecar::runtime::driver::Driver;
+use sidelock_sidecar::fleet::router::FleetSidecar;
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimView, Sidecar, TraceContext,
     TypedRead,
@@ -42,7 +42,7 @@ pub fn waiting(lock: &str) -> ClaimRequest {
 
 /// Claims a lock and waits for the response.
 pub async fn claim(
-    driver: &Driver,
+    driver: &FleetSidecar,
     claim: &str,
     request: ClaimRequest,
 ) -> Result<ClaimAnswer, ClaimError> {
@@ -50,7 +50,7 @@ pub async fn claim(
 }
 
 /// Claims a lock, which must be granted.
-pub async fn claim_granted(driver: &Driver, name: &str, request: ClaimRequest) -> ClaimView {
+pub async fn claim_granted(driver: &FleetSidecar, name: &str, request: ClaimRequest) -> ClaimView {
     match claim(driver, name, request).await {
         Ok(ClaimAnswer::Granted(view)) => view,
         other => panic!("{name} should be granted, not {other:?}"),
@@ -58,7 +58,11 @@ pub async fn claim_granted(driver: &Driver, name: &str, request: ClaimRequest) -
 }
 
 /// Waits for an event of this kind. Returns the kinds of all events up to it.
-pub async fn until(driver: &Driver, claim: &str, kind: ClaimEventKind) -> Vec<ClaimEventKind> {
+pub async fn until(
+    driver: &FleetSidecar,
+    claim: &str,
+    kind: ClaimEventKind,
+) -> Vec<ClaimEventKind> {
     let mut seen = Vec::new();
     let mut after = Some(0);
     loop {
@@ -76,7 +80,7 @@ pub async fn until(driver: &Driver, claim: &str, kind: ClaimEventKind) -> Vec<Cl
 }
 
 /// Waits until this many claims wait for a lock.
-pub async fn until_waiters(driver: &Driver, lock: &str, waiters: u32) {
+pub async fn until_waiters(driver: &FleetSidecar, lock: &str, waiters: u32) {
     use sidelock_sidecar::service::Consistency;
     let mut after = None;
     in_call_time(async {

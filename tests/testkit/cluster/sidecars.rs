@@ -1,4 +1,4 @@
-//! Starts the sidecars of a cluster: pods, which are processes, and drivers in the test's process.
+//! Starts the sidecars of a cluster: pods, which are processes, and sidecars in the test's process.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use sidelock_sidecar::runtime::driver::{Config, Driver};
-use sidelock_sidecar::service::Sidecar;
+use sidelock_sidecar::fleet::router::FleetSidecar;
+use sidelock_sidecar::runtime::driver::Config;
+use sidelock_sidecar::service::ClusterScope;
 
 use super::pod::Pod;
 use super::process::{self, owned};
@@ -39,17 +40,18 @@ impl TestCluster {
     }
 
     /// A sidecar in this process that connects directly.
-    pub fn sidecar(&self, identity: &str) -> Arc<Driver> {
-        Driver::start(self.sidecar_config(identity), clock())
+    pub fn sidecar(&self, identity: &str) -> Arc<FleetSidecar> {
+        FleetSidecar::start(self.sidecar_config(identity), clock(), None)
+            .expect("needs no directory")
     }
 
     /// A sidecar in this process that connects to node 1 through a proxy. `ttl` is the TTL of its session.
-    pub async fn sidecar_behind_proxy(&self, ttl: Duration) -> (Arc<Driver>, Proxy) {
+    pub async fn sidecar_behind_proxy(&self, ttl: Duration) -> (Arc<FleetSidecar>, Proxy) {
         self.proxied_sidecar(ttl, Duration::from_millis(500)).await
     }
 
     /// The same, but its requests outlast the pause before a reconnection, which grows to a second after many cuts.
-    pub async fn patient_sidecar_behind_proxy(&self, ttl: Duration) -> (Arc<Driver>, Proxy) {
+    pub async fn patient_sidecar_behind_proxy(&self, ttl: Duration) -> (Arc<FleetSidecar>, Proxy) {
         self.proxied_sidecar(ttl, PATIENCE).await
     }
 
@@ -57,12 +59,12 @@ impl TestCluster {
         &self,
         ttl: Duration,
         no_quorum_after: Duration,
-    ) -> (Arc<Driver>, Proxy) {
+    ) -> (Arc<FleetSidecar>, Proxy) {
         let proxy = self.proxy(1).await;
         let mut config = Config::new(vec![proxy.address.to_string()], "proxied".to_owned());
         config.lock_manager.session_ttl = ttl;
         config.lock_manager.no_quorum_after = no_quorum_after;
-        let driver = Driver::start(config, clock());
+        let driver = FleetSidecar::start(config, clock(), None).expect("needs no directory");
         // Opening the session can take longer than `no_quorum_after`, which would fail the first request.
         until("a session", async || {
             driver.mode_view().sessions.first()?.session_id

@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_sidecar::service::{
     Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
-    Consistency, ContentionView, DrainView, LockView, ModeStatus, ModeView, Outage, Page,
-    ReadResult, ReleaseAnswer, Sidecar, SidecarMode, StatusView, TimeWindow, TraceContext,
-    Unavailable,
+    ClusterScope, Consistency, ContentionView, DrainView, LockView, ModeStatus, ModeView, Outage,
+    Page, ReadResult, ReleaseAnswer, ReleaseMode, Sidecar, SidecarMode, StatusView, TimeWindow,
+    TraceContext, Unavailable,
 };
 use sidelock_table::command::{PolicySet, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
@@ -37,93 +37,10 @@ const NO_QUORUM: Unavailable = Unavailable::Outage {
 };
 
 #[async_trait]
-impl Sidecar for Refuser {
-    async fn claim(
-        &self,
-        id: ClaimId,
-        claim: ClaimRequest,
-        _trace: TraceContext,
-    ) -> Result<ClaimAnswer, ClaimError> {
-        match id.as_str() {
-            "echo" => Err(ClaimError::Invalid(format!("{claim:?}"))),
-            "wait" => {
-                tokio::time::sleep(claim.wait).await;
-                Err(NO_QUORUM.into())
-            }
-            _ => Err(NO_QUORUM.into()),
-        }
-    }
-
+impl ClusterScope for Refuser {
     async fn policies(&self) -> Result<Arc<PolicySet>, Unavailable> {
         Err(NO_QUORUM)
     }
-
-    async fn consents(&self) -> Result<Vec<PendingConsent>, ClaimError> {
-        Err(NO_QUORUM.into())
-    }
-
-    async fn vote(
-        &self,
-        _id: &ClaimId,
-        _approves: bool,
-        _reason: Arc<str>,
-    ) -> Result<VoteReply, ClaimError> {
-        Err(NO_QUORUM.into())
-    }
-
-    async fn claim_view(
-        &self,
-        id: &ClaimId,
-        _after: Option<u64>,
-        _wait: Duration,
-    ) -> Result<ClaimView, ClaimError> {
-        assert_ne!(id.as_str(), "panic", "a deliberate panic");
-        Err(ClaimError::NotFound(id.clone()))
-    }
-
-    async fn renew(
-        &self,
-        _id: &ClaimId,
-        ttl: Option<Duration>,
-        value: Option<Arc<str>>,
-    ) -> Result<ClaimView, ClaimError> {
-        Err(ClaimError::Invalid(format!("{ttl:?} {value:?}")))
-    }
-
-    async fn transact(&self, _transaction: Transaction) -> Result<KeysReply, ClaimError> {
-        Err(NO_QUORUM.into())
-    }
-
-    async fn release(&self, _id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
-        Ok(ReleaseAnswer::Accepted)
-    }
-
-    fn claims(&self, _limit: usize, _cursor: Option<&str>) -> Page<ClaimView> {
-        Page {
-            items: Vec::new(),
-            next_cursor: None,
-        }
-    }
-
-    async fn claim_events(
-        &self,
-        id: &ClaimId,
-        _after: Option<u64>,
-    ) -> Result<Vec<ClaimEvent>, ClaimError> {
-        Err(ClaimError::NotFound(id.clone()))
-    }
-
-    async fn release_unused(&self, id: &ClaimId) -> Result<ReleaseAnswer, ClaimError> {
-        self.release(id).await
-    }
-
-    fn bind_stream(&self, id: &ClaimId, _binding: Binding) -> Result<(), ClaimError> {
-        Err(ClaimError::NotFound(id.clone()))
-    }
-
-    fn extend_bound_lease(&self, _id: &ClaimId) {}
-
-    fn unbind_stream(&self, _id: &ClaimId, _binding: Binding, _closed_by_app: bool) {}
 
     async fn read_any(
         &self,
@@ -172,6 +89,107 @@ impl Sidecar for Refuser {
         watch::channel(NORMAL).1
     }
 
+    fn contention(&self, window: TimeWindow, _most: usize) -> ContentionView {
+        ContentionView {
+            window,
+            totals: ContentionTotals::default(),
+            locks: Vec::new(),
+        }
+    }
+}
+
+#[async_trait]
+impl Sidecar for Refuser {
+    async fn claim(
+        &self,
+        id: ClaimId,
+        claim: ClaimRequest,
+        _trace: TraceContext,
+    ) -> Result<ClaimAnswer, ClaimError> {
+        match id.as_str() {
+            "echo" => Err(ClaimError::Invalid(format!("{claim:?}"))),
+            "wait" => {
+                tokio::time::sleep(claim.wait).await;
+                Err(NO_QUORUM.into())
+            }
+            _ => Err(NO_QUORUM.into()),
+        }
+    }
+
+    async fn consents(
+        &self,
+        _consistency: Consistency,
+    ) -> Result<ReadResult<Vec<PendingConsent>>, Unavailable> {
+        Err(NO_QUORUM)
+    }
+
+    async fn vote(
+        &self,
+        _id: &ClaimId,
+        _approves: bool,
+        _reason: Arc<str>,
+    ) -> Result<VoteReply, ClaimError> {
+        Err(NO_QUORUM.into())
+    }
+
+    async fn claim_view(
+        &self,
+        id: &ClaimId,
+        _after: Option<u64>,
+        _wait: Duration,
+    ) -> Result<ClaimView, ClaimError> {
+        assert_ne!(id.as_str(), "panic", "a deliberate panic");
+        Err(ClaimError::NotFound(id.clone()))
+    }
+
+    async fn renew(
+        &self,
+        _id: &ClaimId,
+        ttl: Option<Duration>,
+        value: Option<Arc<str>>,
+    ) -> Result<ClaimView, ClaimError> {
+        Err(ClaimError::Invalid(format!("{ttl:?} {value:?}")))
+    }
+
+    async fn transact(
+        &self,
+        _transaction: Transaction,
+        _trace: TraceContext,
+    ) -> Result<KeysReply, ClaimError> {
+        Err(NO_QUORUM.into())
+    }
+
+    async fn release(
+        &self,
+        _id: &ClaimId,
+        _mode: ReleaseMode,
+    ) -> Result<ReleaseAnswer, ClaimError> {
+        Ok(ReleaseAnswer::Accepted)
+    }
+
+    fn claims(&self, _limit: usize, _cursor: Option<&str>) -> Page<ClaimView> {
+        Page {
+            items: Vec::new(),
+            next_cursor: None,
+        }
+    }
+
+    async fn claim_events(
+        &self,
+        id: &ClaimId,
+        _after: Option<u64>,
+    ) -> Result<Vec<ClaimEvent>, ClaimError> {
+        Err(ClaimError::NotFound(id.clone()))
+    }
+
+    fn bind_stream(&self, id: &ClaimId, _binding: Binding) -> Result<(), ClaimError> {
+        Err(ClaimError::NotFound(id.clone()))
+    }
+
+    fn extend_bound_lease(&self, _id: &ClaimId) {}
+
+    fn unbind_stream(&self, _id: &ClaimId, _binding: Binding, _closed_by_app: bool) {}
+
     fn is_draining(&self) -> bool {
         false
     }
@@ -180,14 +198,6 @@ impl Sidecar for Refuser {
         DrainView {
             live_claims: 0,
             time_left: Duration::ZERO,
-        }
-    }
-
-    fn contention(&self, window: TimeWindow, _most: usize) -> ContentionView {
-        ContentionView {
-            window,
-            totals: ContentionTotals::default(),
-            locks: Vec::new(),
         }
     }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use sidelock_platform::clock::Instant;
 use sidelock_sidecar::cluster_client::frame::{
-    ClusterEvent, IncomingFrame, LeaderStatus, NodeReport, OperationResponse, OutgoingFrame,
-    RenewalOutcome, RenewalResponse, Slowness,
+    IncomingFrame, LeaderStatus, NodeReport, OperationResponse, OutgoingFrame, RenewalOutcome,
+    RenewalResponse, Slowness,
 };
 use sidelock_sidecar::ids::{CallerId, StreamRef};
 use sidelock_sidecar::lock_manager::state::{
@@ -17,6 +17,7 @@ use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimReason, ClaimRequest, ClaimState, ClaimView, ReleaseAnswer,
 };
 use sidelock_sidecar::session::safe_deadline::ClockMargin;
+use sidelock_table::Effect;
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, EndCause, LockRequest, Mode};
 use sidelock_table::command::{Acquire, Operation, Release};
 use sidelock_table::id::{
@@ -50,6 +51,12 @@ pub fn ms(ms: u64) -> Duration {
 
 pub fn id(text: &str) -> ClaimId {
     ClaimId::parse(text).expect("a valid id in a test")
+}
+
+/// A claim as an event names it. Its session follows from the stream.
+pub fn claim_ref(seq: Seq) -> ClaimRef {
+    let session = SessionId(0);
+    ClaimRef { session, seq }
 }
 
 pub fn token(value: u64) -> Token {
@@ -332,7 +339,7 @@ impl Bench {
         });
     }
 
-    pub fn event(&mut self, message: ClusterEvent) {
+    pub fn event(&mut self, message: Effect) {
         self.receive(IncomingFrame {
             events: vec![message],
             ..IncomingFrame::default()
@@ -407,11 +414,11 @@ impl Bench {
     /// The cluster grants a waiting claim.
     pub fn grant_waiter(&mut self, claim: Seq, value: u64) {
         self.revision += 1;
-        self.event(ClusterEvent::Granted {
-            claim,
+        self.event(Effect::Granted(Grant {
+            claim: claim_ref(claim),
             revision: Revision(self.revision),
             tokens: vec![token(value)],
-        });
+        }));
     }
 
     /// The cluster applies the last release.
@@ -507,7 +514,7 @@ impl Bench {
     }
 
     pub fn renew(&mut self, name: &str) -> Result<ClaimView, ClaimError> {
-        match self.step(|manager, now| manager.renew_claim(now, &id(name), None, None)) {
+        match self.step(|manager, now| manager.renew_by_id(now, &id(name), None, None)) {
             Completion::Ready(done) => done,
             Completion::Pending(_) => panic!("a renewal without a value is local"),
         }

@@ -8,8 +8,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
-    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, Consistency, Sidecar,
-    TraceContext, TypedRead,
+    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, ClusterScope, Consistency,
+    ReleaseMode, Sidecar, TraceContext, TypedRead,
 };
 use sidelock::table::id::{ClaimId, LockName, OwnerId};
 use sidelock::wire::queries::history::GetHistory;
@@ -110,9 +110,11 @@ impl Deployment {
             Action::Renew { pod, claim } => {
                 describe(&self.pods[pod].renew(&claim_id(claim), None, None).await?)
             }
-            Action::Release { pod, claim } => {
-                variant(&self.pods[pod].release(&claim_id(claim)).await?)
-            }
+            Action::Release { pod, claim } => variant(
+                &self.pods[pod]
+                    .release(&claim_id(claim), ReleaseMode::Sync)
+                    .await?,
+            ),
             Action::Verify { pod, claim } => {
                 let claim = &self.claims[claim];
                 let (lock, token) = (
@@ -253,7 +255,8 @@ impl Deployment {
     }
 
     async fn vote(&self, pod: usize, approves: bool) -> Result<String, ClaimError> {
-        let pending = self.pods[pod].consents().await?;
+        let pending = self.pods[pod].consents(Consistency::Linearizable);
+        let pending = pending.await?.value;
         let Some(first) = pending.iter().min_by_key(|it| &it.take.acquire.info.owner) else {
             return Ok("nothing to decide".to_owned());
         };

@@ -1,0 +1,224 @@
+//! Compares this sidecar's claims with the list that the cluster sends when a stream attaches.
+
+use std::collections::BTreeMap;
+
+use super::local_locks::bare_return;
+use crate::claim_state::end_cause;
+use crate::claims::claim::{Claim, ClaimPhase};
+use crate::claims::parts::placement::Placement;
+use crate::ids::{ClaimKey, LocalLockId};
+use crate::lock_manager::step::Step;
+use crate::recovery::record::LatestTokens;
+use crate::recovery::resume::InheritedState;
+use crate::session::operation_queue::RequestTarget;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_table::claim::EndCause;
+use sidelock_table::id::{Revision, Seq};
+use sidelock_table::reply::Grant;
+use sidelock_table::views::session_snapshot::{ClaimSnapshot, SessionSnapshot};
+
+impl Step<'_> {
+    /// The session continues on a new stream. Events may have been lost in between.
+    pub fn reconcile_claims(&mut self, snapshot: &SessionSnapshot) {
+        for (seq, key) in self.claims.keys_by_seq() {
+            // The sidecar's data about the claim may be newer than the list.
+            let is_older =
+                |claim: &Claim| claim.placement.revision() < snapshot.revision.max(Revision(1));
+            if !self.claims.is(key, is_older) {
+                continue;
+            }
+            self.claims.set_revision(key, snapshot.revision);
+            match find_listed(snapshot, seq) {
+                Some(listed) => self.apply_listed_claim(key, listed),
+                // The cluster has not applied the request yet. It is sent again.
+                None if seq > snapshot.last_seq => {}
+                None => self.handle_missing_claim(key),
+            }
+        }
+        let locks = self.delegations.iter();
+        let locks = locks.filter_map(|(id, lock)| Some((id, lock.seq()?)));
+        for (lock, seq) in locks.collect::<Vec<_>>() {
+            self.reconcile_local_lock(lock, seq, snapshot);
+        }
+        for listed in &snapshot.claims {
+            let seq = listed.claim.seq;
+            let is_known = self.claims.key_by_seq(seq).is_some()
+                || self.delegations.find_by_seq(seq).is_some();
+            if !is_known {
+                self.abandon_grant(seq);
+            }
+        }
+    }
+
+    fn apply_listed_claim(&mut self, key: ClaimKey, listed: &ClaimSnapshot) {
+        if !listed.tokens.is_empty() {
+            self.handle_grant(key, listed.tokens.clone());
+        }
+        if listed.break_requested {
+            self.handle_break_request(key);
+        }
+    }
+
+    /// The cluster does not know a claim any more.
+    pub fn handle_missing_claim(&mut self, key: ClaimKey) {
+        if self.claims.is(key, |it| it.is_withdrawing()) {
+            return self.finish_withdrawal(key);
+        }
+        match self.claims.get(key).map(|claim| &claim.phase) {
+            // The stored reply is still to come, and contains how the claim has ended.
+            Some(ClaimPhase::Requested) => {
+                self.claims.change_placement(key, Placement::mark_missing)
+            }
+            Some(ClaimPhase::Queued(_)) => {
+                self.handle_ended_by_cluster(key, EndCause::Deadlock, &[]);
+            }
+            Some(ClaimPhase::Withheld { .. } | ClaimPhase::Held { .. }) => {
+                self.handle_ended_by_cluster(key, EndCause::Broken, &[]);
+            }
+            Some(ClaimPhase::Ended(_)) | None => {}
+        }
+    }
+
+    fn reconcile_local_lock(&mut self, lock: LocalLockId, seq: Seq, snapshot: &SessionSnapshot) {
+        let Some(listed) = find_listed(snapshot, seq) else {
+            // If the cluster has not applied the request yet, it is sent again.
+            if seq <= snapshot.last_seq {
+                for key in self.delegations.handle_missing(lock) {
+                    self.claims.unplace(key);
+                    self.handle_ended_by_cluster(key, EndCause::Broken, &[]);
+                }
+            }
+            return;
+        };
+        if !listed.tokens.is_empty() {
+            let block = listed.delegation.as_ref().map(|it| it.block);
+            let grant = Grant {
+                claim: listed.claim,
+                revision: snapshot.revision,
+                tokens: listed.tokens.clone(),
+            };
+            self.handle_lock_grant(lock, grant, block);
+        }
+        if let Some(delegation) = listed.delegation.as_ref().filter(|it| it.recalled) {
+            self.handle_recall(lock, delegation.usage_requested, None);
+        }
+        if listed.break_requested {
+            self.handle_lock_break_request(lock);
+        }
+    }
+
+    /// This process has taken over the session of an earlier one. Claims that held under a delegation continue as plain
+    /// claims with the same tokens, and all delegations go back, so the file needs no recalls or queues. A claim that the
+    /// cluster lacks is lost, or requested again if it only waited.
+    pub fn reconcile_inherited(&mut self, snapshot: &SessionSnapshot, inherited: &InheritedState) {
+        self.session.start_numbering(snapshot.last_seq);
+        let mut holders: BTreeMap<Seq, Vec<ClaimKey>> = BTreeMap::new();
+        for key in self.claims.keys_where(|claim| !claim.is_durable()) {
+            self.claims.set_revision(key, snapshot.revision);
+            if let Some(delegation) = self.reconcile_inherited_claim(key, snapshot) {
+                holders.entry(delegation).or_default().push(key);
+            }
+        }
+        for listed in &snapshot.claims {
+            let seq = listed.claim.seq;
+            if listed.delegation.is_some() {
+                let latest = inherited.latest_tokens.get(&seq).copied();
+                let keys = holders.remove(&seq).unwrap_or_default();
+                self.return_inherited_delegation(seq, latest.unwrap_or_default(), &keys);
+            } else {
+                self.end_inherited_claim(seq);
+            }
+        }
+    }
+
+    /// Returns the delegation under which an inherited claim holds, if there is one.
+    fn reconcile_inherited_claim(
+        &mut self,
+        key: ClaimKey,
+        snapshot: &SessionSnapshot,
+    ) -> Option<Seq> {
+        let claim = self.claims.get(key)?;
+        let seq = claim.seq();
+        let delegation = claim.placement.delegation().filter(|delegation| {
+            find_listed(snapshot, *delegation).is_some_and(|listed| listed.delegation.is_some())
+        });
+        if let Some(listed) = seq.and_then(|seq| find_listed(snapshot, seq)) {
+            self.apply_listed_claim(key, listed);
+            // The claim was named in the request for the lock, which was then delegated.
+            listed.delegation.as_ref()?;
+            self.claims.withdraw_request(key);
+            return seq;
+        }
+        if seq.is_some() {
+            // The number goes to another operation now. So the state directory must not have it for this claim.
+            self.claims.withdraw_request(key);
+            if saves_new_numbers() {
+                self.claims.mark_unsaved(key);
+            }
+        }
+        match &self.claims.get(key)?.phase {
+            ClaimPhase::Held { .. } if delegation.is_some() => return delegation,
+            ClaimPhase::Held { .. } => self.handle_missing_claim(key),
+            // The claim has lost its place in the queue, but the app was promised that it waits.
+            ClaimPhase::Requested | ClaimPhase::Queued(_) | ClaimPhase::Withheld { .. } => {
+                self.claims.restart_request(key);
+                self.session
+                    .push_request(self.now, RequestTarget::Claim(key));
+            }
+            ClaimPhase::Ended(_) => self.claims.reschedule_release(key, None),
+        }
+        None
+    }
+
+    /// Returns a delegation of the earlier process. The claims that hold under it keep the lock.
+    fn return_inherited_delegation(
+        &mut self,
+        delegation: Seq,
+        mut latest: LatestTokens,
+        keys: &[ClaimKey],
+    ) {
+        let retained = keys.iter().filter(|_| retains_inherited_claims());
+        let retained = retained.filter_map(|key| {
+            let claim = self.claims.get(*key)?;
+            let (ClaimPhase::Held { tokens, .. } | ClaimPhase::Withheld { tokens }, [lock]) =
+                (&claim.phase, claim.request.locks.as_slice())
+            else {
+                return None;
+            };
+            let token = *tokens.first()?;
+            latest.record(token, lock.mode);
+            Some((*key, lock.mode, token))
+        });
+        let holders = retained.collect();
+        self.return_with_holders(bare_return(delegation, latest), holders);
+    }
+
+    /// Releases a claim of the earlier process, if it has ended or if this process does not know it.
+    fn end_inherited_claim(&mut self, seq: Seq) {
+        let key = self.claims.key_by_seq(seq);
+        let Some(claim) = key.and_then(|key| self.claims.get(key)) else {
+            return self.abandon_grant(seq);
+        };
+        if let Some(key) = key.filter(|_| claim.is_in_min_hold()) {
+            self.send_min_hold(key, seq);
+        } else if let ClaimPhase::Ended(outcome) = &claim.phase {
+            let cause = outcome.reason.map_or(EndCause::Released, end_cause);
+            let waited = claim.waited.unwrap_or_default();
+            self.send_release(seq, cause, waited, std::time::Duration::ZERO);
+        }
+    }
+}
+
+fn find_listed(snapshot: &SessionSnapshot, seq: Seq) -> Option<&ClaimSnapshot> {
+    let claims = &snapshot.claims;
+    let index = claims.binary_search_by_key(&seq, |listed| listed.claim.seq);
+    Some(&claims[index.ok()?])
+}
+
+fn retains_inherited_claims() -> bool {
+    !mutants::is_active(Mutant::TakeoverFreesHeld)
+}
+
+fn saves_new_numbers() -> bool {
+    !mutants::is_active(Mutant::OldNumbersSaved)
+}

@@ -103,26 +103,18 @@ impl Policies {
     }
 
     /// Tells somebody who waits for a lock what it is for, and whom to ask.
-    pub fn add_note(&self, error: ClaimError, name_prefix: &NamePrefix) -> ClaimError {
+    pub fn add_note(&self, mut error: ClaimError, name_prefix: &NamePrefix) -> ClaimError {
         let note = |name: &LockName| {
             let (policies, name) = (self.all()?, name_prefix.add(name).ok()?);
             let (prefix, policy) = longest_prefix(&policies, name.as_str())?;
             note_of(prefix, policy)
         };
-        match error {
-            ClaimError::Held(mut contention) => {
-                contention.policy = note(&contention.lock);
-                ClaimError::Held(contention)
-            }
-            ClaimError::WaitTimeout {
-                waited,
-                mut contention,
-            } => {
-                contention.policy = note(&contention.lock);
-                ClaimError::WaitTimeout { waited, contention }
-            }
-            other => other,
+        if let ClaimError::Held(contention) | ClaimError::WaitTimeout { contention, .. } =
+            &mut error
+        {
+            contention.policy = note(&contention.lock);
         }
+        error
     }
 }
 

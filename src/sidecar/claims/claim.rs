@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::long_queues::QueueReport;
 use super::parts::bindings::Bindings;
 use super::parts::callers::Callers;
 use super::parts::delivery::Delivery;
@@ -15,7 +14,7 @@ use crate::service::{
     ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
 };
 use sidelock_platform::clock::Instant;
-use sidelock_table::claim::{ClaimInfo, Mode};
+use sidelock_table::claim::{ClaimInfo, ClaimSummary, Mode};
 use sidelock_table::command::{Acquire, RetainedClaim};
 use sidelock_table::duration::millis;
 use sidelock_table::id::{ClaimId, OwnerId, Seq, Token};
@@ -105,6 +104,22 @@ pub enum ClaimPhase {
     },
     /// Ended, and remembered for a while.
     Ended(ClaimOutcome),
+}
+
+/// The cluster's last report about a queue.
+#[derive(Debug, Clone, Default)]
+pub struct QueueReport {
+    pub claims_ahead: u32,
+    pub blocked_by: Option<Box<ClaimSummary>>,
+}
+
+impl QueueReport {
+    pub fn new(claims_ahead: u32, blocked_by: Option<Box<ClaimSummary>>) -> Self {
+        Self {
+            claims_ahead,
+            blocked_by,
+        }
+    }
 }
 
 /// How a claim ended.

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claim::{Claim, ClaimOutcome, ClaimPhase, end_event_kind};
+use super::claim::{Claim, ClaimOutcome, ClaimPhase, QueueReport, end_event_kind};
 use super::endings::{EndTerms, Ending};
-use super::long_queues::QueueReport;
 use super::parts::lease::ClaimLease;
 use super::parts::placement::{Place, Placement};
 use super::store::Claims;

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::claim::{Claim, QueueReport};
 use crate::ids::ClaimKey;
 use crate::service::ClaimRequest;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::claim::ClaimSummary;
 use sidelock_table::id::LockName;
 
 /// Shorter queues are not followed.
@@ -38,22 +38,6 @@ const GIVE_UPS_MIN: u32 = 4;
 const PATIENCE_MAX: Duration = Duration::from_secs(5);
 /// Clients state the rest of their wait, so equal waits differ a little.
 const WAIT_TOLERANCE: Duration = Duration::from_millis(10);
-
-/// The cluster's last report about a queue.
-#[derive(Debug, Clone, Default)]
-pub struct QueueReport {
-    pub claims_ahead: u32,
-    pub blocked_by: Option<Box<ClaimSummary>>,
-}
-
-impl QueueReport {
-    pub fn new(claims_ahead: u32, blocked_by: Option<Box<ClaimSummary>>) -> Self {
-        Self {
-            claims_ahead,
-            blocked_by,
-        }
-    }
-}
 
 #[derive(Debug)]
 pub enum Admission {
@@ -143,14 +127,9 @@ impl LongQueues {
     }
 
     /// Returns when to ask again if a deferred claim may not join yet. `None` lets the claim join, and may use up credit.
-    pub fn postpone_join(
-        &mut self,
-        now: Instant,
-        key: ClaimKey,
-        request: &ClaimRequest,
-        requested_at: Instant,
-    ) -> Option<Instant> {
-        self.find_map(request, |queue| {
+    pub fn postpone_join(&mut self, now: Instant, key: ClaimKey, claim: &Claim) -> Option<Instant> {
+        let requested_at = claim.requested_at;
+        self.find_map(&claim.request, |queue| {
             let must_wait = queue.deferred.contains(&(requested_at, key))
                 && !queue.admit_outlasting(now, key, requested_at)
                 && !mutants::is_active(Mutant::OutlastingWaitersFlood);
@@ -159,14 +138,9 @@ impl LongQueues {
     }
 
     /// A claim that may have been deferred joins the queue.
-    pub fn record_join(
-        &mut self,
-        now: Instant,
-        key: ClaimKey,
-        request: &ClaimRequest,
-        requested_at: Instant,
-    ) {
-        self.find_map(request, |queue| {
+    pub fn record_join(&mut self, now: Instant, key: ClaimKey, claim: &Claim) {
+        let requested_at = claim.requested_at;
+        self.find_map(&claim.request, |queue| {
             queue.record_join(now, key, requested_at).then_some(())
         });
     }
@@ -176,9 +150,10 @@ impl LongQueues {
         &mut self,
         now: Instant,
         key: ClaimKey,
-        request: &ClaimRequest,
-        (requested_at, outcome): (Instant, WaitOutcome),
+        claim: &Claim,
+        outcome: WaitOutcome,
     ) -> Vec<ClaimKey> {
+        let (request, requested_at) = (&claim.request, claim.requested_at);
         let successors = self.find_map(request, |queue| {
             let waited = match queue.joined.remove(&key) {
                 Some(since) => Some(now.since(since).min(request.wait)),

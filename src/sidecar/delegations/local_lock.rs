@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::wait_queue::{LocalWaiter, WaitQueue};
 use crate::ids::ClaimKey;
+use crate::recovery::record::LatestTokens;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, EndCause, Mode};
@@ -92,10 +93,7 @@ pub struct Delegation {
     pub is_recalled: bool,
     /// Whether the cluster has requested a report if the lock is in use.
     pub usage_requested: bool,
-    /// The latest token used.
-    pub newest_token: Option<Token>,
-    /// The latest token used by an exclusive claim.
-    pub newest_exclusive_token: Option<Token>,
+    pub latest_tokens: LatestTokens,
     /// Claims that were granted without a request to the cluster.
     pub local_grants: u64,
     /// The latest claims that have held under the delegation and ended.
@@ -167,8 +165,7 @@ impl Delegation {
             refill_size,
             is_recalled: request.early_recall.is_some(),
             usage_requested: request.early_recall == Some(true),
-            newest_token: None,
-            newest_exclusive_token: None,
+            latest_tokens: LatestTokens::default(),
             local_grants: 0,
             ended_claims: VecDeque::new(),
         }
@@ -203,10 +200,7 @@ impl Delegation {
             }
         };
         self.local_grants += u64::from(without_request);
-        self.newest_token = self.newest_token.max(Some(token));
-        if mode == Mode::Exclusive {
-            self.newest_exclusive_token = self.newest_exclusive_token.max(Some(token));
-        }
+        self.latest_tokens.record(token, mode);
         Some((token, without_request))
     }
 }

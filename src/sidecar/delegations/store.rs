@@ -109,25 +109,20 @@ impl Delegations {
         self.local_grant_count
     }
 
-    /// The mode in which a claim waits for its lock here. `None` if the claim must go to the cluster by name: claims
-    /// over several locks, with a value or a minimum hold time, and claims of owners that have another claim.
-    pub fn local_grant_mode(
-        &self,
-        now: Instant,
-        request: &ClaimRequest,
-        owner_has_claims: bool,
-    ) -> Option<Mode> {
+    /// Whether a claim waits for its lock here. Durable claims go to the cluster by name, as do claims over several locks, with a
+    /// value or with a minimum hold time.
+    pub fn is_local(&self, now: Instant, request: &ClaimRequest) -> bool {
         let [wanted] = request.locks.as_slice() else {
-            return None;
+            return false;
         };
         let is_plain = request.value.is_none() && request.min_hold.is_zero();
-        if !self.retention_policy.is_enabled() || !is_plain || owner_has_claims {
-            return None;
+        if !self.retention_policy.is_enabled() || !is_plain || request.is_durable {
+            return false;
         }
         let existing = self.find(&wanted.name);
         let wants_permits = matches!(wanted.mode, Mode::Semaphore { .. });
         if existing.is_some_and(|lock| lock.is_semaphore() != wants_permits) {
-            return None;
+            return false;
         }
         // Only the cluster can tell whether a queue near its limit is full.
         let waiters_max = request
@@ -139,7 +134,7 @@ impl Delegations {
                     .is_none_or(|max| lock.is_free_for(wanted.mode) || lock.has_fewer_waiters(max))
         };
         if !wants_permits && !existing.is_none_or(can_join) {
-            return None;
+            return false;
         }
         let policy = &self.retention_policy;
         // Permits that claims wait for would be recalled at once, and each request would lengthen the search in `lock_for`.
@@ -150,12 +145,11 @@ impl Delegations {
                 .find_all(&wanted.name)
                 .filter_map(|id| self.get(id))
                 .any(is_queued);
-        let is_local = (policy.should_retain(&wanted.name, now) && !is_exhausted)
+        (policy.should_retain(&wanted.name, now) && !is_exhausted)
             || match wanted.mode {
                 Mode::Semaphore { .. } => self.lock_for(wanted).is_some(),
                 Mode::Exclusive | Mode::Shared => existing.is_some(),
-            };
-        is_local.then_some(wanted.mode)
+            }
     }
 
     /// Whether a claim on this lock causes a request to the cluster.
@@ -272,14 +266,9 @@ impl Delegations {
                 .record_recall(&name, delegation.local_grants, now);
         }
         Some(DelegationReturn {
-            delegation: delegation.seq,
-            newest_token: delegation.newest_token,
-            newest_exclusive_token: delegation.newest_exclusive_token,
             grant_count: delegation.local_grants,
-            retained: Vec::new(),
             ended: std::mem::take(&mut delegation.ended_claims).into(),
-            has_more: false,
-            sent_at_ms: 0,
+            ..delegation.latest_tokens.into_return(delegation.seq)
         })
     }
 

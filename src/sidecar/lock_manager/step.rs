@@ -17,9 +17,12 @@ use crate::reads::pending::PendingReads;
 use crate::recovery::resume::Recovery;
 use crate::service::{ClaimError, ClaimView};
 use crate::session::cluster_session::ClusterSession;
+use crate::session::operation_queue::OperationPurpose;
 use crate::telemetry_event::TelemetryLog;
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_table::command::Operation;
+use sidelock_table::id::Seq;
 use sidelock_wire::queries::NamePrefix;
 
 /// The parts of the lock manager while it handles one call of an app, one message of a node or one timer.
@@ -61,6 +64,11 @@ impl Drop for Step<'_> {
 }
 
 impl Step<'_> {
+    /// Numbers an operation of the session, and sends it with the next frame.
+    pub fn send(&mut self, operation: Operation, purpose: OperationPurpose) -> Seq {
+        self.session.push(self.now, operation, purpose)
+    }
+
     pub fn claim_view(&self, claim: &Claim) -> ClaimView {
         claim_view(self.now, claim, self.session, self.promises)
     }

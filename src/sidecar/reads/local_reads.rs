@@ -53,7 +53,7 @@ impl LocalReads<'_> {
                 AnyOutput::new::<VerifyToken>(TokenStatus {
                     is_current: is_held.then_some(true)?,
                     is_held,
-                    newest_token: delegation.newest_token,
+                    newest_token: delegation.latest_tokens.any,
                 })
             }
             None => AnyOutput::new::<GetLock>(self.delegated_lock_view(name, lock, delegation)),

@@ -1,8 +1,7 @@
 //! The record of a claim in the state directory, and the claim that a later process makes of it.
 
 use super::record::{SavedClaim, SavedPhase};
-use crate::claims::claim::{Claim, ClaimEventLog, ClaimPhase};
-use crate::claims::long_queues::QueueReport;
+use crate::claims::claim::{Claim, ClaimEventLog, ClaimPhase, QueueReport};
 use crate::claims::parts::lease::ClaimLease;
 use crate::claims::parts::placement::Placement;
 use crate::service::ClaimEventKind;

@@ -12,6 +12,7 @@ use sidelock_config::limits::SESSION_TTL_MAX;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::Mode;
+use sidelock_table::command::DelegationReturn;
 use sidelock_table::id::{ClaimId, Generation, Seq, SessionId, SessionKey, Token};
 
 /// The data with which a process attaches to the session of an earlier one.
@@ -116,6 +117,20 @@ pub struct SavedState {
 }
 
 impl LatestTokens {
+    /// The return of the delegation under which these tokens were used, without any claims.
+    pub fn into_return(self, delegation: Seq) -> DelegationReturn {
+        DelegationReturn {
+            delegation,
+            newest_token: self.any,
+            newest_exclusive_token: self.exclusive,
+            grant_count: 0,
+            retained: Vec::new(),
+            ended: Vec::new(),
+            has_more: false,
+            sent_at_ms: 0,
+        }
+    }
+
     /// A token was used by a claim in this mode.
     pub fn record(&mut self, token: Token, mode: Mode) {
         self.any = self.any.max(Some(token));

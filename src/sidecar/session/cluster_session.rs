@@ -338,13 +338,7 @@ impl ClusterSession {
         stream: StreamRef,
         snapshot: &SessionSnapshot,
     ) -> Option<AttachOutcome> {
-        self.lease.handle_attached(
-            now,
-            stream,
-            snapshot.session,
-            snapshot.generation,
-            snapshot.last_renewal,
-        )
+        self.lease.handle_attached(now, stream, snapshot)
     }
 
     /// A node has answered a renewal.

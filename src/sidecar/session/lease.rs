@@ -13,6 +13,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::command::{OpenSession, Renewal};
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{Generation, RenewalNumber, SessionId, SessionKey};
+use sidelock_table::views::session_snapshot::SessionSnapshot;
 
 /// With more unanswered renewals than this, the acknowledgement of the oldest one does not count any more.
 const UNANSWERED_RENEWALS_MAX: usize = 64;
@@ -226,17 +227,16 @@ impl SessionLease {
         &mut self,
         now: Instant,
         stream: StreamRef,
-        id: SessionId,
-        generation: Generation,
-        last: RenewalNumber,
+        snapshot: &SessionSnapshot,
     ) -> Option<AttachOutcome> {
+        let (id, last) = (snapshot.session, snapshot.last_renewal);
         if !self.is_opening_on(stream) && !self.is_attached_to(stream) {
             return None;
         }
         self.binding = StreamBinding::Attached(stream);
         let before = self.id.replace(id);
         self.was_opened = true;
-        self.generation = generation;
+        self.generation = snapshot.generation;
         let outcome = match before {
             None => AttachOutcome::Opened,
             Some(before) if before == id => AttachOutcome::Resumed,

@@ -31,8 +31,8 @@ const CLAIM_INFO_BYTES_MAX: usize = 2 * CLAIM_ID_BYTES_MAX + ClaimInfo::DETAIL_B
 /// The purpose of an operation. It decides how the reply is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperationPurpose {
-    /// Requests a claim.
-    Acquire(ClaimKey),
+    /// Requests a claim, or a lock as a delegation if possible.
+    Request(RequestTarget),
     /// Releases or cancels the claim with this number.
     Release(Seq),
     /// Withdraws the claim, which has this number, unless it is granted.
@@ -41,10 +41,6 @@ pub enum OperationPurpose {
     KeepMinHold(Seq),
     /// Publishes the value of a claim for this caller.
     PublishValue(ClaimKey, CallerId),
-    /// Publishes the value of a claim that was just granted.
-    PublishInitialValue,
-    /// Requests a lock, as a delegation if possible.
-    Delegate(LocalLockId),
     /// Returns a delegation. This many claims keep the lock; they get the number of the operation and the next ones.
     ReturnDelegation(u32),
     /// Requests more tokens for a delegation.
@@ -53,6 +49,15 @@ pub enum OperationPurpose {
     Notify,
     /// Closes the session.
     CloseSession(CallerId),
+}
+
+impl OperationPurpose {
+    fn target(self) -> Option<RequestTarget> {
+        match self {
+            Self::Request(target) => Some(target),
+            _ => None,
+        }
+    }
 }
 
 /// The purpose of a request.
@@ -200,9 +205,9 @@ impl OperationQueue {
             return;
         };
         if let Some((_, since)) = self.unsent_requests.remove(place)
-            && let Some(asking) = build(self.next_seq)
+            && let Some(request) = build(self.next_seq)
         {
-            self.push_pending_request(target, asking, since);
+            self.push_pending(request, OperationPurpose::Request(target), Some(since));
         }
     }
 
@@ -279,31 +284,14 @@ impl OperationQueue {
 
     /// Claims whose request waits to be sent or answered.
     pub fn claims_awaiting_reply(&self) -> Vec<ClaimKey> {
-        let sent = self
-            .pending
-            .iter()
-            .filter_map(|queued| match queued.purpose {
-                OperationPurpose::Acquire(key) if !queued.is_answered => Some(key),
-                OperationPurpose::Acquire(_)
-                | OperationPurpose::Release(_)
-                | OperationPurpose::Withdraw(..)
-                | OperationPurpose::KeepMinHold(_)
-                | OperationPurpose::PublishValue(..)
-                | OperationPurpose::PublishInitialValue
-                | OperationPurpose::Delegate(_)
-                | OperationPurpose::ReturnDelegation(_)
-                | OperationPurpose::RefillTokens(_)
-                | OperationPurpose::Notify
-                | OperationPurpose::CloseSession(_) => None,
-            });
-        let unsent = self
-            .unsent_requests
-            .iter()
-            .filter_map(|(target, _)| match target {
-                RequestTarget::Claim(key) => Some(*key),
-                RequestTarget::LocalLock(_) => None,
-            });
-        sent.chain(unsent).collect()
+        let sent = self.pending.iter().filter(|queued| !queued.is_answered);
+        let sent = sent.filter_map(|queued| queued.purpose.target());
+        let targets = sent.chain(self.unsent_requests.iter().map(|(target, _)| *target));
+        let claims = targets.filter_map(|target| match target {
+            RequestTarget::Claim(key) => Some(key),
+            RequestTarget::LocalLock(_) => None,
+        });
+        claims.collect()
     }
 
     /// Removes the requests that are not sent yet, because their claims were refused.
@@ -319,12 +307,7 @@ impl OperationQueue {
         generation: Generation,
         mut build: impl FnMut(RequestTarget, Seq) -> Option<TracedOperation>,
     ) -> (Vec<SequencedOperation>, Vec<(Seq, Arc<str>)>) {
-        let acked = Seq(self
-            .pending
-            .front()
-            .map_or(self.next_seq, |queued| queued.seq)
-            .0
-            - 1);
+        let acked = Seq(self.first_unanswered().0 - 1);
         let (mut operations, mut traces) = (Vec::new(), Vec::new());
         let mut bytes = 0;
         while operations.len() < FRAME_OPERATIONS_MAX && bytes < FRAME_FULL_BYTES {
@@ -372,10 +355,7 @@ impl OperationQueue {
             let under_way = self.open_requests();
             self.concurrency_limit.record_reply(now, since, under_way);
         }
-        if matches!(
-            purpose,
-            OperationPurpose::Acquire(_) | OperationPurpose::Delegate(_)
-        ) {
+        if purpose.target().is_some() {
             self.requests_in_flight -= 1;
         }
         while self
@@ -436,11 +416,7 @@ impl OperationQueue {
             .into_iter()
             .filter(|queued| !queued.is_answered)
         {
-            let target = match queued.purpose {
-                OperationPurpose::Acquire(key) => Some(RequestTarget::Claim(key)),
-                OperationPurpose::Delegate(id) => Some(RequestTarget::LocalLock(id)),
-                _ => None,
-            };
+            let target = queued.purpose.target();
             match target.zip(queued.requested_at).filter(|_| !queued.was_sent) {
                 Some((target, since)) => {
                     before.unsent_requests.push_back((target, since));
@@ -471,26 +447,12 @@ impl OperationQueue {
         build: &mut impl FnMut(RequestTarget, Seq) -> Option<TracedOperation>,
     ) -> bool {
         while let Some((target, since)) = self.unsent_requests.pop_front() {
-            if let Some(asking) = build(target, self.next_seq) {
-                self.push_pending_request(target, asking, since);
+            if let Some(request) = build(target, self.next_seq) {
+                self.push_pending(request, OperationPurpose::Request(target), Some(since));
                 return true;
             }
         }
         false
-    }
-
-    fn push_pending_request(
-        &mut self,
-        target: RequestTarget,
-        asking: TracedOperation,
-        since: Instant,
-    ) {
-        self.requests_in_flight += 1;
-        let purpose = match target {
-            RequestTarget::Claim(key) => OperationPurpose::Acquire(key),
-            RequestTarget::LocalLock(id) => OperationPurpose::Delegate(id),
-        };
-        self.push_pending(asking, purpose, Some(since));
     }
 
     fn push_pending(
@@ -499,6 +461,7 @@ impl OperationQueue {
         purpose: OperationPurpose,
         since: Option<Instant>,
     ) {
+        self.requests_in_flight += usize::from(purpose.target().is_some());
         self.pending.push_back(QueuedOperation {
             seq: self.next_seq,
             operation,

@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use super::dispatch::RETRY_INTERVAL;
-use crate::claims::claim::{Claim, ClaimPhase};
+use crate::claims::claim::{Claim, ClaimPhase, QueueReport};
 use crate::claims::endings::{Ending, state_after};
-use crate::claims::long_queues::QueueReport;
 use crate::claims::parts::lease::ClusterLease;
 use crate::claims::parts::withdrawal::Withdrawal;
 use crate::claims::reports::is_cancelled;

@@ -5,7 +5,7 @@ use crate::cluster_client::cluster_identity::ClusterLineage;
 use crate::ids::ClaimKey;
 use crate::lock_manager::state::{LockManager, LockManagerConfig};
 use crate::recovery::claim_record::{load_claim, save_claim};
-use crate::recovery::record::{LatestTokens, SavedClaim, SavedPhase, SavedRecord, SavedState};
+use crate::recovery::record::{SavedClaim, SavedPhase, SavedRecord, SavedState};
 use crate::recovery::resume::InheritedState;
 use crate::recovery::snapshot_draft::SnapshotSource;
 use sidelock_platform::clock::Instant;
@@ -92,13 +92,8 @@ impl SnapshotSource for LockManager {
     fn head_records(&self, now: Instant) -> impl Iterator<Item = SavedRecord> {
         let delegations = self.delegations.iter();
         let delegations = delegations.filter_map(|(_, lock)| lock.delegation());
-        let latest_tokens = delegations.map(|delegation| {
-            let tokens = LatestTokens {
-                any: delegation.newest_token,
-                exclusive: delegation.newest_exclusive_token,
-            };
-            SavedRecord::LatestTokens(delegation.seq, tokens)
-        });
+        let latest_tokens =
+            delegations.map(|it| SavedRecord::LatestTokens(it.seq, it.latest_tokens));
         let mut bytes_left = ENDED_CLAIMS_BYTES_MAX;
         let ended = self.claims.latest_tombstones(now);
         let ended = ended

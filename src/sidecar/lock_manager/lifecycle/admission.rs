@@ -45,11 +45,7 @@ impl Step<'_> {
             request.owner = None;
         }
         let owner_has_claims = self.claims.owner_has_claims(&request);
-        let is_local = !request.is_durable
-            && self
-                .delegations
-                .local_grant_mode(self.now, &request, owner_has_claims)
-                .is_some();
+        let is_local = !owner_has_claims && self.delegations.is_local(self.now, &request);
         if is_local && self.delegations.is_queue_full(&request.locks[0]) {
             return Err(ClaimError::QueueFull {
                 lock: request.locks[0].name.clone(),

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use crate::claims::claim::Claim;
-use crate::claims::long_queues::{Admission, QueueReport, WaitOutcome};
+use crate::claims::claim::{Claim, QueueReport};
+use crate::claims::long_queues::{Admission, WaitOutcome};
 use crate::claims::parts::withdrawal::Withdrawal;
 use crate::claims::reports::is_cancelled;
 use crate::durable::calls::CallResult;
@@ -58,11 +58,8 @@ impl Step<'_> {
 
     /// Requests a deferred claim whose timer has fired, or sets the timer again if too many claims are joining.
     pub fn join_in_turn(&mut self, key: ClaimKey) {
-        let later = self.claims.get(key).and_then(|claim| {
-            self.long_queues
-                .postpone_join(self.now, key, &claim.request, claim.requested_at)
-        });
-        match later {
+        let claim = self.claims.get(key);
+        match claim.and_then(|claim| self.long_queues.postpone_join(self.now, key, claim)) {
             Some(at) => self.claims.set_withdrawal(key, Withdrawal::Deferred(at)),
             None => self.join_queue(key),
         }
@@ -71,8 +68,7 @@ impl Step<'_> {
     /// Requests a claim that waits outside of the cluster's queue.
     pub fn join_queue(&mut self, key: ClaimKey) {
         if let Some(claim) = self.claims.get(key) {
-            self.long_queues
-                .record_join(self.now, key, &claim.request, claim.requested_at);
+            self.long_queues.record_join(self.now, key, claim);
         }
         self.claims.restart_request(key);
         self.request_claim(key);
@@ -81,12 +77,8 @@ impl Step<'_> {
     /// A claim has stopped waiting. Deferred claims may take its place.
     pub fn record_wait_outcome(&mut self, key: ClaimKey, how: WaitOutcome) {
         if let Some(claim) = self.claims.get(key) {
-            let (request, outcome) = (&claim.request, (claim.requested_at, how));
             // Their timers request them, because a request that fails at once would end a wait again.
-            for successor in self
-                .long_queues
-                .record_outcome(self.now, key, request, outcome)
-            {
+            for successor in self.long_queues.record_outcome(self.now, key, claim, how) {
                 self.claims
                     .set_withdrawal(successor, Withdrawal::Deferred(self.now));
             }

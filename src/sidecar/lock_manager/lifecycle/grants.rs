@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::claims::claim::{Claim, ClaimPhase};
-use crate::claims::long_queues::{QueueReport, WaitOutcome};
+use crate::claims::claim::{Claim, ClaimPhase, QueueReport};
+use crate::claims::long_queues::WaitOutcome;
 use crate::claims::parts::callers::Callers;
 use crate::ids::{CallerId, ClaimKey};
 use crate::lock_manager::responses::{CallerResponse, ClaimResult};
@@ -87,7 +87,7 @@ impl Step<'_> {
         self.respond_to_claim_callers(key, &Ok(granted));
         if let Some(value) = value {
             self.hand_over_claim(key);
-            self.publish_value(key, value, OperationPurpose::PublishInitialValue);
+            self.publish_value(key, value, OperationPurpose::Notify);
         }
     }
 
@@ -141,7 +141,7 @@ impl Step<'_> {
     fn publish_value(&mut self, key: ClaimKey, value: Arc<str>, purpose: OperationPurpose) {
         if let Some(claim) = self.claims.get(key).and_then(Claim::seq) {
             let operation = Operation::SetValue { claim, value };
-            self.session.push(self.now, operation, purpose);
+            self.send(operation, purpose);
         }
     }
 

@@ -89,9 +89,7 @@ impl Step<'_> {
             metadata: BTreeMap::new(),
             value: None,
         });
-        let seq = self
-            .session
-            .push(self.now, operation, OperationPurpose::Notify);
+        let seq = self.send(operation, OperationPurpose::Notify);
         self.abandon_grant(seq);
         // An app that reads the deadlocks after its error must find this one.
         self.session.hold_queries_after(self.responses.new_caller());

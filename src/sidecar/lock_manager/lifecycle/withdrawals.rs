@@ -44,8 +44,7 @@ impl Step<'_> {
             claim: seq,
             waited_ms: millis(end.since(claim.requested_at)),
         };
-        self.session
-            .push(self.now, operation, OperationPurpose::Withdraw(key, seq));
+        self.send(operation, OperationPurpose::Withdraw(key, seq));
         Some(Withdrawal::Sent(end))
     }
 

@@ -1,7 +1,6 @@
 //! Carries out the actions that follow from a change of a lock at this sidecar: grants, requests, returns.
 
-use crate::claims::claim::Claim;
-use crate::claims::long_queues::QueueReport;
+use crate::claims::claim::{Claim, QueueReport};
 use crate::claims::store::Claims;
 use crate::delegations::local_lock::LocalLock;
 use crate::delegations::next_action::{Blocker, LockAction, NewWaiter};
@@ -45,14 +44,12 @@ impl Step<'_> {
                     delegation,
                     block_size,
                 };
-                self.session
-                    .push(self.now, operation, OperationPurpose::RefillTokens(lock));
+                self.send(operation, OperationPurpose::RefillTokens(lock));
             }
             LockAction::ReportInUse { delegation, holder } => {
                 if let Some(info) = self.claims.get(holder).map(Claim::info) {
                     let operation = Operation::ReportInUse { delegation, info };
-                    self.session
-                        .push(self.now, operation, OperationPurpose::Notify);
+                    self.send(operation, OperationPurpose::Notify);
                 }
             }
         }
@@ -221,26 +218,12 @@ impl Step<'_> {
         let mode = claim.request.locks[0].mode;
         let mut latest = LatestTokens::default();
         latest.record(token, mode);
-        let mut back = bare_return(delegation, latest);
+        let mut back = latest.into_return(delegation);
         back.retained.push(claim.to_retained(self.now, mode, token));
         let operation = Operation::ReturnDelegation(back);
         let purpose = OperationPurpose::ReturnDelegation(1);
-        let seq = self.session.push(self.now, operation, purpose);
+        let seq = self.send(operation, purpose);
         self.claims.renumber(key, delegation, seq);
-    }
-}
-
-/// The return of a delegation under which this process has granted nothing.
-pub fn bare_return(delegation: Seq, latest: LatestTokens) -> DelegationReturn {
-    DelegationReturn {
-        delegation,
-        newest_token: latest.any,
-        newest_exclusive_token: latest.exclusive,
-        grant_count: 0,
-        retained: Vec::new(),
-        ended: Vec::new(),
-        has_more: false,
-        sent_at_ms: 0,
     }
 }
 

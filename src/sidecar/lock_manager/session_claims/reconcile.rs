@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::local_locks::bare_return;
 use crate::claim_state::end_cause;
 use crate::claims::claim::{Claim, ClaimPhase};
 use crate::claims::parts::placement::Placement;
@@ -190,7 +189,7 @@ impl Step<'_> {
             Some((*key, lock.mode, token))
         });
         let holders = retained.collect();
-        self.return_with_holders(bare_return(delegation, latest), holders);
+        self.return_with_holders(latest.into_return(delegation), holders);
     }
 
     /// Releases a claim of the earlier process, if it has ended or if this process does not know it.

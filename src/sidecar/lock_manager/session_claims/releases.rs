@@ -30,8 +30,7 @@ impl Step<'_> {
             waited_ms: millis(waited),
             held_ms: millis(held),
         });
-        self.session
-            .push(self.now, release, OperationPurpose::Release(claim));
+        self.send(release, OperationPurpose::Release(claim));
     }
 
     /// Ends what the cluster has granted, or may still grant, although nobody needs it any more.
@@ -69,8 +68,7 @@ impl Step<'_> {
                 left_ms: u32::try_from(left.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX),
                 held_ms: millis(claim.request.min_hold.saturating_sub(left)),
             });
-            self.session
-                .push(self.now, keep, OperationPurpose::KeepMinHold(seq));
+            self.send(keep, OperationPurpose::KeepMinHold(seq));
         }
     }
 

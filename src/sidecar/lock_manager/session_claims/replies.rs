@@ -1,13 +1,13 @@
 //! The cluster's replies to the numbered operations of the session.
 
-use crate::claims::long_queues::QueueReport;
+use crate::claims::claim::QueueReport;
 use crate::cluster_client::frame::OperationResponse;
 use crate::ids::{ClaimKey, LocalLockId};
 use crate::lock_manager::responses::{AwaitedReply, CallerResponse};
 use crate::lock_manager::step::Step;
 use crate::service::{ClaimReason, ReleaseAnswer};
 use crate::session::cluster_session::OperationEffect;
-use crate::session::operation_queue::OperationPurpose;
+use crate::session::operation_queue::{OperationPurpose, RequestTarget};
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_table::claim::EndCause;
 use sidelock_table::effect::Effect;
@@ -38,8 +38,10 @@ impl Step<'_> {
             _ => None,
         };
         match purpose {
-            OperationPurpose::Acquire(key) => self.handle_acquire_reply(key, seq, reply),
-            OperationPurpose::Delegate(lock) => self.handle_delegate_reply(lock, seq, reply),
+            OperationPurpose::Request(target) => match target {
+                RequestTarget::Claim(key) => self.handle_acquire_reply(key, seq, reply),
+                RequestTarget::LocalLock(lock) => self.handle_delegate_reply(lock, seq, reply),
+            },
             OperationPurpose::Release(claim) => self.handle_release_reply(claim, found),
             OperationPurpose::Withdraw(key, claim) => {
                 if let Some(found) = found {
@@ -75,7 +77,7 @@ impl Step<'_> {
                 self.responses
                     .respond(caller, CallerResponse::SessionClosed);
             }
-            OperationPurpose::Notify | OperationPurpose::PublishInitialValue => {}
+            OperationPurpose::Notify => {}
         }
     }
 
@@ -177,12 +179,10 @@ impl Step<'_> {
                     .respond(caller, CallerResponse::SessionClosed);
             }
             // The callers of claims and releases get their responses when the claims end.
-            OperationPurpose::Acquire(_)
+            OperationPurpose::Request(_)
             | OperationPurpose::Release(_)
             | OperationPurpose::Withdraw(..)
             | OperationPurpose::KeepMinHold(_)
-            | OperationPurpose::PublishInitialValue
-            | OperationPurpose::Delegate(_)
             | OperationPurpose::ReturnDelegation(_)
             | OperationPurpose::RefillTokens(_)
             | OperationPurpose::Notify => {}

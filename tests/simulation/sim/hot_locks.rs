@@ -12,6 +12,7 @@ use sidelock_table::claim::Mode;
 use sidelock_table::invariants::checker;
 use sidelock_testkit::sidecar::test_bench::{id, request, waiting};
 
+use crate::load::COMMIT_MS;
 use crate::world::{PODS, World};
 
 const HOLD_MS: u64 = 3;
@@ -23,6 +24,8 @@ const PATIENT_EVERY: u64 = 41;
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Kind {
     Session,
+    /// A session claim with a value, for which no sidecar requests a delegation.
+    WithValue,
     Delegated,
     Durable,
     Shared,
@@ -169,6 +172,7 @@ impl Workers {
         );
         match self.load.kind {
             Kind::Session | Kind::Delegated => {}
+            Kind::WithValue => wanted.value = Some("v".into()),
             Kind::Durable => wanted.is_durable = true,
             Kind::Shared if self.world.rng.random() => wanted.locks[0].mode = Mode::Shared,
             Kind::Shared => {}
@@ -357,7 +361,8 @@ fn thousands_of_attempts_a_second_cost_the_cluster_few_commands() {
     let ways = [GiveUp::Timeout, GiveUp::HangUp, GiveUp::Delete];
     let others = [Kind::Shared, Kind::Semaphore, Kind::SeveralLocks]
         .into_iter()
-        .zip(ways);
+        .zip(ways)
+        .chain([(Kind::WithValue, GiveUp::Timeout)]);
     let loads = [Kind::Session, Kind::Durable].map(|kind| ways.map(|way| (kind, way)));
     for (kind, give_up) in loads.into_iter().flatten().chain(others) {
         let load = Load {
@@ -369,7 +374,14 @@ fn thousands_of_attempts_a_second_cost_the_cluster_few_commands() {
         match give_up {
             GiveUp::Timeout => {
                 assert!(outcome.latest_timeout_ms <= 10);
-                assert!(outcome.overtaken_ms == 0 || kind == Kind::Shared);
+                // Rule S2: behind a request for a delegation, a claim joins the queue only with the reply. That takes the
+                // rest of the current commit, and the next one.
+                let delay_max = if kind == Kind::Session {
+                    2 * COMMIT_MS
+                } else {
+                    0
+                };
+                assert!(outcome.overtaken_ms <= delay_max || kind == Kind::Shared);
             }
             _ => assert!(outcome.overtaken_ms <= load.patience_ms * 3 / 2),
         }

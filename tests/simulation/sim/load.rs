@@ -6,7 +6,7 @@ use sidelock_table::version::NEWEST;
 
 use crate::world::{PODS, World};
 
-const COMMIT_MS: u64 = 6;
+pub const COMMIT_MS: u64 = 6;
 
 impl World {
     pub fn for_load(seed: u64) -> Self {

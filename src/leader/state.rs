@@ -135,7 +135,7 @@ impl Leader {
             due.extend(self.quota.due_command(now));
             due.extend(self.due_clock_step(now));
         }
-        proposals.tick(due, has_due_timers(&self.expiry, &self.leases));
+        proposals.tick(now, due, has_due_timers(&self.expiry, &self.leases));
     }
 
     /// Once a minute, the command that logs how much time has passed. Only leases need it.

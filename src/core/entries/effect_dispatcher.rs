@@ -1,7 +1,6 @@
 //! Distributes the effects of each applied entry: to the pure leader, to the sidecars' streams, and to readers that wait for a
 //! change. It runs under the table's lock, so everything here is quick.
 
-use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,7 +23,14 @@ pub struct EffectDispatcher {
     policy_feed: Mutex<PolicyFeed>,
     feed_changed: Notify,
     watchers: Watchers,
-    last_apply: Mutex<Range<Instant>>,
+    last_apply: Mutex<ApplyTime>,
+}
+
+#[derive(Default)]
+struct ApplyTime {
+    start: Instant,
+    /// Of the last entry that is finished.
+    took: Duration,
 }
 
 impl EffectDispatcher {
@@ -75,11 +81,10 @@ impl EffectDispatcher {
 
     /// How long it took to apply the last entry and to distribute its effects.
     pub fn last_apply_time(&self) -> Duration {
-        let last = self.last_apply();
-        last.end.since(last.start)
+        self.last_apply().took
     }
 
-    fn last_apply(&self) -> MutexGuard<'_, Range<Instant>> {
+    fn last_apply(&self) -> MutexGuard<'_, ApplyTime> {
         let last = self.last_apply.lock();
         last.unwrap_or_else(PoisonError::into_inner)
     }
@@ -108,7 +113,8 @@ impl ApplyListener for EffectDispatcher {
         self.telemetry.record_applied(table, effects, |view| {
             self.leader().times().fill_durations(now, view)
         });
-        self.last_apply().end = self.telemetry.now();
+        let (end, mut last) = (self.telemetry.now(), self.last_apply());
+        last.took = end.since(last.start);
     }
 
     fn on_reloaded(&self, table: &Table) {

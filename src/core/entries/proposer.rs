@@ -241,15 +241,16 @@ impl Proposer {
         let result = group
             .propose_traced(commands, entry.unix_ms, &entry.span)
             .await;
+        let now = telemetry.now();
+        let (count, took) = (entry.request_count(), now.since(entry.started));
+        self.lock().proposals.record_write_time(took);
         if result.is_err() {
             return entry.send_replies(result, telemetry);
         }
-        let now = telemetry.now();
-        let (count, took) = (entry.request_count(), now.since(entry.started));
         dispatcher.leader().on_committed(now, entry.started);
         entry.send_replies(result, telemetry);
         let work = collect_time + dispatcher.last_apply_time() + telemetry.now().since(now);
-        self.lock().proposals.record_commit(count, took, work);
+        self.lock().proposals.record_work(count, work);
     }
 
     /// Returns once this node serves. A stream may see the new leadership, and queue a request, before this task is notified.

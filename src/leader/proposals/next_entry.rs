@@ -20,8 +20,7 @@ use sidelock_timers::expiry_timers::TICK_INTERVAL;
 const SLOW_DISK_PAUSE: Duration = Duration::from_millis(150);
 /// The longest time for which an early renewal of a session waits for other commands. So idle sidecars cause at most seven entries a
 /// second, however many they are. A sidecar pings a leader that is silent for twice as long.
-pub(crate) const RENEWAL_DELAY_MAX: Duration = TICK_INTERVAL.saturating_mul(RENEWAL_DELAY_TICKS);
-const RENEWAL_DELAY_TICKS: u32 = 3;
+pub(crate) const RENEWAL_DELAY_MAX: Duration = TICK_INTERVAL.saturating_mul(3);
 
 /// A request for a place in the log.
 pub enum Proposal {
@@ -51,7 +50,7 @@ pub struct Proposals<R> {
     deadlocks: VecDeque<FoundDeadlock>,
     /// The queued renewals of sessions get an entry even if nothing else waits.
     are_renewals_due: bool,
-    tick_count: u32,
+    next_renewal_flush: Instant,
     needs_wake: bool,
     has_slow_disk: bool,
     /// The report of a slow disk lasts for seconds after the disk has recovered. A new leader has nothing else to go by.
@@ -96,9 +95,13 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         std::mem::take(&mut self.needs_wake)
     }
 
-    /// An entry with so many requests took this long from its proposal to its replies. For `work`, see [`EntryLimit::record`].
-    pub fn record_commit(&mut self, request_count: usize, took: Duration, work: Duration) {
+    /// See [`EntryLimit::record`].
+    pub fn record_work(&mut self, request_count: usize, work: Duration) {
         self.entry_limit.record(request_count, work);
+    }
+
+    /// An entry has committed or failed this long after its proposal.
+    pub fn record_write_time(&mut self, took: Duration) {
         self.was_commit_quick =
             took < SLOW_DISK_PAUSE && !mutants::is_active(Mutant::RecoveredDisksThrottled);
     }
@@ -111,9 +114,12 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         all.entry.receivers.into_iter().chain(queued)
     }
 
-    pub(crate) fn tick(&mut self, due: Vec<Command>, is_sweep_due: bool) {
-        self.tick_count = (self.tick_count + 1) % RENEWAL_DELAY_TICKS;
-        self.are_renewals_due |= self.tick_count == 0 && self.queue.has_renewals();
+    pub(crate) fn tick(&mut self, now: Instant, due: Vec<Command>, is_sweep_due: bool) {
+        // The nearest tick counts, so that late ticks do not add up.
+        if now + TICK_INTERVAL / 2 >= self.next_renewal_flush {
+            self.next_renewal_flush = now + RENEWAL_DELAY_MAX;
+            self.are_renewals_due |= self.queue.has_renewals();
+        }
         self.push_timer_commands(due);
         self.needs_wake |= is_sweep_due || self.has_due_commands();
     }

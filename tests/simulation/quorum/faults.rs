@@ -60,6 +60,7 @@ pub const FAULTS: &[(&str, Fault)] = &[
     ("one_way_partition", one_way_partition),
     ("isolate_all_nodes", isolate_all_nodes),
     ("proxy_restart", proxy_restart),
+    ("reject_leader", reject_leader),
     ("late_replies", late_replies),
     ("slow_network", slow_network),
     ("message_loss", message_loss),
@@ -395,15 +396,22 @@ pub fn late_replies(world: &mut World) {
         world.faults.replies_held_until[follower][leader] = arrival;
     }
     let later: [(u64, usize, FaultStep); 2] = [
-        (now + 50_000, leader, cut_off_leader),
+        (now + 50_000, leader, |world, leader| {
+            cut_off_leader(world, leader, world.now_us + 1_000_000)
+        }),
         (read_at, leader, World::read_at_node),
     ];
     world.faults.planned.extend(later);
 }
 
+/// A firewall rejects the connections between the leader and the other nodes, which therefore replace it at once.
+fn reject_leader(world: &mut World) {
+    let (leader, until) = (world.leader_or_random_node(), world.random_end(8_000));
+    cut_off_leader(world, leader, until);
+}
+
 /// The node looks dead to the others, and learns nothing of their election.
-fn cut_off_leader(world: &mut World, leader: usize) {
-    let until = world.now_us + 1_000_000;
+fn cut_off_leader(world: &mut World, leader: usize, until: u64) {
     world.faults.refusing_until[leader] = until;
     world.close_peer_connections(leader);
     for follower in (0..world.nodes.len()).filter(|node| *node != leader) {

@@ -18,6 +18,7 @@ const SEEDS: u64 = 24;
 const FLEET_SEEDS: u64 = 8;
 const LIVENESS_SEEDS: u64 = 40;
 const LATE_REPLY_SEEDS: u64 = 6;
+const TWO_MOVES_SEED: u64 = 2;
 /// With this many runs, every fault and every expected event must have happened.
 const RUNS_FOR_FULL_COVERAGE: u64 = 200;
 /// A run with fewer messages proves nothing. Those that check only liveness are short, and have no apps.
@@ -105,12 +106,17 @@ fn a_fleet_under_faults_keeps_every_guarantee() {
     }
 }
 
-/// The seed has found a delayed `GiveAway` that got the handover of a later move to another cluster.
+/// A delayed `GiveAway` can get the handover of a later move to another cluster. Any change of the simulation changes what a
+/// seed does, so this test runs fleets of three clusters until that has happened.
 #[test]
 fn two_moves_of_one_slot_open_it_in_one_cluster() {
-    if let Err(output) = run_in_new_process("one_fleet_seed", 770_006) {
-        panic!("{output}");
-    }
+    let mut seeds = (TWO_MOVES_SEED..).step_by(3).take(100);
+    let has_happened = seeds.any(|seed| {
+        let line = run_in_new_process("one_fleet_seed", seed);
+        let line = line.unwrap_or_else(|output| panic!("seed {seed}: {output}"));
+        Coverage::parse(&line).count("handovers_refused") > 0
+    });
+    assert!(has_happened, "no two moves have met");
 }
 
 #[test]

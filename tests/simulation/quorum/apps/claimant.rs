@@ -116,7 +116,12 @@ impl Claimant {
 
     fn request(&mut self, context: &mut Context<'_>) -> Call {
         self.due_at = self.give_up_at;
-        context.model[self.number].is_awaited = true;
+        let claim = &mut context.model[self.number];
+        // The leader keeps such a request for 2 s, in case the upgrade is finalized, and then refuses it.
+        let awaits_upgrade = claim.kind == Kind::Durable
+            && self.plan.request.hold_max.is_some()
+            && !claim.had(Feature::ClaimHoldLimits);
+        claim.is_awaited = !awaits_upgrade;
         let (id, request) = (self.id.clone(), self.plan.request.clone());
         let pod = &mut context.pods[self.pod];
         Call::send(context.now_us, pod, CallerResponse::Claim, |it, now| {
@@ -355,6 +360,8 @@ impl Claimant {
             (_, ClaimError::Unavailable(_) | ClaimError::Jeopardy(_)) => {
                 self.handle_silence(context, RETRY_US)
             }
+            // The app takes the other claim for a leftover of its last run.
+            (Phase::Requesting, ClaimError::Conflict(_)) => self.phase = Phase::Releasing,
             (Phase::Requesting, _) => self.handle_failure(context),
             (_, ClaimError::Ended(view)) => self.handle_end(context, view.reason),
             _unknown_id => self.handle_end(context, None),

@@ -77,7 +77,7 @@ impl Plan {
             varies_renewals: true,
             binds_stream: kind == Kind::Session && rng.random_ratio(1, 8),
             retries: rng.random_ratio(1, 4),
-            deletes_after_failure: rng.random_ratio(1, 3),
+            deletes_after_failure: rng.random_ratio(1, 5),
             releases: true,
         }
     }

@@ -96,7 +96,7 @@ fn random_query(
         .take(LATEST_GRANTS)
         .choose(rng)
         .map(|(name, token)| (name.clone(), token));
-    let limit = [1, 2, 3, 100][rng.random_range(0..4)];
+    let limit = [1, 3, 100, 100][rng.random_range(0..4)];
     match (rng.random_range(0..16), grant) {
         (0..3, Some((name, token))) => ("tokens_verified", VerifyToken { name, token }.erase()),
         (3..6, Some((name, _))) => ("locks_read", GetLock::now(name).erase()),
@@ -113,6 +113,7 @@ fn random_query(
             let states = [
                 None,
                 Some(LockStateFilter::Held),
+                Some(LockStateFilter::Contended),
                 Some(LockStateFilter::Contended),
             ];
             let list = ListLocks {

@@ -27,7 +27,8 @@ use crate::world::{PODS, STEP_US, World};
 /// Durations in microseconds.
 const FAULT_PHASE_US: u64 = 20_000_000;
 const FAULT_INTERVAL_US: u64 = 2_500_000;
-const MOVE_INTERVAL_US: u64 = 1_000_000;
+const MOVE_INTERVAL_US: u64 = 500_000;
+const DURABLE_APP_INTERVAL_US: u64 = 700_000;
 const INTERRUPTION_INTERVAL_US: u64 = 4_000_000;
 /// Sidecars return idle delegations after 60 s, and some of their clocks are 40 % slow.
 const SETTLE_TIMEOUT_US: u64 = 180_000_000;
@@ -140,7 +141,7 @@ impl FleetWorld {
                         self.forget_backups();
                     }
                 }
-                if self.is_due(FAULT_INTERVAL_US) {
+                if self.is_due(DURABLE_APP_INTERVAL_US) {
                     let kind = [Kind::Durable, Kind::Key][self.rng.random_range(0..2)];
                     self.clusters[cluster].start_app_on_hot_locks(kind);
                 }
@@ -181,7 +182,7 @@ impl FleetWorld {
         let count = self.rng.random_range(1..=LOCKS.len());
         let lock = LOCKS[self.rng.random_range(0..count)];
         let to = self.rng.random_range(0..self.clusters.len());
-        let max_closed_ms = self.rng.random_range(100..3_000);
+        let max_closed_ms = self.rng.random_range(100..200_u32) << self.rng.random_range(0..5_u32);
         let moving = self
             .operator()
             .move_slot(HashSlot::of(lock), to, max_closed_ms);

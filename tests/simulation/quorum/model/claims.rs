@@ -61,14 +61,15 @@ impl Model {
         number
     }
 
-    /// Gives a new claim the id that a running app of another team uses. Returns whether there is one.
+    /// Gives a new claim the id that a running app of another team uses, preferably a holder. Returns whether there is one.
     pub fn borrow_id(&mut self, claim: &mut ModelClaim) -> bool {
         let can_share = |it: &ModelClaim| {
             it.kind != Kind::Key && it.abandoned.is_none() && it.id_shared_at_version.is_none()
         };
         let lender = self
             .live()
-            .find(|(_, it)| it.team != claim.team && it.kind == claim.kind && can_share(it));
+            .filter(|(_, it)| it.team != claim.team && it.kind == claim.kind && can_share(it))
+            .max_by_key(|(_, it)| it.safe_until);
         let Some((lender, _)) = lender.filter(|_| can_share(claim)) else {
             return false;
         };

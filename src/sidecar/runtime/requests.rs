@@ -287,8 +287,8 @@ impl Driver {
         self.step(|manager, now| manager.confirm_grant(now, granted))
     }
 
-    /// For [`ReleaseMode::Unused`], call [`Self::give_back`] first.
-    pub(crate) async fn release(&self, id: &ClaimId, mode: ReleaseMode) -> ReleaseResult {
+    /// For [`ReleaseMode::Unused`], the fleet first gives the claim back.
+    pub async fn release(&self, id: &ClaimId, mode: ReleaseMode) -> ReleaseResult {
         let release = |manager: &mut LockManager, now| {
             if mode == ReleaseMode::Async
                 && let Some(result) = manager.release_async(now, id)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sidelock::sidecar::fleet::router::FleetSidecar;
+use sidelock::sidecar::runtime::driver::Driver;
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, ClusterScope, Consistency,
     ReleaseAnswer, ReleaseMode, Sidecar, TraceContext, TypedRead,
@@ -223,11 +224,15 @@ async fn a_holder_gets_the_notice_that_its_sidecar_has_missed() {
 async fn an_id_with_live_claims_in_two_clusters_is_refused() {
     let fleet = TestFleet::start().await;
     fleet.run(&["move", "{a}", "--to", "second"]).await;
-    // Each of these sidecars reaches only one cluster. The id ends with the slot of one of the locks.
-    let (first, second) = (fleet.main.sidecar("first"), fleet.second.sidecar("second"));
+    // A driver reaches only one cluster. The id ends with the slot of one of the locks.
+    let first = Driver::start(fleet.main.sidecar_config("first"), clock());
+    let second = Driver::start(fleet.second.sidecar_config("second"), clock());
     let twice = id(&format!("deployment-of-version-1.{}", HashSlot::of("b")));
-    claim_granted(&first, twice.as_str(), durable("b")).await;
-    claim_granted(&second, twice.as_str(), durable("{a}/1")).await;
+    for (driver, lock) in [(&first, "b"), (&second, "{a}/1")] {
+        let claim = driver.claim(twice.clone(), durable(lock), TraceContext::default());
+        let answer = in_time(claim).await;
+        assert!(matches!(answer, Ok(ClaimAnswer::Granted(_))), "{answer:?}");
+    }
     let third = patient_sidecar(&fleet.main, "third", 10 * OUTAGE_TIMEOUT);
     in_time(third.policies()).await.unwrap();
     let read = || in_time(third.claim_view(&twice, None, Duration::ZERO));

@@ -29,7 +29,10 @@ pub fn save_claim(claim: &Claim) -> Option<SavedClaim> {
         ClaimPhase::Ended(outcome) if outcome.id_used_up || claim.queue || claim.entry.is_saved => {
             SavedPhase::Ended(outcome.clone())
         }
-        _ => return None,
+        ClaimPhase::Requested
+        | ClaimPhase::Queued(_)
+        | ClaimPhase::Withheld { .. }
+        | ClaimPhase::Ended(_) => return None,
     };
     Some(SavedClaim {
         id: claim.id.clone(),

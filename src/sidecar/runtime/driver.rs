@@ -455,13 +455,13 @@ impl Driver {
     ) -> Option<T> {
         loop {
             let bound = bound();
-            let result = match (self.step_or_wait(id, &act), bound) {
-                (Ok(result), _) => Some(result),
-                (Err(waiting), None) => waiting.result().await,
-                (Err(waiting), Some(bound)) => T::of(waiting.response_within(bound).await?),
+            let response = match (self.step_or_wait(id, &act), bound) {
+                (Ok(result), _) => return Some(result),
+                (Err(waiting), None) => waiting.response().await?,
+                (Err(waiting), Some(bound)) => waiting.response_within(bound).await?,
             };
-            if result.is_some() {
-                return result;
+            if !matches!(response, CallerResponse::ClaimChanged) {
+                return result_in(response);
             }
         }
     }
@@ -773,11 +773,15 @@ pub(crate) struct PendingCall<'a, T> {
 }
 
 impl<T: CallerResult> PendingCall<'_, T> {
-    /// `None` if the claim has changed, and the call must be repeated.
-    pub(crate) async fn result(mut self) -> Option<T> {
+    /// For calls that are never repeated. `None` if the sidecar has stopped.
+    pub(crate) async fn result(self) -> Option<T> {
+        result_in(self.response().await?)
+    }
+
+    async fn response(mut self) -> Option<CallerResponse> {
         let response = self.response.as_mut()?.await;
         self.response = None;
-        T::of(response.ok()?)
+        response.ok()
     }
 
     /// The response, or `None` after `bound`, or later if the cluster is slow then. A timeout of the lock
@@ -816,4 +820,12 @@ impl<T> Drop for PendingCall<'_, T> {
             }
         });
     }
+}
+
+fn result_in<T: CallerResult>(response: CallerResponse) -> Option<T> {
+    let result = T::of(response);
+    if result.is_none() {
+        tracing::error!("the lock manager sent the response to another kind of call");
+    }
+    result
 }

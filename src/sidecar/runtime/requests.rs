@@ -174,8 +174,11 @@ impl Driver {
             |manager: &mut LockManager, now| manager.poll_claim(now, id, after, end.since(now));
         // When the wait is over, the next call reads the present state.
         let view = loop {
-            if let Some(view) = self.ask_within(Some(id), left, poll).await {
-                break view?;
+            let is_last = left().is_none();
+            match self.ask_within(Some(id), left, poll).await {
+                Some(view) => break view?,
+                None if is_last => return Err(Unavailable::Draining.into()),
+                None => {}
             }
         };
         self.wait_until_claim_saved(id).await?;

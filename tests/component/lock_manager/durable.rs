@@ -3,7 +3,7 @@
 use sidelock_sidecar::cluster_client::frame::{
     CallReply, CallRequest, CallResponse, IncomingFrame, NodeRefusal,
 };
-use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
+use sidelock_sidecar::lock_manager::state::{Completion, LockManager, LockManagerConfig};
 use sidelock_sidecar::recovery::record::{SavedRecord, SavedState};
 use sidelock_sidecar::recovery::record_codec::{decode, encode};
 use sidelock_sidecar::service::{
@@ -323,4 +323,23 @@ fn the_time_in_the_leaders_queue_counts_unless_a_claim_was_resent() {
         assert_eq!(view.expires_in, Some(ms(expires_in_ms)));
         assert!(view.safe_for < view.expires_in && view.safe_for > Some(ms(expires_in_ms - 500)));
     }
+}
+
+#[test]
+fn a_delete_whose_caller_has_left_uses_up_the_id_of_a_later_cancelled_claim() {
+    let mut bench = Bench::open();
+    let delete = bench.step(|manager, now| manager.release_by_id(now, &id(ID), false));
+    let Completion::Pending(deleter) = delete else {
+        panic!("only the cluster knows whether the id is that of a durable claim");
+    };
+    let (call, _) = sent(&mut bench);
+    let claimer = bench.claim_later(ID, request("a"));
+    bench.send();
+    for caller in [deleter, claimer] {
+        bench.step(|manager, now| manager.cancel_caller(now, caller, Some(&id(ID))));
+    }
+    assert_eq!(bench.releases().len(), 1);
+    respond(&mut bench, call, Ok(DurableReply::Unknown));
+    let again = bench.claim_now(ID, request("a"));
+    assert!(matches!(again, Err(ClaimError::Ended(_))), "{again:?}");
 }

@@ -260,12 +260,16 @@ impl Step<'_> {
             self.end_unknown_lease(key);
         }
         // A claim request may have arrived in the meantime.
-        let is_in_use = |claim: &Claim| !claim.has_ended() || claim.seq().is_some();
-        if self.claims.with_id(id).is_some_and(is_in_use) {
+        let key = self.claims.key_of(id);
+        if key.is_some_and(|key| self.claims.live(key).is_some()) {
             return CallerResponse::ClaimChanged;
         }
-        let deleted = self.delete_claim(id, self.claims.key_of(id), Ending::Deleted);
-        CallerResponse::Release(deleted.map(|()| ReleaseAnswer::Released))
+        let is_at_cluster = self.claims.with_id(id).and_then(Claim::seq).is_some();
+        match self.delete_claim(id, key, Ending::Deleted) {
+            // The repeated call waits until the cluster has applied the claim's end.
+            Ok(()) if is_at_cluster => CallerResponse::ClaimChanged,
+            deleted => CallerResponse::Release(deleted.map(|()| ReleaseAnswer::Released)),
+        }
     }
 }
 

@@ -129,7 +129,8 @@ impl LockManager {
         if !claim.is_in_min_hold() {
             return Some(AwaitedReply::Release(seq));
         }
-        // Otherwise the cluster has left the minimum hold to this sidecar.
+        // A minimum hold that is still here after the cluster's reply was left to this sidecar, and needs no further reply.
+        // During a recovery the hold is not sent yet. The session has no safe deadline then, so the release is only accepted.
         let is_unanswered = was_live
             || self.recovery.is_pending()
             || operations.is_unanswered(OperationPurpose::KeepMinHold(seq));

@@ -45,6 +45,7 @@ impl Step<'_> {
             request.owner = None;
         }
         let owner_has_claims = self.claims.owner_has_claims(&request);
+        // Only the cluster can find deadlocks, so it must know the claims of an owner that has several.
         let is_local = !owner_has_claims && self.delegations.is_local(self.now, &request);
         if is_local && self.delegations.is_queue_full(&request.locks[0]) {
             return Err(ClaimError::QueueFull {

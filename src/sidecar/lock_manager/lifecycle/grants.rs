@@ -58,7 +58,8 @@ impl Step<'_> {
         match self.claims.get(key).map(|claim| &claim.phase) {
             Some(ClaimPhase::Requested | ClaimPhase::Queued(_)) => {}
             // The claim was cancelled in the meantime, and its release is on its way.
-            _ => return,
+            Some(ClaimPhase::Withheld { .. } | ClaimPhase::Held { .. } | ClaimPhase::Ended(_))
+            | None => return,
         }
         self.moving_claims.forget_slot(key);
         if self.session.safe_deadline(self.now).is_some() {

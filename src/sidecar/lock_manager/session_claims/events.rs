@@ -36,70 +36,94 @@ impl Step<'_> {
             }
             _ => {
                 if let Some(ClaimRef { seq, .. }) = event.claim() {
-                    match self.delegations.find_by_seq(seq) {
-                        Some(lock) => self.handle_lock_event(lock, event),
-                        None => _ = self.handle_claim_event(seq, event),
-                    }
+                    self.handle_claim_event(seq, event);
                 }
             }
         }
     }
 
-    /// `None` if the event is outdated.
+    /// An event about the claim or the local lock with this number. `None` if the event is outdated.
     pub fn handle_claim_event(&mut self, seq: Seq, event: Effect) -> Option<()> {
-        match event {
-            Effect::Granted(grant) => {
+        match (event, self.delegations.find_by_seq(seq)) {
+            (Effect::Granted(grant), Some(lock)) => self.handle_lock_grant(lock, grant, None),
+            (Effect::Granted(grant), None) => {
                 let key = self.claims.claim_if_newer(seq, grant.revision)?;
                 self.handle_grant(key, grant.tokens);
             }
-            Effect::Delegated(DelegationGrant { grant, .. }) => {
+            (Effect::Delegated(DelegationGrant { grant, block }), Some(lock)) => {
+                self.handle_lock_grant(lock, grant, Some(block));
+            }
+            (Effect::Delegated(DelegationGrant { grant, .. }), None) => {
                 let key = self.claims.claim_if_newer(seq, grant.revision)?;
                 if let [token] = *grant.tokens {
                     self.convert_to_plain_claim(key, seq, token);
                     self.handle_grant(key, grant.tokens);
                 }
             }
-            Effect::ClaimEnded {
-                revision,
-                cause,
-                cycle,
-                ..
-            } => {
+            (Effect::ClaimEnded { cause, cycle, .. }, Some(lock)) => {
+                self.handle_revocation(lock, cause, &cycle);
+            }
+            (
+                Effect::ClaimEnded {
+                    revision,
+                    cause,
+                    cycle,
+                    ..
+                },
+                None,
+            ) => {
                 let key = self.claims.claim_if_newer(seq, revision)?;
                 self.handle_ended_by_cluster(key, cause, &cycle);
             }
-            Effect::BreakRequested { revision, .. } => {
+            (Effect::BreakRequested { .. }, Some(lock)) => self.handle_lock_break_request(lock),
+            (Effect::BreakRequested { revision, .. }, None) => {
                 let key = self.claims.claim_if_newer(seq, revision)?;
                 self.handle_break_request(key);
             }
-            Effect::Refused {
-                revision, refusal, ..
-            } => {
+            (Effect::Refused { refusal, .. }, Some(lock)) => {
+                self.handle_lock_refusal(lock, &refusal)
+            }
+            (
+                Effect::Refused {
+                    revision, refusal, ..
+                },
+                None,
+            ) => {
                 let key = self.claims.claim_if_newer(seq, revision)?;
                 self.claims.forget_seq(seq);
                 self.handle_refusal(key, refusal);
             }
-            // The event is about a delegation whose return is under way.
-            _ => return None,
+            // If the lock is not here any more, its return is under way.
+            (
+                Effect::Recalled {
+                    usage_requested,
+                    requested_by,
+                    ..
+                },
+                lock,
+            ) => self.handle_recall(lock?, usage_requested, requested_by),
+            (Effect::ResolveRequested { .. }, lock) => self.handle_external_read(lock?),
+            // `handle_event` takes the first two. No node sends the others.
+            (
+                Effect::SessionEnded { .. }
+                | Effect::LeaveRequested { .. }
+                | Effect::StartSessionTimer { .. }
+                | Effect::StartDelayTimer { .. }
+                | Effect::OrderInverted(_)
+                | Effect::UnmeasuredHold { .. }
+                | Effect::Abandoned { .. }
+                | Effect::DurableChanged(_)
+                | Effect::PoliciesChanged
+                | Effect::ClosuresChanged
+                | Effect::ConsentsChanged
+                | Effect::SlotsChanged
+                | Effect::ClosingSlotChanged(_)
+                | Effect::FleetChanged
+                | Effect::LockChanged { .. },
+                _,
+            ) => {}
         }
         Some(())
-    }
-
-    fn handle_lock_event(&mut self, lock: LocalLockId, event: Effect) {
-        match event {
-            Effect::Granted(grant) => self.handle_lock_grant(lock, grant, None),
-            Effect::Delegated(it) => self.handle_lock_grant(lock, it.grant, Some(it.block)),
-            Effect::ClaimEnded { cause, cycle, .. } => self.handle_revocation(lock, cause, &cycle),
-            Effect::BreakRequested { .. } => self.handle_lock_break_request(lock),
-            Effect::Refused { refusal, .. } => self.handle_lock_refusal(lock, &refusal),
-            Effect::Recalled {
-                usage_requested,
-                requested_by,
-                ..
-            } => self.handle_recall(lock, usage_requested, requested_by),
-            Effect::ResolveRequested { .. } => self.handle_external_read(lock),
-            _ => {}
-        }
     }
 
     /// Notifies a claim, or the holders under a delegation. On each new stream, the leader repeats the request with revision 0.

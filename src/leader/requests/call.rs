@@ -9,7 +9,7 @@ use super::rights::ClaimRights;
 use super::wait::{Wait, WaitEnd};
 use crate::proposals::next_entry::Proposal;
 use sidelock_platform::clock::Instant;
-use sidelock_table::command::{Command, Compare, Transaction};
+use sidelock_table::command::{Command, Compare, DurableRelease, Transaction};
 use sidelock_table::id::{ClaimRef, Revision, SessionId};
 use sidelock_table::reply::{DurableReply, Refusal, Reply};
 use sidelock_table::team::{Team, TeamClaimId};
@@ -68,6 +68,8 @@ pub(super) enum Stage {
     Polling(ClaimPoll),
     Taking,
     Renewing(ProposedRenewal),
+    /// The log shows whether a claim with the id of this release exists.
+    Probing(DurableRelease),
     /// A release or a vote, whose reply is that of the table.
     Proposed,
     /// The transaction follows these commands, one after the other.

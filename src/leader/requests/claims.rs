@@ -17,6 +17,8 @@ use sidelock_wire::v1::QueryError;
 
 /// A long poll behind other waiters first waits this long. On a hot lock, a commit then saves it a round of heartbeats.
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
+/// A give-back of this attempt ends nothing, because sidecars draw all 64 bits of an attempt at random.
+const UNUSED_ATTEMPT: u64 = u64::MAX;
 
 impl Planner<'_> {
     pub(super) fn take(&mut self, request: &Take) -> Checked<Step> {
@@ -78,9 +80,22 @@ impl Planner<'_> {
         Step::Reply(DurableReply::Found(view))
     }
 
+    /// The request for an unknown id may still be on its way into the table, and its locks decide who may release it. So a
+    /// release without effect goes first, which the queue keeps behind that request: rule N1.
     pub(super) fn release(&mut self, mut release: DurableRelease) -> Checked<Step> {
-        release.team = self.find_claim(&release.id)?.team;
-        self.propose(Command::ReleaseDurable(release), Stage::Proposed)
+        let id = self.find_claim(&release.id)?;
+        let is_checked = self.table.durable_locks(&id).is_some()
+            || mutants::is_active(Mutant::ReleaseCrossesTeams);
+        release.team = id.team;
+        // A give-back ends only what its own sidecar has requested.
+        if is_checked || release.attempt.is_some() {
+            return self.propose(Command::ReleaseDurable(release), Stage::Proposed);
+        }
+        let probe = DurableRelease {
+            attempt: Some(UNUSED_ATTEMPT),
+            ..release.clone()
+        };
+        self.propose(Command::ReleaseDurable(probe), Stage::Probing(release))
     }
 
     pub(super) fn vote(&mut self, mut vote: ConsentVote) -> Checked<Step> {

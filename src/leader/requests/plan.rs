@@ -58,6 +58,10 @@ impl Planner<'_> {
             (Stage::Renewing(renewal), Applied(Reply::LeasesRenewed(mut renewed), queued)) => {
                 Step::Reply(self.finish_renewal(renewal, renewed.pop().flatten(), queued))
             }
+            (Stage::Probing(release), Applied(Reply::Durable(reply), _)) => match *reply {
+                DurableReply::Found(_) => self.release(release.clone())?,
+                unknown => Step::Reply(unknown),
+            },
             (Stage::Proposed, Applied(Reply::Durable(reply), _)) => Step::Reply(*reply),
             (Stage::FreeingKeys(transaction, freeing), _) => self.transact(transaction, freeing)?,
             (Stage::Transacting(compares), Applied(Reply::Durable(reply), _)) => {

@@ -1,5 +1,6 @@
 //! Conversions between the table and protobuf, the leader's timers, and sidecars' streams over real gRPC.
 
+mod calls;
 mod client;
 mod convert;
 mod deadlocks;

@@ -150,7 +150,7 @@ fn session_release() -> Command {
     }))
 }
 
-fn take(name: &str) -> Box<Take> {
+pub fn take(name: &str) -> Box<Take> {
     Box::new(Take {
         session: SessionId(1),
         attempt: 1,
@@ -162,7 +162,7 @@ fn take(name: &str) -> Box<Take> {
     })
 }
 
-fn release(name: &str) -> DurableRelease {
+pub fn release(name: &str) -> DurableRelease {
     DurableRelease {
         team: Team::default(),
         id: id(name),

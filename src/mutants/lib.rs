@@ -37,7 +37,7 @@ mutants! {
     /// An acknowledgement sets the deadline by the newest renewal, not by the renewal that it acknowledges.
     AnyAckMovesDeadline by "lock_manager a_later_unacknowledged_renewal_does_not_move_the_deadline",
     /// The deadline has no margin for clocks that run at different rates.
-    RatesIgnored by "sim 511",
+    RatesIgnored by "sim 9",
     /// The table applies a renewal with an old number.
     OldRenewalCounts by "model",
     /// After a change of leader, session timers continue with their remaining time instead of a full TTL.
@@ -128,22 +128,22 @@ mutants! {
     /// A restart of all nodes starts the leases of durable claims anew.
     RestartRenewsLeases by "service a_restart_continues_leases_with_their_remaining_time",
     /// The long poll of a durable waiter stays with a leader that was replaced.
-    WaitsStayWithOldLeader by "quorum",
+    WaitsStayWithOldLeader by "quorum 2",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum",
+    ReconfirmedGrantKept by "quorum 18",
     /// The table drops the value and the lease with which a waiting claim is renewed.
-    WaiterRenewalDropped by "quorum",
+    WaiterRenewalDropped by "quorum 1",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
-    ShorterTtlForgotten by "quorum",
+    ShorterTtlForgotten by "quorum 1",
     /// Until an upgrade is finalized, the release of one team ends another team's claim with the same id.
-    ReleaseCrossesTeams by "quorum",
+    ReleaseCrossesTeams by "quorum 4",
     // Lists.
     /// Unused delegations that slide into a page are listed as held.
-    UnusedDelegationListed by "quorum",
+    UnusedDelegationListed by "quorum 2",
     /// The list of contended locks lacks those whose waiters are all within one sidecar.
-    ListMissesLocalWaiters by "quorum",
+    ListMissesLocalWaiters by "quorum 1",
     /// The wait-for graph lacks the waiters within a sidecar.
-    GraphMissesLocalWaiters by "quorum",
+    GraphMissesLocalWaiters by "quorum 1",
     // Policies.
     /// An identity can have more live claims than its policy allows.
     QuotaIgnored by "rules an_identity_has_at_most_the_claims_that_the_policy_allows",
@@ -163,7 +163,7 @@ mutants! {
     /// A cluster opens a slot at an epoch that it has seen before.
     SlotOpenedTwice by "rules a_slot_opens_only_at_a_greater_epoch",
     /// An operator gets the handover of another operator's move.
-    ForeignHandoverReturned by "rules a_move_gets_no_handover_for_another_destination",
+    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 8",
     /// The next cluster of a slot continues with its own tokens.
     MovedTokensRepeat by "rules tokens_increase_across_moves",
     /// A cluster grants locks of slots that it has given away.
@@ -297,9 +297,9 @@ mutants! {
     /// A joint membership or a replacement stays unfinished when its caller or its leader has gone.
     ChangeNotFinished by "quorum a_connected_majority_grants_whatever_the_others_do 81",
     /// Each node counts a voter that is down with the last settings that it has seen itself.
-    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 267",
+    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 583",
     /// A leader without a quorum goes on sending heartbeats, which keep their receivers from voting.
-    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 198",
+    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 214",
     /// Nodes and leaders ignore commits that contradict their own log.
     RollbackIgnored by "cluster a_cluster_that_has_gone_back_grants_no_held_lock_again",
     /// A node that catches up gets its entries on the connection of the heartbeats.
@@ -360,7 +360,7 @@ mutants! {
     /// A full store evicts from the smallest team.
     SmallestTeamEvicted by "rules a_busy_team_drops_only_its_own_history",
     /// A team finds the durable claims of other teams by any id.
-    TeamsShareIds by "rules a_team_sees_the_same_outcomes_beside_a_reckless_team",
+    TeamsShareIds by "quorum 8",
     /// The denial of a waiter ends a claim that was granted meanwhile.
     DenialEndsHolder by "rules a_denial_ends_a_waiter_and_never_a_holder",
     /// A narrower closure keeps a wider one from revoking.

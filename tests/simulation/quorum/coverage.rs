@@ -28,6 +28,7 @@ const FREQUENT: &[&str] = &[
     "durable_waiters_granted",
     "wait_timeouts",
     "hang_ups",
+    "responses_missed",
     "repeated_requests",
     "streams_closed_by_apps",
     "dead_holders",

@@ -10,6 +10,7 @@ use sidelock::wire::queries::AnyOutput;
 use sidelock::wire::queries::locks::GetLock;
 use sidelock::wire::queries::token::VerifyToken;
 
+use crate::apps::Interest;
 use crate::node::lock;
 use crate::random_claims::LOCKS;
 use crate::world::{PODS, World};
@@ -53,7 +54,7 @@ impl World {
             self.read_at_node(node);
         } else {
             let pod = self.rng.random_range(0..PODS);
-            self.start_reader(pod, None);
+            self.start_reader(pod, Interest::Anything);
         }
     }
 

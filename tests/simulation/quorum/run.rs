@@ -18,7 +18,7 @@ const SEEDS: u64 = 24;
 const FLEET_SEEDS: u64 = 8;
 const LIVENESS_SEEDS: u64 = 40;
 const LATE_REPLY_SEEDS: u64 = 6;
-const TWO_MOVES_SEED: u64 = 2;
+const TWO_MOVES_SEED: u64 = 8;
 /// With this many runs, every fault and every expected event must have happened.
 const RUNS_FOR_FULL_COVERAGE: u64 = 200;
 /// A run with fewer messages proves nothing. Those that check only liveness are short, and have no apps.

@@ -304,7 +304,8 @@ impl World {
         let now = self.now_us;
         self.update_connections();
         self.model.expire(now, |claim| {
-            let is_due = leftovers::deadline(claim, &self.connections) < now;
+            let is_due = leftovers::deadline(claim, &self.connections) < now
+                || leftovers::is_given_back(claim, &self.pods[claim.pod].manager);
             self.coverage.add(
                 "failed_claims_checked",
                 u64::from(is_due && claim.tokens.is_empty()),

@@ -51,6 +51,10 @@ impl Call {
         }
     }
 
+    pub fn has_late_response(&self, pods: &[Pod]) -> bool {
+        matches!(self.completion, Completion::Pending(caller) if pods[self.pod].responses.contains_key(&(self.process, caller)))
+    }
+
     /// Closes the connection before the response is written. False if the sidecar cannot notice that now.
     pub fn hang_up(&self, now_us: u64, pods: &mut [Pod], id: &ClaimId) -> bool {
         let pod = &mut pods[self.pod];

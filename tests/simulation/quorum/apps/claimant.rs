@@ -13,7 +13,7 @@ use sidelock::table::id::ClaimId;
 use sidelock::table::version::Feature;
 
 use super::call::Call;
-use super::context::{App, Context};
+use super::context::{App, Context, Interest};
 use super::plan::{Plan, random_ttl};
 use crate::invariants::isolation;
 use crate::invariants::leases::ExpectedLease;
@@ -213,7 +213,12 @@ impl Claimant {
 
     fn follow(&mut self, context: &mut Context<'_>, call: Call) {
         let now = context.now_us;
-        if self.due_at <= now && call.hang_up(now, context.pods, &self.id) {
+        let misses_response = self.plan.misses_response
+            && self.phase == Phase::Requesting
+            && !self.plan.request.queue
+            && call.has_late_response(context.pods);
+        if (misses_response || self.due_at <= now) && call.hang_up(now, context.pods, &self.id) {
+            context.count("responses_missed", misses_response);
             transcript::record(now, format_args!("{:?} hangs up", self.number));
             context.count("hang_ups", self.phase == Phase::Requesting);
             return self.handle_silence(context, 0);
@@ -286,6 +291,10 @@ impl Claimant {
         context.check(self.number, checked);
         match view.state {
             ClaimState::Queued => {
+                // The cluster cannot know yet of a waiter that was queued at once.
+                if self.phase == Phase::Requesting && call.sent_at == context.now_us {
+                    context.next_reads.push((self.pod, Interest::Waiters));
+                }
                 let claim = &mut context.model[self.number];
                 claim.queued_at = claim.queued_at.min(context.now_us);
                 self.phase = Phase::Queued {
@@ -384,9 +393,12 @@ impl Claimant {
     }
 
     fn handle_failure(&mut self, context: &mut Context<'_>) {
-        self.end(context, self.after_failure);
         if self.plan.deletes_after_failure {
+            // A release that overtakes the give-back starts the minimum hold.
+            self.end(context, self.after_failure.max(Remainder::MinHold));
             self.phase = Phase::Releasing;
+        } else {
+            self.end(context, self.after_failure);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use rand::Rng;
 use rand::rngs::StdRng;
-use sidelock::table::id::Token;
+use sidelock::table::id::{LockName, Token};
 
 use crate::connections::Connections;
 use crate::coverage::Coverage;
@@ -16,6 +16,13 @@ pub trait App {
     fn step(&mut self, context: &mut Context<'_>) -> bool;
 }
 
+/// What a reader asks about.
+pub enum Interest {
+    Anything,
+    Lock(LockName),
+    Waiters,
+}
+
 pub struct Context<'a> {
     pub now_us: u64,
     pub pods: &'a mut [Pod],
@@ -26,8 +33,8 @@ pub struct Context<'a> {
     pub rng: &'a mut StdRng,
     pub coverage: &'a mut Coverage,
     pub clocks_in_bounds: bool,
-    /// The claims that have published a value in this step. Somebody reads it at once.
-    pub published: Vec<ClaimNumber>,
+    /// Reads that start in the next step, with their pods. Random reads rarely meet a change that has just happened.
+    pub next_reads: Vec<(usize, Interest)>,
 }
 
 impl Context<'_> {
@@ -59,7 +66,9 @@ impl Context<'_> {
 
     pub fn acknowledge_value(&mut self, number: ClaimNumber) {
         self.model[number].acknowledge_value(self.now_us);
-        self.published.push(number);
+        let claim = &self.model[number];
+        self.next_reads
+            .push((claim.pod, Interest::Lock(claim.locks[0].name.clone())));
     }
 
     /// An app was told that its claim is safe until then, and starts to work under it.

@@ -11,4 +11,5 @@ mod scheduler;
 mod single_calls;
 pub mod workload;
 
+pub use context::Interest;
 pub use scheduler::Apps;

@@ -30,6 +30,8 @@ pub struct Plan {
     pub request: ClaimRequest,
     /// After this time without a grant, the app hangs up, or deletes its queued claim.
     pub patience_us: Option<u64>,
+    /// Whether the app hangs up at the last moment, when the sidecar is about to write its response.
+    pub misses_response: bool,
     pub work_us: u64,
     /// The time from one renewal to the next.
     pub renewal_us: Range<u64>,
@@ -72,6 +74,7 @@ impl Plan {
             kind,
             request,
             patience_us: None,
+            misses_response: false,
             work_us: any_scale(rng, 5_000, 5),
             renewal_us: 20_000..600_000,
             varies_renewals: true,
@@ -88,6 +91,7 @@ impl Plan {
         plan.patience_us = rng
             .random_bool(workload.impatience)
             .then(|| any_scale(rng, 20_000, 6));
+        plan.misses_response = rng.random_bool(workload.impatience / 2.0);
         match (kind, rng.random_range(0..10)) {
             (_, 0..4) => {}
             (Kind::Session, 4..9) => {
@@ -100,6 +104,9 @@ impl Plan {
             _ => {
                 plan.move_to(rng, &JOB_LOCKS);
                 plan.work_us = any_scale(rng, 10_000, 8);
+                if rng.random_bool(0.5) {
+                    plan.request.wait = Duration::from_secs(8);
+                }
                 plan.releases = !rng.random_ratio(1, 25);
             }
         }
@@ -121,6 +128,7 @@ impl Plan {
                 ..ClaimRequest::default()
             },
             patience_us: None,
+            misses_response: false,
             work_us,
             renewal_us: third..third + 1,
             varies_renewals: false,

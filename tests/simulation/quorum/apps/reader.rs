@@ -16,7 +16,7 @@ use sidelock::wire::queries::waits::GetWaits;
 use sidelock::wire::queries::{AnyQuery, ListedQuery};
 
 use super::call::Call;
-use super::context::{App, Context};
+use super::context::{App, Context, Interest};
 use super::plan::all_locks;
 use crate::invariants::answers::Answer;
 use crate::invariants::isolation;
@@ -34,12 +34,13 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn start(context: &mut Context<'_>, pod: usize, lock: Option<LockName>) -> Self {
+    pub fn start(context: &mut Context<'_>, pod: usize, interest: Interest) -> Self {
         let prefix = &context.pods[pod].config.name_prefix;
         let locks: Vec<_> = all_locks().flat_map(|it| prefix.add(&it)).collect();
-        let (name, query) = match lock {
-            Some(name) => ("locks_read", GetLock::now(name).erase()),
-            None => random_query(context, pod, &locks),
+        let (name, query) = match interest {
+            Interest::Lock(name) => ("locks_read", GetLock::now(name).erase()),
+            Interest::Waiters => query_for_waiters(context, pod),
+            Interest::Anything => random_query(context, pod, &locks),
         };
         let call = Call::send(
             context.now_us,
@@ -78,6 +79,19 @@ impl App for Reader {
             context.count(self.name, true);
         }
         false
+    }
+}
+
+fn query_for_waiters(context: &mut Context<'_>, pod: usize) -> (&'static str, AnyQuery) {
+    let list = ListLocks {
+        prefix: context.pods[pod].team().to_string(),
+        state: Some(LockStateFilter::Contended),
+        limit: 100,
+        ..ListLocks::default()
+    };
+    match context.rng.random_bool(0.5) {
+        true => ("list_pages", list.erase()),
+        false => ("wait_graphs", GetWaits::with_local_waiters().erase()),
     }
 }
 

@@ -1,10 +1,10 @@
 //! Starts apps, and runs them in each step.
 
 use rand::Rng;
-use sidelock::table::id::{ClaimId, LockName};
+use sidelock::table::id::ClaimId;
 
 use super::claimant::Claimant;
-use super::context::{App, Context};
+use super::context::{App, Context, Interest};
 use super::plan::Plan;
 use super::reader::Reader;
 use super::redis_client::RedisClient;
@@ -19,6 +19,7 @@ const RUNNING_MAX: usize = 60;
 #[derive(Default)]
 pub struct Apps {
     running: Vec<Box<dyn App>>,
+    next_reads: Vec<(usize, Interest)>,
     last_id: u64,
 }
 
@@ -81,15 +82,17 @@ impl World {
         number
     }
 
-    /// Without a lock, the reader chooses a random query.
-    pub fn start_reader(&mut self, pod: usize, lock: Option<LockName>) {
+    pub fn start_reader(&mut self, pod: usize, interest: Interest) {
         if self.pods[pod].paused_until <= self.now_us && self.follows_cluster(pod) {
-            let reader = Reader::start(&mut self.context(), pod, lock);
+            let reader = Reader::start(&mut self.context(), pod, interest);
             self.apps.running.push(Box::new(reader));
         }
     }
 
     pub fn run_apps(&mut self) {
+        for (pod, interest) in std::mem::take(&mut self.apps.next_reads) {
+            self.start_reader(pod, interest);
+        }
         // An app can collect responses for apps that have had their turn. All older ones have no caller after this step.
         let older: Vec<Vec<_>> = self
             .pods
@@ -99,12 +102,8 @@ impl World {
         let mut running = std::mem::take(&mut self.apps.running);
         let mut context = self.context();
         running.retain_mut(|app| app.step(&mut context));
-        let published = context.published;
+        self.apps.next_reads = context.next_reads;
         self.apps.running = running;
-        for number in published {
-            let claim = &self.model[number];
-            self.start_reader(claim.pod, Some(claim.locks[0].name.clone()));
-        }
         for (pod, older) in self.pods.iter_mut().zip(older) {
             pod.responses.retain(|key, _| !older.contains(key));
         }
@@ -121,7 +120,7 @@ impl World {
             rng: &mut self.rng,
             coverage: &mut self.coverage,
             clocks_in_bounds: self.clocks_in_bounds,
-            published: Vec::new(),
+            next_reads: Vec::new(),
         }
     }
 }

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use sidelock::sidecar::lock_manager::state::LockManager;
 use sidelock::table::Table;
 
 use crate::connections::Connections;
-use crate::model::{ClaimNumber, Model, ModelClaim, NEVER, Remainder, at_most_us};
+use crate::model::{ClaimNumber, Kind, Model, ModelClaim, NEVER, Remainder, at_most_us};
 use crate::settings::TTL_MS;
 
 pub const FREE_WITHIN_US: u64 = 1_500_000;
@@ -23,6 +24,15 @@ pub fn deadline(claim: &ModelClaim, connections: &Connections) -> u64 {
         Remainder::Lease => (connections.all_served_since(), longest_stay(claim)),
     };
     abandoned_at.max(served_since) + at_most_us(stays) + FREE_WITHIN_US
+}
+
+/// A sidecar that has nothing left to give back may exit, so its failed durable requests must have left nothing by then.
+/// Only a minimum hold can stay, if the lease has expired before the give-back.
+pub fn is_given_back(claim: &ModelClaim, manager: &LockManager) -> bool {
+    claim.kind == Kind::Durable
+        && matches!(claim.abandoned, Some((_, Remainder::Nothing)))
+        && claim.min_hold.is_zero()
+        && manager.pending_give_backs() == 0
 }
 
 fn longest_stay(claim: &ModelClaim) -> Duration {

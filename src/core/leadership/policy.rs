@@ -111,7 +111,8 @@ pub struct LeadershipPolicy {
     /// Since when a preferred voter could have taken over.
     preferred_since: Option<Instant>,
     next_transfer: Instant,
-    limped_at: Option<Instant>,
+    /// When this node last handed over because it was slow, and to which voter.
+    limped: Option<(Instant, u64)>,
 }
 
 impl LeadershipPolicy {
@@ -133,7 +134,7 @@ impl LeadershipPolicy {
             serving_since: None,
             preferred_since: None,
             next_transfer: now,
-            limped_at: None,
+            limped: None,
         }
     }
 
@@ -218,7 +219,7 @@ impl LeadershipPolicy {
             is_measured: true,
             can_lead: self.is_copy_checked && !node.has_diverged && self.obstacle().is_none(),
             prefers_leading: self.config.prefers_leading,
-            has_handed_over: self.limped_at.is_some_and(|at| now < at + HANDOVER_PAUSE),
+            has_handed_over: self.limped.is_some_and(|(at, _)| now < at + HANDOVER_PAUSE),
             ..std::mem::take(&mut self.own_report)
         };
     }
@@ -235,9 +236,11 @@ impl LeadershipPolicy {
 
     /// A slow leader's transfer can fail, because its request or its last entries are late. openraft would then let it stand
     /// before the followers, which first wait for its lease to end. It would win, and have to hand over once more.
+    /// If the successor is down, waiting would only lengthen the outage.
     fn gives_way(&self, now: Instant) -> bool {
-        let is_recent = |at| now < at + self.config.timings.successor_head_start();
-        self.limped_at.is_some_and(is_recent)
+        let head_start = self.config.timings.successor_head_start();
+        let can_succeed = |(at, id)| now < at + head_start && self.peers.answer(id).is_some();
+        self.limped.is_some_and(can_succeed)
             && !mutants::is_active(Mutant::LimpingLeaderStandsAgain)
     }
 
@@ -285,7 +288,7 @@ impl LeadershipPolicy {
             .or_else(|| self.faster_successor(now))
             .or(preferred.map(|id| (id, TransferReason::Preference)))?;
         if matches!(transfer.1, TransferReason::Limping(..)) {
-            self.limped_at = Some(now);
+            self.limped = Some((now, transfer.0));
         }
         (self.serving_since, self.preferred_since) = (None, None);
         self.next_transfer = now + self.config.timings.call_timeout();

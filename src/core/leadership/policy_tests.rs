@@ -169,6 +169,15 @@ fn a_slow_leader_that_hands_over_lets_the_others_stand_first() {
 }
 
 #[test]
+fn a_slow_leader_stands_again_at_once_if_its_successor_is_down() {
+    let mut bench = Bench::new();
+    bench.round_trip = Duration::from_millis(300);
+    let (successor, _) = bench.run(20).transfer.unwrap();
+    bench.reports[successor as usize] = None;
+    assert!(bench.run(1).stands_for_election);
+}
+
+#[test]
 fn a_node_that_has_diverged_neither_stands_nor_serves() {
     let mut bench = Bench::new();
     (bench.node.has_diverged, bench.node.leader) = (true, None);

@@ -52,6 +52,7 @@ impl World {
         });
         let leader = leaders
             .max()
+            .filter(|(_, node)| self.nodes[*node].accepts_proposals())
             .filter(|(_, node)| self.has_healthy_majority(*node));
         if leader != self.connections.leader {
             self.connections = Connections {

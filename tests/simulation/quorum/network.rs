@@ -68,6 +68,9 @@ impl World {
         for call in self.outputs.calls.take() {
             let (from, to) = (self.node_index(call.from), self.node_index(call.to));
             self.trace.bytes(self.now_us, from, &call.body);
+            if call.method == Method::Transfer {
+                self.nodes[from].record_transfer();
+            }
             let (lost, duplicated) = self.faults.loses_or_duplicates(self.now_us, &mut self.rng);
             if lost {
                 self.coverage.add("messages_lost", 1);

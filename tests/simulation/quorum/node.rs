@@ -136,6 +136,8 @@ struct Process {
     was_paused: bool,
     /// The last applied entry at the last call of [`Node::take_table_change`].
     seen_index: Option<u64>,
+    /// The last term in which it has sent a leadership transfer.
+    transfer_term: Option<u64>,
     /// By the Raft id of the sender. Simulated appends are single calls, so the first one counts as opening the stream.
     append_streams: BTreeMap<u64, AppendStreamGuard>,
 }
@@ -192,6 +194,21 @@ impl Node {
             .is_some_and(|running| running.group.leadership().borrow().serving)
     }
 
+    fn term(&self) -> Option<u64> {
+        Some(self.running()?.group.leadership().borrow().term)
+    }
+
+    pub fn record_transfer(&mut self) {
+        if let (term, Some(process)) = (self.term(), &mut self.process) {
+            process.transfer_term = term;
+        }
+    }
+
+    /// A leader that has begun a transfer still reports that it serves, but refuses all proposals for the rest of its term.
+    pub fn accepts_proposals(&self) -> bool {
+        self.serves() && self.process.as_ref().and_then(|it| it.transfer_term) != self.term()
+    }
+
     pub fn table<R>(&self, read: impl FnOnce(&Table, u64) -> R) -> Option<R> {
         self.running()
             .map(|running| running.group.applied_table().read(read))
@@ -241,6 +258,7 @@ impl Node {
             ran_until_ms: local_us / 1_000,
             was_paused: false,
             seen_index: None,
+            transfer_term: None,
             append_streams: BTreeMap::new(),
         });
     }

@@ -219,7 +219,7 @@ impl TableReader {
 
     /// Call it under the table's lock, together with the decision to wait.
     pub(crate) fn begin_wait(&self, wait: &Wait) -> Option<ChangeWatch> {
-        self.watch(wait.subject.clone()?)
+        self.watch(wait.subject.clone())
     }
 
     pub(crate) async fn finish_wait(&self, watch: Option<ChangeWatch>, wait: Wait) -> WaitEnd {
@@ -231,11 +231,7 @@ impl TableReader {
                 true => WaitEnd::Changed,
                 false => WaitEnd::Unchanged,
             },
-            None if wait.subject.is_some() => WaitEnd::TooManyWatchers,
-            None => {
-                tokio::time::sleep(wait.until.since(self.now())).await;
-                WaitEnd::Unchanged
-            }
+            None => WaitEnd::TooManyWatchers,
         }
     }
 

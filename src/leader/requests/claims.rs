@@ -54,7 +54,7 @@ impl Planner<'_> {
             && let DurableStage::Waiting { ahead: 1.., .. } = view.stage
             && view.revision <= after
         {
-            let subject = Some(Watched::Claim(view.claim.claim));
+            let subject = Watched::Claim(view.claim.claim);
             return Ok(Step::Wait(Wait::new(subject, self.arrived + COMMIT_WAIT)));
         }
         self.require_confirmation()?;
@@ -73,7 +73,7 @@ impl Planner<'_> {
         };
         if let Some(claim) = self.table.durable_claim(&poll.id) {
             if may_wait && view.revision <= poll.after && self.now < poll.until {
-                return Step::Wait(Wait::new(Some(Watched::Claim(claim)), poll.until));
+                return Step::Wait(Wait::new(Watched::Claim(claim), poll.until));
             }
             view.left_ms = self.lease(claim).map_or(view.left_ms, |it| it.left_ms);
         }

@@ -50,7 +50,7 @@ impl Resolution {
         let delegations = self.locks.iter().flat_map(|it| table.delegations_of(it));
         let requests = delegations.map(|claim| Effect::ResolveRequested { claim });
         Ok(Some(Wait {
-            subject: Some(Watched::Lock(first.clone())),
+            subject: Watched::Lock(first.clone()),
             until: self.deadline.min(now + RESOLVE_RETRY_INTERVAL),
             events: requests.collect(),
         }))

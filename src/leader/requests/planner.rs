@@ -1,11 +1,9 @@
 //! What one decision about a call can see, and the checks that several kinds of calls share.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::call::{Caller, Stage, Step};
 use super::rights;
-use super::wait::Wait;
 use crate::proposals::next_entry::Proposal;
 use crate::state::Leader;
 use sidelock_platform::clock::Instant;
@@ -20,10 +18,6 @@ use sidelock_table::state::lock_table::ClaimStage;
 use sidelock_table::team::TeamClaimId;
 use sidelock_table::version::Feature;
 use sidelock_wire::v1::QueryError;
-
-/// How often and for how long to look whether a new cluster has the newest table version.
-const FINALIZE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-const FINALIZE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const UNFINISHED_UPGRADE: &str =
     "some nodes may run an earlier release: finish the upgrade with `sidelock cluster finalize`";
@@ -75,15 +69,13 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A new cluster has the newest table version soon after its first election. `context` begins the text of the refusal.
+    /// Never waits for the feature, because the give-back of a waiting request would overtake it. A new cluster has the newest table
+    /// version before its first session. `context` begins the text of the refusal.
     pub(super) fn require_feature(&self, feature: Feature, context: &str) -> Checked<()> {
-        if self.table.has(feature) {
-            Ok(())
-        } else if self.now < self.arrived + FINALIZE_TIMEOUT {
-            let next_check = self.now + FINALIZE_CHECK_INTERVAL;
-            instead(Step::Wait(Wait::new(None, next_check)))
-        } else {
-            invalid(format!("{context}{UNFINISHED_UPGRADE}"))
+        self.require_session()?;
+        match self.table.has(feature) {
+            true => Ok(()),
+            false => invalid(format!("{context}{UNFINISHED_UPGRADE}")),
         }
     }
 

@@ -31,14 +31,14 @@ impl Watched {
 #[derive(Debug)]
 pub struct Wait {
     /// A change of it ends the wait early.
-    pub subject: Option<Watched>,
+    pub subject: Watched,
     pub until: Instant,
     /// The driver sends these events to their sessions first.
     pub events: Vec<Effect>,
 }
 
 impl Wait {
-    pub fn new(subject: Option<Watched>, until: Instant) -> Self {
+    pub fn new(subject: Watched, until: Instant) -> Self {
         Self {
             subject,
             until,

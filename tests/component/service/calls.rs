@@ -10,8 +10,8 @@ use sidelock::leader::requests::rights::ClaimRights;
 use sidelock::platform::clock::Instant;
 use sidelock::table::Table;
 use sidelock::table::command::{Command, OpenSession};
-use sidelock::table::id::{Generation, LockName, SessionKey};
-use sidelock::table::reply::Reply;
+use sidelock::table::id::{Generation, LockName, SessionId, SessionKey};
+use sidelock::table::reply::{DurableReply, Reply};
 use sidelock::table::team::Team;
 use sidelock::table::version::NEWEST;
 use sidelock::wire::convert::durable::DurableRequest;
@@ -85,4 +85,34 @@ fn a_release_needs_the_rights_to_a_claim_that_is_still_being_committed() {
         assert_eq!(release_during_take(version, MayClaim(false)), denied);
         assert_eq!(release_during_take(version, MayClaim(true)), (None, 0));
     }
+}
+
+/// While it waited, its give-back would overtake it, and the claim would be held by nobody.
+#[test]
+fn a_claim_that_needs_a_newer_table_does_not_wait_for_it() {
+    let first_step = |session| {
+        let caller = Caller {
+            name: "pod".into(),
+            team: Some(Team::default()),
+            session,
+            rights: MayClaim(true),
+        };
+        let (mut limited, now) = (take("a"), Instant::default());
+        limited.hold_max_ms = Some(1_000);
+        let mut call = Call::new(now, DurableRequest::Take(limited));
+        Leader::default().plan(
+            now,
+            &Table::default(),
+            &caller,
+            &mut call,
+            Progress::Arrived,
+        )
+    };
+    let step = first_step(Some(SessionId(1)));
+    assert!(matches!(step, Step::Reply(DurableReply::Refused(_))));
+    // The sidecar of a new cluster asks again once it has its session.
+    assert!(matches!(
+        first_step(None),
+        Step::Fail(QueryError::NotLeader)
+    ));
 }

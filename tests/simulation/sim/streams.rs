@@ -220,8 +220,10 @@ impl World {
         {
             self.send(pod, |it| it.events.push(event));
         }
-        let subject = Watched::changed_by(effect);
-        for pod in (0..PODS).filter(|_| subject.is_some()) {
+        let Some(subject) = Watched::changed_by(effect) else {
+            return;
+        };
+        for pod in 0..PODS {
             let changed = self.take_waiting(pod, |wait| wait.subject == subject);
             self.pods[pod].at_node.changed.extend(changed);
         }

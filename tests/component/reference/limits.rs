@@ -31,7 +31,7 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("sidecar", "READS_MAX", "Reads for which one sidecar awaits the cluster's response"),
     ("sidecar", "DURABLE_REQUESTS_MAX", "New durable claims and Redis locks for which one sidecar awaits the cluster's response"),
     ("sidecar", "UPKEEP_REQUESTS_MAX", "Renewals and releases of durable claims and Redis locks that one sidecar has in flight"),
-    ("core", "QUEUED_CLAIMS_MAX", "Requests queued at the leader. At this number, the leader refuses new claims from the busiest sidecars"),
+    ("leader", "QUEUED_CLAIMS_MAX", "Requests queued at the leader. At this number, the leader refuses new claims from the busiest sidecars"),
     ("sidecar", "ENDED_IDS_MAX", "Ended claims that a sidecar remembers"),
     ("sidecar", "IDLE_DELEGATIONS_MAX", "Unused delegations that a sidecar keeps"),
     ("sidecar", "CACHED_LOCKS_MAX", "Locks that a sidecar can show while no node answers"),

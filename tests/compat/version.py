@@ -2,7 +2,7 @@
 
     python3 tests/compat/version.py PATH_OF_SIDELOCK
 
-The Go modules, the Debian package and the image have no version in the checkout: scripts/packages-* read Cargo.toml.
+The Go modules, the server's packages and the image have no version in the checkout: scripts/packages-* read Cargo.toml.
 """
 
 import re
@@ -20,6 +20,7 @@ PLACES = [
     ("clients/README.md", r"sidelock-client:([^`]+)`"),
     ("clients/java/README.md", r"<version>(.*)</version>"),
     ("clients/java/pom.xml", r"<revision>(.*)</revision>"),
+    ("clients/python/pyproject.toml", r'^version = "(.*)"'),
     ("clients/rust/Cargo.toml", r'^version = "0\.0\.0\+(.*)"'),
     ("clients/typescript/package.json", r'"version": "(.*)"'),
 ]
@@ -27,8 +28,7 @@ PLACES = [
 
 def stated_versions(binary):
     yield "sidelock --version", subprocess.check_output([binary, "--version"], text=True, timeout=180).split()[1]
-    python = tomllib.loads((ROOT / "clients/python/pyproject.toml").read_text())["tool"]["hatch"]["version"]
-    for name, pattern in [*PLACES, (f"clients/python/{python['path']}", python["pattern"])]:
+    for name, pattern in PLACES:
         found = re.search(pattern, (ROOT / name).read_text(), re.MULTILINE)
         yield name, found[1] if found else "no version"
 

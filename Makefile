@@ -92,7 +92,7 @@ dist: build ## Build everything that a release has into dist/, with checksums: m
 	for architecture in $(ARCHITECTURES); do scripts/release $$architecture; done
 	rm -rf dist
 	. scripts/architectures; binaries=$$(for architecture in $(ARCHITECTURES); do release_binary $$architecture; done); \
-		for binary in $$binaries; do scripts/packages-server dist $$binary; done; \
+		for binary in $$binaries; do scripts/packages-server dist $$binary; scripts/packages-pip-npm dist $$binary; done; \
 		scripts/packages-image dist $$binaries
 	for language in python typescript rust go java; do scripts/packages-$$language dist; done
 	cd dist && find . -type f ! -path ./SHA256SUMS -print0 | LC_ALL=C sort -z | xargs -0 sha256sum >SHA256SUMS

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::routing::{any, get, post};
 
 use super::context::{AppState, Config};
-use super::handlers::{claims, clients, consents, docs, sidecar, ui};
+use super::handlers::{claims, clients, consents, docs, sidecar, test_kit, ui};
 use super::middleware::RouteLayer;
 use super::openapi;
 use sidelock_http::locks;
@@ -22,6 +22,7 @@ pub fn router_and_probes(sidecar: Arc<dyn Sidecar>, config: Config) -> (Router, 
     let mut all = probe_routes();
     all.extend(api_routes());
     all.extend(locks::routes());
+    all.extend(test_kit::routes(&state.sidecar));
     (
         build_router(&state, all, false),
         build_router(&state, probe_routes(), true),

@@ -5,4 +5,5 @@ pub(super) mod clients;
 pub(super) mod consents;
 pub(super) mod docs;
 pub(super) mod sidecar;
+pub(super) mod test_kit;
 pub(super) mod ui;

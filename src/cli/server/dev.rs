@@ -7,6 +7,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::builder::BoolishValueParser;
+use rustix::process::{Signal, getpid, kill_process};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
@@ -74,6 +76,9 @@ pub struct Args {
     #[arg(long, value_name = "TIME", env = "SIDELOCK_DRAIN_TIMEOUT", default_value = "20s",
           value_parser = duration::parse)]
     drain_timeout: Duration,
+    /// Stop when stdin closes, as with Ctrl-C. The server then ends with the test process that has started it
+    #[arg(long, env = "SIDELOCK_STOP_WITH_STDIN", value_parser = BoolishValueParser::new())]
+    stop_with_stdin: bool,
     /// Log all events on a terminal, not only warnings and errors
     #[arg(short, long)]
     verbose: bool,
@@ -97,6 +102,9 @@ impl Args {
 pub async fn run(args: Args) -> CommandResult {
     args.page.install();
     let mut signals = ShutdownSignals::new()?;
+    if args.stop_with_stdin {
+        std::thread::spawn(interrupt_at_end_of_stdin);
+    }
     args.exposure.check_address(args.http)?;
     if !args.size.is_minimal() {
         return run_cluster(args, signals).await;
@@ -122,6 +130,7 @@ pub async fn run(args: Args) -> CommandResult {
     let welcome = welcome(&url, node.http_addr(), redis_address, keeps_data);
     let mut config = driver::Config {
         drain_timeout: args.drain_timeout,
+        serves_test_kits: true,
         ..driver::Config::new(vec![node.grpc_addr().to_string()], "dev".to_owned())
     };
     config.lock_manager.memory = MemoryArgs::default().start_budget(2);
@@ -154,11 +163,24 @@ pub async fn run(args: Args) -> CommandResult {
             closing.cancel();
         }
     }
+    // In an outage, the sidecar would wait in vain to close its session.
+    if let Some(set_outage) = sidecar.outage_switch() {
+        set_outage(false);
+    }
     let shutdown = async {
         drain_and_stop(&sidecar, serving, closing).await;
         node.shutdown().await;
     };
     Ok(signals.run_shutdown(shutdown).await)
+}
+
+fn interrupt_at_end_of_stdin() {
+    if let Err(error) = std::io::copy(&mut std::io::stdin(), &mut std::io::sink()) {
+        tracing::warn!(%error, "cannot read stdin");
+    }
+    if let Err(error) = kill_process(getpid(), Signal::INT) {
+        tracing::warn!(%error, "cannot stop this process");
+    }
 }
 
 /// Runs several nodes or sidecars, each in a process of its own.

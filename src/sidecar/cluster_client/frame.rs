@@ -230,6 +230,11 @@ pub struct LeaderStatus {
     pub slowness: Option<Slowness>,
 }
 
+impl LeaderStatus {
+    /// The `no_quorum_for` of a simulated outage, which takes effect at once. A node's message cannot hold this value.
+    pub const SIMULATED_OUTAGE: Duration = Duration::MAX;
+}
+
 /// What is slow in a cluster that has a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Slowness {

@@ -15,8 +15,8 @@ use crate::lock_manager::responses::{
 use crate::lock_manager::state::LockManager;
 use crate::service::{
     Binding, BreakAnswer, ClaimError, ClaimRequest, ClaimView, ClusterScope, Consistency,
-    ContentionView, DrainView, ModeStatus, ModeView, Page, ReadResult, ReleaseAnswer, ReleaseMode,
-    Sidecar, SidecarMode, StatusView, TimeWindow, TraceContext, Unavailable,
+    ContentionView, DrainView, ModeStatus, ModeView, OutageSwitch, Page, ReadResult, ReleaseAnswer,
+    ReleaseMode, Sidecar, SidecarMode, StatusView, TimeWindow, TraceContext, Unavailable,
 };
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::MemoryBudget;
@@ -279,6 +279,10 @@ impl Sidecar for FleetSidecar {
     fn knows_clusters(&self) -> bool {
         // A leader sends its fleet before the policies.
         self.has_fleet() || self.home().driver.policies.all().is_some()
+    }
+
+    fn outage_switch(&self) -> Option<OutageSwitch> {
+        self.home().driver.outage_switch()
     }
 
     fn is_draining(&self) -> bool {

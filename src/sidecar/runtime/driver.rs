@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::drain_state::Drain;
 use super::held_frames::HeldFrames;
+use super::simulated_outage::SimulatedOutage;
 use super::telemetry::SidecarTelemetry;
 use crate::claims::moving::DepartedClaim;
 use crate::cluster_client::cluster_identity::{ClusterIdentity, ClusterLineage, NodeOrigin};
@@ -38,7 +39,7 @@ use crate::policies::Policies;
 use crate::recovery::record::SavedState;
 use crate::recovery::state_dir::StateDir;
 use crate::recovery::state_writer::StateWriter;
-use crate::service::{ModeReason, ModeStatus, SidecarMode, Unavailable};
+use crate::service::{ModeReason, ModeStatus, OutageSwitch, SidecarMode, Unavailable};
 use crate::session::safe_deadline::ClockMargin;
 use sidelock_config::limits::SESSION_TTL_DEFAULT;
 use sidelock_config::token_file::TokenFile;
@@ -83,6 +84,8 @@ pub struct Config {
     pub cluster_id: Arc<str>,
     /// Without it, the sidecar uses only one cluster.
     pub fleet_observer: Option<Arc<dyn FleetObserver>>,
+    /// Whether the tests of apps may simulate outages and break locks. Only `sidelock dev` sets this.
+    pub serves_test_kits: bool,
 }
 
 /// What a driver reports about the fleet of its cluster.
@@ -122,6 +125,7 @@ impl Config {
             region: "".into(),
             cluster_id: "".into(),
             fleet_observer: None,
+            serves_test_kits: false,
         }
     }
 }
@@ -163,6 +167,8 @@ pub(crate) struct DriverState {
     pub(crate) lock_manager: LockManager,
     response_senders: HashMap<CallerId, oneshot::Sender<CallerResponse>>,
     held_frames: HeldFrames,
+    /// See [`Config::serves_test_kits`].
+    simulated_outage: Option<SimulatedOutage>,
     /// When the timer task wakes.
     timer_deadline: Option<Instant>,
 }
@@ -287,6 +293,7 @@ impl Driver {
                 lock_manager: manager,
                 response_senders: HashMap::new(),
                 held_frames: HeldFrames::default(),
+                simulated_outage: config.serves_test_kits.then(SimulatedOutage::default),
                 timer_deadline: None,
             }),
             state_writer,
@@ -349,6 +356,20 @@ impl Driver {
         if timeout(RESUME_TIMEOUT, resumed).await.is_err() {
             tracing::info!("the cluster has not confirmed the session of the earlier process yet");
         }
+    }
+
+    pub(crate) fn outage_switch(self: &Arc<Self>) -> Option<OutageSwitch> {
+        self.lock_state().simulated_outage.as_ref()?;
+        let driver = Arc::clone(self);
+        Some(Box::new(move |is_on| {
+            driver.step_state(|state, now| {
+                let change = state.simulated_outage.as_mut().and_then(|it| it.set(is_on));
+                if let Some((stream, frame)) = change {
+                    state.lock_manager.receive_frame(now, stream, frame);
+                    state.lock_manager.advance(now);
+                }
+            });
+        }))
     }
 
     /// Ends the streams and the timer task.
@@ -685,11 +706,14 @@ impl StreamHost for Driver {
             observer.update_fleet(&fleet);
         }
         let is_near = !self.region.is_empty() && *self.region == *frame.region;
-        self.step(|manager, now| {
+        self.step_state(|state, now| {
             if is_near {
-                manager.prefer_for_reads(stream);
+                state.lock_manager.prefer_for_reads(stream);
             }
-            manager.receive_frame(now, stream, frame);
+            if let Some(outage) = &mut state.simulated_outage {
+                outage.rewrite(stream, &mut frame);
+            }
+            state.lock_manager.receive_frame(now, stream, frame);
         });
         Ok(())
     }

@@ -6,4 +6,5 @@ pub mod driver;
 mod held_frames;
 pub mod requests;
 mod saved_responses;
+mod simulated_outage;
 pub mod telemetry;

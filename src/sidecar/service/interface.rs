@@ -76,6 +76,9 @@ pub enum ReleaseMode {
     Unused,
 }
 
+/// Begins (`true`) or ends a simulated loss of the quorum.
+pub type OutageSwitch = Box<dyn Fn(bool) + Send + Sync>;
+
 /// The sidecar. Each call returns after its wait plus the time for which requests are held without a quorum.
 #[async_trait]
 pub trait Sidecar: ClusterScope {
@@ -174,6 +177,11 @@ pub trait Sidecar: ClusterScope {
     /// Whether a node has reported which clusters there are.
     fn knows_clusters(&self) -> bool {
         true
+    }
+
+    /// Only the sidecar of `sidelock dev` has one.
+    fn outage_switch(&self) -> Option<OutageSwitch> {
+        None
     }
 
     /// Whether the sidecar accepts no new claims because it stops.

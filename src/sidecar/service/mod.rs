@@ -16,7 +16,7 @@ pub use claim_view::{
 };
 pub use denial::Denial;
 pub use errors::{ClaimError, LockContention, PolicyNote, Unavailable};
-pub use interface::{ClusterScope, ReleaseMode, Sidecar, TypedRead};
+pub use interface::{ClusterScope, OutageSwitch, ReleaseMode, Sidecar, TypedRead};
 pub use read_result::ReadResult;
 pub use status::{
     ClusterMode, DrainView, ModeReason, ModeStatus, ModeView, NodeConnectionView, SessionView,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster_client::frame::Slowness;
+use crate::cluster_client::frame::{LeaderStatus, Slowness};
 use crate::service::{ModeStatus, SidecarMode};
 use sidelock_platform::clock::Instant;
 
@@ -73,7 +73,10 @@ impl QuorumMonitor {
     /// A node has seen no quorum for this long. Quorums that this sidecar has seen since then count.
     pub fn suspect_since(&mut self, now: Instant, no_quorum_for: Duration) {
         let since = Instant::from_boot(now.since_boot().saturating_sub(no_quorum_for));
-        let since = since.max(self.confirmed_at.unwrap_or(self.started_at));
+        let since = match no_quorum_for == LeaderStatus::SIMULATED_OUTAGE {
+            true => since,
+            false => since.max(self.confirmed_at.unwrap_or(self.started_at)),
+        };
         self.suspected_since = Some(
             self.suspected_since
                 .map_or(since, |before| before.min(since)),

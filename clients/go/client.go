@@ -20,7 +20,10 @@ import (
 	"context"
 	"net/http"
 	"os"
+	"sync/atomic"
 	"time"
+
+	"sidelock.dev/go/internal/testhook"
 )
 
 // Client takes locks from one sidecar. Many goroutines can use it at once; set its fields before that. Clients with the same
@@ -42,17 +45,22 @@ type Client struct {
 	//	}
 	InjectTrace func(ctx context.Context, header http.Header)
 
-	address string
+	address           string
+	hasUsedTestServer *atomic.Bool // nil if the app or its test has chosen the address
 }
 
 // New returns a client of the sidecar at http://HOST:PORT or unix:PATH. For "", that is SIDELOCK_URL, or else
-// http://127.0.0.1:5625.
+// http://127.0.0.1:5625. While a server of package sidelocktest runs, "" means that server.
 func New(url string) *Client {
-	return &Client{
+	client := &Client{
 		TokenFile:    os.Getenv("SIDELOCK_API_TOKEN_FILE"),
 		NoHolderInfo: os.Getenv("SIDELOCK_HOLDER_INFO") == "0",
 		address:      cmp.Or(url, os.Getenv("SIDELOCK_URL"), "http://127.0.0.1:5625"),
 	}
+	if url == "" && !testhook.HasTestSetURL() {
+		client.hasUsedTestServer = new(atomic.Bool)
+	}
+	return client
 }
 
 // Lock claims one lock or several, and waits for them if the request says so. The end of ctx ends the wait. Later, it ends
@@ -145,4 +153,4 @@ func (c *Client) CloseIdleConnections() {
 	keeper.sidecar.transport.CloseIdleConnections()
 }
 
-func (c *Client) keeper() *keeper { return sharedKeeper(endpoint{c.address, c.TokenFile}) }
+func (c *Client) keeper() *keeper { return sharedKeeper(c.endpoint()) }

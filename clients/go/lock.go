@@ -13,7 +13,7 @@ import (
 // ErrReleased is the cause of a lock's context after Release.
 var ErrReleased = errors.New("sidelock: released")
 
-// Lock is a lock that you hold, or several of one claim.
+// Lock is a lock that you hold, or several of one claim. A Lock that you make yourself, for a mock, is held until its Release.
 type Lock struct {
 	ClaimID string           // identifies the holder
 	Token   int64            // the fencing token: send it with every access. For a claim on several locks, use Tokens
@@ -32,10 +32,18 @@ type Lock struct {
 
 // Context ends when you must stop: the lock is lost or released, or the context of the request has ended. context.Cause
 // tells why: a *LockError with the code claim-lost, or ErrReleased.
-func (l *Lock) Context() context.Context { return l.ctx }
+func (l *Lock) Context() context.Context {
+	if l.isFake() {
+		return l.fakeContext()
+	}
+	return l.ctx
+}
 
 // Deadline is the time until which the lock is certain.
 func (l *Lock) Deadline() time.Time {
+	if l.isFake() {
+		return time.Now().Add(fakeSafeFor)
+	}
 	l.claim.keeper.mutex.Lock()
 	defer l.claim.keeper.mutex.Unlock()
 	return l.claim.deadline
@@ -43,6 +51,9 @@ func (l *Lock) Deadline() time.Time {
 
 // Check returns an error unless you are certain to hold the lock now.
 func (l *Lock) Check() error {
+	if l.isFake() {
+		return context.Cause(l.fakeContext())
+	}
 	l.claim.keeper.mutex.Lock()
 	defer l.claim.keeper.mutex.Unlock()
 	l.claim.check()
@@ -54,7 +65,7 @@ func (l *Lock) Check() error {
 // After the cluster was restored from a backup, Renew writes new values to Token and Tokens. Read them again afterwards, and
 // not from another goroutine meanwhile.
 func (l *Lock) Renew(ctx context.Context, ttl time.Duration) error {
-	if err := l.Check(); err != nil {
+	if err := l.Check(); err != nil || l.isFake() {
 		return err
 	}
 	return l.claim.renew(ctx, ttl)
@@ -66,6 +77,9 @@ func (l *Lock) Renew(ctx context.Context, ttl time.Duration) error {
 // Release ends the Context before it frees the lock. If WithLock runs work under the lock on another goroutine, Release
 // also waits for that work to return, but for at most 5 seconds. Work that takes longer goes on without the lock.
 func (l *Lock) Release() error {
+	if l.isFake() {
+		return l.endFake(ErrReleased)
+	}
 	if l.workElsewhere() != nil {
 		l.stop(ErrReleased)
 		awaitWork(l)

@@ -26,7 +26,10 @@ const (
 )
 
 // endpoint is a sidecar as the user names it.
-type endpoint struct{ address, tokenFile string }
+type endpoint struct {
+	address, tokenFile string
+	whyNone            string // set instead of the address if a test leaves the client without a sidecar
+}
 
 // sidecar sends HTTP requests over a pool of connections.
 type sidecar struct {
@@ -51,6 +54,9 @@ func newSidecar(at endpoint) *sidecar {
 }
 
 func (s *sidecar) newRequest(ctx context.Context, method, path string, body []byte) (*http.Request, error) {
+	if s.whyNone != "" {
+		return nil, &LockError{Code: CodeInvalidRequest, Detail: "this client has no address, and " + s.whyNone}
+	}
 	if s.url == "" {
 		detail := fmt.Sprintf("the sidecar's address must be http://HOST:PORT or unix:PATH, not %q", s.address)
 		return nil, &LockError{Code: CodeInvalidRequest, Detail: detail}

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	turnLock    = "sidelock-test/turn" // the Python fixtures take the same lock
+	turnLock    = "sidelock-test/turn" // all kits take the same lock
 	turnWaitMax = 5 * time.Minute
 	clearMax    = 30 * time.Second
 )
@@ -31,6 +31,22 @@ func takeTurn(t testing.TB, server *Server) error {
 	if other := testWithTurn.Load(); other != nil && strings.HasPrefix(name+"/", *other+"/") {
 		return fmt.Errorf("cannot provide a second server while %s uses the first; share the first, or unset the variable", *other)
 	}
+	t.Cleanup(server.Client.CloseIdleConnections)
+	turn, err := server.open("POST", "turn")
+	if err == nil {
+		t.Cleanup(func() { turn.Close() })
+	} else if errors.Is(err, errNoDevRoutes) {
+		err = takeTurnAtOldServer(t, server)
+	}
+	if err == nil {
+		testWithTurn.Store(&name)
+		t.Cleanup(func() { testWithTurn.CompareAndSwap(&name, nil) })
+	}
+	return err
+}
+
+// takeTurnAtOldServer takes the steps that the server takes from 0.5.0 on.
+func takeTurnAtOldServer(t testing.TB, server *Server) error {
 	ctx := context.Background()
 	turn, err := server.Client.TryLock(ctx, sidelock.Request{Lock: turnLock, Wait: turnWaitMax})
 	if err != nil {
@@ -40,13 +56,10 @@ func takeTurn(t testing.TB, server *Server) error {
 		return fmt.Errorf("another test has kept the server for %v; call t.Parallel before Start, and see `sidelock locks why %s`",
 			turnWaitMax, turnLock)
 	}
-	testWithTurn.Store(&name)
 	t.Cleanup(func() {
-		testWithTurn.CompareAndSwap(&name, nil)
 		if err := turn.Release(); err != nil {
 			t.Logf("releasing %s: %v", turnLock, err) // not a failure: a debugger may freeze the test
 		}
-		server.Client.CloseIdleConnections()
 	})
 	state, err := server.Client.Read(ctx, turnLock)
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	sidelock "sidelock.dev/go"
+	"sidelock.dev/go/internal/testhook"
 )
 
 const (
@@ -35,10 +36,20 @@ type Server struct {
 // Start runs `sidelock dev` on a free port until the test and its subtests have ended. The program is SIDELOCK_BIN, or else
 // sidelock in PATH. If it does not start, the test fails. Parallel tests can each have their own.
 //
+// Meanwhile, each client from sidelock.New("") uses this server. Its calls fail while several servers run, so parallel tests must
+// give the app Server.Client or Server.URL.
+//
 // With SIDELOCK_TEST_URL, Start returns the running `sidelock dev` at that address instead. It first waits until no other
 // test uses that server, and breaks all locks there. A test and its subtests can then call Start only once. Call t.Parallel
 // before Start, and not in the subtests: a paused test would keep the others waiting.
 func Start(t testing.TB) *Server {
+	t.Helper()
+	server := findOrStart(t)
+	t.Cleanup(testhook.Add(server.URL))
+	return server
+}
+
+func findOrStart(t testing.TB) *Server {
 	t.Helper()
 	url := strings.TrimRight(os.Getenv("SIDELOCK_TEST_URL"), "/")
 	if url == "" {
@@ -67,11 +78,16 @@ func startPrivate(t testing.TB) *Server {
 	program := cmp.Or(os.Getenv("SIDELOCK_BIN"), "sidelock")
 	command := exec.CommandContext(ctx, program, "dev", "--http", "127.0.0.1:0")
 	command.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "SIDELOCK_") })
+	command.Env = append(command.Env, "SIDELOCK_STOP_WITH_STDIN=true") // not the flag, which earlier releases refuse
+
 	command.Cancel = func() error { return command.Process.Signal(os.Interrupt) } // SIGTERM would wait for holders
 	command.WaitDelay = stopMax
 	var log strings.Builder
 	command.Stderr = &log
 	output, err := command.StdoutPipe()
+	if err == nil {
+		_, err = command.StdinPipe() // open until Wait
+	}
 	if err == nil {
 		err = command.Start()
 	}

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Generic, Self, TypeVar, Unpack
 
 from . import _reads
+from ._address import Address
 from ._durations import FOREVER, Duration, in_milliseconds
 from ._election import AsyncElection, Election
 from ._errors import LockLost
@@ -15,7 +16,6 @@ from ._lock import AsyncLock, Lock
 from ._options import ApiFields, LockOptions, LockSpec, Mode, Namer, name_fields
 from ._reads import LockState
 from ._release_by_id import release_by_id
-from ._sidecar import sidecar
 
 L = TypeVar("L", bound=BaseLock)
 
@@ -27,6 +27,7 @@ class _Client(Generic[L]):
         self, url: str | None = None, token_file: str | os.PathLike[str] | None = None, *, holder_info: bool | None = None
     ) -> None:
         """`url` is `http://HOST:PORT` or `unix:PATH`. The default is `SIDELOCK_URL`, or else `http://127.0.0.1:5625`.
+        While a test server runs, the default is that server.
 
         `token_file` has the token, if the sidecar requires one. The default is `SIDELOCK_API_TOKEN_FILE`. The file is read
         for each request, so you can replace the token at any time.
@@ -34,11 +35,11 @@ class _Client(Generic[L]):
         `holder_info=False`, or `SIDELOCK_HOLDER_INFO=0`, keeps program, process id, thread and call site out of claims.
 
         Clients are cheap, and closing them is optional: all clients of a process share their connections to a sidecar."""
-        self._sidecar = sidecar(url, token_file)
+        self._address = Address(url, token_file)
         self._holder_info = os.environ.get("SIDELOCK_HOLDER_INFO") != "0" if holder_info is None else holder_info
 
     def __repr__(self) -> str:
-        return f"<sidelock.{type(self).__name__} {self._sidecar.url}>"
+        return f"<sidelock.{type(self).__name__} {self._address.last.url}>"
 
     def lock(
         self,
@@ -95,11 +96,11 @@ class _Client(Generic[L]):
         stated |= {"mode": mode, "permits": permits, "limit": limit, "owner": owner}
         stated |= {"metadata": metadata, "value": value, "priority": priority, "durable": durable}
         body = {name: value for name, value in stated.items() if value is not None}
-        return self._made(Request(self._sidecar, body, on_loss, reentrant, self._holder_info, async_release, namer))
+        return self._made(Request(self._address.resolve, body, on_loss, reentrant, self._holder_info, async_release, namer))
 
     def _durable(self, claim_id: str, on_loss: Callable[[LockLost], object] | None = None) -> L:
         """The lock of a claim that somebody else may have made."""
-        return self._made(Request(self._sidecar, {"durable": True}, on_loss))._adopt(claim_id)
+        return self._made(Request(self._address.resolve, {"durable": True}, on_loss))._adopt(claim_id)
 
 
 class AsyncClient(_Client[AsyncLock]):
@@ -114,15 +115,15 @@ class AsyncClient(_Client[AsyncLock]):
 
     async def read(self, name: str) -> LockState:
         """Who holds the lock now, and how many wait. The read is linearizable."""
-        return await _reads.read(ASYNCIO, self._sidecar, name)
+        return await _reads.read(ASYNCIO, self._address.resolve(), name)
 
     async def verify(self, name: str, token: int) -> bool:
         """Whether the claim with this fencing token holds the lock now."""
-        return await _reads.verify(ASYNCIO, self._sidecar, name, token)
+        return await _reads.verify(ASYNCIO, self._address.resolve(), name, token)
 
     def election(self, name: str) -> AsyncElection:
         """The election whose leader is the holder of the lock `name`."""
-        return AsyncElection(self._sidecar, name, self.lock)
+        return AsyncElection(self._address.resolve, name, self.lock)
 
     async def renew(
         self, claim_id: str, ttl: Duration | None = None, on_loss: Callable[[LockLost], object] | None = None
@@ -139,7 +140,7 @@ class AsyncClient(_Client[AsyncLock]):
 
     async def close(self) -> None:
         """As `Client.close`. The end of `async with` on the client calls it."""
-        close_unused(self._sidecar)
+        close_unused(self._address.last)
 
     async def __aenter__(self) -> Self:
         return self
@@ -161,15 +162,15 @@ class Client(_Client[Lock]):
 
     def read(self, name: str) -> LockState:
         """Who holds the lock now, and how many wait. The read is linearizable."""
-        return run(_reads.read(BLOCKING, self._sidecar, name))
+        return run(_reads.read(BLOCKING, self._address.resolve(), name))
 
     def verify(self, name: str, token: int) -> bool:
         """Whether the claim with this fencing token holds the lock now."""
-        return run(_reads.verify(BLOCKING, self._sidecar, name, token))
+        return run(_reads.verify(BLOCKING, self._address.resolve(), name, token))
 
     def election(self, name: str) -> Election:
         """The election whose leader is the holder of the lock `name`."""
-        return Election(self._sidecar, name, self.lock)
+        return Election(self._address.resolve, name, self.lock)
 
     def renew(
         self, claim_id: str, ttl: Duration | None = None, on_loss: Callable[[LockLost], object] | None = None
@@ -189,7 +190,7 @@ class Client(_Client[Lock]):
         by themselves, 10 seconds after the last claim.
 
         No lock and no wait ends, and the client stays usable. The end of `with` on the client calls this."""
-        close_unused(self._sidecar)
+        close_unused(self._address.last)
 
     def __enter__(self) -> Self:
         return self

@@ -43,7 +43,7 @@ class _Candidacy(Generic[L]):
 
 
 class _Election(Generic[L]):
-    def __init__(self, sidecar: Sidecar, name: str, lock: Callable[..., L]) -> None:
+    def __init__(self, sidecar: Callable[[], Sidecar], name: str, lock: Callable[..., L]) -> None:
         self._sidecar, self._name, self._lock = sidecar, name, lock
         self._mutex = threading.RLock()  # reentrant, because a signal handler may campaign
         self._candidacy: _Candidacy[L] | None = None
@@ -80,12 +80,12 @@ class Election(_Election[Lock]):
 
     def leader(self) -> Holder | None:
         """Who leads now. The read is linearizable."""
-        state = run(read(BLOCKING, self._sidecar, self._name))
+        state = run(read(BLOCKING, self._sidecar(), self._name))
         return state.holders[0] if state.holders else None
 
     def observe(self) -> Generator[Holder | None, None, None]:
         """Yields the leader, or None, now and after each change. Goes on after a restart of the sidecar."""
-        with contextlib.closing(LeaderChanges(BLOCKING, self._sidecar, self._name)) as changes:
+        with contextlib.closing(LeaderChanges(BLOCKING, self._sidecar(), self._name)) as changes:
             while True:
                 yield run(changes.next())
 
@@ -109,11 +109,11 @@ class AsyncElection(_Election[AsyncLock]):
 
     async def leader(self) -> Holder | None:
         """Who leads now. The read is linearizable."""
-        state = await read(ASYNCIO, self._sidecar, self._name)
+        state = await read(ASYNCIO, self._sidecar(), self._name)
         return state.holders[0] if state.holders else None
 
     async def observe(self) -> AsyncGenerator[Holder | None, None]:
         """Yields the leader, or None, now and after each change. Goes on after a restart of the sidecar."""
-        with contextlib.closing(LeaderChanges(ASYNCIO, self._sidecar, self._name)) as changes:
+        with contextlib.closing(LeaderChanges(ASYNCIO, self._sidecar(), self._name)) as changes:
             while True:
                 yield await changes.next()

@@ -29,6 +29,7 @@ class Keeper:
         self._mutex = threading.RLock()  # reentrant, because a signal handler may release a lock
         self._bound: dict[str, Claim] = {}
         self._timed: set[Claim] = set()
+        self.durable_in_test: set[Claim] = set()
         self._abandoned: list[str] = []
         self._retired = RetiredStreams(lambda claim: claim.id in self._bound)
         # Two threads, so that a sidecar that hangs cannot delay the report of a loss.
@@ -93,6 +94,12 @@ class Keeper:
         if reason == "deadline-passed" or (reason == "not-found" and self.streams.is_open(claim.id)):
             self.abandon(claim)
         self.idle.unpin(claim.id)
+
+    def report_break(self, name: str, tokens: set[int]) -> None:
+        """A test has broken the lock. The sidecar's event would come a moment later, and for a durable claim not at all."""
+        for claim in [*self._bound.copy().values(), *self.durable_in_test.copy()]:
+            if claim.tokens.get(name) in tokens:
+                self.lose(claim, "broken")
 
     def check(self, claim: Claim) -> None:
         """Notices a passed deadline without waiting for the threads."""

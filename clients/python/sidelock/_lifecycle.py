@@ -8,6 +8,7 @@ from types import FrameType
 from typing import Literal, NamedTuple, Self
 
 from ._acquisition import Acquisition
+from ._address import test_servers
 from ._caller import Actor, app_frame, current_actor, holder_info, in_signal_handler, trace_headers
 from ._claim import Claim
 from ._clock import monotonic
@@ -32,7 +33,7 @@ in_block: set["BaseLock"] = set()  # the lock objects whose `with` statement run
 
 
 class Request(NamedTuple):
-    sidecar: Sidecar
+    sidecar: Callable[[], Sidecar]
     body: Json
     on_loss: Callable[[LockLost], object] | None
     reentrant: bool = False
@@ -147,7 +148,7 @@ class BaseLock:
         if self._state != "new":
             raise RuntimeError("a lock object can be acquired once: call client.lock(...) again")
         self._acquirer, self._context = current_actor(), contextvars.copy_context()
-        self._link, self._state = link_to(self._request.sidecar), "waiting"
+        self._link, self._state = link_to(self._request.sidecar()), "waiting"
 
     def _hold(self, claim: Claim) -> None:
         self._claim, self._state = claim, "held"
@@ -163,6 +164,8 @@ class BaseLock:
         return self._on_loss is not None
 
     def _watch(self) -> None:
+        if test_servers:
+            self._link.keeper.durable_in_test.add(self._claim)
         # Else the keeper would remember each durable lock that was handed over, for up to a month.
         if not self._claim.durable or self._wants_report():
             self._link.keeper.keep(self._claim)

@@ -7,16 +7,22 @@ from collections.abc import Iterator
 import pytest
 
 from ._client import Client
-from .testing import dev_server
+from .testing import TestServer
 
 
 @pytest.fixture
-def sidelock_url(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """The address of a `sidelock dev` for this test alone. Clients that are made during the test use it by default."""
+def sidelock_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[TestServer]:
+    """A `sidelock dev` for this test alone. All clients without an address use it, also those of child processes."""
     monkeypatch.delenv("SIDELOCK_API_TOKEN_FILE", raising=False)
-    with dev_server() as url:
-        monkeypatch.setenv("SIDELOCK_URL", url)
-        yield url
+    with TestServer() as server:
+        monkeypatch.setenv("SIDELOCK_URL", server.url)
+        yield server
+
+
+@pytest.fixture
+def sidelock_url(sidelock_server: TestServer) -> str:
+    """The address of `sidelock_server`."""
+    return sidelock_server.url
 
 
 @pytest.fixture

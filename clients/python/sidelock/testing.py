@@ -1,6 +1,7 @@
-"""A real Sidelock for tests. With pytest, use the fixtures `sidelock_client` and `sidelock_url` instead."""
+"""A real Sidelock for tests, and lock objects for mocks. With pytest, the fixture `sidelock_server` gives you a `TestServer`."""
 
 import contextlib
+import importlib
 import os
 import re
 import shutil
@@ -8,20 +9,88 @@ import signal
 import subprocess
 import tempfile
 import threading
-from collections.abc import Iterator
+import urllib.parse
+from collections.abc import Callable, Iterator
+from typing import NamedTuple, Self
 
+from ._address import test_servers
+from ._client import Client
+from ._dev_routes import call
+from ._fake_locks import FakeAsyncLock, FakeLock
+from ._link import link_to
+from ._options import Mode
 from ._shared_server import turn_at
+from ._sidecar import Sidecar
 
-__all__ = ["dev_server"]
+__all__ = ["FakeAsyncLock", "FakeLock", "Hold", "TestServer", "dev_server"]
 
 # Seconds.
 _START_MAX = 60
 _STOP_MAX = 10
+_HOLD_TTL = 24 * 3600
+
+
+class Hold(NamedTuple):
+    """The lock that somebody else holds."""
+
+    release: Callable[[], None]
+
+
+class TestServer:
+    """A `sidelock dev` for one test: `with TestServer() as server`. Meanwhile, all clients without an address use it.
+
+    It finds its server as `dev_server` does. Its calls are short, so async tests use them, too."""
+
+    __test__ = False  # for pytest
+    url: str
+    client: Client
+
+    def __enter__(self) -> Self:
+        self._stack = contextlib.ExitStack()
+        self.url = self._stack.enter_context(dev_server())
+        self.client = Client(self.url)
+        self._keeper = link_to(Sidecar(self.url, None)).keeper
+        test_servers[self.url] = os.environ.get("SIDELOCK_URL")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._stack:
+            del test_servers[self.url]
+            self._keeper.durable_in_test.clear()
+            self.client.close()
+
+    def hold(
+        self, name: str, *, mode: Mode | None = None, limit: int | None = None, permits: int | None = None, value: str | None = None
+    ) -> Hold:
+        """Lets somebody else hold the lock, until the test ends or releases it. The options are those of `Client.lock`."""
+        lock = self.client.lock(
+            name, mode=mode, limit=limit, permits=permits, value=value, owner="somebody-else", durable=True, ttl=_HOLD_TTL
+        )
+        return Hold(lock.acquire().release)
+
+    def lose(self, name: str) -> None:
+        """Takes the lock from all its holders. Their next `check` raises LockLost. Fails unless the app holds the lock."""
+        tokens = call(self.url, "POST", "lose/" + urllib.parse.quote(name, safe=""))
+        self._keeper.report_break(name, {int(token) for token in tokens.split()})
+
+    def begin_outage(self) -> None:
+        """Takes the cluster away: claims get `no-quorum`, and holders keep their locks until their deadlines."""
+        call(self.url, "POST", "outage")
+
+    def end_outage(self) -> None:
+        """Brings the cluster back, and returns when it grants locks."""
+        call(self.url, "DELETE", "outage")
+
+    def assert_nothing_held(self) -> None:
+        """Raises AssertionError if the app has not released a lock. The locks of `hold` do not count."""
+        if names := call(self.url, "GET", "held"):
+            raise AssertionError(f"the app still holds {names}")
 
 
 @contextlib.contextmanager
 def dev_server(binary: str | os.PathLike[str] | None = None) -> Iterator[str]:
-    """Runs `sidelock dev` on a free port, and yields its URL. The default program is `SIDELOCK_BIN`, or else `sidelock`.
+    """Runs `sidelock dev` on a free port, and yields its URL. The default program is `SIDELOCK_BIN`, that of the wheel
+    `sidelock-server`, or else `sidelock`.
 
     With `SIDELOCK_TEST_URL` and without `binary`, it yields that address of a running `sidelock dev` instead. It first waits
     until no other test uses that server, and breaks all locks there."""
@@ -33,16 +102,25 @@ def dev_server(binary: str | os.PathLike[str] | None = None) -> Iterator[str]:
             yield url
 
 
+def _installed_program() -> str:
+    try:
+        return str(importlib.import_module("sidelock_server").binary_path())
+    except ModuleNotFoundError:
+        return "sidelock"
+
+
 @contextlib.contextmanager
 def _private_server(binary: str | os.PathLike[str] | None) -> Iterator[str]:
-    name = os.fspath(binary or os.environ.get("SIDELOCK_BIN") or "sidelock")
+    name = os.fspath(binary or os.environ.get("SIDELOCK_BIN") or _installed_program())
     if not (program := shutil.which(name)):
-        raise FileNotFoundError(f"cannot find the program {name!r}: put `sidelock` on the PATH, or set SIDELOCK_BIN or SIDELOCK_TEST_URL")
+        advice = "install the wheel file of sidelock-server, put `sidelock` on the PATH, or set SIDELOCK_BIN or SIDELOCK_TEST_URL"
+        raise FileNotFoundError(f"cannot find the program {name!r}: {advice}")
     command = [program, "dev", "--http", "127.0.0.1:0"]
     environment = {key: value for key, value in os.environ.items() if not key.startswith("SIDELOCK_")}
+    environment["SIDELOCK_STOP_WITH_STDIN"] = "true"  # not the flag, which earlier releases refuse
     with (
         tempfile.TemporaryFile("a+") as log,
-        subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True) as server,
+        subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True) as server,
     ):
         try:
             with _killed_after(_START_MAX, server):

@@ -1,5 +1,6 @@
 """The fixtures with SIDELOCK_TEST_URL, and without it."""
 
+import contextlib
 import json
 import os
 import re
@@ -10,7 +11,7 @@ import urllib.request
 
 import pytest
 from sidelock import Client
-from sidelock.testing import dev_server
+from sidelock.testing import TestServer, dev_server
 from waits import LONG, in_thread, queued
 
 PROGRAM = shutil.which(os.environ.get("SIDELOCK_BIN", "sidelock"))
@@ -81,19 +82,36 @@ def wait_until_ready(url):
         time.sleep(0.05)
 
 
-def test_sidecar_that_is_not_for_development_keeps_its_locks(sidelock_url, name, monkeypatch):
+@contextlib.contextmanager
+def ordinary_sidecar(sidelock_url, identity):
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{sidelock_url}/v1/status") as status:
         node = json.load(status)["cores"][0]["address"]
-    options = ["--core", node, "--identity", "shop", "--operator-routes", "--http", "127.0.0.1:0"]
+    options = ["--core", node, "--identity", identity, "--operator-routes", "--http", "127.0.0.1:0"]
     with subprocess.Popen([PROGRAM, "sidecar", *options], env={}, stderr=subprocess.PIPE, text=True) as sidecar:
         try:
             shop = next(found[1] for line in sidecar.stderr if (found := re.search(r"listening on (http://[\d.:]+)", line)))
             wait_until_ready(shop)
-            monkeypatch.setenv("SIDELOCK_TEST_URL", shop)
-            with Client(sidelock_url).lock(name), pytest.raises(RuntimeError, match="must be a `sidelock dev`"), dev_server():
-                pass
+            yield shop
         finally:
             sidecar.kill()
+
+
+def test_sidecar_that_is_not_for_development_keeps_its_locks(sidelock_url, name, monkeypatch):
+    with ordinary_sidecar(sidelock_url, "shop") as shop:
+        monkeypatch.setenv("SIDELOCK_TEST_URL", shop)
+        with Client(sidelock_url).lock(name), pytest.raises(RuntimeError, match="must be a `sidelock dev`"), dev_server():
+            pass
+
+
+def test_server_without_the_kits_routes_serves_only_the_earlier_fixtures(sidelock_url, name, monkeypatch):
+    with ordinary_sidecar(sidelock_url, "dev") as url:
+        monkeypatch.setenv("SIDELOCK_TEST_URL", url)
+        Client(url).try_lock(name, durable=True, ttl=600)
+        with TestServer() as server:
+            assert server.client.read(name).state == "free"
+            for call in [server.begin_outage, server.end_outage, server.assert_nothing_held, lambda: server.lose(name)]:
+                with pytest.raises(RuntimeError, match="0.5.0 or later"):
+                    call()
 
 
 def test_server_that_does_not_run_is_reported(monkeypatch):

@@ -11,6 +11,7 @@
 
   <modules>
     <module>client</module>
+    <module>junit</module>
     <module>shedlock</module>
     <module>spring</module>
     <module>spring-integration</module>

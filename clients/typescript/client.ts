@@ -9,6 +9,7 @@ import { Lock } from "./lock.js";
 import { checkOptions, fieldsOf, type LockOptions, type Locks, lockSet } from "./options.js";
 import { type LockState, read, verify } from "./reads.js";
 import { claimPath } from "./sidecar.js";
+import { testServers, testServerUrl } from "./test-servers.js";
 import { runLocked } from "./work.js";
 
 const TAKEN = ["lock-held", "lock-delay", "wait-timeout"];
@@ -26,15 +27,22 @@ export interface ClientOptions {
 
 /** Takes locks from one sidecar. Clients are cheap, and closing them is optional: they share their connections. */
 export class Client {
-  readonly #keeper: Keeper;
+  #lastKeeper: Keeper;
+  readonly #hasAddress: boolean;
+  #hasUsedTestServer = false;
   readonly #holderInfo: boolean;
 
-  /** `url` is `http://HOST:PORT` or `unix:PATH`. The default is `SIDELOCK_URL`, or else `http://127.0.0.1:5625`. */
-  constructor(url = process.env.SIDELOCK_URL || "http://127.0.0.1:5625", options: ClientOptions = {}) {
+  /**
+   * `url` is `http://HOST:PORT` or `unix:PATH`. The default is `SIDELOCK_URL`, or else `http://127.0.0.1:5625`. While a test
+   * server runs, the default is that server.
+   */
+  constructor(url?: string, options: ClientOptions = {}) {
     if (String(url) === "[object Object]") {
       throw new LockError("invalid-request", "the first argument is the address: write new Client(url, { tokenFile })");
     }
-    this.#keeper = keeperOf(url, options.tokenFile ?? process.env.SIDELOCK_API_TOKEN_FILE);
+    this.#hasAddress = url !== undefined;
+    if (url === undefined) url = process.env.SIDELOCK_URL || "http://127.0.0.1:5625";
+    this.#lastKeeper = keeperOf(url, options.tokenFile ?? process.env.SIDELOCK_API_TOKEN_FILE);
     this.#holderInfo = options.holderInfo ?? process.env.SIDELOCK_HOLDER_INFO !== "0";
   }
 
@@ -88,18 +96,18 @@ export class Client {
   }
 
   /** Who holds the lock now, and how many wait. The read is linearizable. */
-  read(name: string): Promise<LockState> {
+  async read(name: string): Promise<LockState> {
     return read(this.#keeper.sidecar, name);
   }
 
   /** Whether the claim with this fencing token holds the lock now. */
-  verify(name: string, token: number): Promise<boolean> {
+  async verify(name: string, token: number): Promise<boolean> {
     return verify(this.#keeper.sidecar, name, token);
   }
 
   /** The election whose leader is the holder of the lock `name`. */
   election(name: string): Election {
-    return new Election(this.#keeper.sidecar, name, {
+    return new Election(() => this.#keeper.sidecar, name, {
       lock: (options, callee) => this.#lock(name, options, callee),
       withLock: (options, callee, work) => this.#withLock(name, options, callee, false, work),
     });
@@ -110,12 +118,18 @@ export class Client {
    * No lock and no wait ends, and the client stays usable.
    */
   close(): Promise<void> {
-    return this.#keeper.renewer.idle.closeIfUnused();
+    return this.#lastKeeper.renewer.idle.closeIfUnused();
   }
 
   /** As `close`. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  get #keeper(): Keeper {
+    this.#hasUsedTestServer ||= !this.#hasAddress && testServers.size > 0;
+    if (this.#hasUsedTestServer) this.#lastKeeper = keeperOf(testServerUrl(), undefined);
+    return this.#lastKeeper;
   }
 
   async #lock(locks: Locks, options: LockOptions, callee: Callee): Promise<Lock> {

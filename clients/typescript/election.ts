@@ -24,13 +24,13 @@ interface Candidacy {
 
 /** One candidate or observer. */
 export class Election {
-  readonly #sidecar: Sidecar;
+  readonly #sidecar: () => Sidecar;
   readonly #name: string;
   readonly #forms: Forms;
   #candidacy: Candidacy | undefined;
 
   /** @internal */
-  constructor(sidecar: Sidecar, name: string, forms: Forms) {
+  constructor(sidecar: () => Sidecar, name: string, forms: Forms) {
     this.#sidecar = sidecar;
     this.#name = name;
     this.#forms = forms;
@@ -70,13 +70,13 @@ export class Election {
 
   /** Who leads now. The read is linearizable. */
   async leader(): Promise<Holder | null> {
-    return (await read(this.#sidecar, this.#name)).holders[0] ?? null;
+    return (await read(this.#sidecar(), this.#name)).holders[0] ?? null;
   }
 
   /** Yields the leader, or null, now and after each change, until `signal` is aborted. Goes on after a restart of the sidecar. */
   async *observe(signal?: AbortSignal): AsyncGenerator<Holder | null, void> {
     let last: string | undefined;
-    for await (const [leader] of follow(this.#sidecar, this.#name, signal)) {
+    for await (const [leader] of follow(this.#sidecar(), this.#name, signal)) {
       const seen = JSON.stringify([leader?.token, leader?.value]);
       if (seen !== last) yield leader ?? null;
       last = seen;

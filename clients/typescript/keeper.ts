@@ -13,7 +13,7 @@ const keepers = new Map<string, Keeper>();
 
 /** All clients of a sidecar share one keeper, with its connections. */
 export function keeperOf(url: string, tokenFile: string | undefined): Keeper {
-  const key = JSON.stringify([url, tokenFile]);
+  const key = JSON.stringify([url, tokenFile || ""]);
   const keeper = keepers.get(key) ?? new Keeper(new Sidecar(url, tokenFile));
   keepers.set(key, keeper);
   return keeper;

@@ -10,6 +10,7 @@ import type { Keeper } from "./keeper.js";
 import { milliseconds } from "./options.js";
 import { claimPath } from "./sidecar.js";
 import { isAbortBy } from "./signals.js";
+import { testServers } from "./test-servers.js";
 
 /** How long a release waits for a block, whose work may itself wait for the caller. */
 const WORK_WAIT_MAX_MS = 5_000;
@@ -51,6 +52,7 @@ export class Lock {
     this.tokens = claim.tokens;
     this.#reported = claim.lost ?? claim.stop;
     claim.listeners.push(this.#report);
+    testServers.get(keeper.sidecar.url)?.push({ tokens: claim.tokens, reportBreak: () => keeper.lose(claim, new LockLost("broken")) });
   }
 
   /**

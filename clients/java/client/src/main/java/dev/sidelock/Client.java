@@ -20,29 +20,34 @@ public final class Client implements AutoCloseable {
     /** Codes that mean that others have the lock, or have died with it a moment ago. */
     private static final Set<String> TAKEN = Set.of("lock-held", "lock-delay", "wait-timeout");
 
-    private final Keeper keeper;
+    private final Keeper ownKeeper;
+    /** Null if the app has stated the address. */
+    private final DefaultAddress defaultAddress;
     private final boolean sendsHolderInfo;
     private final Consumer<Map<String, String>> injectTrace;
 
-    /** A client of the sidecar at {@code SIDELOCK_URL}, or else {@code http://127.0.0.1:5625}. */
-    public Client() { this(variable("SIDELOCK_URL").orElse("http://127.0.0.1:5625")); }
+    /** A client of the sidecar at {@code SIDELOCK_URL}, or else {@code http://127.0.0.1:5625}; or of the running {@link TestServer}. */
+    public Client() { this(variable("SIDELOCK_URL").orElse("http://127.0.0.1:5625"), defaultTokenFile(), new DefaultAddress()); }
 
     /**
      * A client of the sidecar at {@code http://HOST:PORT} or {@code unix:PATH}. If the sidecar requires a token, its file is
      * {@code SIDELOCK_API_TOKEN_FILE}.
      */
-    public Client(String url) { this(url, variable("SIDELOCK_API_TOKEN_FILE").map(Path::of).orElse(null)); }
+    public Client(String url) { this(url, defaultTokenFile()); }
 
     /**
      * A client that shows the token in this file to the sidecar; null for none. The file is read for each request, so you can
      * replace the token at any time.
      */
-    public Client(String url, Path tokenFile) {
-        this(Keeper.shared(url, tokenFile), !"0".equals(System.getenv("SIDELOCK_HOLDER_INFO")), TraceContext.OPEN_TELEMETRY);
+    public Client(String url, Path tokenFile) { this(url, tokenFile, null); }
+
+    private Client(String url, Path tokenFile, DefaultAddress defaultAddress) {
+        this(Keeper.shared(url, tokenFile), defaultAddress, !"0".equals(System.getenv("SIDELOCK_HOLDER_INFO")), TraceContext.OPEN_TELEMETRY);
     }
 
-    private Client(Keeper keeper, boolean sendsHolderInfo, Consumer<Map<String, String>> injectTrace) {
-        this.keeper = keeper;
+    private Client(Keeper ownKeeper, DefaultAddress defaultAddress, boolean sendsHolderInfo, Consumer<Map<String, String>> injectTrace) {
+        this.ownKeeper = ownKeeper;
+        this.defaultAddress = defaultAddress;
         this.sendsHolderInfo = sendsHolderInfo;
         this.injectTrace = injectTrace;
     }
@@ -51,14 +56,14 @@ public final class Client implements AutoCloseable {
      * Returns a client whose claims do or do not carry the program, process id, thread and call site. By default they do, unless
      * {@code SIDELOCK_HOLDER_INFO} is 0.
      */
-    public Client holderInfo(boolean isOn) { return new Client(keeper, isOn, injectTrace); }
+    public Client holderInfo(boolean isOn) { return new Client(ownKeeper, defaultAddress, isOn, injectTrace); }
 
     /**
      * Returns a client that calls the hook for each claim, to put {@code traceparent} and {@code tracestate} into the map. The
      * default uses the current context of OpenTelemetry, if its API is on the class path.
      */
     public Client injectTrace(Consumer<Map<String, String>> hook) {
-        return new Client(keeper, sendsHolderInfo, Objects.requireNonNull(hook));
+        return new Client(ownKeeper, defaultAddress, sendsHolderInfo, Objects.requireNonNull(hook));
     }
 
     /** Work under a lock, with a result. */
@@ -127,7 +132,7 @@ public final class Client implements AutoCloseable {
         KeptClaim.ReentryKey reentry = null;
         if (request.isReentrant()) {
             if (request.isDurable()) throw LockException.invalid("a durable lock cannot be re-entrant");
-            reentry = new KeptClaim.ReentryKey(keeper, Thread.currentThread(), request.locksAndModes());
+            reentry = new KeptClaim.ReentryKey(keeper(), Thread.currentThread(), request.locksAndModes());
             var lock = KeptClaim.reenter(reentry);
             if (lock != null) return lock;
         }
@@ -177,7 +182,7 @@ public final class Client implements AutoCloseable {
     }
 
     PendingLock pendingLock(Request request, Thread owner) {
-        return new PendingLock(acquisition(request, null, null, owner), keeper.workers);
+        return new PendingLock(acquisition(request, null, null, owner), keeper().workers);
     }
 
     /** Call it on the app's thread, which has the call site and the trace. */
@@ -185,7 +190,7 @@ public final class Client implements AutoCloseable {
         var origin = new HashMap<String, Object>();
         if (implicitOwner != null) origin.put("implicit_owner", implicitOwner);
         if (sendsHolderInfo) origin.put("app", Caller.describe());
-        return new Acquisition(keeper, request, origin, TraceContext.headers(injectTrace), reentry, owner);
+        return new Acquisition(keeper(), request, origin, TraceContext.headers(injectTrace), reentry, owner);
     }
 
     /**
@@ -196,9 +201,9 @@ public final class Client implements AutoCloseable {
      * @throws InterruptedException if the thread was interrupted
      */
     public Lock renew(String claimId, Duration ttl) throws InterruptedException {
-        var claim = new KeptClaim(keeper, claimId, Request.DEFAULTS.durable(), null);
-        var renewed = keeper.sidecar.renew(claimId, ttl);
-        return claim.start(renewed.isEarly() ? keeper.sidecar.refresh(renewed) : renewed, null, Thread.currentThread());
+        var claim = new KeptClaim(keeper(), claimId, Request.DEFAULTS.durable(), null);
+        var renewed = keeper().sidecar.renew(claimId, ttl);
+        return claim.start(renewed.isEarly() ? keeper().sidecar.refresh(renewed) : renewed, null, Thread.currentThread());
     }
 
     /**
@@ -207,21 +212,21 @@ public final class Client implements AutoCloseable {
      * A block of this process that holds the claim is stopped first, as by {@link Lock#release}. Unless the lock is durable, the
      * block then fails with {@code claim-lost}.
      */
-    public void release(String claimId) { ReleaseById.run(keeper, claimId); }
+    public void release(String claimId) { ReleaseById.run(keeper(), claimId); }
 
     /** {@return who holds a lock} The read is linearizable, so it fails while the cluster cannot be reached. */
     public LockState read(String name) throws InterruptedException {
-        return LockState.of(keeper.sidecar.ask("GET", Sidecar.lockPath(name) + "?consistency=linearizable", ""));
+        return LockState.of(keeper().sidecar.ask("GET", Sidecar.lockPath(name) + "?consistency=linearizable", ""));
     }
 
     /** {@return whether the claim with this fencing token holds the lock now} The answer is linearizable. */
     public boolean verify(String name, long token) throws InterruptedException {
-        var status = keeper.sidecar.ask("POST", Sidecar.lockPath(name) + "/verify", Json.write(Map.of("token", token)));
+        var status = keeper().sidecar.ask("POST", Sidecar.lockPath(name) + "/verify", Json.write(Map.of("token", token)));
         return Boolean.TRUE.equals(status.get("current")) && Boolean.TRUE.equals(status.get("held"));
     }
 
     /** {@return a new participant in the election on the lock with this name} */
-    public Election election(String name) { return new Election(this, keeper.sidecar.transport, name); }
+    public Election election(String name) { return new Election(this, name); }
 
     /**
      * Closes the connections to the sidecar and ends the package's idle threads now, unless a claim of any client still needs them.
@@ -230,7 +235,11 @@ public final class Client implements AutoCloseable {
      * This ends no lock and no wait, so release your locks first. A later call connects again. Spring closes a bean by itself, while
      * other beans may still work under their locks.
      */
-    @Override public void close() { keeper.closeIfIdle(); }
+    @Override public void close() { ownKeeper.closeIfIdle(); }
+
+    Keeper keeper() { return defaultAddress == null ? ownKeeper : defaultAddress.resolve(ownKeeper); }
+
+    private static Path defaultTokenFile() { return variable("SIDELOCK_API_TOKEN_FILE").map(Path::of).orElse(null); }
 
     static Optional<String> variable(String name) {
         return Optional.ofNullable(System.getenv(name)).filter(value -> !value.isEmpty());

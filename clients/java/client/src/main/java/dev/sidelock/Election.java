@@ -14,14 +14,12 @@ public final class Election {
     private static final Duration RECONNECT_EVERY = Duration.ofMillis(200);
 
     private final Client client;
-    private final Transport transport;
     private final String name;
     /** The latest one, whether it waits, leads or is over; null before the first. */
     private final AtomicReference<PendingLock> campaign = new AtomicReference<>();
 
-    Election(Client client, Transport transport, String name) {
+    Election(Client client, String name) {
         this.client = client;
-        this.transport = transport;
         this.name = name;
     }
 
@@ -103,6 +101,7 @@ public final class Election {
      */
     public void observe(Consumer<Optional<Holder>> listener) throws InterruptedException {
         var path = Sidecar.lockPath(name) + "/events";
+        var transport = client.keeper().sidecar.transport;
         var last = new AtomicReference<Object>();
         Consumer<Map<String, Object>> handle = event -> {
             if (!event.containsKey("holders")) return;
@@ -112,13 +111,13 @@ public final class Election {
         };
         while (true) {
             try (var connection = transport.open()) {
-                if (tryOpen(connection, path)) Transport.readEvents(connection, handle);
+                if (tryOpen(transport, connection, path)) Transport.readEvents(connection, handle);
             }
             Thread.sleep(RECONNECT_EVERY.toMillis());
         }
     }
 
-    private boolean tryOpen(Connection connection, String path) throws InterruptedException {
+    private static boolean tryOpen(Transport transport, Connection connection, String path) throws InterruptedException {
         try {
             transport.openEvents(connection, path);
             return true;

@@ -39,6 +39,8 @@ final class Keeper {
     private final Set<String> abandoned = new HashSet<>();
     /** The claims that need the stream: also a durable one that waits, and one whose release is on its way. */
     private final Set<KeptClaim> users = new HashSet<>();
+    /** The claims that were granted during a test; null without a {@link TestServer}. */
+    private List<KeptClaim> grantedInTest;
     private long usedAt;
     /** Null if none is planned. */
     private Future<?> idleCheck;
@@ -164,6 +166,23 @@ final class Keeper {
 
     synchronized void lose(String id, LockException loss) {
         if (keeps(id)) claims.get(id).lose(loss);
+    }
+
+    synchronized void beginTest() { grantedInTest = new ArrayList<>(); }
+
+    synchronized void recordGrant(KeptClaim claim) {
+        if (grantedInTest != null) grantedInTest.add(claim);
+    }
+
+    /** A test has broken the lock. The sidecar's event would come a moment later, and for a durable claim not at all. */
+    synchronized void reportBreak(String name, List<Long> tokens) {
+        for (var claim : grantedInTest)
+            if (tokens.contains(claim.tokens().getOrDefault(name, 0L))) claim.lose(LockException.lost("broken"));
+    }
+
+    synchronized void endTest() {
+        for (var claim : grantedInTest) claim.lose(LockException.lost("broken"));
+        grantedInTest = null;
     }
 
     private synchronized void extend(String id, ClientStream boundTo, long deadline) {

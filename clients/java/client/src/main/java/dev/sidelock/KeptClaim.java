@@ -16,6 +16,7 @@ import java.util.concurrent.TimeUnit;
 final class KeptClaim {
     /** For the release of a lost claim, whose sidecar may hang. The claim ends with its lease anyway. */
     private static final Duration LOST_RELEASE_MAX = Duration.ofSeconds(1);
+    private static final Duration FAKE_SAFE_FOR = Duration.ofDays(1);
     private static final Map<ReentryKey, KeptClaim> REENTRANT = new ConcurrentHashMap<>();
 
     /** Equal for the requests that share a re-entrant claim. */
@@ -39,6 +40,7 @@ final class KeptClaim {
     private volatile boolean isReleasedById;
     /** Whether the app never got the lock, so that no minimum hold applies. */
     private volatile boolean isUnused;
+    private volatile boolean isFake;
     private Future<?> alarm;
     /** Of the last request or renewal; null while a request has yet to get its stream. */
     private ClientStream stream;
@@ -70,6 +72,7 @@ final class KeptClaim {
         synchronized (keeper) {
             lock = newLock(owner);
             granted = answer;
+            keeper.recordGrant(this);
             stream = boundTo;
             setDeadline(answer.deadline());
             if (isDurable) {
@@ -82,6 +85,16 @@ final class KeptClaim {
         }
         if (ownStream != null) ownStream.awaitFirstAttempt();
         return lock;
+    }
+
+    /** Returns the lock of a claim that no sidecar knows. */
+    Lock startFake(Map<String, Long> tokens) {
+        synchronized (keeper) {
+            isFake = true;
+            granted = new Claim(id, "granted", null, System.nanoTime(), FAKE_SAFE_FOR.toNanos(), 0, tokens);
+            deadline = granted.deadline();
+            return newLock(Thread.currentThread());
+        }
     }
 
     /** A further lock of the claim with this key; null if there is no such claim. Throws if it is lost. */
@@ -154,6 +167,7 @@ final class KeptClaim {
     }
 
     void renew(Duration ttl) throws InterruptedException {
+        if (isFake) return;
         try {
             var answer = keeper.sidecar.renew(id, ttl);
             acceptRenewal(answer);
@@ -180,7 +194,7 @@ final class KeptClaim {
         synchronized (keeper) {
             wasLost = isLost();
             locks.remove(lock);
-            if (!locks.isEmpty()) return;
+            if (!locks.isEmpty() || isFake) return;
             stopKeeping();
             if (reentry != null) REENTRANT.remove(reentry, this);
             if (isUnused && !stream.isOld()) path += "?unused=true";

@@ -29,8 +29,9 @@ public final class LockException extends RuntimeException {
     /** The lock whose work this exception asks to stop; null for all other exceptions. */
     private transient Lock signalled;
 
-    private LockException(String code, String detail, boolean retryable, Duration retryAfter, String reason, String traceId,
-                          ClaimSummary holder) {
+    /** Any error, for mocks of a client. The last four arguments may be null. */
+    public LockException(String code, String detail, boolean retryable, Duration retryAfter, String reason, String traceId,
+                         ClaimSummary holder) {
         super(code + ": " + detail + (traceId == null ? "" : " (trace " + traceId + ")"));
         this.code = code;
         this.detail = detail;
@@ -41,9 +42,11 @@ public final class LockException extends RuntimeException {
         this.holder = holder;
     }
 
-    LockException(String code, String detail, boolean retryable) { this(code, detail, retryable, null, null, null, null); }
+    /** A refusal, for mocks of a client. */
+    public LockException(String code, String detail, boolean retryable) { this(code, detail, retryable, null, null, null, null); }
 
-    static LockException lost(String reason) { return lost(reason, null); }
+    /** {@return a loss, for mocks of a client} */
+    public static LockException lost(String reason) { return lost(reason, null); }
 
     private static LockException lost(String reason, String traceId) {
         return new LockException("claim-lost", reason, false, null, reason, traceId, null);

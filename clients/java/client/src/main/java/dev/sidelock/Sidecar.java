@@ -34,7 +34,7 @@ final class Sidecar {
         return "/v1/locks/" + encode(name);
     }
 
-    private static String encode(String text) { return URLEncoder.encode(text, StandardCharsets.UTF_8).replace("+", "%20"); }
+    static String encode(String text) { return URLEncoder.encode(text, StandardCharsets.UTF_8).replace("+", "%20"); }
 
     /** For requests that wait for no lock, and can be repeated. Returns an empty object if the answer has no body. */
     Map<String, Object> ask(String method, String path, String body) throws InterruptedException {

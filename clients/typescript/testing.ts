@@ -1,0 +1,118 @@
+/**
+ * A real Sidelock for tests, and lock objects for mocks. With Jest, Vitest or `node:test`:
+ *
+ *     const server = useTestServer({ beforeEach, afterEach });
+ *
+ * @module
+ */
+import { AssertionError } from "node:assert";
+import { Client } from "./client.js";
+import { call, type DevServer, devServer, RESPONSE_MAX_MS } from "./dev-server.js";
+import type { Lock } from "./lock.js";
+import type { LockOptions } from "./options.js";
+import { testServers } from "./test-servers.js";
+
+export { FakeLock } from "./fake-lock.js";
+
+const HOLD_TTL_MS = 24 * 3_600_000;
+
+/** The hooks of a test framework. */
+export interface Hooks {
+  /** Starts the server. */
+  beforeEach(hook: () => Promise<void>, timeout?: never): unknown;
+  /** Stops it. */
+  afterEach(hook: () => Promise<void>, timeout?: never): unknown;
+}
+
+/** Gives each test of this file or `describe` block a server of its own. Meanwhile, `SIDELOCK_URL` names it, for child processes. */
+export function useTestServer({ beforeEach, afterEach }: Hooks): TestServer {
+  const server = new TestServer();
+  // Jest and Vitest would give up after seconds, while another file has the turn. `node:test` has no limit, and ignores a number.
+  const timeout = RESPONSE_MAX_MS as never;
+  let restore: (() => unknown) | undefined;
+  beforeEach(async () => {
+    const before = process.env.SIDELOCK_URL;
+    process.env.SIDELOCK_URL = (await server.start()).url;
+    restore = () => (before === undefined ? delete process.env.SIDELOCK_URL : (process.env.SIDELOCK_URL = before));
+  }, timeout);
+  afterEach(async () => {
+    await server.stop();
+    restore?.();
+  }, timeout);
+  return server;
+}
+
+/** A `sidelock dev` for one test. While it runs, all clients without an address use it. */
+export class TestServer {
+  #starting: Promise<DevServer> | undefined;
+  #url: string | undefined;
+
+  /** For `new Client(url)` or `SIDELOCK_URL`. */
+  get url(): string {
+    if (!this.#url) throw new Error("the test server does not run: use it inside a test, or call start");
+    return this.#url;
+  }
+
+  /** A client of this server. */
+  get client(): Client {
+    return new Client(this.url, { tokenFile: "" });
+  }
+
+  /**
+   * Runs `SIDELOCK_BIN`, the server of the npm package, or else `sidelock`. With `SIDELOCK_TEST_URL`, it waits instead until no
+   * other test uses that server, and breaks all locks there.
+   */
+  async start(): Promise<this> {
+    if (this.#starting) throw new Error("another test uses this server: give each concurrent or nested test a `new TestServer()`");
+    this.#url = (await (this.#starting = devServer())).url;
+    testServers.set(this.#url, []);
+    return this;
+  }
+
+  /** Ends the server or the turn. Locks that the app still holds are lost. You can then start again. */
+  async stop(): Promise<void> {
+    const server = await this.#starting?.catch(() => undefined); // `start` reports the failure
+    this.#starting = this.#url = undefined;
+    if (!server) return;
+    // Their timers would keep the process alive.
+    for (const claim of testServers.get(server.url) ?? []) claim.reportBreak();
+    testServers.delete(server.url);
+    await new Client(server.url, { tokenFile: "" }).close();
+    await server.stop();
+  }
+
+  /** As `stop`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
+  /** Lets somebody else hold the lock, until the test ends or releases it. */
+  hold(name: string, options: Pick<LockOptions, "mode" | "limit" | "permits" | "value"> = {}): Promise<Pick<Lock, "release">> {
+    return this.client.lock(name, { ...options, owner: "somebody-else", durable: true, ttlMs: HOLD_TTL_MS });
+  }
+
+  /** Takes the lock from all its holders: their `signal` is aborted, and `check` throws. Rejects unless the app holds the lock. */
+  async lose(name: string): Promise<void> {
+    const tokens = (await call(this.url, "POST", `lose/${encodeURIComponent(name)}`)).split("\n");
+    // The sidecar's event would come a moment later, and for a durable claim not at all.
+    for (const claim of testServers.get(this.url) ?? []) {
+      if (tokens.includes(String(claim.tokens.get(name)))) claim.reportBreak();
+    }
+  }
+
+  /** Takes the cluster away: claims get `no-quorum`, and holders keep their locks until their deadlines. */
+  async beginOutage(): Promise<void> {
+    await call(this.url, "POST", "outage");
+  }
+
+  /** Brings the cluster back, and resolves when it grants locks. */
+  async endOutage(): Promise<void> {
+    await call(this.url, "DELETE", "outage");
+  }
+
+  /** Rejects if the app has not released a lock. The locks of `hold` do not count. */
+  async assertNothingHeld(): Promise<void> {
+    const names = await call(this.url, "GET", "held");
+    if (names) throw new AssertionError({ message: `the app still holds ${names}` });
+  }
+}

@@ -45,7 +45,9 @@ impl Block {
 
     fn reenter(&self, client: &Client, locks: &[String], owner: Option<&Value>) -> Option<Arc<Lock>> {
         let is_same_owner = self.stated_owner.as_ref().zip(owner).is_none_or(|(outer, inner)| outer == inner);
-        match is_same_owner && self.locks.as_deref() == Some(locks) && self.lock.session.pool.sidecar == client.sidecar
+        match is_same_owner
+            && self.locks.as_deref() == Some(locks)
+            && client.sidecar().is_ok_and(|it| self.lock.is_from(&it))
         {
             true => Some(self.lock.clone()),
             false => self.outer.as_ref()?.reenter(client, locks, owner),

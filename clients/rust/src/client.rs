@@ -1,5 +1,6 @@
 //! The entry to all operations.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::future::Future;
 use std::panic::Location;
@@ -14,12 +15,13 @@ use crate::hold::Hold;
 use crate::lock::{accept_renewal, renew_claim};
 use crate::session::Session;
 use crate::sidecar::{header_line, segment, Sidecar};
-use crate::{block, Election, Lock, LockError, LockState, Request};
+use crate::{block, test_servers, Election, Lock, LockError, LockState, Request};
 
 /// Takes locks from one sidecar. It is cheap to make: clients with the same address share their connections.
 #[derive(Debug, Clone)]
 pub struct Client {
-    pub(crate) sidecar: Sidecar,
+    sidecar: Sidecar,
+    has_stated_url: bool,
     holder_info: bool,
     trace_context: fn(&mut HashMap<String, String>),
 }
@@ -32,19 +34,25 @@ impl Default for Client {
 
 impl Client {
     /// The sidecar at `SIDELOCK_URL`, or else at `http://127.0.0.1:5625`, with the token in the file
-    /// `SIDELOCK_API_TOKEN_FILE`, if that is set.
+    /// `SIDELOCK_API_TOKEN_FILE`, if that is set. In a test, the [`crate::testing::TestServer`].
     pub fn new() -> Self {
         let url = variable("SIDELOCK_URL").unwrap_or_else(|| "http://127.0.0.1:5625".into());
         Self {
             sidecar: Sidecar { url, token_file: variable("SIDELOCK_API_TOKEN_FILE").map(PathBuf::from) },
+            has_stated_url: false,
             holder_info: !matches!(variable("SIDELOCK_HOLDER_INFO").as_deref(), Some("0" | "false")),
             trace_context: |_| {},
         }
     }
 
+    pub(crate) fn of(sidecar: Sidecar) -> Self {
+        Self { sidecar, has_stated_url: true, ..Self::new() }
+    }
+
     /// Another address: `http://HOST:PORT` or `unix:PATH`.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.sidecar.url = url.into();
+        self.has_stated_url = true;
         self
     }
 
@@ -174,15 +182,23 @@ impl Client {
     /// Ends the thread and the connections to this sidecar in the background, as soon as no call and no [`Lock`] needs them.
     /// They also end by themselves, 10 seconds after the last call. No lock and no wait ends, and the client stays usable.
     pub fn close(&self) {
-        Session::close_unused(&self.sidecar);
+        Session::close_unused(self.sidecar().as_deref().unwrap_or(&self.sidecar));
     }
 
     fn session(&self) -> Result<Arc<Session>, LockError> {
-        Session::of(&self.sidecar)
+        Session::of(&*self.sidecar()?)
+    }
+
+    /// Where the next call goes.
+    pub(crate) fn sidecar(&self) -> Result<Cow<'_, Sidecar>, LockError> {
+        match test_servers::of_this_runtime() {
+            Some(server) if !self.has_stated_url => server.map(Cow::Owned),
+            _ => Ok(Cow::Borrowed(&self.sidecar)),
+        }
     }
 }
 
-fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 

@@ -9,7 +9,7 @@ use crate::events::Events;
 use crate::hold::{race, Hold};
 use crate::real_time::sleep;
 use crate::session::Session;
-use crate::sidecar::{in_time, locked, segment, Sidecar};
+use crate::sidecar::{in_time, locked, segment};
 use crate::{Client, Holder, Lock, LockError, Request, FOREVER};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
@@ -119,14 +119,14 @@ impl Election {
     /// Follows who leads, on a connection of its own.
     pub fn observe(&self) -> Observer {
         let path = format!("/v1/locks/{}/events", segment(&self.lock));
-        Observer { sidecar: self.client.sidecar.clone(), path, events: None, reported: None }
+        Observer { client: self.client.clone(), path, events: None, reported: None }
     }
 }
 
 /// See [`Election::observe`].
 #[derive(Debug)]
 pub struct Observer {
-    sidecar: Sidecar,
+    client: Client,
     path: String,
     events: Option<Events>,
     reported: Option<Option<Holder>>,
@@ -138,7 +138,7 @@ impl Observer {
     pub async fn next(&mut self) -> Result<Option<Holder>, LockError> {
         loop {
             let Some(events) = &mut self.events else {
-                match in_time(self.sidecar.events(&self.path, "")).await {
+                match in_time(self.client.sidecar()?.events(&self.path, "")).await {
                     Err(error) if error.retryable => sleep(RECONNECT_PAUSE).await,
                     events => self.events = Some(events?),
                 }

@@ -29,7 +29,7 @@ pub struct LockError {
 }
 
 /// A claim and the code that has made it; see [`LockError::holder`]. The sidecar may leave out any field.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct ClaimSummary {
     /// Unique within its sidecar.
@@ -70,7 +70,8 @@ impl ClaimSummary {
 }
 
 impl LockError {
-    pub(crate) fn new(code: &str, detail: impl fmt::Display, retryable: bool) -> Self {
+    /// Any error, for mocks of a client. Set the other fields afterwards.
+    pub fn new(code: &str, detail: impl fmt::Display, retryable: bool) -> Self {
         Self {
             code: code.into(),
             detail: detail.to_string(),
@@ -86,7 +87,8 @@ impl LockError {
         Self::new("sidecar-unreachable", why, true)
     }
 
-    pub(crate) fn lost(reason: &str) -> Self {
+    /// A loss, for mocks of a client.
+    pub fn lost(reason: &str) -> Self {
         Self { reason: Some(reason.into()), ..Self::new("claim-lost", reason, false) }
     }
 
@@ -105,12 +107,6 @@ impl LockError {
     /// Whether others have kept the claim from getting its locks.
     pub(crate) fn is_contention(&self) -> bool {
         ["lock-held", "lock-delay", "wait-timeout"].contains(&&*self.code)
-    }
-
-    /// Whether a sidecar that restarts can cause this.
-    pub(crate) fn is_outage(&self) -> bool {
-        self.is_unreachable()
-            || ["jeopardy", "no-quorum", "core-unreachable", "draining", "session-lost"].contains(&&*self.code)
     }
 
     pub(crate) fn of(status: &str, body: &[u8]) -> Self {

@@ -1,8 +1,9 @@
 //! What is known about one claim: its deadline, and whether it is lost. Needs no task.
 
+use std::collections::BTreeMap;
 use std::future::{pending, poll_fn, Future};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,7 @@ pub(crate) struct Hold {
     claim_id: Mutex<Arc<str>>,
     /// Of the last request for the claim. `None` while that request has no stream.
     client_id: Mutex<Option<String>>,
+    tokens_at_grant: OnceLock<Arc<BTreeMap<String, u64>>>,
     state: watch::Sender<State>,
 }
 
@@ -42,11 +44,24 @@ struct State {
 
 impl Hold {
     pub(crate) fn new(claim_id: &str) -> Self {
-        Self { claim_id: Mutex::new(claim_id.into()), client_id: Mutex::default(), state: watch::Sender::default() }
+        Self {
+            claim_id: Mutex::new(claim_id.into()),
+            client_id: Mutex::default(),
+            tokens_at_grant: OnceLock::new(),
+            state: watch::Sender::default(),
+        }
     }
 
     pub(crate) fn claim_id(&self) -> Arc<str> {
         locked(&self.claim_id).clone()
+    }
+
+    pub(crate) fn set_tokens_at_grant(&self, tokens: &Arc<BTreeMap<String, u64>>) {
+        self.tokens_at_grant.get_or_init(|| tokens.clone());
+    }
+
+    pub(crate) fn token_at_grant(&self, name: &str) -> Option<u64> {
+        self.tokens_at_grant.get()?.get(name).copied()
     }
 
     pub(crate) fn set_client_id(&self, client_id: Option<String>) {

@@ -11,12 +11,15 @@ mod hold;
 mod keeper_thread;
 mod lock;
 mod lock_state;
+mod outage;
 mod real_time;
 mod request;
 mod retired;
 mod session;
 mod sidecar;
 mod task;
+mod test_servers;
+pub mod testing;
 
 pub use client::Client;
 pub use deprecated::*;

@@ -6,11 +6,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
+use tokio::runtime::Handle;
 
 use crate::hold::{is_old, Hold};
 use crate::request::millis;
 use crate::session::Session;
-use crate::sidecar::segment;
+use crate::sidecar::{segment, Sidecar};
 use crate::task::TaskId;
 use crate::{block, LockError};
 
@@ -18,7 +19,8 @@ use crate::{block, LockError};
 /// if you drop it.
 #[derive(Debug)]
 pub struct Lock {
-    pub(crate) session: Arc<Session>,
+    /// `None` for a fake lock.
+    session: Option<Arc<Session>>,
     pub(crate) hold: Arc<Hold>,
     claim_id: Arc<str>,
     tokens: Tokens,
@@ -30,7 +32,7 @@ pub struct Lock {
 /// A restore of the cluster gives a durable lock new tokens. The old ones stay, because the app may have borrowed them.
 #[derive(Debug)]
 struct Tokens {
-    by_name: BTreeMap<String, u64>,
+    by_name: Arc<BTreeMap<String, u64>>,
     newer: OnceLock<Box<Tokens>>,
 }
 
@@ -38,7 +40,7 @@ impl Tokens {
     fn of(claim: &Value) -> Self {
         let locks = claim["locks"].as_array().into_iter().flatten();
         let by_name = locks.filter_map(|lock| Some((lock["name"].as_str()?.into(), lock["token"].as_u64()?))).collect();
-        Self { by_name, newer: OnceLock::new() }
+        Self { by_name: Arc::new(by_name), newer: OnceLock::new() }
     }
 
     fn newest(&self) -> &Self {
@@ -51,11 +53,20 @@ impl Lock {
         if is_durable {
             session.register_durable(&hold);
         }
+        Self::of(Some(session), hold, Tokens::of(claim), is_durable)
+    }
+
+    pub(crate) fn without_session(hold: Arc<Hold>, tokens: BTreeMap<String, u64>) -> Self {
+        Self::of(None, hold, Tokens { by_name: Arc::new(tokens), newer: OnceLock::new() }, false)
+    }
+
+    fn of(session: Option<Arc<Session>>, hold: Arc<Hold>, tokens: Tokens, is_durable: bool) -> Self {
+        hold.set_tokens_at_grant(&tokens.by_name);
         Self {
             session,
             claim_id: hold.claim_id(),
             hold,
-            tokens: Tokens::of(claim),
+            tokens,
             is_durable,
             is_async_release: false,
             taken_by: TaskId::current(),
@@ -65,6 +76,10 @@ impl Lock {
     pub(crate) fn with_async_release(mut self, is_async_release: bool) -> Self {
         self.is_async_release = is_async_release;
         self
+    }
+
+    pub(crate) fn is_from(&self, sidecar: &Sidecar) -> bool {
+        self.session.as_ref().is_some_and(|it| it.pool.sidecar == *sidecar)
     }
 
     /// Identifies the holder.
@@ -97,11 +112,11 @@ impl Lock {
     /// dropped, or ends while you have a clone of its lock.
     /// Never completes after your own release.
     pub fn lost(&self) -> impl Future<Output = LockError> + Send + 'static {
-        let (hold, runtime) = (self.hold.clone(), self.session.runtime.clone());
+        let (hold, runtime) = (self.hold.clone(), self.session.as_ref().map(|it| it.runtime.clone()));
         let mut lost = Box::pin(async move { hold.lost().await });
         // The timer needs a runtime, and the app may wait outside of one.
         std::future::poll_fn(move |context| {
-            let _entered = tokio::runtime::Handle::try_current().is_err().then(|| runtime.enter());
+            let _entered = runtime.as_ref().filter(|_| Handle::try_current().is_err()).map(Handle::enter);
             lost.as_mut().poll(context)
         })
     }
@@ -115,8 +130,9 @@ impl Lock {
     /// the cluster, the lock has new tokens.
     pub async fn renew(&self, ttl: Option<Duration>) -> Result<(), LockError> {
         self.check()?;
+        let Some(session) = &self.session else { return Ok(()) };
         let asked = Instant::now();
-        let claim = renew_claim(&self.session, self.claim_id(), ttl).await.inspect_err(|error| {
+        let claim = renew_claim(session, self.claim_id(), ttl).await.inspect_err(|error| {
             if error.reason.is_some() {
                 self.hold.lose_with(error.clone());
             }
@@ -125,7 +141,7 @@ impl Lock {
         if answered.by_name > known.by_name {
             known.newer.get_or_init(|| Box::new(answered));
         }
-        accept_renewal(&self.session, &self.hold, asked, &claim).await;
+        accept_renewal(session, &self.hold, asked, &claim).await;
         self.check()
     }
 
@@ -152,19 +168,21 @@ impl Lock {
 
     /// Releases without a signal.
     pub(crate) async fn free(&self) -> Result<(), LockError> {
-        self.session.release(&self.hold, self.is_async_release).await
+        let Some(session) = &self.session else { return self.hold.leave().map_or(Ok(()), Err) };
+        session.release(&self.hold, self.is_async_release).await
     }
 }
 
 impl Drop for Lock {
     fn drop(&mut self) {
         self.hold.leave();
+        let Some(session) = &self.session else { return };
         if self.is_durable {
-            self.session.unregister_durable(&self.hold);
+            session.unregister_durable(&self.hold);
         }
         // A block that is dropped owes the release that has stopped it.
         if (!self.is_durable || self.hold.is_stopped()) && !self.hold.is_released() {
-            self.session.discard(&self.claim_id, false);
+            session.discard(&self.claim_id, false);
         }
     }
 }

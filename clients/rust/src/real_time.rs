@@ -25,7 +25,8 @@ pub(crate) fn timeout<T>(time: Duration, future: impl Future<Output = T>) -> imp
 
 pub(crate) async fn sleep(time: Duration) {
     let began = Instant::now();
-    if !is_paused() {
+    // Only a fake lock has no runtime.
+    if tokio::runtime::Handle::try_current().is_ok() && !is_paused() {
         tokio::time::sleep(time).await; // ends early if the clock is paused meanwhile
     }
     let left = time.saturating_sub(began.elapsed());

@@ -238,6 +238,16 @@ impl Session {
         state.durable.get(claim_id).into_iter().flatten().chain(kept).cloned().collect()
     }
 
+    /// The claims of all runtimes at this sidecar.
+    pub(crate) fn all_holds(sidecar: &Sidecar) -> Vec<Arc<Hold>> {
+        let mut holds = Vec::new();
+        for session in locked(&SESSIONS).iter().filter_map(Weak::upgrade).filter(|it| it.pool.sidecar == *sidecar) {
+            let state = locked(&session.state);
+            holds.extend(state.claims.values().map(|it| &it.hold).chain(state.durable.values().flatten()).cloned());
+        }
+        holds
+    }
+
     /// Starts to extend the deadline of a claim that was granted under `client_id`.
     pub(crate) fn keep(&self, hold: &Hold, client_id: Option<&str>, lease: Duration) {
         let mut state = locked(&self.state);

@@ -4,8 +4,10 @@
 mod closing;
 mod election;
 mod errors;
+mod kit;
 mod proxy;
 mod reentrant;
 mod release;
 mod renewal;
 mod server;
+mod shop;

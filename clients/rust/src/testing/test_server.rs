@@ -1,0 +1,99 @@
+//! The calls of a test.
+
+use std::fmt::Display;
+use std::io;
+use std::time::{Duration, Instant};
+
+use super::dev_server::{open, DevServer};
+use crate::real_time::sleep;
+use crate::session::Session;
+use crate::sidecar::{segment, RETRY};
+use crate::test_servers::Registration;
+use crate::{Client, Lock, Request};
+
+const HOLD_TTL: Duration = Duration::from_secs(24 * 3600);
+/// A dropped lock is released in the background.
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// A `sidelock dev` for one test, until it is dropped. In the test's runtime, all clients without an address use it. In other
+/// runtimes of the process, they need a test server of their own. The methods panic if they fail.
+#[derive(Debug)]
+#[must_use = "the server stops when it is dropped"]
+pub struct TestServer {
+    /// Dropped first, because the next turn registers the same address.
+    registration: Registration,
+    _server: DevServer,
+}
+
+impl TestServer {
+    /// Runs `SIDELOCK_BIN`, or else `sidelock`. With `SIDELOCK_TEST_URL`, it waits instead until no other test uses that server,
+    /// and breaks all locks there.
+    pub async fn start() -> Self {
+        let (server, url) = run_blocking(DevServer::get).await;
+        Self { registration: Registration::new(url), _server: server }
+    }
+
+    /// For [`Client::url`] or `SIDELOCK_URL`.
+    pub fn url(&self) -> &str {
+        &self.registration.0.url
+    }
+
+    /// A client of this server, for any runtime.
+    pub fn client(&self) -> Client {
+        Client::of(self.registration.0.clone())
+    }
+
+    /// Lets somebody else hold a lock, until the test ends or releases it. You may drop the result.
+    pub async fn hold(&self, request: impl Into<Request>) -> Lock {
+        let request = request.into().owner("somebody-else").durable().ttl(HOLD_TTL);
+        self.client().lock(request).await.expect("somebody else gets the lock")
+    }
+
+    /// Takes a lock from all its holders: their next [`Lock::check`] fails. Panics unless the app holds the lock.
+    pub async fn lose(&self, name: &str) {
+        let tokens = self.call("POST", &format!("lose/{}", segment(name))).await;
+        let tokens: Vec<u64> = tokens.lines().flat_map(str::parse).collect();
+        // The sidecar's event would come a moment later, and for a durable claim not at all.
+        for hold in Session::all_holds(&self.registration.0) {
+            if hold.token_at_grant(name).is_some_and(|token| tokens.contains(&token)) {
+                hold.lose("broken");
+            }
+        }
+    }
+
+    /// Takes the cluster away: claims get `no-quorum`, and holders keep their locks until their deadlines.
+    pub async fn begin_outage(&self) {
+        self.call("POST", "outage").await;
+    }
+
+    /// Brings the cluster back, and returns when it grants locks.
+    pub async fn end_outage(&self) {
+        self.call("DELETE", "outage").await;
+    }
+
+    /// Panics if the app has neither released nor dropped a lock within 2 seconds. The locks of [`Self::hold`] do not count.
+    pub async fn assert_nothing_held(&self) {
+        let began = Instant::now();
+        loop {
+            let is_late = began.elapsed() > RELEASE_WAIT_MAX;
+            let names = self.call("GET", "held").await;
+            if names.is_empty() {
+                return;
+            }
+            assert!(!is_late, "the app still holds {names}");
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn call(&self, method: &'static str, route: &str) -> String {
+        let (url, route) = (self.url().to_owned(), route.to_owned());
+        run_blocking(move || io::read_to_string(open(&url, method, &route)?)).await
+    }
+}
+
+async fn run_blocking<T: Send + 'static, E: Display + Send + 'static>(
+    step: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> T {
+    let result = tokio::task::spawn_blocking(step).await.expect("the step does not panic");
+    result.unwrap_or_else(|error| panic!("{error}"))
+}

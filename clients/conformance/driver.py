@@ -50,6 +50,8 @@ import os
 import select
 import shlex
 import subprocess
+import sys
+import threading
 from typing import Any
 
 STEP_MAX = 30  # seconds
@@ -61,7 +63,15 @@ class Driver:
         self.tokens: dict[str, int] = {}  # the last one of each lock object
         self.deadline = 0.0  # of the step `note-deadline`, in time of `time.monotonic()`
         self.late_ms: list[float] = []
-        self.process = subprocess.Popen(shlex.split(command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.log: list[str] = []  # the lines of stderr
+        pipe = subprocess.PIPE
+        self.process = subprocess.Popen(shlex.split(command), stdin=pipe, stdout=pipe, stderr=pipe, text=True)
+        threading.Thread(target=self._copy_log, daemon=True).start()
+
+    def _copy_log(self) -> None:
+        for line in self.process.stderr or ():
+            self.log.append(line)
+            sys.stderr.write(line)
 
     def send(self, step: dict[str, Any]) -> None:
         print(json.dumps(step), file=self.process.stdin, flush=True)

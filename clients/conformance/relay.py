@@ -1,5 +1,7 @@
-"""A TCP relay in front of a sidecar. It counts connections, records releases, adds events, and can move to another sidecar."""
+"""A TCP relay in front of a sidecar. It counts connections, records releases and refusals, adds events, drops grants, and can move
+to another sidecar."""
 
+import collections
 import contextlib
 import re
 import socket
@@ -11,6 +13,9 @@ NEWER_WORDS = (b"clients/", b"client=", b"unused=", b'app":', b'implicit_owner":
 RELEASE = re.compile(rb"DELETE /v1/claims/.*?\r\n\r\n", re.DOTALL)
 STREAM = re.compile(rb"GET /v1/clients/\w+/events")
 CLAIM = re.compile(rb"PUT /v1/claims/(\w+)")
+LOCK = re.compile(rb'"lock": ?"([^"]+)"')
+CODE = re.compile(rb'"code": ?"([^"]+)"')
+GRANT = re.compile(rb'"state": ?"granted"')
 PREFER = re.compile(rb"\r\nprefer: *([^\r]*)", re.IGNORECASE)
 
 
@@ -32,6 +37,9 @@ class Relay:
         self._requests: list[bytearray] = []  # of each connection
         self._stream: socket.socket | None = None  # the newest one of a client
         self.last_claim_id = ""
+        self.refusals: dict[str, list[str]] = collections.defaultdict(list)  # the codes, by lock
+        self.drops_grants = False
+        self.dropped_grants: set[str] = set()  # the locks
         threading.Thread(target=self._accept, daemon=True).start()
 
     @property
@@ -67,8 +75,11 @@ class Relay:
 
     def _serve(self, client: socket.socket) -> None:
         target, requests = self._target, bytearray()
+        lock = ""  # of the claim that awaits its response
 
         def on_request(data: bytes) -> bytes:
+            nonlocal lock
+            lock = found[1].decode() if (found := LOCK.search(data)) else ""
             if requests and self._target is not target and not self.not_found:
                 raise ConnectionAbortedError
             requests.extend(data)
@@ -82,6 +93,11 @@ class Relay:
 
         def on_response(data: bytes) -> bytes:
             target.not_found += data.startswith(b"HTTP/1.1 404")
+            if lock and (code := CODE.search(data)):
+                self.refusals[lock].append(code[1].decode())
+            if lock and self.drops_grants and GRANT.search(data):
+                self.dropped_grants.add(lock)
+                return b""
             return data
 
         with contextlib.suppress(OSError), client, socket.create_connection(target.address) as sidecar:

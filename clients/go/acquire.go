@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	restartMax  = 10 * time.Second // how long a claim waits for a sidecar that restarts, unless its TTL is shorter
-	giveBackMax = time.Minute      // how long the client tries to undo a failed claim, in the background
+	giveBackMax = time.Minute // how long the client tries to undo a failed claim, in the background
 	// A failed call waits so long for that, because the process may exit next. A durable claim would outlive it.
 	giveBackWait        = 100 * time.Millisecond
 	durableGiveBackWait = time.Second
@@ -26,48 +25,93 @@ type acquisition struct {
 	trace   http.Header
 	reentry reentryKey
 
-	began    time.Time
-	stream   *stream // of the last attempt
-	isRepeat bool
-	mayExist bool // whether the sidecar may have the claim
+	began      time.Time
+	claim      *claim
+	stream     *stream // of the last request
+	isRepeat   bool
+	mayExist   bool // whether the sidecar may have the claim
+	isBuffered bool // whether a proxy holds the stream back, which no wait cures
+	outage     outage
 }
 
 func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 	a.began = time.Now()
 	waiting, cancel := a.limit(ctx)
 	defer cancel()
+	a.claim = a.keeper.newClaim(a.request, a.reentry)
 	for {
-		c := a.keeper.newClaim(a.request, a.reentry)
-		a.stream, a.mayExist = nil, false
-		granted, err := a.awaitGrant(waiting, c)
+		granted, status, err := a.send(waiting, a.claim)
+		a.mayExist = a.mayExist || err == nil || status == noAnswer
 		if err == nil {
 			granted, err = a.refresh(waiting, granted)
 		}
 		if err == nil {
 			var lock *Lock
-			if lock, err = c.start(ctx, granted, a.stream); err == nil {
+			if lock, err = a.claim.start(ctx, granted, a.stream); err == nil {
 				return lock, nil
 			}
 		}
-		interrupted := context.Cause(waiting)
-		a.giveBack(c)
-		var loss *LockError
-		switch {
-		case interrupted != nil:
-			return nil, interrupted
-		case errors.As(err, &loss) && loss.Code == CodeClaimLost:
-			// A grant expires if the process is frozen when it arrives. The wait then goes on with a new claim.
-			if loss.Reason != "ttl-expired" || a.request.Durable || time.Since(a.began) >= a.request.Wait {
-				return nil, unreachable("the claim ended before its grant arrived: " + loss.Reason).inTrace(loss.TraceID)
-			}
-		case CodeOf(err) == CodeClaimConflict && a.mayExist:
-		// The sidecar has restarted, and cannot continue the claim.
-		case CodeOf(err) == CodeWaitTimeout && a.request.Wait > waitMax && a.stream.isOld:
-		// An old sidecar ends each wait after waitMax.
-		default:
-			return nil, err
+		if waiting.Err() != nil || !a.prepareRepeat(waiting, status, err) {
+			interrupted := context.Cause(waiting)
+			a.giveBack(a.claim)
+			return nil, cmp.Or(interrupted, beforeGrant(err))
 		}
 	}
+}
+
+// prepareRepeat pauses until the next attempt. It returns false if the call fails. status is that of the PUT.
+func (a *acquisition) prepareRepeat(ctx context.Context, status int, err error) bool {
+	code := CodeOf(err)
+	// A sidecar that has restarted may be unable to continue the claim. An old one ends each wait after waitMax.
+	if code == CodeClaimConflict && a.mayExist || code == CodeWaitTimeout && a.request.Wait > waitMax && a.stream.isOld {
+		a.replaceClaim()
+		return true
+	}
+	if !isOutage(err) || a.isBuffered {
+		return false
+	}
+	streamIsGone := code == CodeNotFound && !a.stream.isOld
+	if streamIsGone {
+		a.keeper.retire(a.stream)
+	} else if status == noAnswer {
+		a.keeper.sidecar.transport.CloseIdleConnections() // they may be dead, too
+	}
+	length, repeats := a.outage.pause(err, a.waitLeft(), streamIsGone || status == noAnswer)
+	if !repeats {
+		return false
+	}
+	isFinal := isFinalRefusal(err) && !a.request.Durable
+	a.mayExist = a.mayExist || status != notSent && !isFinal && !streamIsGone
+	if !pause(ctx, length) {
+		return false
+	}
+	// Any other claim keeps its id, and so its place in the queue, or a grant whose response was lost.
+	if isFinal || code == CodeClaimLost || !a.request.Durable && !a.keeper.keeps(a.claim) {
+		a.replaceClaim()
+	}
+	return true
+}
+
+func (a *acquisition) replaceClaim() {
+	next := a.keeper.newClaim(a.request, a.reentry)
+	a.giveBack(a.claim)
+	a.claim, a.stream, a.mayExist = next, nil, false
+}
+
+func (a *acquisition) waitLeft() time.Duration {
+	left := max(a.request.Wait, 0) - time.Since(a.began)
+	if a.request.Wait > waitMax {
+		return left - outagePauseMax // the error of an outage must come before the wait-timeout of limit
+	}
+	return left
+}
+
+// beforeGrant is the error for a caller that never had the lock, and so has not lost it.
+func beforeGrant(err error) error {
+	if loss := (*LockError)(nil); errors.As(err, &loss) && loss.Code == CodeClaimLost {
+		return unreachable("the claim ended before its grant arrived: " + loss.Reason).inTrace(loss.TraceID)
+	}
+	return err
 }
 
 func (a *acquisition) limit(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -82,30 +126,6 @@ func (a *acquisition) limit(ctx context.Context) (context.Context, context.Cance
 	}
 }
 
-// awaitGrant sends the claim, and repeats it while the sidecar restarts.
-func (a *acquisition) awaitGrant(ctx context.Context, c *claim) (claimState, error) {
-	patience := min(cmp.Or(a.request.TTL, restartMax), restartMax)
-	var broke time.Time
-	for {
-		granted, status, err := a.send(ctx, c)
-		switch {
-		case err == nil:
-			a.mayExist = true
-			return granted, nil
-		case status == noAnswer:
-			a.mayExist, broke = true, time.Now()
-		case CodeOf(err) == CodeNotFound && !a.stream.isOld:
-			a.keeper.retire(a.stream)
-			broke = cmp.Or(broke, time.Now())
-		case status != notSent && status != http.StatusServiceUnavailable, !isRetryable(err), broke.IsZero():
-			return granted, err
-		}
-		if time.Since(broke) > patience || !pause(ctx, retryEvery) {
-			return granted, err
-		}
-	}
-}
-
 func (a *acquisition) send(ctx context.Context, c *claim) (granted claimState, status int, err error) {
 	request, from, path := a.request, a.origin, claimPath(c.id)
 	if a.isRepeat && request.Wait > 0 && request.Wait <= waitMax {
@@ -116,6 +136,7 @@ func (a *acquisition) send(ctx context.Context, c *claim) (granted claimState, s
 	if a.stream == nil || !a.stream.isOld {
 		s, err := a.keeper.connect(ctx, c)
 		if err != nil {
+			a.isBuffered = s != nil && s.isBuffered
 			return granted, notSent, err
 		}
 		a.stream = s
@@ -141,15 +162,10 @@ func (a *acquisition) refresh(ctx context.Context, granted claimState) (claimSta
 	if granted.State == "granted" && waited < granted.safeFor()/3 && (!a.request.Durable || waited < durableEarlyMax) {
 		return granted, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, restartMax)
-	defer cancel()
-	err := retry(ctx, func() (err error) {
-		granted, err = a.keeper.sidecar.show(ctx, id)
-		if err == nil && a.request.Durable && granted.SafeForMs == 0 { // the sidecar has restarted since the grant
-			granted, err = a.keeper.sidecar.renew(ctx, id, 0)
-		}
-		return err
-	})
+	granted, err := a.keeper.sidecar.show(ctx, id)
+	if err == nil && a.request.Durable && granted.SafeForMs == 0 { // the sidecar has restarted since the grant
+		return a.keeper.sidecar.renew(ctx, id, 0)
+	}
 	return granted, err
 }
 

@@ -41,7 +41,7 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 	}
 	lock, err := c.lock(ctx, request, caller, stack.owner)
 	if err != nil {
-		if ctx.Err() != nil || CodeOf(err) == CodeSidecarUnreachable {
+		if ctx.Err() != nil || isOutage(err) {
 			stack.owner = ""
 		}
 		return err

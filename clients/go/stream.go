@@ -25,6 +25,7 @@ type stream struct {
 	opened     chan struct{} // closed once the fields below are set
 	err        error
 	isOld      bool // the sidecar has no such streams, so each claim needs its own
+	isBuffered bool // err is about a proxy that holds the stream back
 }
 
 // newID returns an id that nobody can guess.
@@ -60,7 +61,7 @@ func (k *keeper) connect(ctx context.Context, toSend *claim) (*stream, error) {
 }
 
 func (k *keeper) follow(s *stream) {
-	events, err := k.sidecar.openClientStream(s.connection, s.clientID)
+	events, err := k.sidecar.openClientStream(s)
 	if CodeOf(err) == CodeNotFound {
 		s.isOld = true
 		time.AfterFunc(probeEvery, func() { k.disconnect(s) })
@@ -83,19 +84,25 @@ func (k *keeper) readUntilEnd(events io.ReadCloser) {
 }
 
 // openClientStream fails if the sidecar answers other requests while the stream does not begin. For a sidecar that hangs,
-// it waits. After an error, the caller ends connection.
-func (s *sidecar) openClientStream(connection context.Context, clientID string) (io.ReadCloser, error) {
+// it warns and waits. After an error, the caller ends the stream's connection.
+func (s *sidecar) openClientStream(of *stream) (io.ReadCloser, error) {
 	var events io.ReadCloser
 	var err error
 	opening, opened := context.WithCancel(context.Background())
 	go func() {
 		defer opened()
 		// Without the header, a frozen process would keep its locks, which it counts as lost.
-		events, err = s.openEvents(connection, "/v1/clients/"+clientID+"/events", http.Header{"Prefer": {"require-renewals"}})
+		events, err = s.openEvents(of.connection, "/v1/clients/"+of.clientID+"/events", http.Header{"Prefer": {"require-renewals"}})
 	}()
-	if pause(opening, streamBeginMax) && s.ask(opening, "GET", "/livez", nil, nil) == nil && pause(opening, streamBeginMax) {
-		return nil, unreachable("the sidecar at " + s.address + " answers, but its event stream does not arrive: " +
-			"a proxy may be buffering it. Connect to the sidecar directly")
+	if pause(opening, streamBeginMax) {
+		silence := s.ask(opening, "GET", "/livez", nil, nil)
+		if silence != nil && opening.Err() == nil {
+			warnOfOutage(silence)
+		} else if pause(opening, streamBeginMax) {
+			of.isBuffered = true
+			return nil, unreachable("the sidecar at " + s.address + " answers, but its event stream does not arrive: " +
+				"a proxy may be buffering it. Connect to the sidecar directly")
+		}
 	}
 	<-opening.Done()
 	return events, err

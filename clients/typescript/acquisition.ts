@@ -6,12 +6,11 @@ import { monotonic, sleep } from "./clock.js";
 import { LockError, LockLost, NoAnswer } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import type { LockOptions } from "./options.js";
+import { FINAL_CODES, isOutage, Outage } from "./outage.js";
 import { claimPath, RETRY_MS } from "./sidecar.js";
 
 /** Of one request; the client times a longer wait itself. */
 const WAIT_MAX_MS = 3_600_000;
-/** For so long, a claim waits for its sidecar to return. */
-const RESTART_MAX_MS = 10_000;
 /** After the end of the wait, until the sidecar counts as hanging. */
 const SLACK_MS = 10_000;
 
@@ -22,12 +21,13 @@ export class Acquisition {
   readonly #asyncRelease: boolean;
   readonly #headers = traceHeaders();
   readonly #waitUntil: number;
+  readonly #outage = new Outage();
   #claim: Claim;
   #waitMs: number;
   #clientId: string | undefined;
   #mayExist = false;
-  #sentAt = Infinity;
-  #brokeAt: number | undefined;
+  /** In the last attempt. */
+  #wasSent = false;
 
   constructor(keeper: Keeper, fields: Record<string, unknown>, options: LockOptions) {
     this.#keeper = keeper;
@@ -47,6 +47,10 @@ export class Acquisition {
       const claim = await this.#repeatAttempts();
       if (!claim.durable && !claim.lost) idle.pin(claim);
       return claim;
+    } catch (error) {
+      await this.#withdraw();
+      this.#signal?.throwIfAborted();
+      throw this.#forCaller(error);
     } finally {
       idle.unpin(this);
     }
@@ -54,16 +58,14 @@ export class Acquisition {
 
   async #repeatAttempts(): Promise<Claim> {
     for (;;) {
+      const existed = this.#mayExist;
       try {
         return await this.#attempt();
       } catch (error) {
-        if (this.#signal?.aborted || !(error instanceof LockError) || !this.#prepareRepeat(error)) {
-          await this.#withdraw();
-          this.#signal?.throwIfAborted();
-          throw this.#forCaller(error);
-        }
+        if (this.#signal?.aborted || !(error instanceof LockError)) throw error;
+        await unlessAborted(sleep(await this.#prepareRepeat(error, existed)), this.#signal);
       }
-      await sleep(RETRY_MS);
+      if (this.#claim.lost ?? this.#claim.ended) await this.#replaceClaim();
       if (this.#waitMs > 0) this.#waitMs = Math.max(Math.round(this.#waitUntil - monotonic()), 1);
     }
   }
@@ -72,12 +74,12 @@ export class Acquisition {
     const { sidecar, renewer } = this.#keeper;
     const [claim, signal, path] = [this.#claim, this.#signal, claimPath(this.#claim.id)];
     signal?.throwIfAborted();
-    this.#sentAt = Infinity;
+    this.#wasSent = false;
     const clientId = (this.#clientId = renewer.clientId ?? (await unlessAborted(renewer.openForClient(), signal)));
     claim.clientId = clientId;
     this.#keeper.expect(claim, Number(this.#fields.ttl_ms));
-    this.#mayExist = true;
-    const asked = (this.#sentAt = monotonic());
+    this.#mayExist = this.#wasSent = true;
+    const asked = monotonic();
     const timeoutMs = this.#isLong ? this.#waitMs : Math.max(this.#waitMs, 0) + SLACK_MS;
     const call = { body: this.#body(), headers: this.#headers, timeoutMs, signal };
     claim.accept(asked, await sidecar.request("PUT", clientId ? `${path}?client=${clientId}` : path, call));
@@ -85,6 +87,10 @@ export class Acquisition {
     // The safe time counts from the grant, and after a wait nobody knows when that was.
     const now = monotonic();
     if (claim.isEarly(asked, now)) claim.accept(now, await sidecar.request("GET", path, { signal }));
+    // A sidecar that has restarted since the grant promises nothing for a durable claim.
+    if (claim.durable && claim.deadline <= now) {
+      claim.accept(monotonic(), await sidecar.request("POST", `${path}/renew`, { body: {}, signal }));
+    }
     signal?.throwIfAborted();
     claim.asyncRelease = this.#asyncRelease;
     this.#keeper.keep(claim);
@@ -104,28 +110,31 @@ export class Acquisition {
     return this.#isLong ? { ...body, wait_ms: undefined, wait_forever: true } : body;
   }
 
-  /** Returns false if a repeat is of no use. */
-  #prepareRepeat(error: LockError): boolean {
-    if (!this.#mayExist || (error instanceof NoAnswer && error.timedOut)) return false;
+  /** Returns the pause, or throws the error if a repeat is of no use. `existed` is `#mayExist` from before the attempt. */
+  async #prepareRepeat(error: LockError, existed: boolean): Promise<number> {
     // A sidecar of an earlier release needs a new claim each hour. One without a state directory cannot resume a durable one.
     const hourIsOver = error.code === "wait-timeout" && this.#isLong && !this.#clientId;
-    if (hourIsOver || (error.code === "claim-conflict" && this.#brokeAt !== undefined)) {
-      void this.#withdraw();
-      this.#claim = new Claim(newId(), this.#claim.durable);
-      return true;
+    if (hourIsOver || (error.code === "claim-conflict" && existed)) {
+      await this.#replaceClaim();
+      return RETRY_MS;
     }
-    const [now, wasGranted] = [monotonic(), this.#claim.tokens.size > 0];
-    const status = error instanceof LockLost ? 500 : Number(error.problem.status ?? 500);
+    const [wasGranted, hasEnded] = [this.#claim.tokens.size > 0, error instanceof LockLost];
+    const isFinal = FINAL_CODES.includes(error.code) && !this.#claim.durable;
+    if (!wasGranted && (isFinal || (!hasEnded && Number(error.problem.status) < 500 && !isOutage(error)))) this.#mayExist = existed;
     const streamIsGone = error instanceof LockLost && error.reason === "not-found" && !wasGranted;
     if (streamIsGone && this.#clientId) this.#keeper.renewer.retire(this.#clientId);
-    if (streamIsGone || error instanceof NoAnswer) {
-      if (this.#brokeAt === undefined || now - this.#sentAt > 1000) this.#brokeAt = now; // else this is still the same outage
-    } else if (this.#brokeAt === undefined || status !== 503) {
-      // A refusal of the first request leaves nothing behind.
-      this.#mayExist = this.#brokeAt !== undefined || wasGranted || status >= 500;
-      return false;
-    }
-    return now - this.#brokeAt < Math.min(Number(this.#fields.ttl_ms ?? Infinity), RESTART_MAX_MS);
+    const isStale = streamIsGone || (this.#wasSent && error instanceof NoAnswer && !error.timedOut);
+    const pauseMs = isOutage(error) ? this.#outage.pauseMs(error, this.#waitUntil - monotonic(), isStale) : undefined;
+    if (pauseMs === undefined) throw error;
+    // Any other claim keeps its id, and so its place in the queue, or a grant whose response was lost.
+    if (isFinal || (hasEnded && !streamIsGone)) await this.#replaceClaim();
+    return pauseMs;
+  }
+
+  async #replaceClaim(): Promise<void> {
+    await this.#withdraw();
+    this.#claim = new Claim(newId(), this.#claim.durable);
+    this.#mayExist = false;
   }
 
   /** A DELETE that overtakes the claim uses its id up. */
@@ -145,10 +154,11 @@ export class Acquisition {
   }
 }
 
-/** Stops waiting for work that other callers share. */
+/** Stops waiting for work, which goes on: other callers may share it. */
 function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return new Promise((resolve, reject) => {
     const abort = () => reject(signal?.reason);
+    if (signal?.aborted) abort();
     signal?.addEventListener("abort", abort);
     void work.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
   });

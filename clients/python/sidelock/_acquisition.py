@@ -11,9 +11,9 @@ from ._errors import LockError, LockLost, NoAnswer, is_not_found
 from ._io import IO
 from ._link import Link
 from ._options import with_option_names
+from ._outage import FINAL_CODES, Outage, is_outage
 
 WAIT_MS_MAX = 3_600_000  # of one request; the client times a longer wait itself
-RESTART_MAX = 10.0  # seconds for which a claim waits for its sidecar to return
 SLACK = 10.0  # seconds after the end of the wait until the sidecar counts as hanging
 NEWER_FIELDS = ("app", "implicit_owner", "wait_forever")
 
@@ -28,18 +28,20 @@ class Acquisition:
         self._wait_until = monotonic() + self._wait_ms / 1000
         self._client_id: str | None = None
         self._may_exist = False
-        self._sent_at = math.inf
-        self._broke_at: float | None = None
+        self._was_sent = False  # in the last attempt
         self._has_expired = False
+        self._outage = Outage()
 
     async def run(self) -> None:
         while True:
-            self._sent_at = math.inf
+            existed, self._was_sent = self._may_exist, False
             try:
                 return await self._attempt()
             except LockError as error:
-                self._prepare_repeat(error)
-            await self._io.sleep(RETRY)
+                pause = await self._prepare_repeat(error, existed)
+            await self._io.sleep(pause)
+            if self.claim.lost:
+                await self._replace_claim()
             if self._wait_ms > 0:
                 self._wait_ms = max((self._wait_until - monotonic()) * 1000, 1)
 
@@ -68,14 +70,16 @@ class Acquisition:
         client_id = self._client_id = await keeper.streams.client_id(io)
         claim.client_id = client_id or ""
         path, query = f"/v1/claims/{claim.id}", f"?client={client_id}" if client_id else ""
-        self._may_exist = True
-        asked = self._sent_at = monotonic()
+        self._may_exist = self._was_sent = True
+        asked = monotonic()
         claim.accept(asked, await pool.request(io, "PUT", path + query, self._fields(), self._timeout(), self._headers))
         if not client_id and not claim.durable and not keeper.streams.is_open(claim.id):
             await keeper.streams.open_for_claim(io, claim.id, ANSWER_MAX)
         # The safe time counts from the grant, and after a wait nobody knows when that was.
         if claim.is_early(asked, now := monotonic()):
             claim.accept(now, await pool.request(io, "GET", path))
+        if claim.durable and claim.deadline <= now:  # a sidecar that has restarted since the grant promises nothing
+            claim.accept(monotonic(), await pool.request(io, "POST", f"{path}/renew", {}))
         if claim.lost:
             raise claim.lost
         if claim.durable:
@@ -101,33 +105,36 @@ class Acquisition:
             return max(self._wait_ms, 0) / 1000 + SLACK
         return self._wait_ms / 1000 if self._wait_ms < 2**31 else None  # the longest timeout of poll(2)
 
-    def _prepare_repeat(self, error: LockError) -> None:
-        """Raises the error for the caller if a repeat is of no use."""
+    async def _prepare_repeat(self, error: LockError, existed: bool) -> float:
+        """Returns the pause, or raises the error for the caller. `existed` is `_may_exist` from before the attempt."""
         now, is_long = monotonic(), self._wait_ms > WAIT_MS_MAX
-        if not self._may_exist or self._link.pool.inherited:
+        if self._link.pool.inherited:
             raise error
-        if isinstance(error, NoAnswer) and error.timed_out:
-            raise LockError("wait-timeout", "the wait ended", True) if is_long and now >= self._wait_until else error
+        timed_out = isinstance(error, NoAnswer) and error.timed_out
+        if timed_out and is_long and now >= self._wait_until:
+            raise LockError("wait-timeout", "the wait ended", True)
         # A sidecar of an earlier release needs a new claim each hour. One without a state directory cannot resume a durable one.
         hour_is_over = error.code == "wait-timeout" and is_long and not self._client_id
-        if hour_is_over or (error.code == "claim-conflict" and self._broke_at) or self._repeats_after_expiry(error, now):
-            self._link.keeper.forget(self.claim)
-            self._link.cleanup.delete_later(self._unused_path())
-            self._link.keeper.idle.unpin(self.claim.id)
-            self.claim = Claim(secrets.token_hex(16), self.claim.durable)
-            return
+        if hour_is_over or (error.code == "claim-conflict" and existed) or self._repeats_after_expiry(error, now):
+            await self._replace_claim()
+            return RETRY
+        is_final = error.code in FINAL_CODES and not self.claim.durable
+        if not self.claim.tokens and (is_final or (error.problem.get("status", 500) < 500 and not is_outage(error))):
+            self._may_exist = existed
         stream_is_gone = is_not_found(error) and not self.claim.tokens
         if stream_is_gone and self._client_id:
             self._link.keeper.retire(self._client_id)
-        if stream_is_gone or isinstance(error, NoAnswer):
-            if self._broke_at is None or now - self._sent_at > 1:  # else this is still the same outage
-                self._broke_at = now
-        elif self._broke_at is None or error.problem.get("status") != 503:
-            # A refusal of the first request leaves nothing behind.
-            self._may_exist = bool(self._broke_at or self.claim.tokens) or error.problem.get("status", 500) >= 500
+        is_stale = stream_is_gone or (self._was_sent and isinstance(error, NoAnswer) and not timed_out)
+        if not is_outage(error) or (pause := self._outage.pause(error, self._wait_until - now, is_stale)) is None:
             raise _before_grant(error)
-        if now - self._broke_at >= min(self._body.get("ttl_ms", math.inf) / 1000, RESTART_MAX):
-            raise _before_grant(error)
+        # Any other claim keeps its id, and so its place in the queue, or a grant whose response was lost.
+        if is_final or (isinstance(error, LockLost) and not stream_is_gone):
+            await self._replace_claim()
+        return pause
+
+    async def _replace_claim(self) -> None:
+        await self.withdraw(self._io, can_wait=False)
+        self.claim, self._may_exist = Claim(secrets.token_hex(16), self.claim.durable), False
 
     def _repeats_after_expiry(self, error: LockError, now: float) -> bool:
         """Nobody renews a grant that lies unread, as behind a busy event loop. Even a call without a wait gets a second claim."""

@@ -8,6 +8,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import socket
+import threading
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, TypeVar, cast
@@ -53,7 +54,11 @@ class _Blocking:
         return blocking()
 
     async def wait(self, latch: Latch, timeout: float | None = None) -> None:
-        concurrent.futures.wait([latch.future()], timeout)
+        # Not `concurrent.futures.wait`: a signal handler that sets the latch could find its mutex taken by this thread.
+        unset = threading.Lock()
+        unset.acquire()
+        latch.future().add_done_callback(lambda _: unset.release())
+        unset.acquire(timeout=-1 if timeout is None else max(timeout, 0))
 
 
 class _Asyncio:
@@ -104,10 +109,13 @@ class Interruptible:
         self._io = io
         self._error: Exception | None = None
         self._reading: socket.socket | None = None
+        self._sleeping: Latch | None = None
 
     def interrupt(self, error: Exception) -> None:
         """Makes the current request, and all later ones, raise `error`, or that of an earlier call."""
         self._error = self._error or error
+        if sleeping := self._sleeping:
+            sleeping.set()
         if reading := self._reading:
             with contextlib.suppress(OSError):
                 reading.shutdown(socket.SHUT_RDWR)
@@ -131,7 +139,10 @@ class Interruptible:
         return data
 
     async def sleep(self, seconds: float) -> None:
-        await self._io.sleep(seconds)
+        self._sleeping = Latch()
+        self.check()
+        await self._io.wait(self._sleeping, seconds)
+        self.check()
 
     async def call(self, blocking: Callable[[], T]) -> T:
         self.check()

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value};
 
 use crate::hold::{duration, is_old, Hold};
+use crate::outage::{is_outage, Outage, FINAL_CODES};
 use crate::real_time::{sleep, timeout};
 use crate::request::millis;
 use crate::session::{random_id, Session};
@@ -14,10 +15,8 @@ use crate::{Lock, LockError, Request, FOREVER};
 
 /// The sidecar's limit for `wait_ms`.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
-/// How long a restart of the sidecar may take, and how late an answer may be.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// A request that breaks after this time had reached a working sidecar, so the patience starts anew.
-const SETTLED: Duration = Duration::from_secs(1);
+/// After the end of the wait, until the sidecar counts as hanging.
+const SLACK: Duration = Duration::from_secs(10);
 /// How often a request is repeated because its grant is old. Near the end of a longest hold, every grant is.
 const REFRESHES_MAX: usize = 3;
 
@@ -32,6 +31,7 @@ pub(crate) struct Acquisition {
     began: Instant,
     /// Whether the sidecar may have a claim that the app does not know of.
     is_in_doubt: bool,
+    outage: Outage,
     is_granted: bool,
     is_async_release: bool,
 }
@@ -47,6 +47,16 @@ impl Grant {
     fn is_old(&self) -> bool {
         is_old(self.asked, &self.claim)
     }
+}
+
+/// Why a request has brought no grant.
+enum Failure {
+    /// The `PUT` was refused, or its connection broke. Has the client id of the request.
+    Put(LockError, Option<String>),
+    /// A step before or after the `PUT` has failed.
+    Other(LockError),
+    /// The time for the whole call is over.
+    TimedOut(LockError),
 }
 
 impl Acquisition {
@@ -71,6 +81,7 @@ impl Acquisition {
             wait,
             began: Instant::now(),
             is_in_doubt: false,
+            outage: Outage::default(),
             is_granted: false,
             is_async_release,
         }
@@ -113,63 +124,112 @@ impl Acquisition {
     }
 
     fn replace_claim(&mut self) {
-        self.session.discard(&self.hold.claim_id(), true);
+        self.give_back();
         self.hold.replace_claim(&random_id());
         self.is_in_doubt = false;
         self.session.register(&self.hold, is_durable(&self.body));
     }
 
-    /// Repeats the request while the sidecar restarts.
-    async fn request_until_decided(&mut self) -> Result<Grant, LockError> {
-        let mut broke_at = None;
-        loop {
-            let error = match self.request(&mut broke_at).await {
-                Ok(Some(grant)) => return Ok(grant),
-                Ok(None) => continue,
-                Err(error) => error,
-            };
-            let is_restarting = error.is_not_found() || self.is_in_doubt && error.is_outage();
-            if !is_restarting || broke_at.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
-                return Err(error);
-            }
-            sleep(RETRY).await;
+    fn give_back(&self) {
+        match self.is_in_doubt {
+            true => self.session.discard(&self.hold.claim_id(), true),
+            false => self.session.unregister(&self.hold.claim_id()),
         }
     }
 
-    /// `None` if the wait continues with another request.
-    async fn request(&mut self, broke_at: &mut Option<Instant>) -> Result<Option<Grant>, LockError> {
+    fn wait_left(&self) -> Duration {
+        self.wait.saturating_sub(self.began.elapsed())
+    }
+
+    /// Repeats the request during an outage, while the wait lasts.
+    async fn request_until_decided(&mut self) -> Result<Grant, LockError> {
+        loop {
+            let was_in_doubt = self.is_in_doubt;
+            let pause = match self.request().await {
+                Ok(grant) => match self.hold.loss().filter(is_outage) {
+                    Some(loss) => self.pause(loss, true)?,
+                    None => return Ok(grant),
+                },
+                Err(Failure::Other(error)) => self.pause(error, false)?,
+                Err(Failure::Put(error, client_id)) => self.prepare_repeat(error, client_id, was_in_doubt)?,
+                Err(Failure::TimedOut(error)) => return Err(error),
+            };
+            sleep(pause).await;
+            if self.hold.loss().is_some() && !self.hold.is_stopped() {
+                self.replace_claim();
+            }
+        }
+    }
+
+    async fn request(&mut self) -> Result<Grant, Failure> {
         self.hold.set_client_id(None);
-        let client_id = self.session.client_id().await?;
+        let client_id = self.session.client_id().await.map_err(Failure::Other)?;
         self.hold.set_client_id(client_id.clone());
-        let connection = self.session.pool.connection().await?;
+        let connection = self.session.pool.connection().await.map_err(Failure::Other)?;
         let query = client_id.as_ref().map(|id| format!("?client={id}")).unwrap_or_default();
         let target = format!("PUT /v1/claims/{}{query}", self.hold.claim_id());
-        let left = self.wait.saturating_sub(self.began.elapsed());
+        let left = self.wait_left();
         let (body, is_long) = (self.body(left, client_id.is_some()), left > WAIT_MAX);
-        let (was_in_doubt, asked) = (std::mem::replace(&mut self.is_in_doubt, true), Instant::now());
+        self.is_in_doubt = true;
+        let asked = Instant::now();
         let answer = self.session.pool.send(connection, &target, &self.headers, Some(&body));
-        let error = match timeout(if is_long { left } else { left + PATIENCE }, answer).await {
-            Ok(Ok(claim)) => return Ok(Some(Grant { claim, asked, client_id })),
-            Ok(Err(error)) => error,
-            Err(_) if is_long => return Err(LockError::new("wait-timeout", "the wait is over", true)),
-            Err(_) => {
-                *broke_at = Some(asked);
-                return Err(LockError::unreachable(format!("its answer is more than {PATIENCE:?} late")));
+        match timeout(if is_long { left } else { left + SLACK }, answer).await {
+            // A sidecar that has restarted since the grant promises nothing for a durable claim.
+            Ok(Ok(claim)) if claim["durable"] == true && duration(&claim["safe_for_ms"]).is_zero() => {
+                self.renew(client_id).await
             }
-        };
-        self.is_in_doubt = was_in_doubt || error.is_unreachable();
+            Ok(Ok(claim)) => Ok(Grant { claim, asked, client_id }),
+            Ok(Err(error)) => Err(Failure::Put(error, client_id)),
+            Err(_) if is_long => Err(Failure::TimedOut(LockError::new("wait-timeout", "the wait is over", true))),
+            Err(_) => Err(Failure::TimedOut(LockError::unreachable(format!("its answer is more than {SLACK:?} late")))),
+        }
+    }
+
+    async fn renew(&self, client_id: Option<String>) -> Result<Grant, Failure> {
+        let (target, asked) = (format!("POST /v1/claims/{}/renew", self.hold.claim_id()), Instant::now());
+        let claim = self.session.pool.request(&target, Some(&Map::new().into())).await.map_err(Failure::Other)?;
+        Ok(Grant { claim, asked, client_id })
+    }
+
+    /// Returns the pause after a failed `PUT`, or the error if the call fails.
+    fn prepare_repeat(
+        &mut self,
+        error: LockError,
+        client_id: Option<String>,
+        was_in_doubt: bool,
+    ) -> Result<Duration, LockError> {
+        let is_broken = error.is_unreachable();
+        self.is_in_doubt = was_in_doubt || is_broken;
         match (&*error.code, client_id) {
-            ("sidecar-unreachable", _) if asked.elapsed() > SETTLED => *broke_at = None,
-            ("wait-timeout", None) if is_long => return Ok(None),
+            // A sidecar of an earlier release ends each wait after an hour.
+            ("wait-timeout", None) if self.wait > WAIT_MAX && !self.wait_left().is_zero() => return Ok(RETRY),
             // A sidecar without a state directory has restarted, and the durable claim is that of its last session.
             ("claim-conflict", _) if was_in_doubt => {
                 self.replace_claim();
-                return Ok(None);
+                return Ok(RETRY);
             }
-            (_, Some(client_id)) if error.is_not_found() => self.session.retire_stream(&client_id),
+            (_, Some(client_id)) if error.is_not_found() => {
+                self.session.retire_stream(&client_id);
+                return self.pause(error, true);
+            }
+            _ if is_broken => self.session.pool.close_idle(), // they may be dead, too
             _ => {}
         }
-        Err(error)
+        let has_ended = error.reason.is_some() || FINAL_CODES.contains(&&*error.code) && !is_durable(&self.body);
+        let pause = self.pause(error, is_broken)?;
+        match has_ended {
+            true => self.replace_claim(),
+            // The claim keeps its id, and so its place in the queue, or a grant whose response was lost.
+            false => self.is_in_doubt = true,
+        }
+        Ok(pause)
+    }
+
+    fn pause(&mut self, error: LockError, is_stale: bool) -> Result<Duration, LockError> {
+        match is_outage(&error) {
+            true => self.outage.pause(&error, self.wait_left(), is_stale).ok_or(error),
+            false => Err(error),
+        }
     }
 
     /// A sidecar without client streams refuses the fields that came with them.
@@ -199,9 +259,6 @@ impl Drop for Acquisition {
         }
         self.hold.leave();
         self.hold.set_released();
-        match self.is_in_doubt {
-            true => self.session.discard(&self.hold.claim_id(), true),
-            false => self.session.unregister(&self.hold.claim_id()),
-        }
+        self.give_back();
     }
 }

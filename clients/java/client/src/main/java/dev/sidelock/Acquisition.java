@@ -3,6 +3,7 @@ package dev.sidelock;
 import dev.sidelock.Transport.Answer;
 import java.time.Duration;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
@@ -11,8 +12,6 @@ import java.util.concurrent.TimeUnit;
  * {@link #send} and {@link #receive}, so that a {@link PendingLock} can wait between them without a thread.
  */
 final class Acquisition {
-    /** How long a claim waits for a sidecar that restarts, unless its lease is shorter. */
-    private static final Duration RESTART_MAX = Duration.ofSeconds(10);
     /** How long the client tries to undo a failed claim, in the background. */
     private static final Duration GIVE_BACK_MAX = Duration.ofMinutes(1);
     /** A failed call waits so long for that, because the process may exit next. A durable claim would outlive it. */
@@ -33,8 +32,8 @@ final class Acquisition {
     private long began = System.nanoTime();
     /** Null until the first attempt, and after the claim was given back. */
     private KeptClaim claim;
-    /** When the sidecar first failed to answer this claim; null if it never did. */
-    private Long broke;
+    private final Outage outage = new Outage();
+    private Duration pause;
     /** Of the last attempt. */
     private ClientStream stream, opening;
     private Transport.Exchange exchange;
@@ -64,7 +63,7 @@ final class Acquisition {
                 send();
                 lock = receive();
                 if (lock != null) return lock;
-                Thread.sleep(Sidecar.RETRY.toMillis());
+                Thread.sleep(pause.toMillis());
             }
         } finally {
             if (lock == null) Threads.await(giveBack(), giveBackWait());
@@ -73,6 +72,7 @@ final class Acquisition {
 
     /** Begins an attempt. The result completes when {@link #send} need not wait for the stream. */
     CompletableFuture<?> connect() {
+        if (claim != null && claim.isLost()) giveBack();
         if (claim == null) beginClaim();
         notSent = null;
         try {
@@ -88,7 +88,6 @@ final class Acquisition {
     private void beginClaim() {
         claim = new KeptClaim(keeper, Sidecar.newId(), request, reentry);
         stream = null;
-        broke = null;
         mayExist = false;
         keeper.add(claim);
     }
@@ -102,7 +101,7 @@ final class Acquisition {
             sent = System.nanoTime();
             exchange = keeper.sidecar.transport.send("PUT", path, traceHeaders, body(), nanosLeft());
             existedBefore = mayExist;
-            isRepeat = mayExist = true; // stays so after an interrupt
+            mayExist = true; // stays so after an interrupt
         } catch (LockException error) {
             notSent = error;
         }
@@ -111,20 +110,22 @@ final class Acquisition {
     /** Completes when {@link #receive} need not wait for the lock. */
     CompletableFuture<?> whenAnswered() { return exchange == null ? CompletableFuture.completedFuture(null) : exchange.whenAnswered(); }
 
-    /** Ends an attempt. Returns null if another one is to follow, after {@link Sidecar#RETRY}. */
+    /** Ends an attempt. Returns null if another one is to follow, after {@link #pause}. */
     Lock receive() throws InterruptedException {
+        var answer = readAnswer();
+        isRepeat = true;
         try {
-            var answer = readAnswer();
-            if (answer.error() == null) return claim.start(refresh(Claim.of(answer.body(), sent)), stream, owner);
-            throwUnlessRestarting(answer);
+            return claim.start(refresh(Claim.of(answer.orThrow(), sent)), stream, owner);
         } catch (LockException error) {
             if (nanosLeft() <= 0 && isLongWait())
                 throw new LockException("wait-timeout", "the lock was not granted within " + waitMs + " ms", true);
-            if (!needsNewClaim(error)) throw error.isLoss() ? LockException.beforeGrant(error) : error;
-            Threads.await(giveBack(), giveBackWait());
+            if (nanosLeft() <= 0 && answer.error() != null) throw LockException.silent();
+            pause = prepareRepeat(answer.status(), error).orElseThrow(() -> error.isLoss() ? LockException.beforeGrant(error) : error);
+            return null;
         }
-        return null;
     }
+
+    Duration pause() { return pause; }
 
     private Answer readAnswer() throws InterruptedException {
         if (exchange == null) return new Answer(Transport.NOT_SENT, null, notSent);
@@ -135,29 +136,25 @@ final class Acquisition {
         return answer;
     }
 
-    /** A claim is repeated while the sidecar restarts. */
-    private void throwUnlessRestarting(Answer answer) {
-        var error = answer.error();
-        if (nanosLeft() <= 0) throw LockException.silent();
-        if (answer.status() == Transport.NO_ANSWER) {
-            broke = System.nanoTime();
-        } else if (error.isNotFound() && !stream.isOld()) {
-            keeper.retireStream(stream);
-            if (broke == null) broke = System.nanoTime();
-        } else if (broke == null || !error.retryable || answer.status() != Transport.NOT_SENT && answer.status() != 503) {
-            throw error;
+    /** Returns the pause; empty if the call fails. The status is that of the PUT. */
+    private Optional<Duration> prepareRepeat(int status, LockException error) {
+        // A sidecar that has restarted may be unable to continue the claim. An old one ends each wait after an hour.
+        if (error.code.equals("claim-conflict") && mayExist || error.code.equals("wait-timeout") && isLongWait() && stream.isOld()) {
+            Threads.await(giveBack(), giveBackWait());
+            return Optional.of(Sidecar.RETRY);
         }
-        if (millisSince(broke) > Math.min(request.number("ttl_ms", Long.MAX_VALUE), RESTART_MAX.toMillis())) throw error;
-    }
-
-    private boolean needsNewClaim(LockException error) {
-        return switch (error.code) {
-            case "claim-conflict" -> mayExist; // the sidecar has restarted, and cannot continue the claim
-            case "wait-timeout" -> isLongWait() && stream.isOld(); // an old sidecar ends each wait after an hour
-            // A grant expires if the process is frozen when it arrives.
-            case "claim-lost" -> error.reason.equals("ttl-expired") && !request.isDurable() && millisSince(began) < waitMs;
-            default -> false;
-        };
+        if (!Outage.isOutage(error) || opening != null && opening.isBuffered()) return Optional.empty();
+        boolean streamIsGone = status == 404 && error.isNotFound() && !stream.isOld();
+        if (streamIsGone) keeper.retireStream(stream);
+        // The error of an outage must come before the wait-timeout with which the client ends a long wait.
+        long waitLeftMs = Math.max(waitMs, 0) - millisSince(began) - (isLongWait() ? Outage.PAUSE_MAX_MS : 0);
+        var length = outage.pause(error, waitLeftMs, streamIsGone || status == Transport.NO_ANSWER);
+        if (length.isEmpty() || streamIsGone) return length;
+        boolean isFinal = Outage.FINAL_CODES.contains(error.code) && !request.isDurable();
+        mayExist |= status != Transport.NOT_SENT && !isFinal;
+        // Any other claim keeps its id, and so its place in the queue, or a grant whose response was lost.
+        if (isFinal || error.isLoss()) giveBack();
+        return length;
     }
 
     private boolean isLongWait() { return waitMs > Request.WAIT_MS_MAX; }
@@ -187,11 +184,9 @@ final class Acquisition {
     private Claim refresh(Claim granted) throws InterruptedException {
         long earlyMax = Math.min(granted.safeForNanos() / 3, request.isDurable() ? DURABLE_EARLY_MAX.toNanos() : Long.MAX_VALUE);
         if (granted.isGranted() && System.nanoTime() - granted.sent() < earlyMax) return granted;
-        return Sidecar.retry(RESTART_MAX, () -> {
-            var now = keeper.sidecar.show(granted.id());
-            // A sidecar that has restarted since the grant promises nothing for a durable claim.
-            return request.isDurable() && now.safeForNanos() == 0 ? keeper.sidecar.renew(now.id(), null) : now;
-        });
+        var now = keeper.sidecar.show(granted.id());
+        // A sidecar that has restarted since the grant promises nothing for a durable claim.
+        return request.isDurable() && now.safeForNanos() == 0 ? keeper.sidecar.renew(now.id(), null) : now;
     }
 
     /** Undoes a claim that the caller does not get. If the DELETE overtakes the claim, the sidecar refuses the claim. */

@@ -60,7 +60,7 @@ final class Blocks {
         try {
             return client.lock(request, owner);
         } catch (InterruptedException | LockException error) {
-            if (!(error instanceof LockException refusal) || refusal.code.equals("sidecar-unreachable")) owner = null;
+            if (!(error instanceof LockException refusal) || Outage.isOutage(refusal)) owner = null;
             throw error;
         } finally {
             if (wait != null) wait.end();

@@ -25,7 +25,7 @@ final class ClientStream {
     /** Has null, or why the stream did not open. */
     private final CompletableFuture<LockException> opened = new CompletableFuture<>();
     private final Thread reader = Pool.newStreamThread(this::follow);
-    private volatile boolean isOld;
+    private volatile boolean isOld, isBuffered;
 
     ClientStream(Keeper keeper) {
         this.keeper = keeper;
@@ -34,6 +34,9 @@ final class ClientStream {
 
     /** Whether the sidecar has no such streams, so that each claim needs {@link ClaimEvents}. */
     boolean isOld() { return isOld; }
+
+    /** Whether the stream has failed to open because a proxy holds it back, which no wait cures. */
+    boolean isBuffered() { return isBuffered && opened.getNow(null) != null; }
 
     void start() { reader.start(); }
 
@@ -77,11 +80,13 @@ final class ClientStream {
         try {
             keeper.sidecar.ask("GET", "/v1/mode", "");
         } catch (LockException | InterruptedException silent) {
+            if (!opened.isDone()) Outage.warn(silent);
             return; // the sidecar hangs, and each call has its own time limit for that
         }
         if (Threads.await(opened, OPEN_SLOW)) return; // the sidecar may have hung until now
         var detail = "the sidecar answers requests, but its event stream does not arrive: a proxy probably buffers it; "
             + "connect to the sidecar directly";
+        isBuffered = true;
         if (opened.complete(LockException.unreachable(detail))) keeper.disconnect(this);
     }
 

@@ -50,7 +50,7 @@ final class PendingLock {
     private void receive() throws InterruptedException {
         var lock = acquisition.receive();
         if (lock == null) {
-            Threads.completeAfter(next(new CompletableFuture<>(), this::connect), Sidecar.RETRY.toNanos());
+            Threads.completeAfter(next(new CompletableFuture<>(), this::connect), acquisition.pause().toNanos());
             return;
         }
         var pause = onGrant.get();

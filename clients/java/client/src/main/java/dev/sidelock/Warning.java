@@ -8,6 +8,7 @@ enum Warning {
     NOT_DURABLE("the sidecar has no durable claims, so an outage can end the lock while its work runs; upgrade the sidecar"),
     SHORT_LEASE("a policy or the sidecar allows a shorter lease or hold than requested, so the lock can end while its work runs"),
     WORK_OUTLASTS_RELEASE("a release frees the lock while its work runs, because the work has not returned in time"),
+    OUTAGE("waiting for an outage to end"),
     LOST("the lock was lost while its work runs");
 
     private static final System.Logger LOG = System.getLogger("dev.sidelock");
@@ -23,6 +24,8 @@ enum Warning {
         wasLogged = true;
         log(lock, "logged only once");
     }
+
+    void log(Exception cause) { LOG.log(Level.WARNING, text + ": " + cause.getMessage()); }
 
     void log(Lock lock, String detail) { LOG.log(Level.WARNING, text + " " + lock.tokens().keySet() + " (" + detail + ")"); }
 }

@@ -1,0 +1,56 @@
+package dev.sidelock;
+
+import java.time.Duration;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+
+/** Which errors a waiting call rides through, and how long it pauses between its attempts. Each call has one object. */
+final class Outage {
+    static final long PAUSE_MIN_MS = 100, PAUSE_MAX_MS = 1000;
+    /** After these refusals, the request has left no session claim behind. */
+    static final Set<String> FINAL_CODES = Set.of("draining", "closed", "session-lost");
+    private static final Set<String> OTHER_CODES = Set.of(
+        "sidecar-unreachable", "no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded");
+    /** How an outage can end a claim before its caller has the lock. */
+    private static final Set<String> END_REASONS = Set.of(
+        "not-found", "ttl-expired", "stream-closed", "caller-gone", "unattended", "refused", "draining", "session-expired",
+        "session-lost", "cluster-restored");
+    private static final int STALE_REPEATS_MAX = 5;
+    /** Without a failure. */
+    private static final long OVER_AFTER_MS = 10_000;
+    private static final long WARN_AFTER_MS = 2000, WARN_EVERY_MS = 60_000;
+    /** By any call of the process. */
+    private static final AtomicLong WARNED_AT = new AtomicLong(nowMs() - WARN_EVERY_MS);
+
+    private long began, failedAt = nowMs() - OVER_AFTER_MS;
+    private int staleRepeats;
+
+    static boolean isOutage(LockException error) {
+        return error.isLoss() ? END_REASONS.contains(error.reason) : FINAL_CODES.contains(error.code) || OTHER_CODES.contains(error.code);
+    }
+
+    /**
+     * The time until the next attempt; empty if the call fails. {@code isStale} means that only the connection or the stream may be
+     * out of date, so even a call without a wait tries again.
+     */
+    Optional<Duration> pause(LockException error, long waitLeftMs, boolean isStale) {
+        if (waitLeftMs <= 0)
+            return isStale && ++staleRepeats <= STALE_REPEATS_MAX ? Optional.of(Duration.ofMillis(PAUSE_MIN_MS / 2)) : Optional.empty();
+        long now = nowMs();
+        if (now - failedAt >= OVER_AFTER_MS) began = now;
+        failedAt = now;
+        if (now - began >= WARN_AFTER_MS) warn(error);
+        long longest = Math.min(PAUSE_MIN_MS + (now - began) / 2, PAUSE_MAX_MS);
+        return Optional.of(Duration.ofMillis(Math.min(ThreadLocalRandom.current().nextLong(longest / 2, longest), waitLeftMs)));
+    }
+
+    static void warn(Exception cause) {
+        long now = nowMs(), last = WARNED_AT.get();
+        if (now - last >= WARN_EVERY_MS && WARNED_AT.compareAndSet(last, now)) Warning.OUTAGE.log(cause);
+    }
+
+    private static long nowMs() { return TimeUnit.NANOSECONDS.toMillis(System.nanoTime()); }
+}

@@ -1,0 +1,58 @@
+"""Which errors a waiting call rides through, and how long it pauses between its attempts."""
+
+import logging
+import math
+import random
+
+from ._clock import monotonic
+from ._errors import LockError, LockLost
+
+# After these refusals, the request has left no session claim behind.
+FINAL_CODES = frozenset({"draining", "closed", "session-lost"})
+CODES = FINAL_CODES | {
+    "sidecar-unreachable", "no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded",
+}
+# How an outage can end a claim before its caller has the lock.
+END_REASONS = frozenset({
+    "not-found", "ttl-expired", "stream-closed", "caller-gone", "unattended", "refused", "draining", "session-expired",
+    "session-lost", "cluster-restored",
+})
+STALE_REPEATS_MAX = 5
+
+# Seconds.
+PAUSE_MIN, PAUSE_MAX = 0.1, 1.0
+OVER_AFTER = 10.0  # without a failure
+WARN_AFTER, WARN_EVERY = 2.0, 60.0
+
+_random = random.SystemRandom()  # leaves the app's seeded sequence alone
+
+
+def is_outage(error: LockError) -> bool:
+    return error.reason in END_REASONS if isinstance(error, LockLost) else error.code in CODES
+
+
+class Outage:
+    """The failed attempts of one call."""
+
+    _warned_at = -math.inf  # by any call of the process
+
+    def __init__(self) -> None:
+        self._began = self._failed_at = -math.inf
+        self._stale_repeats = 0
+
+    def pause(self, error: LockError, wait_left: float, is_stale: bool) -> float | None:
+        """The time until the next attempt, or None if the call fails.
+
+        `is_stale` means that only the connection or the stream may be out of date, so even a call without a wait tries again.
+        """
+        if wait_left <= 0:
+            self._stale_repeats += 1
+            return PAUSE_MIN / 2 if is_stale and self._stale_repeats <= STALE_REPEATS_MAX else None
+        now = monotonic()
+        if now - self._failed_at > OVER_AFTER:
+            self._began = now
+        self._failed_at, lasted = now, now - self._began
+        if lasted >= WARN_AFTER and now - Outage._warned_at >= WARN_EVERY:
+            Outage._warned_at = now
+            logging.getLogger("sidelock").warning("sidelock: waiting for an outage to end: %s", error)
+        return min(min(PAUSE_MIN + lasted / 2, PAUSE_MAX) * _random.uniform(0.5, 1), wait_left)

@@ -23,8 +23,6 @@ const WAIT_MAX: Duration = Duration::from_millis(limits::WAIT_MS_MAX);
 const PROMPT_GRANT_MAX: Duration = Duration::from_millis(100);
 /// If the sidecar does not answer a release, the lock ends with its lease. The caller of `run` waits for the exit code.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Without -w, a sidecar that disappears while our claim is queued has this long to restart.
-const RESTART_GRACE: Duration = Duration::from_secs(60);
 /// Time between two attempts if the answer does not suggest another one.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Longest time between two attempts, whatever the answer suggests.
@@ -62,74 +60,142 @@ pub async fn acquire(
     spec: &ClaimSpec<'_>,
     id: &mut String,
 ) -> Result<Option<HeldLock>, Failure> {
-    let first_id = id.clone();
-    let started_at = BootClock.now();
-    let (mut attempt, mut outage_reported) = (0_u32, false);
-    let (mut queued_at, mut is_older_sidecar) = (None, false);
-    loop {
-        // The first attempt gets exactly the wait that the user asked for, without the time that has passed since.
-        let time_left = match attempt {
-            0 => spec.max_wait(),
-            _ => remaining_wait(spec, started_at),
-        };
-        let wait = time_left.map(|left| left.min(WAIT_MAX));
-        let body = match is_older_sidecar {
-            true => spec.older_body(wait),
-            false => spec.body(wait),
-        };
-        // Each attempt needs a new id.
-        if attempt > 0 {
-            *id = format!("{first_id}-{attempt}");
-        }
-        attempt += 1;
-        let error = match try_acquire(client, spec, id, &body, &mut queued_at).await {
-            Ok(lock) => return Ok(Some(lock)),
-            Err(error)
-                if error.code() == "invalid-request" && !is_older_sidecar && names_app(&error) =>
-            {
-                is_older_sidecar = true;
-                continue;
-            }
-            Err(error) => error,
-        };
-        // The sidecar may have received the claim all the same. If it has answered, it gives the claim back itself.
-        if spec.is_durable && matches!(error, ClientError::Unreachable(_)) {
-            give_back(client, id).await;
-        } else if error.is_outage() {
-            release_unused(client, id).await.ok();
-        }
-        let time_left = remaining_wait(spec, started_at);
-        let may_retry = match time_left {
-            Some(time_left) => time_left > Duration::ZERO,
-            None if error.is_outage() => queued_at.is_some_and(is_recent),
-            None => true,
-        };
-        match error.code() {
-            code if may_retry && (error.is_outage() || code == "closed") => {
-                if !outage_reported {
-                    let reason = Failure::from(error.clone()).message;
-                    print::note(&format!("{reason}; trying again"));
-                    outage_reported = true;
-                }
-            }
-            // A policy has ended the wait.
-            "wait-timeout" if wait.is_none() && !is_older_sidecar => {
-                print::note(&Failure::from(error).message);
-                return Ok(None);
-            }
-            "wait-timeout" | "lock-delay" | "claim-lost" if may_retry => {}
-            // Like flock(1), report this by the exit code only.
-            "lock-held" | "wait-timeout" | "lock-delay" => return Ok(None),
-            "claim-lost" | "deadlock" | "lock-order" | "claim-conflict" | "semaphore-limit" => {
-                print::note(&Failure::from(error).message);
-                return Ok(None);
-            }
-            _ => return Err(error.into()),
-        }
-        let pause = error.retry_after().unwrap_or(RETRY_INTERVAL);
-        let pause = pause.clamp(RETRY_INTERVAL, RETRY_INTERVAL_MAX);
-        tokio::time::sleep(pause.min(time_left.unwrap_or(pause))).await;
+    let mut acquisition = Acquisition {
+        client,
+        spec,
+        first_id: id.clone(),
+        id,
+        attempts: 0,
+        was_queued: false,
+        leftover: Leftover::Nothing,
+    };
+    let result = acquisition.run().await;
+    match acquisition.leftover {
+        Leftover::Nothing => {}
+        Leftover::Unknown if spec.is_durable => give_back(client, id).await,
+        Leftover::Unknown | Leftover::Refused => drop(release_unused(client, id).await),
     }
+    result
+}
+
+/// What the latest attempt may have left behind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leftover {
+    Nothing,
+    /// A claim that was refused in an outage. The sidecar gives it back, unless it dies first.
+    Refused,
+    /// A claim that may wait or hold.
+    Unknown,
+}
+
+struct Acquisition<'a> {
+    client: &'a Client,
+    spec: &'a ClaimSpec<'a>,
+    first_id: String,
+    id: &'a mut String,
+    attempts: u32,
+    /// Whether a sidecar has had a claim in its queue, which shows that the address is right.
+    was_queued: bool,
+    leftover: Leftover,
+}
+
+impl Acquisition<'_> {
+    async fn run(&mut self) -> Result<Option<HeldLock>, Failure> {
+        let (spec, started_at) = (self.spec, BootClock.now());
+        let (mut outage_reported, mut is_older_sidecar) = (false, false);
+        loop {
+            // The first attempt gets exactly the wait that the user asked for, without the time that has passed since.
+            let time_left = match self.attempts {
+                0 => spec.max_wait(),
+                _ => remaining_wait(spec, started_at),
+            };
+            let wait = time_left.map(|left| left.min(WAIT_MAX));
+            let body = match is_older_sidecar {
+                true => spec.older_body(wait),
+                false => spec.body(wait),
+            };
+            let error = match self.attempt(&body).await {
+                Ok(lock) => return Ok(Some(lock)),
+                Err(error) => error,
+            };
+            let time_left = remaining_wait(spec, started_at);
+            let may_retry = match time_left {
+                Some(time_left) => time_left > Duration::ZERO,
+                None => self.was_queued || !is_unavailable(&error),
+            };
+            match error.code() {
+                "invalid-request" if !is_older_sidecar && names_app(&error) => {
+                    is_older_sidecar = true;
+                    continue;
+                }
+                code if may_retry && (is_unavailable(&error) || code == "closed") => {
+                    if !outage_reported {
+                        let reason = Failure::from(error.clone()).message;
+                        print::note(&format!("{reason}; trying again"));
+                        outage_reported = true;
+                    }
+                }
+                // A policy has ended the wait.
+                "wait-timeout" if wait.is_none() && !is_older_sidecar => {
+                    print::note(&Failure::from(error).message);
+                    return Ok(None);
+                }
+                "wait-timeout" | "lock-delay" | "claim-lost" if may_retry => {}
+                // Like flock(1), report this by the exit code only.
+                "lock-held" | "wait-timeout" | "lock-delay" => return Ok(None),
+                "claim-lost" | "deadlock" | "lock-order" | "claim-conflict" | "semaphore-limit" => {
+                    print::note(&Failure::from(error).message);
+                    return Ok(None);
+                }
+                _ => return Err(error.into()),
+            }
+            let pause = error.retry_after().unwrap_or(RETRY_INTERVAL);
+            let pause = pause.clamp(RETRY_INTERVAL, RETRY_INTERVAL_MAX);
+            tokio::time::sleep(pause.min(time_left.unwrap_or(pause))).await;
+        }
+    }
+
+    /// Claims the lock under a new id. Deletes the previous claim first, because the new one would wait behind it.
+    async fn attempt(&mut self, body: &Value) -> Result<HeldLock, ClientError> {
+        if self.leftover != Leftover::Nothing
+            && let Err(error) = release_unused(self.client, self.id).await
+            && is_unavailable(&error)
+        {
+            return Err(error);
+        }
+        if self.attempts > 0 {
+            *self.id = format!("{}-{}", self.first_id, self.attempts);
+        }
+        self.attempts += 1;
+        let sent_at = BootClock.now();
+        let answer = self.send_claim(body).await;
+        self.leftover = match &answer {
+            Err(ClientError::NotConnected(_)) => Leftover::Nothing,
+            Ok(_) | Err(ClientError::Unreachable(_)) => Leftover::Unknown,
+            Err(error) if is_unavailable(error) => Leftover::Refused,
+            Err(_) => Leftover::Nothing,
+        };
+        let lock = accept_grant(self.client, self.spec, self.id, sent_at, &answer?).await?;
+        self.leftover = Leftover::Nothing;
+        Ok(lock)
+    }
+
+    async fn send_claim(&mut self, body: &Value) -> Result<Value, ClientError> {
+        let wait = body["wait_ms"]
+            .as_u64()
+            .map_or(ClaimRequest::FOREVER, Duration::from_millis);
+        let (client, path) = (self.client, format!("/v1/claims/{}", self.id));
+        tokio::select! {
+            biased;
+            answer = client.request(Method::PUT, &path, Some(body), wait + REQUEST_TIMEOUT) => answer,
+            error = poll_while_queued(client, &path, &mut self.was_queued) => Err(error),
+        }
+    }
+}
+
+/// While a sidecar behind a proxy restarts, the proxy responds in its place.
+fn is_unavailable(error: &ClientError) -> bool {
+    error.is_outage() || matches!(error, ClientError::WrongServer(_))
 }
 
 /// A sidecar of an earlier release lists `app` among the unknown fields.
@@ -137,41 +203,11 @@ fn names_app(error: &ClientError) -> bool {
     matches!(error, ClientError::Problem { detail, .. } if detail.split([' ', ',', ';']).any(|word| word == "app"))
 }
 
-/// Whether the sidecar that had our claim at this time may be restarting now.
-fn is_recent(queued_at: Instant) -> bool {
-    BootClock.now().since(queued_at) < RESTART_GRACE
-}
-
 /// The rest of the time to wait; `None` without a limit.
 fn remaining_wait(spec: &ClaimSpec<'_>, started_at: Instant) -> Option<Duration> {
     let spent = BootClock.now().since(started_at);
     spec.max_wait()
         .map(|max_wait| max_wait.saturating_sub(spent))
-}
-
-/// Claims the lock once. Updates `queued_at` while the sidecar has the claim in its queue.
-async fn try_acquire(
-    client: &Client,
-    spec: &ClaimSpec<'_>,
-    id: &str,
-    body: &Value,
-    queued_at: &mut Option<Instant>,
-) -> Result<HeldLock, ClientError> {
-    let sent_at = BootClock.now();
-    let wait = body["wait_ms"]
-        .as_u64()
-        .map_or(ClaimRequest::FOREVER, Duration::from_millis);
-    let path = format!("/v1/claims/{id}");
-    let answer = tokio::select! {
-        biased;
-        answer = client.request(Method::PUT, &path, Some(body), wait + REQUEST_TIMEOUT) => answer?,
-        error = poll_while_queued(client, &path, queued_at) => return Err(error),
-    };
-    let lock = accept_grant(client, spec, id, sent_at, &answer).await;
-    if lock.is_err() && spec.is_durable {
-        give_back(client, id).await;
-    }
-    lock
 }
 
 /// Releases a durable claim whose id the user does not get. If that fails, the user needs the id after all.
@@ -213,18 +249,14 @@ async fn accept_grant(
     })
 }
 
-/// Checks now and then that the sidecar is still there, because it sends nothing while a claim waits. Notes the time of
-/// each successful check in `queued_at`, and returns the error of the first one that fails.
-async fn poll_while_queued(
-    client: &Client,
-    path: &str,
-    queued_at: &mut Option<Instant>,
-) -> ClientError {
+/// Checks now and then that the sidecar is still there, because it sends nothing while a claim waits. Sets `was_queued`
+/// after a successful check, and returns the error of the first one that fails.
+async fn poll_while_queued(client: &Client, path: &str, was_queued: &mut bool) -> ClientError {
     let mut backoff = Backoff::new(RETRY_INTERVAL, REQUEST_TIMEOUT);
     loop {
         tokio::time::sleep(backoff.advance()).await;
         match client.get(path).await {
-            Ok(_) | Err(ClientError::Problem { .. }) => *queued_at = Some(BootClock.now()),
+            Ok(_) | Err(ClientError::Problem { .. }) => *was_queued = true,
             // The claim itself was sent.
             Err(ClientError::NotConnected(text)) => return ClientError::Unreachable(text),
             Err(error) => return error,

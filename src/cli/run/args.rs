@@ -28,9 +28,9 @@ Exit codes:
 /// each SIGTERM twice. Ctrl-C and Ctrl-Z work as usual. But if the command was suspended for longer than its lease (--ttl), it
 /// is terminated when it resumes.
 ///
-/// With -w, `run` also waits for a sidecar that has not started yet, or that has no quorum. Without -w, `run` exits with 69 at
-/// once in both cases, so that a wrong URL does not block a script for ever. But if the sidecar restarts while the claim is
-/// already queued, `run` waits up to a minute for the sidecar to return.
+/// While its wait lasts, `run` tries again after an outage, such as a restart of the sidecar or a lost quorum. Without -w, it
+/// does so only once its claim has been queued. Before that, it exits with 69, so that a wrong URL does not block a script for
+/// ever.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP, after_long_help = format!("{}\n\n{EXIT_CODES}", duration::HELP))]
 pub struct Args {

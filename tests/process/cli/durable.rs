@@ -84,6 +84,17 @@ fn acquire_prints_the_id_only_if_a_sidecar_may_hold_the_lock() {
 }
 
 #[test]
+fn acquire_makes_no_second_claim_while_the_first_may_hold() {
+    let sidecar = FakeSidecar::start(Behavior::HangUp, 10_000);
+    let output = output(sidelock().args(["acquire", "-w", "2", "job", "--url", &sidecar.url]));
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(69), "{text}");
+    assert_eq!(sidecar.count("PUT"), 1);
+    assert!(sidecar.count("DELETE") > 1);
+    assert_eq!(text.matches("`sidelock release ").count(), 1, "{text}");
+}
+
+#[test]
 fn a_lease_lasts_a_minute_by_default_and_31_days_at_most() {
     let dev = Dev::start(&[]);
     let lease_ms = |arguments: &[&str]| {

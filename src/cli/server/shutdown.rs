@@ -1,8 +1,11 @@
 //! The signals that stop a server: SIGTERM and SIGINT.
 
+use std::time::Duration;
+
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::exit::{FAILED, Failure, OK};
+use crate::table::duration::millis;
 
 const SIGTERM_EXIT_CODE: u8 = 128 + 15;
 /// The exit code of a process that SIGINT has ended.
@@ -35,6 +38,15 @@ impl ShutdownSignals {
         tokio::select! {
             _ = self.sigterm.recv() => SIGTERM_EXIT_CODE,
             _ = self.sigint.recv() => SIGINT_EXIT_CODE,
+        }
+    }
+
+    /// Waits for the next signal. After SIGTERM, also waits until `delay` has passed or another signal arrives.
+    pub async fn next_with_delay(&mut self, delay: Duration) {
+        if self.next().await == SIGTERM_EXIT_CODE && !delay.is_zero() {
+            let delay_ms = millis(delay);
+            tracing::info!(delay_ms, "SIGTERM received: serving until the drain begins");
+            tokio::time::timeout(delay, self.next()).await.ok();
         }
     }
 

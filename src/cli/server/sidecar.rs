@@ -96,6 +96,11 @@ pub struct Args {
     /// Send every claim to the cluster. By default, the sidecar may keep a released lock and grant it again itself
     #[arg(long, env = "SIDELOCK_NO_DELEGATIONS", value_parser = BoolishValueParser::new())]
     no_delegations: bool,
+    /// After SIGTERM, how long to keep granting locks before the drain begins, up to 24h. Set this if app and sidecar get
+    /// SIGTERM at the same time
+    #[arg(long, value_name = "TIME", env = "SIDELOCK_DRAIN_DELAY", default_value = "0s",
+          value_parser = duration::parse)]
+    drain_delay: Duration,
     /// When the sidecar stops, how long to wait for apps that still renew or watch their locks, up to 24h
     #[arg(long, value_name = "TIME", env = "SIDELOCK_DRAIN_TIMEOUT", default_value = "20s",
           value_parser = duration::parse)]
@@ -215,7 +220,7 @@ pub async fn run(args: Args) -> CommandResult {
     tokio::select! {
         () = &mut serving => {}
         () = sidecar.wait_for_drain_start() => {}
-        _ = signals.next() => {}
+        () = signals.next_with_delay(args.drain_delay) => {}
     }
     Ok(signals
         .run_shutdown(drain_and_stop(&sidecar, serving, closing))

@@ -60,6 +60,42 @@ async fn after_sigterm_a_sidecar_serves_its_holders_until_they_release() {
 }
 
 #[tokio::test]
+async fn a_sidecar_grants_locks_during_its_drain_delay() {
+    let cluster = cluster_of_one().await;
+    for ends_by_signal in [true, false] {
+        let flags = ["--drain-delay", "1h"];
+        let mut pod = cluster.pod().flags(&flags).start().await;
+        pod.signal(Signal::TERM);
+        pod.until_logged("SIGTERM received").await;
+        pod.take("late", "a").await;
+        assert_eq!(pod.get("/readyz").await.status, 200);
+
+        match ends_by_signal {
+            true => pod.signal(Signal::TERM),
+            false => assert_eq!(pod.send(Method::POST, "/v1/drain", None).await.status, 202),
+        }
+        pod.until_logged("draining: no new claims").await;
+        let refused = pod.put("too-late", json!({ "lock": "b" })).await;
+        assert_eq!(refused.body["code"], "draining");
+        pod.release("late").await;
+        assert!(pod.wait_for_exit().await.success());
+    }
+}
+
+#[tokio::test]
+async fn the_drain_delay_ends_by_itself_and_does_not_apply_to_sigint() {
+    let cluster = cluster_of_one().await;
+    for (delay, signal, at_least_ms) in [("500ms", Signal::TERM, 500), ("1h", Signal::INT, 0)] {
+        let flags = ["--drain-delay", delay];
+        let mut pod = cluster.pod().flags(&flags).start().await;
+        let signalled_at = BootClock.now();
+        pod.signal(signal);
+        assert!(pod.wait_for_exit().await.success());
+        assert!(BootClock.now().since(signalled_at) >= Duration::from_millis(at_least_ms));
+    }
+}
+
+#[tokio::test]
 async fn a_minimum_hold_outlives_its_sidecar_and_the_leader() {
     let mut cluster = cluster_of_one().await;
     let has_version = async || {

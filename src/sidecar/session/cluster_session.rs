@@ -256,7 +256,7 @@ impl ClusterSession {
             connection.term = status.term;
             connection.slowness = status.slowness;
         });
-        self.renew_sooner_for_slow_disk(now);
+        self.renew_sooner_for_slow_disk();
         if self.leader_stream().is_none() {
             self.quorum.suspect_since(now, status.no_quorum_for);
         }
@@ -275,12 +275,12 @@ impl ClusterSession {
         }
     }
 
-    fn renew_sooner_for_slow_disk(&mut self, now: Instant) {
+    fn renew_sooner_for_slow_disk(&mut self) {
         if let Some(Slowness::Disk(_) | Slowness::SpareDisk(_)) = self.quorum.slowness()
             && !self.lease.is_resting()
         {
             let ttl = self.lease.config().ttl;
-            self.lease.renew_by(now + ttl / SLOW_DISK_RENEWALS_PER_TTL);
+            self.lease.renew_within(ttl / SLOW_DISK_RENEWALS_PER_TTL);
         }
     }
 
@@ -534,7 +534,7 @@ impl ClusterSession {
         }
         if self.lease.should_renew(now) {
             frame.renewals.extend(self.lease.start_renewal(now));
-            self.renew_sooner_for_slow_disk(now);
+            self.renew_sooner_for_slow_disk();
             self.quorum.suspect(now);
         }
         if let Some(session) = self.lease.id() {

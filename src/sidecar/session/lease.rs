@@ -51,6 +51,8 @@ pub struct SessionLease {
     last_answered_renewal: RenewalNumber,
     /// When each renewal was sent that can still be acknowledged.
     unanswered_renewals: BTreeMap<RenewalNumber, Instant>,
+    /// When the last renewal was sent.
+    renewed_at: Instant,
     renew_at: Option<Instant>,
     binding: StreamBinding,
     used_at: Instant,
@@ -94,6 +96,7 @@ impl SessionLease {
             last_renewal: RenewalNumber(0),
             last_answered_renewal: RenewalNumber(0),
             unanswered_renewals: BTreeMap::new(),
+            renewed_at: now,
             renew_at: None,
             binding: StreamBinding::None { not_before: None },
             used_at: now,
@@ -274,6 +277,7 @@ impl SessionLease {
         if self.unanswered_renewals.len() > UNANSWERED_RENEWALS_MAX {
             self.unanswered_renewals.pop_first();
         }
+        self.renewed_at = now;
         self.renew_at = Some(now + self.config.renew_interval);
         Some(Renewal {
             session,
@@ -336,6 +340,11 @@ impl SessionLease {
         if self.is_attached() {
             self.renew_at = earliest(self.renew_at, Some(at));
         }
+    }
+
+    /// Sends the next renewal at most this long after the last one.
+    pub fn renew_within(&mut self, interval: Duration) {
+        self.renew_by(self.renewed_at + interval);
     }
 
     /// Sends no regular renewal before this time.

@@ -124,6 +124,18 @@ fn an_election_with_a_slow_disk_gets_twice_the_time() {
     assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
 }
 
+/// A leader that dies soon after its report must still confirm that renewal.
+#[test]
+fn the_report_of_a_slow_disk_brings_a_renewal_unless_the_last_one_is_recent() {
+    for (age_ms, renewals) in [(900, 0), (1_100, 1)] {
+        let mut bench = Bench::open();
+        bench.pass(age_ms);
+        bench.slow_leader(true, Some(Slowness::Disk(1)));
+        let sent = bench.send().into_iter().flat_map(|frame| frame.renewals);
+        assert_eq!(sent.count(), renewals, "after {age_ms} ms");
+    }
+}
+
 #[test]
 fn a_refused_claim_may_be_put_again_when_the_core_is_back() {
     let mut bench = Bench::open();

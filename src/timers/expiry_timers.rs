@@ -80,11 +80,6 @@ struct DelayTimer {
 }
 
 impl ExpiryTimers {
-    /// How often this process stalled.
-    pub fn stall_count(&self) -> u64 {
-        self.grace.stall_count()
-    }
-
     /// See [`GracePeriod::record_edge_delay`].
     pub fn record_edge_delay(&mut self, now: Instant, delay: Duration) {
         self.grace.record_edge_delay(now, delay);

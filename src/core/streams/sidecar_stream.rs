@@ -37,7 +37,9 @@ use crate::reports::leader_telemetry;
 use sidelock_config::limits::ATTEMPTS_REPORTED_MAX;
 use sidelock_leader::Role;
 use sidelock_leader::requests::call::Caller;
-use sidelock_leader::requests::sessions::{SessionGate, verify_open, verify_operation};
+use sidelock_leader::requests::sessions::{
+    OpenRefusal, SessionGate, open_refusal, verify_open, verify_operation,
+};
 use sidelock_table::command::{OpenSession, Renewal, SequencedOperation};
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{SessionId, SessionKey};
@@ -455,15 +457,11 @@ impl SidecarStream {
             self.open_failed = true;
             return Ok(());
         }
-        // The log decides. This early check keeps a sidecar with another identity from ending the stream of the owner.
         let table = self.table.group().applied_table();
-        if !table.read(|table, _| table.may_open_session(open.key, open.principal.as_ref())) {
-            return Err(wrong_identity());
-        }
-        if let (Some(reason), Some(principal)) = (self.lapse(), &open.principal)
-            && !table.read(|table, _| table.has_session(open.key, principal))
-        {
-            return Err(Status::unauthenticated(reason));
+        match table.read(|table, _| open_refusal(table, &open, self.lapse())) {
+            Some(OpenRefusal::WrongIdentity) => return Err(wrong_identity()),
+            Some(OpenRefusal::Lapsed(reason)) => return Err(Status::unauthenticated(reason)),
+            None => {}
         }
         self.detach();
         self.session_key = Some(open.key);

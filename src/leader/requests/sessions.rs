@@ -7,6 +7,7 @@ use crate::proposals::next_entry::{Proposal, RENEWAL_DELAY_MAX, RenewalPace};
 use crate::state::{Leader, Role};
 use sidelock_config::limits::{SESSION_TTL_MAX, SIDECAR_NAME_BYTES_MAX};
 use sidelock_platform::clock::Instant;
+use sidelock_table::Table;
 use sidelock_table::command::{OpenSession, Operation, Renewal, SequencedOperation};
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::SessionId;
@@ -84,6 +85,27 @@ pub fn verify_open(rights: &dyn ClaimRights, open: &mut OpenSession) {
     let name = &open.identity[..open.identity.floor_char_boundary(SIDECAR_NAME_BYTES_MAX)];
     open.identity = rights::sidecar_label(name, rights).into();
     open.principal = rights.identity().cloned();
+}
+
+pub enum OpenRefusal {
+    /// The session belongs to another identity.
+    WrongIdentity,
+    /// A sidecar whose credential has ended can only resume its session. With the reason for the end.
+    Lapsed(&'static str),
+}
+
+/// The log decides who gets a session. This earlier check keeps a sidecar with another identity from ending the stream of the owner.
+pub fn open_refusal(
+    table: &Table,
+    open: &OpenSession,
+    lapse: Option<&'static str>,
+) -> Option<OpenRefusal> {
+    let principal = open.principal.as_ref();
+    if !table.may_open_session(open.key, principal) {
+        return Some(OpenRefusal::WrongIdentity);
+    }
+    let is_new = principal.is_some_and(|it| !table.has_session(open.key, it));
+    lapse.filter(|_| is_new).map(OpenRefusal::Lapsed)
 }
 
 /// Replaces a claim without the necessary right by [`Operation::Denied`]. The table refuses that operation, so that

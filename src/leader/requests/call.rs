@@ -70,6 +70,8 @@ pub(super) enum Stage {
     Renewing(ProposedRenewal),
     /// The log shows whether a claim with the id of this release exists.
     Probing(DurableRelease),
+    /// A give-back whose claim was not in the table.
+    GivingBack,
     /// A release or a vote, whose reply is that of the table.
     Proposed,
     /// The transaction follows these commands, one after the other.

@@ -71,24 +71,35 @@ impl Planner<'_> {
         let Some(mut view) = self.table.durable_view(&poll.id) else {
             return Step::Reply(DurableReply::Unknown);
         };
-        if let Some(claim) = self.table.durable_claim(&poll.id) {
-            if may_wait && view.revision <= poll.after && self.now < poll.until {
-                return Step::Wait(Wait::new(Watched::Claim(claim), poll.until));
-            }
-            view.left_ms = self.lease(claim).map_or(view.left_ms, |it| it.left_ms);
+        if let Some(claim) = self.table.durable_claim(&poll.id)
+            && may_wait
+            && view.revision <= poll.after
+            && self.now < poll.until
+        {
+            return Step::Wait(Wait::new(Watched::Claim(claim), poll.until));
         }
+        self.fill_lease_left(&mut view);
         Step::Reply(DurableReply::Found(view))
+    }
+
+    /// The table shows the whole lease.
+    pub(super) fn fill_lease_left(&self, view: &mut DurableView) {
+        if let Some(lease) = self.lease(view.claim.claim) {
+            view.left_ms = view.left_ms.min(lease.left_ms);
+        }
     }
 
     /// The request for an unknown id may still be on its way into the table, and its locks decide who may release it. So a
     /// release without effect goes first, which the queue keeps behind that request: rule N1.
     pub(super) fn release(&mut self, mut release: DurableRelease) -> Checked<Step> {
+        if release.attempt.is_some() && self.attempt_of(&release.id) != release.attempt {
+            return self.give_back_unseen(release);
+        }
         let id = self.find_claim(&release.id)?;
         let is_checked = self.table.durable_locks(&id).is_some()
             || mutants::is_active(Mutant::ReleaseCrossesTeams);
         release.team = id.team;
-        // A give-back ends only what its own sidecar has requested.
-        if is_checked || release.attempt.is_some() {
+        if is_checked {
             return self.propose(Command::ReleaseDurable(release), Stage::Proposed);
         }
         let probe = DurableRelease {
@@ -96,6 +107,30 @@ impl Planner<'_> {
             ..release.clone()
         };
         self.propose(Command::ReleaseDurable(probe), Stage::Probing(release))
+    }
+
+    fn attempt_of(&self, id: &ClaimId) -> Option<u64> {
+        Some(self.table.durable_view(&self.likely_claim(id))?.attempt)
+    }
+
+    /// The request to undo may still be on its way into the table. Whoever has its id now is not affected, so that claim's team
+    /// and locks do not matter: rule D5.
+    fn give_back_unseen(&mut self, mut release: DurableRelease) -> Checked<Step> {
+        self.require_confirmation()?;
+        release.team = self.require_team(&release.id)?;
+        self.propose(Command::ReleaseDurable(release), Stage::GivingBack)
+    }
+
+    /// The reply can show somebody else's claim.
+    pub(super) fn finish_give_back(&self, reply: DurableReply) -> Step {
+        match &reply {
+            DurableReply::Found(view)
+                if rights::first_denied(&self.caller.rights, &view.locks).is_some() =>
+            {
+                Step::Fail(QueryError::Forbidden)
+            }
+            _ => Step::Reply(reply),
+        }
     }
 
     pub(super) fn vote(&mut self, mut vote: ConsentVote) -> Checked<Step> {

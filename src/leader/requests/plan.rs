@@ -62,6 +62,7 @@ impl Planner<'_> {
                 DurableReply::Found(_) => self.release(release.clone())?,
                 unknown => Step::Reply(unknown),
             },
+            (Stage::GivingBack, Applied(Reply::Durable(reply), _)) => self.finish_give_back(*reply),
             (Stage::Proposed, Applied(Reply::Durable(reply), _)) => Step::Reply(*reply),
             (Stage::FreeingKeys(transaction, freeing), _) => self.transact(transaction, freeing)?,
             (Stage::Transacting(compares), Applied(Reply::Durable(reply), _)) => {

@@ -15,7 +15,7 @@ use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::{ClaimId, ClaimRef, Revision, SessionId};
 use sidelock_table::reply::{DurableReply, Refusal};
 use sidelock_table::state::lock_table::ClaimStage;
-use sidelock_table::team::TeamClaimId;
+use sidelock_table::team::{Team, TeamClaimId};
 use sidelock_table::version::Feature;
 use sidelock_wire::v1::QueryError;
 
@@ -54,6 +54,8 @@ pub(super) struct CurrentLease<'a> {
     pub(super) left_ms: u32,
     /// The most that can be left of the maximum hold time.
     pub(super) hold_left_ms: Option<u32>,
+    /// The same without the policies, which may have allowed more when the lease was promised.
+    pub(super) stated_hold_left_ms: Option<u32>,
 }
 
 impl<'a> Planner<'a> {
@@ -96,6 +98,14 @@ impl<'a> Planner<'a> {
         Ok(self.caller.rights.identity().unwrap_or(&self.caller.name))
     }
 
+    /// A sidecar of an earlier release reports its prefix with its session, a moment later. That matters if a team has the id.
+    pub(super) fn require_team(&self, id: &ClaimId) -> Checked<Team> {
+        if self.caller.team.is_none() && self.table.is_team_id(id) {
+            return instead(Step::Fail(QueryError::NoQuorum));
+        }
+        Ok(self.caller.team.clone().unwrap_or_default())
+    }
+
     /// The claim that the sidecar means, if this node knows all entries.
     pub(super) fn likely_claim(&self, id: &ClaimId) -> TeamClaimId {
         let team = self.caller.team.clone().unwrap_or_default();
@@ -112,10 +122,7 @@ impl<'a> Planner<'a> {
         if locks.is_none() || found.team.has_prefix() && Some(&found.team) != team {
             self.require_confirmation()?;
         }
-        // A sidecar of an earlier release reports its prefix with its session, a moment later.
-        if team.is_none() && self.table.is_team_id(id) {
-            return instead(Step::Fail(QueryError::NoQuorum));
-        }
+        self.require_team(id)?;
         let view = || self.table.durable_view(&found);
         if locks.is_some_and(|locks| rights::first_denied(rights, &locks).is_some())
             && !view().is_some_and(|view| rights::has_taken(rights, &view.claim))
@@ -158,6 +165,7 @@ impl<'a> Planner<'a> {
             lease,
             left_ms: self.time_left(lease.ttl_ms, lease.renewed_at),
             hold_left_ms: hold_max_ms.map(|ms| self.time_left(ms, granted_at)),
+            stated_hold_left_ms: lease.hold_max_ms.map(|ms| self.time_left(ms, granted_at)),
         })
     }
 

@@ -14,6 +14,7 @@ use sidelock_table::durable::lease::LeaseState;
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::id::ClaimId;
 use sidelock_table::reply::{DurableReply, RenewedLease};
+use sidelock_table::version::Feature;
 
 /// A renewal of the last lease gives its sidecar a safe time, but moves the end of the lease by a commit time. It does so only until
 /// the lease ends this long after the maximum hold time.
@@ -83,16 +84,19 @@ impl Planner<'_> {
             renewal.ttl_ms = requested_ms.min(hold_left_ms).max(current.left_ms).max(1);
         }
         renewal.based_on = lease.number;
-        renewal.is_last = requested_ms >= hold_left_ms;
+        // A shorter renewal keeps the rest of the lease. An older table would revoke the claim if that counted as its last lease.
+        renewal.is_last = requested_ms >= hold_left_ms
+            || current.left_ms >= hold_left_ms && self.table.has(Feature::LastLeases);
         // The lease is renewed also if the table has no room for the value.
         if let Some(value) = &renewal.value {
             proposed.refusal = self.table.value_quota_refusal(renewal.claim, value);
             renewal.value.take_if(|_| proposed.refusal.is_some());
         }
-        // The time by which the last lease has slipped is not promised.
-        if was_last {
-            proposed.promised_max_ms = hold_left_ms;
-        }
+        // The time by which the lease has slipped is not promised.
+        proposed.promised_max_ms = match was_last {
+            true => hold_left_ms,
+            false => current.stated_hold_left_ms.unwrap_or(u32::MAX),
+        };
         let hold_after_lease_ms = hold_left_ms.saturating_sub(renewal.ttl_ms);
         proposed.queue_time_max = Duration::from_millis(hold_after_lease_ms.into());
     }
@@ -105,9 +109,13 @@ impl Planner<'_> {
         queued: Duration,
     ) -> DurableReply {
         if let Some(lease) = &mut renewed {
-            lease.ttl_ms = lease.ttl_ms.min(proposed.promised_max_ms);
+            // For an empty lease, a sidecar would report an error to its waiter without giving the grant back.
+            lease.ttl_ms = lease.ttl_ms.min(proposed.promised_max_ms.max(1));
         }
         let mut reply = self.table.renewal_reply(&proposed.id, renewed);
+        if let DurableReply::Found(view) = &mut reply {
+            self.fill_lease_left(view);
+        }
         // A sidecar reports `claim-lost` for a renewal with a value if the reply shows an ending.
         let is_published = proposed.only_publishes && hide_last_lease(&mut reply);
         if let Some(refusal) = &proposed.refusal

@@ -9,7 +9,7 @@ use sidelock::leader::requests::call::{Call, Caller, Progress, Step};
 use sidelock::leader::requests::rights::ClaimRights;
 use sidelock::platform::clock::Instant;
 use sidelock::table::Table;
-use sidelock::table::command::{Command, OpenSession};
+use sidelock::table::command::{Command, DurableRelease, OpenSession};
 use sidelock::table::id::{Generation, LockName, SessionId, SessionKey};
 use sidelock::table::reply::{DurableReply, Reply};
 use sidelock::table::team::Team;
@@ -17,13 +17,16 @@ use sidelock::table::version::NEWEST;
 use sidelock::wire::convert::durable::DurableRequest;
 use sidelock::wire::v1::QueryError;
 
+use sidelock_testkit::sidecar::test_bench::ms;
+
 use crate::overload::{release, take};
 
-struct MayClaim(bool);
+/// The prefix of the allowed locks.
+struct MayClaim(&'static str);
 
 impl ClaimRights for MayClaim {
-    fn may_claim(&self, _lock: &LockName) -> bool {
-        self.0
+    fn may_claim(&self, lock: &LockName) -> bool {
+        lock.as_str().starts_with(self.0)
     }
 
     fn identity(&self) -> Option<&Arc<str>> {
@@ -35,38 +38,66 @@ impl ClaimRights for MayClaim {
     }
 }
 
-/// Another sidecar's claim with the same id is applied just before the call's first proposal. Returns the call's error, and the
-/// number of claims that are left.
-fn release_during_take(table_version: u32, rights: MayClaim) -> (Option<QueryError>, usize) {
-    let (mut table, mut leader, now) = (Table::default(), Leader::default(), Instant::default());
+fn table_with_session(table_version: u32) -> (Table, SessionId) {
+    let mut table = Table::default();
     table.apply(1, &Command::SetTableVersion(table_version));
+    let session = open_session(&mut table, 1, "");
+    (table, session)
+}
+
+fn open_session(table: &mut Table, key: u8, name_prefix: &str) -> SessionId {
     let open = Command::OpenSession(OpenSession {
-        key: SessionKey(1),
+        key: SessionKey(key.into()),
         ttl_ms: 10_000,
         identity: "pod".into(),
         generation: Generation(1),
         principal: None,
-        name_prefix: "".into(),
+        name_prefix: name_prefix.into(),
     });
-    let Reply::SessionOpened { session, .. } = table.apply(2, &open).0 else {
-        panic!("no session");
-    };
-    let mut in_flight = Some(take("a"));
-    let caller = Caller {
-        name: "other".into(),
+    match table.apply(1 + u64::from(key), &open).0 {
+        Reply::SessionOpened { session, .. } => session,
+        other => panic!("no session: {other:?}"),
+    }
+}
+
+fn caller(session: Option<SessionId>, rights: MayClaim) -> Caller<MayClaim> {
+    Caller {
+        name: "pod".into(),
         team: Some(Team::default()),
-        session: None,
+        session,
         rights,
-    };
-    let mut call = Call::new(now, DurableRequest::Release(release("a")));
+    }
+}
+
+/// Another sidecar's claim with the same id is being committed.
+fn release_during_take(table_version: u32, rights: MayClaim) -> (Option<QueryError>, usize) {
+    let (mut table, session) = table_with_session(table_version);
+    let mut take = take("a");
+    take.session = session;
+    release_behind(
+        &mut table,
+        vec![Command::Take(take)],
+        &caller(None, rights),
+        release("a"),
+    )
+}
+
+/// Applies `in_flight` just before the call's first proposal. Returns the call's error, and the number of claims that are left.
+fn release_behind(
+    table: &mut Table,
+    mut in_flight: Vec<Command>,
+    caller: &Caller,
+    release: DurableRelease,
+) -> (Option<QueryError>, usize) {
+    let (mut leader, now) = (Leader::default(), Instant::default());
+    let mut call = Call::new(now, DurableRequest::Release(release));
     let mut progress = Progress::Arrived;
-    for index in 3..10 {
-        progress = match leader.plan(now, &table, &caller, &mut call, progress) {
+    for index in 10..20 {
+        progress = match leader.plan(now, table, caller, &mut call, progress) {
             Step::ConfirmLeadership => Progress::LeadershipConfirmed,
             Step::Propose(Proposal::Command(command)) => {
-                if let Some(mut take) = in_flight.take() {
-                    take.session = session;
-                    table.apply(index, &Command::Take(take));
+                for earlier in in_flight.drain(..) {
+                    table.apply(index, &earlier);
                 }
                 Progress::Applied(table.apply(index, &command).0, Duration::ZERO)
             }
@@ -82,8 +113,47 @@ fn release_during_take(table_version: u32, rights: MayClaim) -> (Option<QueryErr
 fn a_release_needs_the_rights_to_a_claim_that_is_still_being_committed() {
     for version in 3..=NEWEST {
         let denied = (Some(QueryError::Forbidden), 1);
-        assert_eq!(release_during_take(version, MayClaim(false)), denied);
-        assert_eq!(release_during_take(version, MayClaim(true)), (None, 0));
+        assert_eq!(release_during_take(version, MayClaim("other/")), denied);
+        assert_eq!(release_during_take(version, MayClaim("")), (None, 0));
+    }
+}
+
+#[test]
+fn a_give_back_follows_its_request_while_another_team_has_the_id() {
+    // Only such an id reaches the claim of another team.
+    const ID: &str = "7f3a9c1e5b2d4f608a7c3e9b1d5f2a46";
+    let give_back = |team: &str, attempt| DurableRelease {
+        team: Team(team.into()),
+        attempt: Some(attempt),
+        ..release(ID)
+    };
+    for version in 3..=NEWEST {
+        let (mut table, _) = table_with_session(version);
+        let [theirs, ours] = [(2, "bank/"), (3, "shop/")].map(|(key, team)| {
+            let mut take = take(ID);
+            (take.session, take.attempt) = (open_session(&mut table, key, team), key.into());
+            take.acquire.locks[0].name = LockName::parse(&format!("{team}a")).unwrap();
+            Command::Take(take)
+        });
+        table.apply(5, &theirs);
+        let shop = Caller {
+            team: Some(Team("shop/".into())),
+            ..caller(None, MayClaim("shop/"))
+        };
+        // The other team's claim is neither ended nor shown.
+        let denied = Some(QueryError::Forbidden);
+        let ended = release_behind(&mut table, Vec::new(), &shop, give_back("", 2));
+        assert_eq!(ended, (denied, 1), "version {version}");
+        let shown = release_behind(&mut table, Vec::new(), &shop, give_back("", 9));
+        assert_eq!(
+            shown,
+            (denied.filter(|_| version < 4), 1),
+            "version {version}"
+        );
+
+        let in_flight = vec![Command::ReleaseDurable(give_back("bank/", 2)), ours];
+        let result = release_behind(&mut table, in_flight, &shop, give_back("", 3));
+        assert_eq!(result, (None, 0), "version {version}");
     }
 }
 
@@ -91,12 +161,7 @@ fn a_release_needs_the_rights_to_a_claim_that_is_still_being_committed() {
 #[test]
 fn a_claim_that_needs_a_newer_table_does_not_wait_for_it() {
     let first_step = |session| {
-        let caller = Caller {
-            name: "pod".into(),
-            team: Some(Team::default()),
-            session,
-            rights: MayClaim(true),
-        };
+        let caller = caller(session, MayClaim(""));
         let (mut limited, now) = (take("a"), Instant::default());
         limited.hold_max_ms = Some(1_000);
         let mut call = Call::new(now, DurableRequest::Take(limited));
@@ -115,4 +180,64 @@ fn a_claim_that_needs_a_newer_table_does_not_wait_for_it() {
         first_step(None),
         Step::Fail(QueryError::NotLeader)
     ));
+}
+
+const HOLD_MS: u32 = 5_000;
+const COMMIT_MS: u32 = 200;
+
+/// The replies to short renewals at these times. The claim's first lease ends 100 ms before its maximum hold time.
+fn renew_limited_claim(times_ms: impl IntoIterator<Item = u32>) -> Vec<(u32, DurableReply)> {
+    let at = |time_ms: u32| Instant::default() + ms(time_ms.into());
+    let (mut table, session) = table_with_session(NEWEST);
+    let (mut leader, caller) = (Leader::default(), caller(Some(session), MayClaim("")));
+    let mut take = take("a");
+    (take.session, take.ttl_ms, take.hold_max_ms) = (session, HOLD_MS - 100, Some(HOLD_MS));
+    table.apply(3, &Command::Take(take.clone()));
+    leader.on_reloaded(at(0), &table);
+    let renew = |sent_ms| {
+        let request = DurableRequest::Renew {
+            id: take.id().clone(),
+            ttl_ms: 500,
+            value: None,
+            is_confirmation: false,
+        };
+        let mut call = Call::new(at(sent_ms), request);
+        let step = leader.plan(at(sent_ms), &table, &caller, &mut call, Progress::Arrived);
+        let Step::Propose(Proposal::LeaseRenewal(renewal, _)) = step else {
+            panic!("no renewal is proposed");
+        };
+        let now = at(sent_ms + COMMIT_MS);
+        let (reply, effects) = table.apply(sent_ms.into(), &Command::RenewLeases(vec![renewal]));
+        leader.on_applied(now, &table, &effects, None);
+        let applied = Progress::Applied(reply, Duration::ZERO);
+        match leader.plan(now, &table, &caller, &mut call, applied) {
+            Step::Reply(reply) => (sent_ms, reply),
+            _ => panic!("the renewal at {sent_ms} has failed"),
+        }
+    };
+    times_ms.into_iter().map(renew).collect()
+}
+
+/// Each renewal keeps the rest of the first lease, which then counts from the commit.
+#[test]
+fn short_renewals_promise_nothing_beyond_the_maximum_hold_time() {
+    let mut lease_end_ms = 0;
+    for (sent_ms, reply) in renew_limited_claim((300..HOLD_MS).step_by(300)) {
+        match reply {
+            DurableReply::Renewed(view) => assert!(sent_ms + view.ttl_ms <= HOLD_MS, "{view:?}"),
+            DurableReply::Found(view) => lease_end_ms = sent_ms + COMMIT_MS + view.left_ms,
+            other => panic!("{other:?}"),
+        }
+    }
+    // The lease has slipped by two commits, and later replies show its rest.
+    assert_eq!(lease_end_ms, HOLD_MS - 100 + 2 * COMMIT_MS);
+}
+
+#[test]
+fn a_renewal_that_an_outage_delays_beyond_the_maximum_hold_time_gets_no_empty_lease() {
+    let (_, reply) = &renew_limited_claim([HOLD_MS + 300])[0];
+    assert!(
+        matches!(reply, DurableReply::Renewed(view) if view.left_ms == 1),
+        "{reply:?}"
+    );
 }

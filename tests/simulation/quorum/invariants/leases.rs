@@ -20,8 +20,6 @@ pub struct ExpectedLease {
     is_in_doubt: bool,
     /// The last renewal, and the most that was left of the lease at its response.
     last: Option<(Range<u64>, u64)>,
-    /// A renewal that keeps the rest of a lease moves its end by the time of the commit.
-    slip_us: u64,
 }
 
 impl ExpectedLease {
@@ -32,7 +30,6 @@ impl ExpectedLease {
             is_changing: false,
             is_in_doubt: false,
             last: None,
-            slip_us: 0,
         }
     }
 
@@ -71,10 +68,8 @@ impl ExpectedLease {
                 .map_or(NEVER, |(last, left)| {
                     left.saturating_sub(at_least_us(Duration::from_micros(call.start - last.end)))
                 });
-        self.slip_us += took;
         let hold_max = self.hold_max.filter(|_| served_since <= claim.requested_at);
-        let hold_end =
-            hold_max.map_or(NEVER, |it| claim.granted_at + at_most_us(it) + self.slip_us);
+        let hold_end = hold_max.map_or(NEVER, |it| claim.granted_at + at_most_us(it) + ROUNDING_US);
         let problem = if now + view.safe_for.map_or(0, at_least_us) > hold_end.max(now) {
             "beyond the maximum hold time"
         } else if self.hold_max.is_some() {

@@ -32,7 +32,8 @@ pub struct LocalReads<'a> {
 }
 
 impl LocalReads<'_> {
-    /// A linearizable answer without a message, if the sidecar has an exclusive delegation for the lock.
+    /// An answer without a message, if the sidecar has an exclusive delegation for the lock. The view of a lock is not
+    /// linearizable, because the cluster queues other waiters before their recall arrives here.
     pub fn read_from_delegation(&self, query: &AnyQuery) -> Option<ReadResult<AnyOutput>> {
         let verify = query.get::<VerifyToken>();
         let name = match query.get::<GetLock>() {
@@ -58,7 +59,10 @@ impl LocalReads<'_> {
             }
             None => AnyOutput::new::<GetLock>(self.delegated_lock_view(name, lock, delegation)),
         };
-        Some(ReadResult::current(value))
+        Some(ReadResult {
+            linearizable: verify.is_some(),
+            ..ReadResult::current(value)
+        })
     }
 
     /// Confirms a token to its holder here while there is no quorum, until the safe deadline. With a quorum, the
@@ -177,7 +181,7 @@ impl LocalReads<'_> {
     }
 }
 
-/// Whether nobody outside of this sidecar holds the lock or waits for it.
+/// Whether nobody outside of this sidecar holds the lock, or is known to wait for it.
 fn knows_all_claims(delegation: &Delegation) -> bool {
     let is_recalled = delegation.is_recalled && !mutants::is_active(Mutant::StaleReadLinearizable);
     delegation.mode == Mode::Exclusive && !is_recalled && delegation.first_token.is_none()

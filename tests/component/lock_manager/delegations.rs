@@ -14,6 +14,7 @@ use sidelock_table::reply::{DelegationGrant, Grant, OperationReply, PreviousStat
 use sidelock_wire::FRAME_BYTES_MAX;
 use sidelock_wire::queries::ListedQuery;
 use sidelock_wire::queries::locks::GetLock;
+use sidelock_wire::queries::token::VerifyToken;
 
 use crate::test_bench::{
     Bench, NO_QUORUM_AFTER, SESSION_SAFE, claim_ref, config, id, ms, request, token, waiting,
@@ -535,16 +536,30 @@ fn a_drain_returns_only_unused_locks() {
 }
 
 #[test]
+fn only_the_cluster_can_say_that_nobody_waits_for_a_delegated_lock() {
+    let (mut bench, _) = with_delegation();
+    let mut read = |consistency| {
+        let request = GetLock::now(LockName::parse("a").expect("a name")).erase();
+        bench.step(|manager, now| manager.read(now, request, consistency))
+    };
+    assert!(matches!(read(Consistency::Cached), Completion::Ready(Ok(it)) if !it.linearizable));
+    assert!(matches!(
+        read(Consistency::Available),
+        Completion::Pending(_)
+    ));
+    assert!(matches!(
+        read(Consistency::Linearizable),
+        Completion::Pending(_)
+    ));
+}
+
+#[test]
 fn a_recalled_lock_is_not_read_locally() {
     let (mut bench, seq) = with_delegation();
+    let token = bench.renew("first").unwrap().tokens[0];
     let read = |bench: &mut Bench| {
         let name = LockName::parse("a").expect("a name");
-        let request = GetLock {
-            name,
-            after: None,
-            wait: ms(0),
-        }
-        .erase();
+        let request = VerifyToken { name, token }.erase();
         bench.step(|manager, now| manager.read(now, request, Consistency::Linearizable))
     };
     assert!(matches!(read(&mut bench), Completion::Ready(Ok(_))));

@@ -16,10 +16,17 @@ impl Step<'_> {
         query: AnyQuery,
         consistency: Consistency,
     ) -> Completion<ReadAnswer> {
-        if let Some(result) = self.local_reads().read_from_delegation(&query) {
+        let is_quorum_lost = self.session.is_quorum_lost(self.now);
+        let accepts_cached = match consistency {
+            Consistency::Cached => true,
+            Consistency::Available => is_quorum_lost,
+            Consistency::Linearizable => false,
+        };
+        if let Some(result) = self.local_reads().read_from_delegation(&query)
+            && (result.linearizable || accepts_cached)
+        {
             return Completion::Ready(Ok(result));
         }
-        let is_quorum_lost = self.session.is_quorum_lost(self.now);
         if is_quorum_lost && let Some(result) = self.local_reads().verify_held_token(&query) {
             return Completion::Ready(Ok(result));
         }

@@ -14,6 +14,7 @@ use sidelock::table::id::LockName;
 
 use crate::node::Node;
 use crate::node_settings::Rules;
+use crate::restored::QUARANTINE_US;
 use crate::world::{PODS, STEP_US, World};
 
 /// The guarantee of docs/safety.md, in microseconds.
@@ -49,9 +50,10 @@ impl PossibleVoters {
         }
     }
 
-    /// Just after a restore, no node has reported a membership yet. Any node may then be needed.
+    /// Just after a restore, no node has reported a membership with voters yet. Any node may then be needed.
     fn is_quorum(&self, ids: &BTreeSet<u64>) -> bool {
-        let mut possible = self.voter_sets.range(self.committed..).peekable();
+        let reported = self.voter_sets.range(self.committed..);
+        let mut possible = reported.filter(|(_, sets)| !sets.is_empty()).peekable();
         possible.peek().is_some()
             && possible.all(|(_, voter_sets)| is_quorum(voter_sets, |id| ids.contains(id)))
     }
@@ -139,10 +141,11 @@ impl World {
         let prefix = format!("liveness-{began}-");
         let mut tries = Vec::new();
         let mut has_granted = false;
+        let mut quarantined_us = 0;
         while !(has_granted && self.has_left_joint_membership()) {
             let waited = self.now_us - began;
             assert!(
-                waited < GRANT_WITHIN_US,
+                waited < GRANT_WITHIN_US + quarantined_us.min(QUARANTINE_US),
                 "at {}: {} although {situation}: {}",
                 self.now_us,
                 if has_granted {
@@ -158,6 +161,9 @@ impl World {
             for _ in 0..TRY_EVERY {
                 self.restart_nodes();
                 self.step();
+            }
+            if self.serves_in_quarantine() {
+                quarantined_us += TRY_EVERY * STEP_US;
             }
             if !has_granted && tries.iter().any(|(pod, id)| self.is_granted(*pod, id)) {
                 has_granted = true;
@@ -214,4 +220,11 @@ impl World {
         });
         nodes.collect()
     }
+}
+
+#[test]
+fn the_membership_of_an_empty_node_makes_no_quorum() {
+    let mut voters = PossibleVoters::default();
+    voters.voter_sets.insert(None, Vec::new());
+    assert!(!voters.is_quorum(&BTreeSet::new()));
 }

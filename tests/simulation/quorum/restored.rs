@@ -14,7 +14,7 @@ use crate::world::{STEP_US, World};
 /// Steps between two backups.
 const BACKUP_EVERY: u64 = 400;
 /// Longer than the session TTL of the sidecars and the leases of durable claims.
-const QUARANTINE_US: u64 = 7_000_000;
+pub const QUARANTINE_US: u64 = 7_000_000;
 /// The old cluster grants fewer tokens between two backups.
 const NUMBERS_SKIPPED: u64 = 1 << 20;
 
@@ -57,6 +57,13 @@ impl World {
     /// False until the sidecar has learned of the last restore.
     pub fn follows_cluster(&self, pod: usize) -> bool {
         *self.pods[pod].cluster_identity.id() == *self.nodes[0].cluster_id
+    }
+
+    /// Such a leader must refuse every claim.
+    pub fn serves_in_quarantine(&self) -> bool {
+        let is_closed = |table: &Table, _| table.closures().any(|(_, it)| it.reopens);
+        let mut leaders = self.nodes.iter().filter(|it| it.serves());
+        leaders.any(|it| it.table(is_closed) == Some(true))
     }
 
     /// Copies the table of any node now and then.

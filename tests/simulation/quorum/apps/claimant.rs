@@ -53,6 +53,8 @@ pub struct Claimant {
     has_value_for_grant: bool,
     /// What may be left of the claim if its request fails.
     after_failure: Remainder,
+    /// Whether the sidecar may still be undoing an earlier request. A grant of the cluster comes after that, but a local one need not.
+    has_earlier_request: bool,
     /// The sidecar's process to which the app has an event stream.
     bound_to: Option<u64>,
 }
@@ -93,6 +95,7 @@ impl Claimant {
                 true => Remainder::Lease,
                 false => Remainder::Nothing,
             },
+            has_earlier_request: false,
             bound_to: None,
             plan,
         }
@@ -116,12 +119,7 @@ impl Claimant {
 
     fn request(&mut self, context: &mut Context<'_>) -> Call {
         self.due_at = self.give_up_at;
-        let claim = &mut context.model[self.number];
-        // The leader keeps such a request for 2 s, in case the upgrade is finalized, and then refuses it.
-        let awaits_upgrade = claim.kind == Kind::Durable
-            && self.plan.request.hold_max.is_some()
-            && !claim.had(Feature::ClaimHoldLimits);
-        claim.is_awaited = !awaits_upgrade;
+        context.model[self.number].is_awaited = true;
         let (id, request) = (self.id.clone(), self.plan.request.clone());
         let pod = &mut context.pods[self.pod];
         Call::send(context.now_us, pod, CallerResponse::Claim, |it, now| {
@@ -329,6 +327,7 @@ impl Claimant {
     /// Returns when the work ends.
     fn start_work(&mut self, context: &mut Context<'_>, view: &ClaimView) -> u64 {
         let now = context.now_us;
+        self.has_earlier_request &= view.granted_locally;
         context.count("local_grants", view.granted_locally);
         context.count(
             "durable_waiters_granted",
@@ -382,7 +381,7 @@ impl Claimant {
         self.due_at = context.now_us + pause_us;
         match self.phase {
             Phase::Requesting if self.plan.retries && self.due_at < self.give_up_at => {
-                self.plan.retries = false;
+                (self.plan.retries, self.has_earlier_request) = (false, true);
                 context.model[self.number].is_awaited = false;
                 context.count("repeated_requests", true);
             }
@@ -422,7 +421,10 @@ impl Claimant {
         match result {
             Ok(ReleaseAnswer::Released) => {
                 let claim = &mut context.model[self.number];
-                if self.plan.request.min_hold.is_zero() && !claim.tokens.is_empty() {
+                if self.plan.request.min_hold.is_zero()
+                    && !claim.tokens.is_empty()
+                    && !self.has_earlier_request
+                {
                     claim.gone_at = context.now_us;
                 }
                 self.end(context, Remainder::MinHold);

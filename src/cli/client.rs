@@ -419,7 +419,7 @@ impl Client {
             value => Err(value
                 .and_then(parse_problem)
                 .map(|problem| self.name_missing_credentials(problem))
-                .unwrap_or_else(|| self.wrong_server(&format_args!("HTTP status {status}")))),
+                .unwrap_or_else(|| self.unexpected_status(status))),
         }
     }
 
@@ -448,6 +448,16 @@ impl Client {
                 ClientError::NotConnected(self.no_answer(redirected, error))
             }
             _ => self.unreachable(redirected, error),
+        }
+    }
+
+    /// While a sidecar behind a proxy restarts, the proxy responds in its place.
+    fn unexpected_status(&self, status: StatusCode) -> ClientError {
+        let is_away =
+            self.server_kind == ServerKind::Sidecar && matches!(status.as_u16(), 502..=504);
+        match self.wrong_server(&format_args!("HTTP status {status}")) {
+            ClientError::WrongServer(text) if is_away => ClientError::Unreachable(text),
+            error => error,
         }
     }
 

@@ -121,14 +121,14 @@ impl Acquisition<'_> {
             let time_left = remaining_wait(spec, started_at);
             let may_retry = match time_left {
                 Some(time_left) => time_left > Duration::ZERO,
-                None => self.was_queued || !is_unavailable(&error),
+                None => self.was_queued || !error.is_outage(),
             };
             match error.code() {
                 "invalid-request" if !is_older_sidecar && names_app(&error) => {
                     is_older_sidecar = true;
                     continue;
                 }
-                code if may_retry && (is_unavailable(&error) || code == "closed") => {
+                code if may_retry && (error.is_outage() || code == "closed") => {
                     if !outage_reported {
                         let reason = Failure::from(error.clone()).message;
                         print::note(&format!("{reason}; trying again"));
@@ -159,7 +159,7 @@ impl Acquisition<'_> {
     async fn attempt(&mut self, body: &Value) -> Result<HeldLock, ClientError> {
         if self.leftover != Leftover::Nothing
             && let Err(error) = release_unused(self.client, self.id).await
-            && is_unavailable(&error)
+            && error.is_outage()
         {
             return Err(error);
         }
@@ -172,7 +172,7 @@ impl Acquisition<'_> {
         self.leftover = match &answer {
             Err(ClientError::NotConnected(_)) => Leftover::Nothing,
             Ok(_) | Err(ClientError::Unreachable(_)) => Leftover::Unknown,
-            Err(error) if is_unavailable(error) => Leftover::Refused,
+            Err(error) if error.is_outage() => Leftover::Refused,
             Err(_) => Leftover::Nothing,
         };
         let lock = accept_grant(self.client, self.spec, self.id, sent_at, &answer?).await?;
@@ -191,11 +191,6 @@ impl Acquisition<'_> {
             error = poll_while_queued(client, &path, &mut self.was_queued) => Err(error),
         }
     }
-}
-
-/// While a sidecar behind a proxy restarts, the proxy responds in its place.
-fn is_unavailable(error: &ClientError) -> bool {
-    error.is_outage() || matches!(error, ClientError::WrongServer(_))
 }
 
 /// A sidecar of an earlier release lists `app` among the unknown fields.

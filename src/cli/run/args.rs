@@ -29,7 +29,7 @@ Exit codes:
 /// is terminated when it resumes.
 ///
 /// While its wait lasts, `run` tries again after an outage, such as a restart of the sidecar or a lost quorum. Without -w, it
-/// does so only once its claim has been queued. Before that, it exits with 69, so that a wrong URL does not block a script for
+/// does so only once its claim has waited at the sidecar. Before that, it exits with 69, so that a wrong URL does not block a script for
 /// ever.
 #[derive(Debug, clap::Args)]
 #[command(after_help = duration::HELP, after_long_help = format!("{}\n\n{EXIT_CODES}", duration::HELP))]

@@ -285,6 +285,29 @@ fn lists_that_are_not_current_come_with_a_note() {
 }
 
 #[test]
+fn a_wait_rides_through_a_proxy_without_a_sidecar_but_not_through_its_refusal() {
+    for (answer, is_outage) in [
+        (
+            "HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n",
+            true,
+        ),
+        ("HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n", false),
+    ] {
+        let url = respond_with(answer);
+        let arguments = ["acquire", "-w", "2", "job", "--url", &url];
+        let output = sidelock()
+            .args(arguments)
+            .output_in_time()
+            .expect("it runs");
+        let text = text(&output);
+        assert_eq!(output.status.code(), Some(69), "{text}");
+        assert_eq!(text.contains("trying again"), is_outage, "{text}");
+        // The proxy may have forwarded the claim.
+        assert_eq!(text.contains("`sidelock release "), is_outage, "{text}");
+    }
+}
+
+#[test]
 fn whatever_is_no_answer_of_a_sidecar_exits_with_69() {
     for answer in [
         // A page, of a web server and of a proxy with nobody behind it.

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net/http"
 	"time"
+
+	"sidelock.dev/go/internal/testhook"
 )
 
 const (
@@ -38,6 +40,8 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 	a.began = time.Now()
 	waiting, cancel := a.limit(ctx)
 	defer cancel()
+	waiting, done := testhook.BeginWait(waiting, a.keeper.sidecar.url, a.request.Lock)
+	defer done()
 	a.claim = a.keeper.newClaim(a.request, a.reentry)
 	for {
 		granted, status, err := a.send(waiting, a.claim)
@@ -69,6 +73,9 @@ func (a *acquisition) prepareRepeat(ctx context.Context, status int, err error) 
 	}
 	if !isOutage(err) || a.isBuffered {
 		return false
+	}
+	if code == CodeSidecarUnreachable && status == notSent && testhook.HasEnded(a.keeper.sidecar.url) {
+		return false // a test server does not come back
 	}
 	streamIsGone := code == CodeNotFound && !a.stream.isOld
 	if streamIsGone {

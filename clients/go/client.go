@@ -50,7 +50,7 @@ type Client struct {
 }
 
 // New returns a client of the sidecar at http://HOST:PORT or unix:PATH. For "", that is SIDELOCK_URL, or else
-// http://127.0.0.1:5625. While a server of package sidelocktest runs, "" means that server.
+// http://127.0.0.1:5625. While a server of sidelocktest.StartAsDefault runs, "" means that server.
 func New(url string) *Client {
 	client := &Client{
 		TokenFile:    os.Getenv("SIDELOCK_API_TOKEN_FILE"),

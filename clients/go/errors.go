@@ -57,7 +57,8 @@ func refusal(answer *http.Response) *LockError {
 		Holder                      *ClaimSummary
 	}
 	if json.NewDecoder(answer.Body).Decode(&problem); problem.Code == "" {
-		return unreachable(answer.Status + " without a problem: is this a sidecar?")
+		detail := answer.Status + " without a problem: is this a sidecar?"
+		return &LockError{Code: CodeSidecarUnreachable, Detail: detail, Retryable: answer.StatusCode >= 500}
 	}
 	if problem.Code == CodeClaimLost {
 		return lost(cmp.Or(problem.Reason, problem.State)).inTrace(problem.TraceID)
@@ -77,9 +78,10 @@ func unreachable(detail string) *LockError {
 
 func lost(reason string) *LockError { return &LockError{Code: CodeClaimLost, Reason: reason} }
 
+// isRetryable is for releases and observers, which also outlast the refusal of a proxy.
 func isRetryable(err error) bool {
 	var refused *LockError
-	return errors.As(err, &refused) && refused.Retryable
+	return errors.As(err, &refused) && (refused.Retryable || refused.Code == CodeSidecarUnreachable)
 }
 
 // claimError is the error of a request about a claim: a sidecar that does not know the claim has restarted and forgotten it.

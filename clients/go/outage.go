@@ -33,8 +33,9 @@ func isOutage(err error) bool {
 		return false
 	}
 	switch failure.Code {
-	case CodeSidecarUnreachable, CodeNoQuorum, CodeCoreUnreachable, CodeCredentialsRefused, CodeDelegateUnreachable,
-		CodeJeopardy, CodeOverloaded:
+	case CodeSidecarUnreachable:
+		return failure.Retryable // not if a proxy refuses the request
+	case CodeNoQuorum, CodeCoreUnreachable, CodeCredentialsRefused, CodeDelegateUnreachable, CodeJeopardy, CodeOverloaded:
 		return true
 	}
 	switch failure.Reason { // how an outage can end a claim before its caller has the lock

@@ -1,17 +1,14 @@
 package sidelock
 
-import (
-	"slices"
-
-	"sidelock.dev/go/internal/testhook"
-)
+import "sidelock.dev/go/internal/testhook"
 
 func init() { testhook.ReportBreak = reportBreak }
 
-// endpoint returns where the next call goes. While a test server runs, clients without an address go there.
+// endpoint returns where the next call goes. Clients without an address follow sidelocktest.StartAsDefault.
 func (c *Client) endpoint() endpoint {
 	if c.hasUsedTestServer != nil {
-		switch urls := testhook.URLs(); {
+		switch urls, isOwnRunning := testhook.Defaults(c.address); {
+		case isOwnRunning: // the client stays there
 		case len(urls) == 1:
 			c.hasUsedTestServer.Store(true)
 			return endpoint{address: urls[0]}
@@ -19,15 +16,23 @@ func (c *Client) endpoint() endpoint {
 			c.hasUsedTestServer.Store(true)
 			return endpoint{whyNone: "several test servers run: give the app Server.Client or Server.URL, or do not call t.Parallel"}
 		case c.hasUsedTestServer.Load():
-			return endpoint{whyNone: "its test server has stopped: call sidelocktest.Start in each test that takes locks"}
+			return endpoint{whyNone: "its test server has stopped: call sidelocktest.StartAsDefault in each test that takes locks"}
 		}
 	}
 	return endpoint{address: c.address, tokenFile: c.TokenFile}
 }
 
 // reportBreak does not wait for the sidecar's event, which comes a moment later, and for a durable claim not at all.
-func reportBreak(url, name string, tokens []int64) {
-	k := sharedKeeper(endpoint{address: url})
+func reportBreak(url string, isBroken func(tokens map[string]int64) bool) {
+	keepers.Range(func(_, found any) bool {
+		if k := found.(*keeper); k.sidecar.url == url { // with any token file
+			k.reportBreak(isBroken)
+		}
+		return true
+	})
+}
+
+func (k *keeper) reportBreak(isBroken func(tokens map[string]int64) bool) {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	var claims []*claim
@@ -38,7 +43,7 @@ func reportBreak(url, name string, tokens []int64) {
 		claims = append(claims, durable...)
 	}
 	for _, c := range claims {
-		if len(c.locks) > 0 && slices.Contains(tokens, c.locks[0].Tokens[name]) {
+		if len(c.locks) > 0 && isBroken(c.locks[0].Tokens) {
 			c.lose(lost("broken"))
 		}
 	}

@@ -8,6 +8,8 @@ import type { Keeper } from "./keeper.js";
 import type { LockOptions } from "./options.js";
 import { FINAL_CODES, isOutage, Outage } from "./outage.js";
 import { claimPath, RETRY_MS } from "./sidecar.js";
+import { withLinkedAbort } from "./signals.js";
+import { endedTestServers, testServers } from "./test-servers.js";
 
 /** Of one request; the client times a longer wait itself. */
 const WAIT_MAX_MS = 3_600_000;
@@ -17,11 +19,11 @@ const SLACK_MS = 10_000;
 export class Acquisition {
   readonly #keeper: Keeper;
   readonly #fields: Record<string, unknown>;
-  readonly #signal: AbortSignal | undefined;
   readonly #asyncRelease: boolean;
   readonly #headers = traceHeaders();
   readonly #waitUntil: number;
   readonly #outage = new Outage();
+  #signal: AbortSignal | undefined;
   #claim: Claim;
   #waitMs: number;
   #clientId: string | undefined;
@@ -40,7 +42,19 @@ export class Acquisition {
   }
 
   /** If this rejects, nobody has the lock. */
-  async run(): Promise<Claim> {
+  run(): Promise<Claim> {
+    const waits = testServers.get(this.#keeper.sidecar.url)?.waits;
+    if (!waits) return this.#run();
+    const controller = new AbortController();
+    const fail = () => controller.abort(new LockError("draining", "the test has ended while this call waited"));
+    waits.add(fail);
+    return withLinkedAbort(controller, this.#signal, (signal) => {
+      this.#signal = signal;
+      return this.#run().finally(() => waits.delete(fail));
+    });
+  }
+
+  async #run(): Promise<Claim> {
     const { idle } = this.#keeper.renewer;
     idle.pin(this);
     try {
@@ -112,6 +126,8 @@ export class Acquisition {
 
   /** Returns the pause, or throws the error if a repeat is of no use. `existed` is `#mayExist` from before the attempt. */
   async #prepareRepeat(error: LockError, existed: boolean): Promise<number> {
+    // A test server does not come back.
+    if (error instanceof NoAnswer && !this.#wasSent && endedTestServers.has(this.#keeper.sidecar.url)) throw error;
     // A sidecar of an earlier release needs a new claim each hour. One without a state directory cannot resume a durable one.
     const hourIsOver = error.code === "wait-timeout" && this.#isLong && !this.#clientId;
     if (hourIsOver || (error.code === "claim-conflict" && existed)) {

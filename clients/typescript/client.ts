@@ -9,7 +9,7 @@ import { Lock } from "./lock.js";
 import { checkOptions, fieldsOf, type LockOptions, type Locks, lockSet } from "./options.js";
 import { type LockState, read, verify } from "./reads.js";
 import { claimPath } from "./sidecar.js";
-import { testServers, testServerUrl } from "./test-servers.js";
+import { hasTestSetUrl, testServers, testServerUrl } from "./test-servers.js";
 import { runLocked } from "./work.js";
 
 const TAKEN = ["lock-held", "lock-delay", "wait-timeout"];
@@ -28,7 +28,8 @@ export interface ClientOptions {
 /** Takes locks from one sidecar. Clients are cheap, and closing them is optional: they share their connections. */
 export class Client {
   #lastKeeper: Keeper;
-  readonly #hasAddress: boolean;
+  /** Undefined if the app or its test has chosen the address. */
+  readonly #defaultUrl: string | undefined;
   #hasUsedTestServer = false;
   readonly #holderInfo: boolean;
 
@@ -40,8 +41,9 @@ export class Client {
     if (String(url) === "[object Object]") {
       throw new LockError("invalid-request", "the first argument is the address: write new Client(url, { tokenFile })");
     }
-    this.#hasAddress = url !== undefined;
+    const hasAddress = url !== undefined || hasTestSetUrl();
     if (url === undefined) url = process.env.SIDELOCK_URL || "http://127.0.0.1:5625";
+    this.#defaultUrl = hasAddress ? undefined : url;
     this.#lastKeeper = keeperOf(url, options.tokenFile ?? process.env.SIDELOCK_API_TOKEN_FILE);
     this.#holderInfo = options.holderInfo ?? process.env.SIDELOCK_HOLDER_INFO !== "0";
   }
@@ -127,7 +129,9 @@ export class Client {
   }
 
   get #keeper(): Keeper {
-    this.#hasUsedTestServer ||= !this.#hasAddress && testServers.size > 0;
+    if (this.#defaultUrl === undefined) return this.#lastKeeper;
+    if (testServers.has(this.#defaultUrl)) return (this.#lastKeeper = keeperOf(this.#defaultUrl, undefined));
+    this.#hasUsedTestServer ||= testServers.size > 0;
     if (this.#hasUsedTestServer) this.#lastKeeper = keeperOf(testServerUrl(), undefined);
     return this.#lastKeeper;
   }

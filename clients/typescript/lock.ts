@@ -52,7 +52,8 @@ export class Lock {
     this.tokens = claim.tokens;
     this.#reported = claim.lost ?? claim.stop;
     claim.listeners.push(this.#report);
-    testServers.get(keeper.sidecar.url)?.push({ tokens: claim.tokens, reportBreak: () => keeper.lose(claim, new LockLost("broken")) });
+    const test = testServers.get(keeper.sidecar.url);
+    test?.claims.push({ tokens: claim.tokens, reportBreak: () => keeper.lose(claim, new LockLost("broken")) });
   }
 
   /**

@@ -4,10 +4,7 @@ import { type LockError, LockLost } from "./errors.js";
 
 /** After these refusals, the request has left no session claim behind. */
 export const FINAL_CODES = ["draining", "closed", "session-lost"];
-const CODES = [
-  ...FINAL_CODES,
-  "sidecar-unreachable", "no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded",
-];
+const CODES = [...FINAL_CODES, "no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded"];
 /** How an outage can end a claim before its caller has the lock. */
 const END_REASONS = [
   "not-found", "ttl-expired", "stream-closed", "caller-gone", "unattended", "refused", "draining", "session-expired",
@@ -25,6 +22,7 @@ const WARN_EVERY_MS = 60_000;
 let warnedAt = -Infinity;
 
 export function isOutage(error: LockError): boolean {
+  if (error.code === "sidecar-unreachable") return error.retryable; // not if a proxy refuses the request
   return error instanceof LockLost ? END_REASONS.includes(error.reason) : CODES.includes(error.code);
 }
 

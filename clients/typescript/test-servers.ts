@@ -8,11 +8,30 @@ export interface TestedClaim {
   reportBreak(): void;
 }
 
-const KEY = Symbol.for("sidelock.testServers");
-const scope = globalThis as { [KEY]?: Map<string, TestedClaim[]> };
+/** What a test has at its server. */
+export interface RunningTest {
+  /** `SIDELOCK_URL`. */
+  variableAtStart: string | undefined;
+  claims: TestedClaim[];
+  /** Each makes a waiting call fail. */
+  waits: Set<() => void>;
+}
 
-/** By URL. Global, because a test and its app can load two copies of the package, as after `jest.resetModules()`. */
-export const testServers: Map<string, TestedClaim[]> = (scope[KEY] ??= new Map());
+// Global, because a test and its app can load two copies of the package, as after `jest.resetModules()`.
+const KEY = Symbol.for("sidelock.testServers");
+const scope = globalThis as { [KEY]?: { running: Map<string, RunningTest>; ended: Set<string> } };
+const servers = (scope[KEY] ??= { running: new Map(), ended: new Set() });
+
+/** By URL. */
+export const testServers: Map<string, RunningTest> = servers.running;
+/** The URLs of the test servers that no test has any more. */
+export const endedTestServers: Set<string> = servers.ended;
+
+/** Whether a running test has set `SIDELOCK_URL` to something other than a test server, such as a proxy. */
+export function hasTestSetUrl(): boolean {
+  const variable = process.env.SIDELOCK_URL;
+  return !!variable && !testServers.has(variable) && [...testServers.values()].some((it) => it.variableAtStart !== variable);
+}
 
 /** Throws unless exactly one test server runs. */
 export function testServerUrl(): string {

@@ -10,7 +10,7 @@ import { Client } from "./client.js";
 import { call, type DevServer, devServer, RESPONSE_MAX_MS } from "./dev-server.js";
 import type { Lock } from "./lock.js";
 import type { LockOptions } from "./options.js";
-import { testServers } from "./test-servers.js";
+import { endedTestServers, testServers } from "./test-servers.js";
 
 export { FakeLock } from "./fake-lock.js";
 
@@ -65,18 +65,22 @@ export class TestServer {
   async start(): Promise<this> {
     if (this.#starting) throw new Error("another test uses this server: give each concurrent or nested test a `new TestServer()`");
     this.#url = (await (this.#starting = devServer())).url;
-    testServers.set(this.#url, []);
+    testServers.set(this.#url, { variableAtStart: process.env.SIDELOCK_URL, claims: [], waits: new Set() });
+    endedTestServers.delete(this.#url);
     return this;
   }
 
-  /** Ends the server or the turn. Locks that the app still holds are lost. You can then start again. */
+  /** Ends the server or the turn. Locks that the app still holds are lost, and calls that wait fail. You can then start again. */
   async stop(): Promise<void> {
     const server = await this.#starting?.catch(() => undefined); // `start` reports the failure
     this.#starting = this.#url = undefined;
     if (!server) return;
-    // Their timers would keep the process alive.
-    for (const claim of testServers.get(server.url) ?? []) claim.reportBreak();
+    const test = testServers.get(server.url);
     testServers.delete(server.url);
+    endedTestServers.add(server.url);
+    // Their timers would keep the process alive.
+    for (const fail of test?.waits ?? []) fail();
+    for (const claim of test?.claims ?? []) claim.reportBreak();
     await new Client(server.url, { tokenFile: "" }).close();
     await server.stop();
   }
@@ -95,7 +99,7 @@ export class TestServer {
   async lose(name: string): Promise<void> {
     const tokens = (await call(this.url, "POST", `lose/${encodeURIComponent(name)}`)).split("\n");
     // The sidecar's event would come a moment later, and for a durable claim not at all.
-    for (const claim of testServers.get(this.url) ?? []) {
+    for (const claim of testServers.get(this.url)?.claims ?? []) {
       if (tokens.includes(String(claim.tokens.get(name)))) claim.reportBreak();
     }
   }

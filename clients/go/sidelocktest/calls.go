@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -42,7 +43,7 @@ func (s *Server) Lose(t testing.TB, name string) {
 			tokens = append(tokens, token)
 		}
 	}
-	testhook.ReportBreak(s.URL, name, tokens)
+	testhook.ReportBreak(s.URL, func(held map[string]int64) bool { return slices.Contains(tokens, held[name]) })
 }
 
 // BeginOutage takes the cluster away: claims get CodeNoQuorum, and holders keep their locks until their deadlines.

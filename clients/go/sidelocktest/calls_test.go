@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -45,7 +46,7 @@ func TestTheCallsWorkForEveryKindOfClaim(t *testing.T) {
 		"semaphore": {Lock: name, Mode: "semaphore", Limit: 2},
 	} {
 		t.Run(kind, func(t *testing.T) {
-			server, recorder := sidelocktest.Start(t), &errorRecorder{TB: t}
+			server, recorder := sidelocktest.StartAsDefault(t), &errorRecorder{TB: t}
 			other := server.Hold(t, sidelock.Request{Lock: name})
 			expectError(t, errorOf(app.Lock(background, request)), sidelock.CodeLockHeld)
 			server.Lose(recorder, name)
@@ -71,17 +72,70 @@ func TestTheCallsWorkForEveryKindOfClaim(t *testing.T) {
 func TestAClientWithoutAnAddressNeedsExactlyOneServer(t *testing.T) {
 	election := appClient(t).Election("leader")
 	t.Run("running", func(t *testing.T) {
-		server := sidelocktest.Start(t)
+		server := sidelocktest.StartAsDefault(t)
 		lead := must(election.Campaign(background, "me"))
 		server.Lose(t, "leader")
 		expectError(t, lead.Release(), "broken")
-		sidelocktest.Start(t)
+		sidelocktest.StartAsDefault(t)
 		expectError(t, errorOf(election.Campaign(background, "me")), "several test servers")
 		t.Setenv("SIDELOCK_URL", server.URL)
 		t.Setenv("SIDELOCK_API_TOKEN_FILE", "")
 		must(sidelock.New("").Read(background, "leader"))
 	})
 	expectError(t, errorOf(election.Leader(background)), "test server has stopped")
+}
+
+func TestStartLeavesOtherClientsAlone(t *testing.T) {
+	t.Setenv("SIDELOCK_URL", "unix:/the/mock")
+	before := sidelock.New("")
+	sidelocktest.Start(t)
+	expectError(t, errorOf(before.Read(background, "a")), "/the/mock")
+	expectError(t, errorOf(sidelock.New("").Read(background, "a")), "/the/mock")
+}
+
+func TestAnAddressThatTheTestSetsCountsUnlessItIsItsServer(t *testing.T) {
+	app := sync.OnceValue(func() *sidelock.Client { return sidelock.New("") })
+	for _, name := range []string{"first", "second"} {
+		t.Run(name, func(t *testing.T) {
+			server := sidelocktest.StartAsDefault(t)
+			t.Setenv("SIDELOCK_URL", server.URL)
+			server.Hold(t, sidelock.Request{Lock: name})
+			expectError(t, errorOf(app().Lock(background, sidelock.Request{Lock: name})), sidelock.CodeLockHeld)
+			t.Setenv("SIDELOCK_URL", "unix:/the/proxy")
+			expectError(t, errorOf(sidelock.New("").Read(background, name)), "/the/proxy")
+		})
+	}
+}
+
+func TestTheEndOfATestFailsItsWaiters(t *testing.T) {
+	for _, kind := range []string{"private", "shared"} {
+		if kind == "shared" {
+			running(t)
+		}
+		var client *sidelock.Client
+		var waiter <-chan error
+		t.Run(kind, func(t *testing.T) {
+			server := sidelocktest.Start(t)
+			server.Hold(t, sidelock.Request{Lock: "a"})
+			client, waiter = server.Client, campaign(server.Client.Election("a"), sidelock.CampaignOptions{})
+			untilQueueHas(client, "a", 1)
+		})
+		expectError(t, <-waiter, "draining: the test has ended")
+		if kind == "private" {
+			expectError(t, errorOf(client.Election("a").Campaign(background, "late")), sidelock.CodeSidecarUnreachable)
+		}
+	}
+}
+
+func TestTheEndOfATestTakesItsLocksAway(t *testing.T) {
+	var session, durable *sidelock.Lock
+	t.Run("holder", func(t *testing.T) {
+		client := sidelocktest.StartAsDefault(t).Client
+		session = must(client.Lock(background, sidelock.Request{Lock: "a"}))
+		durable = must(client.Lock(background, sidelock.Request{Lock: "b", Durable: true, TTL: hour}))
+	})
+	expectError(t, session.Check(), "claim-lost: broken")
+	expectError(t, durable.Check(), "claim-lost: broken")
 }
 
 func TestFakeLocksNeedNoServer(t *testing.T) {

@@ -59,3 +59,16 @@ func TestAProxyThatBuffersStreamsIsNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestTheRefusalOfAProxyEndsAWait(t *testing.T) {
+	var once sync.Once
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		status := http.StatusForbidden
+		once.Do(func() { status = http.StatusServiceUnavailable })
+		w.WriteHeader(status)
+	}))
+	defer proxy.Close()
+	ctx, cancel := context.WithTimeout(background, time.Minute)
+	defer cancel()
+	expectError(t, errorOf(sidelock.New(proxy.URL).Election("e").Campaign(ctx, "me")), "403 Forbidden")
+}

@@ -14,10 +14,11 @@ import (
 	"time"
 
 	sidelock "sidelock.dev/go"
+	"sidelock.dev/go/internal/testhook"
 )
 
 const (
-	turnLock    = "sidelock-test/turn" // all kits take the same lock
+	turnLock    = testhook.TurnLock
 	turnWaitMax = 5 * time.Minute
 	clearMax    = 30 * time.Second
 )

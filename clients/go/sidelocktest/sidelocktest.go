@@ -36,16 +36,33 @@ type Server struct {
 // Start runs `sidelock dev` on a free port until the test and its subtests have ended. The program is SIDELOCK_BIN, or else
 // sidelock in PATH. If it does not start, the test fails. Parallel tests can each have their own.
 //
-// Meanwhile, each client from sidelock.New("") uses this server. Its calls fail while several servers run, so parallel tests must
-// give the app Server.Client or Server.URL.
+// At the end, calls that still wait for a lock at this server fail with CodeDraining.
 //
 // With SIDELOCK_TEST_URL, Start returns the running `sidelock dev` at that address instead. It first waits until no other
 // test uses that server, and breaks all locks there. A test and its subtests can then call Start only once. Call t.Parallel
 // before Start, and not in the subtests: a paused test would keep the others waiting.
 func Start(t testing.TB) *Server {
 	t.Helper()
+	return start(t, false)
+}
+
+// StartAsDefault is like Start, and makes each client from sidelock.New("") use the server. Such a client fails while several
+// of these servers run, so parallel tests call Start instead. Locks that the app still holds at the end are lost.
+func StartAsDefault(t testing.TB) *Server {
+	t.Helper()
+	return start(t, true)
+}
+
+func start(t testing.TB, isDefault bool) *Server {
+	t.Helper()
 	server := findOrStart(t)
-	t.Cleanup(testhook.Add(server.URL))
+	remove := testhook.Add(server.URL, isDefault)
+	t.Cleanup(func() {
+		remove(&sidelock.LockError{Code: sidelock.CodeDraining, Detail: "the test has ended while this call waited"})
+		if isDefault {
+			testhook.ReportBreak(server.URL, func(held map[string]int64) bool { return held[turnLock] == 0 })
+		}
+	})
 	return server
 }
 

@@ -3,12 +3,13 @@
 import math
 import secrets
 
+from ._address import dev_server_uses
 from ._claim import Claim
 from ._clock import monotonic
 from ._connection import Json
 from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, NoAnswer, is_not_found
-from ._io import IO
+from ._io import IO, Interruptible
 from ._link import Link
 from ._options import with_option_names
 from ._outage import FINAL_CODES, Outage, is_outage
@@ -21,7 +22,7 @@ NEWER_FIELDS = ("app", "implicit_owner", "wait_forever")
 class Acquisition:
     """If `run` raises anything, the caller must call `withdraw`."""
 
-    def __init__(self, link: Link, io: IO, body: Json, headers: str) -> None:
+    def __init__(self, link: Link, io: Interruptible, body: Json, headers: str) -> None:
         self._link, self._io, self._body, self._headers = link, io, body, headers
         self.claim = Claim(secrets.token_hex(16), bool(body.get("durable")))
         self._wait_ms: float = math.inf if body.get("wait_forever") else body.get("wait_ms", 0)
@@ -38,6 +39,7 @@ class Acquisition:
             try:
                 return await self._attempt()
             except LockError as error:
+                self._io.check()  # an interruption is not a response of the sidecar
                 pause = await self._prepare_repeat(error, existed)
             await self._io.sleep(pause)
             if self.claim.lost:
@@ -110,6 +112,8 @@ class Acquisition:
         now, is_long = monotonic(), self._wait_ms > WAIT_MS_MAX
         if self._link.pool.inherited:
             raise error
+        if isinstance(error, NoAnswer) and not self._was_sent and dev_server_uses.get(self._link.url) == 0:
+            raise error  # a test server does not come back
         timed_out = isinstance(error, NoAnswer) and error.timed_out
         if timed_out and is_long and now >= self._wait_until:
             raise LockError("wait-timeout", "the wait ended", True)

@@ -1,31 +1,55 @@
 """Decides for each call which sidecar a client uses. While a test server runs, clients without an address go there."""
 
+import dataclasses
 import os
 
 from ._errors import LockError
 from ._sidecar import Sidecar, sidecar
 
-test_servers: dict[str, str | None] = {}  # by URL, each with the value that SIDELOCK_URL had at its start
+
+@dataclasses.dataclass
+class Redirect:
+    variable_at_start: str | None  # SIDELOCK_URL
+    is_strict: bool = True  # its end takes the app's locks away, and clients do not return to their own addresses
+
+
+# By URL.
+test_servers: dict[str, Redirect] = {}
+dev_server_uses: dict[str, int] = {}  # the fixtures of any kind that run now; 0 after the last one
 
 
 class Address:
     def __init__(self, url: str | None, token_file: str | os.PathLike[str] | None) -> None:
         self._own = self.last = sidecar(url, token_file)
-        variable = os.environ.get("SIDELOCK_URL")
-        # A test may set the variable itself, for example to a proxy.
-        self._follows_tests = not url and all(variable in (None, *server) for server in test_servers.copy().items())
+        self._follows_tests = not url and not _has_test_set_url()
+        self._may_return = True
 
     def resolve(self) -> Sidecar:
-        if not self._follows_tests:
+        if self._follows_tests:
+            self.last = self._choose()
+        return self.last
+
+    def _choose(self) -> Sidecar:
+        if (own := self._own.url.rstrip("/")) in test_servers:
+            return Sidecar(own, None)
+        if dev_server_uses.get(own):
             return self._own
-        match [*test_servers]:
-            case [] if self.last is self._own:
+        match [*test_servers.copy().items()]:
+            case [] if self._may_return:
                 return self._own
-            case [url]:
-                self.last = Sidecar(url, None)
-                return self.last
+            case [(url, redirect)]:
+                self._may_return = not redirect.is_strict
+                return Sidecar(url, None)
             case []:
                 why = "its test server has stopped: use the test kit in each test that takes locks"
             case _:
                 why = "several test servers run: pass it the URL of one, or run the tests in separate processes"
         raise LockError("invalid-request", f"this client has no address, and {why}")
+
+
+def _has_test_set_url() -> bool:
+    """Whether a running test has set SIDELOCK_URL to something other than a test server, such as a proxy."""
+    variable = os.environ.get("SIDELOCK_URL")
+    if not variable or dev_server_uses.get(variable.rstrip("/")):
+        return False
+    return any(variable != it.variable_at_start for it in test_servers.copy().values())

@@ -95,11 +95,8 @@ class Keeper:
             self.abandon(claim)
         self.idle.unpin(claim.id)
 
-    def report_break(self, name: str, tokens: set[int]) -> None:
-        """A test has broken the lock. The sidecar's event would come a moment later, and for a durable claim not at all."""
-        for claim in [*self._bound.copy().values(), *self.durable_in_test.copy()]:
-            if claim.tokens.get(name) in tokens:
-                self.lose(claim, "broken")
+    def granted_in_test(self) -> list[Claim]:
+        return [claim for claim in [*self._bound.copy().values(), *self.durable_in_test.copy()] if claim.tokens]
 
     def check(self, claim: Claim) -> None:
         """Notices a passed deadline without waiting for the threads."""

@@ -8,14 +8,14 @@ from types import FrameType
 from typing import Literal, NamedTuple, Self
 
 from ._acquisition import Acquisition
-from ._address import test_servers
+from ._address import dev_server_uses, test_servers
 from ._caller import Actor, app_frame, current_actor, holder_info, in_signal_handler, trace_headers
 from ._claim import Claim
 from ._clock import monotonic
 from ._connection import Json
 from ._durations import Duration, in_milliseconds
 from ._errors import LockError, LockLost
-from ._io import BLOCKING, IO
+from ._io import BLOCKING, IO, Interruptible
 from ._latch import Latch
 from ._link import Link, link_to
 from ._options import Namer, name_fields
@@ -164,7 +164,7 @@ class BaseLock:
         return self._on_loss is not None
 
     def _watch(self) -> None:
-        if test_servers:
+        if self._link.url in test_servers:
             self._link.keeper.durable_in_test.add(self._claim)
         # Else the keeper would remember each durable lock that was handed over, for up to a month.
         if not self._claim.durable or self._wants_report():
@@ -175,6 +175,8 @@ class BaseLock:
         self._begin()
         wait = self._wait = wait or Wait(self._io)
         try:
+            if dev_server_uses:
+                self._link.waits_in_test[wait] = self._request.body.get("lock")
             self._hold(self._reenter(block_caller) or await self._obtain(block_caller, wait.io))
             wait.io.check()
             if self._claim.lost or self._claim.released:
@@ -189,6 +191,7 @@ class BaseLock:
             raise
         finally:
             wait.decided.set()
+            self._link.waits_in_test.pop(wait, None)
 
     def _reenter(self, block_caller: FrameType | None) -> Claim | None:
         if not self._request.reentrant:
@@ -199,7 +202,7 @@ class BaseLock:
             return holder._claim
         return None
 
-    async def _obtain(self, block_caller: FrameType | None, io: IO) -> Claim:
+    async def _obtain(self, block_caller: FrameType | None, io: Interruptible) -> Claim:
         body, actor = self._request.body.copy(), self._acquirer or current_actor()
         statement = block_caller and with_statement(block_caller)
         if statement and "owner" not in body and not body.get("durable"):

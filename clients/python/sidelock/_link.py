@@ -7,13 +7,16 @@ from ._cleanup import Cleanup
 from ._keeper import Keeper
 from ._pool import Pool
 from ._sidecar import Sidecar
+from ._wait import Wait
 
 
 class Link:
     def __init__(self, sidecar: Sidecar) -> None:
+        self.url = sidecar.url.rstrip("/")
         self.pool = Pool(sidecar)
         self.keeper = Keeper(self.pool)
         self.cleanup = Cleanup(self.pool)
+        self.waits_in_test: dict[Wait, str | None] = {}  # each with the name of its lock, unless it has several
 
 
 _links: dict[Sidecar, Link] = {}
@@ -25,6 +28,11 @@ def link_to(sidecar: Sidecar) -> Link:
         _links.pop(sidecar, None)
         link = None
     return link or _links.setdefault(sidecar, Link(sidecar))
+
+
+def links_at(url: str) -> list[Link]:
+    """With any token file."""
+    return [link for link in _links.copy().values() if link.url == url and not link.pool.inherited]
 
 
 def close_unused(sidecar: Sidecar) -> None:

@@ -9,9 +9,7 @@ from ._errors import LockError, LockLost
 
 # After these refusals, the request has left no session claim behind.
 FINAL_CODES = frozenset({"draining", "closed", "session-lost"})
-CODES = FINAL_CODES | {
-    "sidecar-unreachable", "no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded",
-}
+CODES = FINAL_CODES | {"no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded"}
 # How an outage can end a claim before its caller has the lock.
 END_REASONS = frozenset({
     "not-found", "ttl-expired", "stream-closed", "caller-gone", "unattended", "refused", "draining", "session-expired",
@@ -28,6 +26,8 @@ _random = random.SystemRandom()  # leaves the app's seeded sequence alone
 
 
 def is_outage(error: LockError) -> bool:
+    if error.code == "sidecar-unreachable":
+        return error.retryable  # not if a proxy refuses the request
     return error.reason in END_REASONS if isinstance(error, LockLost) else error.code in CODES
 
 

@@ -6,23 +6,31 @@ from collections.abc import Iterator
 
 import pytest
 
+from ._address import test_servers
 from ._client import Client
 from .testing import TestServer
 
 
 @pytest.fixture
-def sidelock_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[TestServer]:
-    """A `sidelock dev` for this test alone. All clients without an address use it, also those of child processes."""
+def _sidelock_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[TestServer]:
     monkeypatch.delenv("SIDELOCK_API_TOKEN_FILE", raising=False)
     with TestServer() as server:
+        test_servers[server.url].is_strict = False
         monkeypatch.setenv("SIDELOCK_URL", server.url)
         yield server
 
 
 @pytest.fixture
-def sidelock_url(sidelock_server: TestServer) -> str:
-    """The address of `sidelock_server`."""
-    return sidelock_server.url
+def sidelock_server(_sidelock_server: TestServer) -> TestServer:
+    """A `sidelock dev` for this test alone. All clients without an address use it, also those of child processes."""
+    test_servers[_sidelock_server.url].is_strict = True
+    return _sidelock_server
+
+
+@pytest.fixture
+def sidelock_url(_sidelock_server: TestServer) -> str:
+    """The address of a `sidelock dev` for this test alone. Clients without an address use it, and return to their own afterwards."""
+    return _sidelock_server.url
 
 
 @pytest.fixture

@@ -13,14 +13,15 @@ import urllib.parse
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, Self
 
-from ._address import test_servers
+from ._address import Redirect, dev_server_uses, test_servers
+from ._claim import Claim
 from ._client import Client
 from ._dev_routes import call
+from ._errors import LockError
 from ._fake_locks import FakeAsyncLock, FakeLock
-from ._link import link_to
+from ._link import links_at
 from ._options import Mode
-from ._shared_server import turn_at
-from ._sidecar import Sidecar
+from ._shared_server import TURN, turn_at
 
 __all__ = ["FakeAsyncLock", "FakeLock", "Hold", "TestServer", "dev_server"]
 
@@ -39,7 +40,8 @@ class Hold(NamedTuple):
 class TestServer:
     """A `sidelock dev` for one test: `with TestServer() as server`. Meanwhile, all clients without an address use it.
 
-    It finds its server as `dev_server` does. Its calls are short, so async tests use them, too."""
+    It finds its server as `dev_server` does. Its calls are short, so async tests use them, too. Locks that the app still
+    holds at the end are lost."""
 
     __test__ = False  # for pytest
     url: str
@@ -49,14 +51,16 @@ class TestServer:
         self._stack = contextlib.ExitStack()
         self.url = self._stack.enter_context(dev_server())
         self.client = Client(self.url)
-        self._keeper = link_to(Sidecar(self.url, None)).keeper
-        test_servers[self.url] = os.environ.get("SIDELOCK_URL")
+        test_servers[self.url] = Redirect(os.environ.get("SIDELOCK_URL"))
         return self
 
     def __exit__(self, *_: object) -> None:
         with self._stack:
-            del test_servers[self.url]
-            self._keeper.durable_in_test.clear()
+            if test_servers.pop(self.url).is_strict:
+                _end_waits(self.url)  # first, or they could get the locks of the work that stops
+                self._report_break(lambda claim: TURN not in claim.tokens)
+            for link in links_at(self.url):
+                link.keeper.durable_in_test.clear()
             self.client.close()
 
     def hold(
@@ -71,7 +75,13 @@ class TestServer:
     def lose(self, name: str) -> None:
         """Takes the lock from all its holders. Their next `check` raises LockLost. Fails unless the app holds the lock."""
         tokens = call(self.url, "POST", "lose/" + urllib.parse.quote(name, safe=""))
-        self._keeper.report_break(name, {int(token) for token in tokens.split()})
+        self._report_break(lambda claim: str(claim.tokens.get(name)) in tokens.split())
+
+    def _report_break(self, is_broken: Callable[[Claim], bool]) -> None:
+        """The sidecar's event would come a moment later, and for a durable claim not at all."""
+        for link in links_at(self.url):
+            for claim in filter(is_broken, link.keeper.granted_in_test()):
+                link.keeper.lose(claim, "broken")
 
     def begin_outage(self) -> None:
         """Takes the cluster away: claims get `no-quorum`, and holders keep their locks until their deadlines."""
@@ -93,13 +103,25 @@ def dev_server(binary: str | os.PathLike[str] | None = None) -> Iterator[str]:
     `sidelock-server`, or else `sidelock`.
 
     With `SIDELOCK_TEST_URL` and without `binary`, it yields that address of a running `sidelock dev` instead. It first waits
-    until no other test uses that server, and breaks all locks there."""
-    if not binary and (url := os.environ.get("SIDELOCK_TEST_URL", "").rstrip("/")):
-        with turn_at(url):
+    until no other test uses that server, and breaks all locks there.
+
+    At the end, calls that still wait for a lock at that server fail with `draining`."""
+    shared = os.environ.get("SIDELOCK_TEST_URL", "").rstrip("/")
+    with turn_at(shared) if shared and not binary else _private_server(binary) as private:
+        url = private or shared
+        dev_server_uses[url] = dev_server_uses.get(url, 0) + 1
+        try:
             yield url
-    else:
-        with _private_server(binary) as url:
-            yield url
+        finally:
+            dev_server_uses[url] -= 1
+            _end_waits(url)
+
+
+def _end_waits(url: str) -> None:
+    for link in links_at(url):
+        for wait, name in link.waits_in_test.copy().items():
+            if name != TURN:  # that is the next test
+                wait.io.interrupt(LockError("draining", "the test has ended while this call waited"))
 
 
 def _installed_program() -> str:

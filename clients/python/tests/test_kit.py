@@ -1,6 +1,7 @@
 """The test kit. The rules that the server has for all kits are tested only here."""
 
 import asyncio
+import http.server
 import json
 import os
 import signal
@@ -12,7 +13,7 @@ import urllib.request
 
 import pytest
 from sidelock import AsyncClient, Client, LockError, LockLost
-from sidelock.testing import FakeAsyncLock, FakeLock, TestServer
+from sidelock.testing import FakeAsyncLock, FakeLock, TestServer, dev_server
 from waits import LONG, in_thread, queued
 
 KINDS = {
@@ -216,6 +217,90 @@ def test_address_that_the_test_sets_counts(server, monkeypatch):
     monkeypatch.setenv("SIDELOCK_URL", "unix:/set/by/the/test")
     with pytest.raises(LockError, match="/set/by/the/test"):
         Client().read("a")
+
+
+def test_client_stays_at_its_own_test_server_while_that_runs(monkeypatch):
+    with dev_server() as url:
+        monkeypatch.setenv("SIDELOCK_URL", url)
+        app = Client()
+        with app.lock("a") as lock:
+            with TestServer():
+                assert app.verify("a", lock.token)
+            assert app.verify("a", lock.token)
+        with monkeypatch.context() as shared:
+            shared.setenv("SIDELOCK_TEST_URL", url)
+            with TestServer():
+                app.read("a")
+        app.read("a")
+    with TestServer() as server:
+        server.hold("a")
+        assert not app.try_lock("a")
+
+
+@pytest.fixture
+def afterwards():
+    """Checks that run after the end of the fixtures that a test requests later."""
+    checks = []
+    yield checks.append
+    for check in checks:
+        check()
+
+
+@pytest.mark.parametrize("is_strict", [False, True])
+def test_only_sidelock_server_is_strict(app, running, afterwards, sidelock_client, request, is_strict):
+    if is_strict:
+        request.getfixturevalue("sidelock_server")
+    lock = app.try_lock("a", durable=True, ttl=600)
+    assert sidelock_client.verify("a", lock.token)
+
+    @afterwards
+    def check():
+        assert bool(lock.lost) == is_strict
+        with pytest.raises(LockError, match="test server has stopped" if is_strict else "/meant/for/another|/no/sidecar"):
+            app.read("a")
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_end_fails_the_waiters(request, is_shared):
+    if is_shared:
+        request.getfixturevalue("running")
+    with dev_server() as url:
+        client = Client(url)
+        client.try_lock("a", durable=True, ttl=600)
+        waiters = [
+            in_thread(client.election("a").campaign, "me"),
+            in_thread(client.lock("a", wait=600, durable=True).acquire),
+            in_thread(asyncio.run, AsyncClient(url).election("a").campaign("me")),
+        ]
+        queued(client, "a", 3)
+    assert [it.exception(LONG).code for it in waiters] == ["draining"] * 3
+    if is_shared:
+        queued(client, "a", 0)
+    else:
+        assert in_thread(client.election("a").campaign, "late").exception(LONG).code == "sidecar-unreachable"
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_end_takes_the_locks_away(app, running, kind):
+    lost = threading.Event()
+    with TestServer():
+        lock = app.try_lock("a", on_loss=lambda _: lost.set(), **KINDS[kind])
+        of_closed_loop = asyncio.run(AsyncClient().try_lock("b", **KINDS[kind]))
+    assert lock.lost.reason == of_closed_loop.lost.reason == "broken" and lost.wait(LONG)
+
+
+def test_refusal_of_a_proxy_ends_a_wait():
+    statuses = [503]
+
+    class Proxy(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(statuses.pop() if statuses else 403)
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        in_thread(proxy.serve_forever)
+        waiter = in_thread(Client(f"http://127.0.0.1:{proxy.server_port}").election("a").campaign, "me")
+        assert "status 403" in waiter.exception(LONG).detail
+        proxy.shutdown()
 
 
 def test_fake_lock():

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
 
-use crate::hold::{duration, is_old, Hold};
+use crate::hold::{duration, is_old, race, Hold};
 use crate::outage::{is_outage, Outage, FINAL_CODES};
 use crate::real_time::{sleep, timeout};
 use crate::request::millis;
 use crate::session::{random_id, Session};
 use crate::sidecar::RETRY;
-use crate::{Lock, LockError, Request, FOREVER};
+use crate::{test_servers, Lock, LockError, Request, FOREVER};
 
 /// The sidecar's limit for `wait_ms`.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -91,7 +91,14 @@ impl Acquisition {
         (Arc::downgrade(&self.session), self.hold.clone())
     }
 
-    pub(crate) async fn run(mut self) -> Result<Lock, LockError> {
+    pub(crate) async fn run(self) -> Result<Lock, LockError> {
+        match test_servers::end_of_test(&self.session.pool.sidecar.url) {
+            Some(end) => race(end, Box::pin(self.acquire())).await,
+            None => self.acquire().await,
+        }
+    }
+
+    async fn acquire(mut self) -> Result<Lock, LockError> {
         let mut grant = self.request_until_decided().await?;
         for _ in 0..REFRESHES_MAX {
             if !grant.is_old() {
@@ -226,7 +233,9 @@ impl Acquisition {
     }
 
     fn pause(&mut self, error: LockError, is_stale: bool) -> Result<Duration, LockError> {
-        match is_outage(&error) {
+        // A test server does not come back.
+        let is_gone = error.is_unreachable() && !is_stale && test_servers::has_ended(&self.session.pool.sidecar.url);
+        match is_outage(&error) && !is_gone {
             true => self.outage.pause(&error, self.wait_left(), is_stale).ok_or(error),
             false => Err(error),
         }

@@ -36,10 +36,12 @@ impl Client {
     /// The sidecar at `SIDELOCK_URL`, or else at `http://127.0.0.1:5625`, with the token in the file
     /// `SIDELOCK_API_TOKEN_FILE`, if that is set. In a test, the [`crate::testing::TestServer`].
     pub fn new() -> Self {
-        let url = variable("SIDELOCK_URL").unwrap_or_else(|| "http://127.0.0.1:5625".into());
+        let url = variable("SIDELOCK_URL");
+        let has_stated_url = url.as_deref().is_some_and(test_servers::has_test_set);
+        let url = url.unwrap_or_else(|| "http://127.0.0.1:5625".into());
         Self {
             sidecar: Sidecar { url, token_file: variable("SIDELOCK_API_TOKEN_FILE").map(PathBuf::from) },
-            has_stated_url: false,
+            has_stated_url,
             holder_info: !matches!(variable("SIDELOCK_HOLDER_INFO").as_deref(), Some("0" | "false")),
             trace_context: |_| {},
         }
@@ -191,7 +193,7 @@ impl Client {
 
     /// Where the next call goes.
     pub(crate) fn sidecar(&self) -> Result<Cow<'_, Sidecar>, LockError> {
-        match test_servers::of_this_runtime() {
+        match test_servers::choose(&self.sidecar.url) {
             Some(server) if !self.has_stated_url => server.map(Cow::Owned),
             _ => Ok(Cow::Borrowed(&self.sidecar)),
         }

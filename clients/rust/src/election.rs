@@ -139,7 +139,7 @@ impl Observer {
         loop {
             let Some(events) = &mut self.events else {
                 match in_time(self.client.sidecar()?.events(&self.path, "")).await {
-                    Err(error) if error.retryable => sleep(RECONNECT_PAUSE).await,
+                    Err(error) if error.is_worth_repeating() => sleep(RECONNECT_PAUSE).await,
                     events => self.events = Some(events?),
                 }
                 continue;

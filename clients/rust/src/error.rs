@@ -87,6 +87,12 @@ impl LockError {
         Self::new("sidecar-unreachable", why, true)
     }
 
+    /// A response that no sidecar sends. `status` is its first line.
+    pub(crate) fn of_other_server(status: &str, sign: &str) -> Self {
+        let retryable = status.split(' ').nth(1).is_some_and(|code| code.starts_with('5'));
+        Self { retryable, ..Self::unreachable(format!("{status} {sign}: is this a sidecar?")) }
+    }
+
     /// A loss, for mocks of a client.
     pub fn lost(reason: &str) -> Self {
         Self { reason: Some(reason.into()), ..Self::new("claim-lost", reason, false) }
@@ -104,6 +110,11 @@ impl LockError {
         self.code == "sidecar-unreachable"
     }
 
+    /// For releases and observers, which also outlast the refusal of a proxy.
+    pub(crate) fn is_worth_repeating(&self) -> bool {
+        self.retryable || self.is_unreachable()
+    }
+
     /// Whether others have kept the claim from getting its locks.
     pub(crate) fn is_contention(&self) -> bool {
         ["lock-held", "lock-delay", "wait-timeout"].contains(&&*self.code)
@@ -113,7 +124,7 @@ impl LockError {
         let problem: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |name: &str| problem[name].as_str().unwrap_or_default();
         let error = match text("code") {
-            "" => return Self::unreachable(format!("{status} without a problem: is this a sidecar?")),
+            "" => return Self::of_other_server(status, "without a problem"),
             "not-found" => Self::lost("not-found"),
             "claim-lost" => Self::lost(reason(&problem)),
             code => Self {

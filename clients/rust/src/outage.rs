@@ -9,15 +9,8 @@ use crate::LockError;
 
 /// After these refusals, the request has left no session claim behind.
 pub(crate) const FINAL_CODES: &[&str] = &["draining", "closed", "session-lost"];
-const OTHER_CODES: &[&str] = &[
-    "sidecar-unreachable",
-    "no-quorum",
-    "core-unreachable",
-    "credentials-refused",
-    "delegate-unreachable",
-    "jeopardy",
-    "overloaded",
-];
+const OTHER_CODES: &[&str] =
+    &["no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded"];
 /// How an outage can end a claim before its caller has the lock.
 const END_REASONS: &[&str] = &[
     "not-found",
@@ -45,6 +38,7 @@ static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
 pub(crate) fn is_outage(error: &LockError) -> bool {
     match error.reason.as_deref() {
         Some(reason) => END_REASONS.contains(&reason),
+        None if error.is_unreachable() => error.retryable, // not if a proxy refuses the request
         None => FINAL_CODES.contains(&&*error.code) || OTHER_CODES.contains(&&*error.code),
     }
 }

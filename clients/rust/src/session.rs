@@ -314,7 +314,7 @@ impl Session {
                 match self.pool.request_with_headers(&target, headers, None).await {
                     // A sidecar of an earlier release.
                     Err(error) if error.code == "invalid-request" && !query.is_empty() => query.clear(),
-                    Err(error) if error.retryable => {
+                    Err(error) if error.is_worth_repeating() => {
                         failure = Some(error);
                         sleep(RETRY).await;
                     }
@@ -336,7 +336,7 @@ impl Session {
         let (target, began) = (format!("DELETE /v1/claims/{}", segment(claim_id)), Instant::now());
         loop {
             match self.pool.request(&target, None).await {
-                Err(error) if error.retryable && began.elapsed() < ANSWER_MAX => sleep(RETRY).await,
+                Err(error) if error.is_worth_repeating() && began.elapsed() < ANSWER_MAX => sleep(RETRY).await,
                 answer => return answer.map(drop),
             }
         }

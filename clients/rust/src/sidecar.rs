@@ -205,7 +205,7 @@ impl Head {
 
     async fn read_body(&self, connection: &mut Connection) -> Result<Vec<u8>, LockError> {
         if self.is_chunked {
-            return Err(LockError::unreachable("an answer in chunks: is this a sidecar?"));
+            return Err(LockError::of_other_server(&self.status, "in chunks"));
         }
         let mut body = Vec::new();
         let length = connection.take(self.length).read_to_end(&mut body).await?;

@@ -1,7 +1,10 @@
 // The test kit, by itself and in Jest, Vitest and node:test. Starts its servers from SIDELOCK_BIN.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { createRequire } from "node:module";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import { Client } from "sidelock";
 import { FakeLock, TestServer } from "sidelock/testing";
@@ -72,6 +75,39 @@ test("a client of any copy of the package needs exactly one server", async () =>
   }
   await assert.rejects(app.read("a"), /test server has stopped/);
   await app.close();
+});
+
+test("an address that the test sets counts, unless it is its server", async (t) => {
+  t.after(() => (process.env.SIDELOCK_URL = "unix:/no/sidecar"));
+  let app: Client | undefined;
+  for (const name of ["first", "second"]) {
+    await using server = await new TestServer().start();
+    process.env.SIDELOCK_URL = server.url;
+    await server.hold(name);
+    await assert.rejects((app ??= new Client()).lock(name), { code: "lock-held" });
+    process.env.SIDELOCK_URL = `unix:/no/proxy/${name}`;
+    await assert.rejects(new Client().read(name), /no.proxy/);
+  }
+});
+
+test("the end of a test fails its waiters", { timeout: 60_000 }, async () => {
+  await using server = await new TestServer().start();
+  const { client } = server;
+  await server.hold("a");
+  const waiters = [client.election("a").campaign("me"), client.withLock("a", { waitMs: 600_000 }, async () => {})];
+  const failures = waiters.map((it) => assert.rejects(it, /draining: the test has ended/));
+  while ((await client.read("a")).queueLength < waiters.length);
+  await Promise.all([server.stop(), ...failures]);
+  await assert.rejects(client.election("a").campaign("late"), { code: "sidecar-unreachable" });
+});
+
+test("the refusal of a proxy ends a wait", async (t) => {
+  const statuses = [503];
+  const proxy = createServer((_, response) => response.writeHead(statuses.pop() ?? 403).end()).listen(0, "127.0.0.1");
+  t.after(() => proxy.close());
+  await once(proxy, "listening");
+  const client = new Client(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`);
+  await assert.rejects(client.lock("a", { waitMs: 600_000, signal: AbortSignal.timeout(60_000) }), /status 403/);
 });
 
 test("a fake lock needs no server", async () => {

@@ -16,17 +16,17 @@ func expectCheckout(t *testing.T, want string, charge func()) {
 }
 
 func TestFree(t *testing.T) {
-	server := sidelocktest.Start(t)
+	server := sidelocktest.StartAsDefault(t)
 	expectCheckout(t, "shipped", func() {})
 	server.AssertNothingHeld(t)
 }
 
 func TestBusy(t *testing.T) {
-	sidelocktest.Start(t).Hold(t, sidelock.Request{Lock: "orders/42"})
+	sidelocktest.StartAsDefault(t).Hold(t, sidelock.Request{Lock: "orders/42"})
 	expectCheckout(t, "busy", func() {})
 }
 
 func TestLost(t *testing.T) {
-	server := sidelocktest.Start(t)
+	server := sidelocktest.StartAsDefault(t)
 	expectCheckout(t, "lost", func() { server.Lose(t, "orders/42") })
 }

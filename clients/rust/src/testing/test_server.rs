@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 use super::dev_server::{open, DevServer};
 use crate::real_time::sleep;
 use crate::session::Session;
-use crate::sidecar::{segment, RETRY};
-use crate::test_servers::Registration;
-use crate::{Client, Lock, Request};
+use crate::sidecar::{segment, Sidecar, RETRY};
+use crate::{test_servers, Client, Lock, Request};
 
 const HOLD_TTL: Duration = Duration::from_secs(24 * 3600);
 /// A dropped lock is released in the background.
@@ -20,8 +19,7 @@ const RELEASE_WAIT_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 #[must_use = "the server stops when it is dropped"]
 pub struct TestServer {
-    /// Dropped first, because the next turn registers the same address.
-    registration: Registration,
+    sidecar: Sidecar,
     _server: DevServer,
 }
 
@@ -30,17 +28,19 @@ impl TestServer {
     /// and breaks all locks there.
     pub async fn start() -> Self {
         let (server, url) = run_blocking(DevServer::get).await;
-        Self { registration: Registration::new(url), _server: server }
+        let sidecar = Sidecar { url, token_file: None };
+        test_servers::add(sidecar.clone());
+        Self { sidecar, _server: server }
     }
 
     /// For [`Client::url`] or `SIDELOCK_URL`.
     pub fn url(&self) -> &str {
-        &self.registration.0.url
+        &self.sidecar.url
     }
 
     /// A client of this server, for any runtime.
     pub fn client(&self) -> Client {
-        Client::of(self.registration.0.clone())
+        Client::of(self.sidecar.clone())
     }
 
     /// Lets somebody else hold a lock, until the test ends or releases it. You may drop the result.
@@ -54,7 +54,7 @@ impl TestServer {
         let tokens = self.call("POST", &format!("lose/{}", segment(name))).await;
         let tokens: Vec<u64> = tokens.lines().flat_map(str::parse).collect();
         // The sidecar's event would come a moment later, and for a durable claim not at all.
-        for hold in Session::all_holds(&self.registration.0) {
+        for hold in Session::all_holds(&self.sidecar) {
             if hold.token_at_grant(name).is_some_and(|token| tokens.contains(&token)) {
                 hold.lose("broken");
             }
@@ -88,6 +88,16 @@ impl TestServer {
     async fn call(&self, method: &'static str, route: &str) -> String {
         let (url, route) = (self.url().to_owned(), route.to_owned());
         run_blocking(move || io::read_to_string(open(&url, method, &route)?)).await
+    }
+}
+
+/// Locks that the app still holds are lost, and calls that wait fail.
+impl Drop for TestServer {
+    fn drop(&mut self) {
+        test_servers::remove(self.url());
+        for hold in Session::all_holds(&self.sidecar).iter().filter(|it| it.is_granted()) {
+            hold.lose("broken");
+        }
     }
 }
 

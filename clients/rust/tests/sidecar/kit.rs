@@ -1,16 +1,21 @@
 //! The test kit.
 
 use std::future::Future;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::pin::pin;
 use std::process::Command;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use sidelock_client::testing::{FakeLock, TestServer};
 use sidelock_client::{Client, LockError, Mode, Request};
+use tokio::time::timeout;
 
 use crate::server::Server;
 
 const NAME: &str = "a/b c";
+const LONG: Duration = Duration::from_secs(60);
 
 #[tokio::test(start_paused = true)]
 async fn calls_work_for_every_kind_of_claim() {
@@ -64,6 +69,58 @@ async fn client_without_an_address_needs_exactly_one_server() {
     assert!(election.leader().await.unwrap_err().detail.contains("several test servers"));
     drop((server, second));
     assert!(election.leader().await.unwrap_err().detail.contains("no test server"));
+}
+
+#[tokio::test]
+async fn end_of_a_test_ends_its_locks_and_waits() {
+    let server = TestServer::start().await;
+    let client = server.client();
+    let locks = [client.lock(NAME).await.unwrap(), client.lock(Request::new("b").durable()).await.unwrap()];
+    let waiter = tokio::spawn(async { Client::new().election(NAME).campaign("me").await });
+    while client.read(NAME).await.unwrap().queue_length == 0 {}
+    drop(server);
+    for lock in locks {
+        assert_eq!(lock.check(), Err(LockError::lost("broken")));
+    }
+    assert_eq!(timeout(LONG, waiter).await.unwrap().unwrap().unwrap_err().code, "draining");
+    let late = timeout(LONG, client.election(NAME).campaign("late")).await.unwrap();
+    assert_eq!(late.unwrap_err().code, "sidecar-unreachable");
+}
+
+/// Runs in a process of its own, because parallel tests share the environment.
+#[tokio::test]
+async fn address_that_the_test_sets_counts_unless_it_is_its_server() {
+    if std::env::var_os("IS_ALONE").is_none() {
+        let mut test = Command::new(std::env::current_exe().unwrap());
+        let output = test.env("IS_ALONE", "1").arg("kit::address_that_the_test_sets").output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        return;
+    }
+    let mut app = None;
+    for name in ["first", "second"] {
+        let server = TestServer::start().await;
+        std::env::set_var("SIDELOCK_URL", server.url());
+        server.hold(name).await;
+        assert_eq!(app.get_or_insert_with(Client::new).lock(name).await.unwrap_err().code, "lock-held");
+        std::env::set_var("SIDELOCK_URL", format!("unix:/no/proxy/{name}"));
+        assert!(Client::new().read(name).await.unwrap_err().detail.contains("/no/proxy"));
+    }
+}
+
+#[tokio::test]
+async fn refusal_of_a_proxy_ends_a_wait() {
+    for rest in ["Content-Length: 0", "Transfer-Encoding: chunked\r\n\r\n0"] {
+        let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+        let election = Client::new().url(format!("http://{}", proxy.local_addr().unwrap())).election(NAME);
+        std::thread::spawn(move || {
+            for status in [503, 403] {
+                let (mut socket, _) = proxy.accept().unwrap();
+                BufReader::new(&socket).lines().map_while(Result::ok).find(String::is_empty);
+                socket.write_all(format!("HTTP/1.1 {status} No\r\n{rest}\r\n\r\n").as_bytes()).unwrap();
+            }
+        });
+        assert!(timeout(LONG, election.campaign("me")).await.unwrap().unwrap_err().detail.contains("403 No"));
+    }
 }
 
 #[test]

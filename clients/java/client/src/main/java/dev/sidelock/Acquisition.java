@@ -29,6 +29,7 @@ final class Acquisition {
     /** The thread that gets the lock; null if a future gets it. */
     private final Thread owner;
     private final long waitMs;
+    private final CompletableFuture<Void> testEnd;
     private long began = System.nanoTime();
     /** Null until the first attempt, and after the claim was given back. */
     private KeptClaim claim;
@@ -36,7 +37,7 @@ final class Acquisition {
     private Duration pause;
     /** Of the last attempt. */
     private ClientStream stream, opening;
-    private Transport.Exchange exchange;
+    private volatile Transport.Exchange exchange;
     private LockException notSent;
     private long sent;
     private boolean isRepeat;
@@ -52,6 +53,17 @@ final class Acquisition {
         this.reentry = reentry;
         this.owner = owner;
         waitMs = request.waitMs();
+        testEnd = keeper.whenTestEnds();
+        testEnd.thenRun(this::hangUp);
+    }
+
+    private void hangUp() {
+        var pending = exchange;
+        if (pending != null) pending.abort();
+    }
+
+    private void failIfTestHasEnded() {
+        if (testEnd.isDone()) throw new LockException("draining", "the test has ended while this call waited", false);
     }
 
     /** Does all steps on this thread. */
@@ -72,6 +84,7 @@ final class Acquisition {
 
     /** Begins an attempt. The result completes when {@link #send} need not wait for the stream. */
     CompletableFuture<?> connect() {
+        failIfTestHasEnded();
         if (claim != null && claim.isLost()) giveBack();
         if (claim == null) beginClaim();
         notSent = null;
@@ -102,6 +115,7 @@ final class Acquisition {
             exchange = keeper.sidecar.transport.send("PUT", path, traceHeaders, body(), nanosLeft());
             existedBefore = mayExist;
             mayExist = true; // stays so after an interrupt
+            if (testEnd.isDone()) hangUp();
         } catch (LockException error) {
             notSent = error;
         }
@@ -113,6 +127,7 @@ final class Acquisition {
     /** Ends an attempt. Returns null if another one is to follow, after {@link #pause}. */
     Lock receive() throws InterruptedException {
         var answer = readAnswer();
+        failIfTestHasEnded();
         isRepeat = true;
         try {
             return claim.start(refresh(Claim.of(answer.orThrow(), sent)), stream, owner);
@@ -129,11 +144,13 @@ final class Acquisition {
 
     private Answer readAnswer() throws InterruptedException {
         if (exchange == null) return new Answer(Transport.NOT_SENT, null, notSent);
-        var pending = exchange;
-        exchange = null;
-        var answer = pending.answer();
-        if (answer.error() != null && answer.status() != Transport.NO_ANSWER) mayExist = existedBefore;
-        return answer;
+        try {
+            var answer = exchange.answer();
+            if (answer.error() != null && answer.status() != Transport.NO_ANSWER) mayExist = existedBefore;
+            return answer;
+        } finally {
+            exchange = null;
+        }
     }
 
     /** Returns the pause; empty if the call fails. The status is that of the PUT. */
@@ -144,6 +161,8 @@ final class Acquisition {
             return Optional.of(Sidecar.RETRY);
         }
         if (!Outage.isOutage(error) || opening != null && opening.isBuffered()) return Optional.empty();
+        // A test server does not come back.
+        if (status == Transport.NOT_SENT && error.isUnreachable() && keeper.hasTestEnded()) return Optional.empty();
         boolean streamIsGone = status == 404 && error.isNotFound() && !stream.isOld();
         if (streamIsGone) keeper.retireStream(stream);
         // The error of an outage must come before the wait-timeout with which the client ends a long wait.
@@ -193,7 +212,7 @@ final class Acquisition {
     CompletableFuture<Void> giveBack() {
         var unused = claim;
         claim = null;
-        if (exchange != null) exchange.abort();
+        hangUp();
         if (unused == null) return CompletableFuture.completedFuture(null);
         keeper.remove(unused);
         if (!mayExist) {

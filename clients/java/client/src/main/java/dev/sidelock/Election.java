@@ -122,7 +122,7 @@ public final class Election {
             transport.openEvents(connection, path);
             return true;
         } catch (LockException error) {
-            if (error.retryable) return false;
+            if (error.isWorthRepeating()) return false;
             throw error;
         }
     }

@@ -8,6 +8,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
@@ -41,6 +42,8 @@ final class Keeper {
     private final Set<KeptClaim> users = new HashSet<>();
     /** The claims that were granted during a test; null without a {@link TestServer}. */
     private List<KeptClaim> grantedInTest;
+    /** Of the last test at this sidecar; null if there was none. */
+    private volatile CompletableFuture<Void> testEnd;
     private long usedAt;
     /** Null if none is planned. */
     private Future<?> idleCheck;
@@ -168,7 +171,15 @@ final class Keeper {
         if (keeps(id)) claims.get(id).lose(loss);
     }
 
-    synchronized void beginTest() { grantedInTest = new ArrayList<>(); }
+    synchronized void beginTest() {
+        grantedInTest = new ArrayList<>();
+        testEnd = new CompletableFuture<>();
+    }
+
+    /** Never completes unless a test runs now. */
+    CompletableFuture<Void> whenTestEnds() { return testEnd == null || testEnd.isDone() ? new CompletableFuture<>() : testEnd; }
+
+    boolean hasTestEnded() { return testEnd != null && testEnd.isDone(); }
 
     synchronized void recordGrant(KeptClaim claim) {
         if (grantedInTest != null) grantedInTest.add(claim);
@@ -181,6 +192,7 @@ final class Keeper {
     }
 
     synchronized void endTest() {
+        testEnd.complete(null);
         for (var claim : grantedInTest) claim.lose(LockException.lost("broken"));
         grantedInTest = null;
     }

@@ -197,7 +197,8 @@ public final class Lease {
         try {
             lock.free();
         } catch (LockException error) {
-            if (error.retryable && lock.deadline() - System.nanoTime() > 0) Threads.after(RELEASE_AGAIN.toNanos(), this::releaseAgain);
+            if (error.isWorthRepeating() && lock.deadline() - System.nanoTime() > 0)
+                Threads.after(RELEASE_AGAIN.toNanos(), this::releaseAgain);
             if (!isExpiry(error)) throw error;
         }
     }

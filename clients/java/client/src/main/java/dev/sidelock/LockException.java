@@ -96,6 +96,11 @@ public final class LockException extends RuntimeException {
 
     boolean isLoss() { return reason != null; }
 
+    boolean isUnreachable() { return code.equals("sidecar-unreachable"); }
+
+    /** For releases and observers, which also outlast the refusal of a proxy. */
+    boolean isWorthRepeating() { return retryable || isUnreachable(); }
+
     boolean isNotFound() { return "not-found".equals(reason); }
 
     /** With the stack trace of this thread. */

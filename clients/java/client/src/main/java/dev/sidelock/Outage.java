@@ -13,7 +13,7 @@ final class Outage {
     /** After these refusals, the request has left no session claim behind. */
     static final Set<String> FINAL_CODES = Set.of("draining", "closed", "session-lost");
     private static final Set<String> OTHER_CODES = Set.of(
-        "sidecar-unreachable", "no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded");
+        "no-quorum", "core-unreachable", "credentials-refused", "delegate-unreachable", "jeopardy", "overloaded");
     /** How an outage can end a claim before its caller has the lock. */
     private static final Set<String> END_REASONS = Set.of(
         "not-found", "ttl-expired", "stream-closed", "caller-gone", "unattended", "refused", "draining", "session-expired",
@@ -29,6 +29,7 @@ final class Outage {
     private int staleRepeats;
 
     static boolean isOutage(LockException error) {
+        if (error.isUnreachable()) return error.retryable; // not if a proxy refuses the request
         return error.isLoss() ? END_REASONS.contains(error.reason) : FINAL_CODES.contains(error.code) || OTHER_CODES.contains(error.code);
     }
 

@@ -94,7 +94,7 @@ final class Sidecar {
                 return request.run();
             } catch (LockException error) {
                 var passed = Duration.ofNanos(System.nanoTime() - began);
-                if (!error.retryable || passed.compareTo(patience) >= 0) throw error;
+                if (!error.isWorthRepeating() || passed.compareTo(patience) >= 0) throw error;
                 Thread.sleep(Math.max(RETRY.toMillis(), passed.toMillis() / 20));
             }
         }

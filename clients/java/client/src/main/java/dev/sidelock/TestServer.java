@@ -66,7 +66,7 @@ public final class TestServer implements AutoCloseable {
         if (!names.isEmpty()) throw new AssertionError("the app still holds " + names);
     }
 
-    /** Ends the server or the turn. Locks that the app still holds are lost. */
+    /** Ends the server or the turn. Locks that the app still holds are lost, and calls that wait fail. */
     @Override public void close() {
         if (isClosed.getAndSet(true)) return;
         DefaultAddress.TEST_SERVERS.remove(keeper);

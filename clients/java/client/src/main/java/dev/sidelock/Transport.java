@@ -130,7 +130,8 @@ final class Transport {
         if (status < 300) return new Answer(status, text.isEmpty() ? Map.of() : Json.read(text), null);
         var problem = text.startsWith("{") ? Json.read(text) : Map.<String, Object>of();
         if (problem.get("code") instanceof String) return new Answer(status, null, LockException.of(problem));
-        return new Answer(status, null, unreachable("it answered with status " + status + ", but without a problem"));
+        var error = unreachable("it answered with status " + status + ", but without a problem");
+        return new Answer(status, null, new LockException(error.code, error.detail, status >= 500));
     }
 
     /** Returns as soon as a stream of Server-Sent Events begins. Has no time limit: a close would end the bound claims. */

@@ -5,8 +5,13 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Scanner;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.function.Executable;
@@ -63,6 +68,35 @@ class TestServerTest {
         }
         assertFails("test server has stopped", election::leader);
         app.close();
+    }
+
+    @Test void endOfATestFailsItsWaiters() throws Exception {
+        var shared = DevServer.start(Client.variable("SIDELOCK_BIN").orElse("sidelock"));
+        var waiters = List.of(
+            new FutureTask<>(() -> app.election(NAME).campaign("me")),
+            new FutureTask<>(() -> app.lock(Request.of(NAME).durable().waitFor(Duration.ofHours(1)))));
+        try (var server = new TestServer(DevServer.takeTurn(shared.url()))) {
+            server.hold(Request.of(NAME));
+            for (var waiter : waiters) new Thread(waiter).start();
+            while (app.read(NAME).queueLength() < waiters.size()) Thread.sleep(5);
+        }
+        for (var waiter : waiters) assertFails("draining: the test has ended", waiter::get);
+        shared.use().close();
+        assertFails("sidecar-unreachable", () -> new Client(shared.url(), null).election(NAME).campaign("late"));
+    }
+
+    @Test void refusalOfAProxyEndsAWait() throws Exception {
+        try (var proxy = new ServerSocket(0, 0, InetAddress.getByName("127.0.0.1"))) {
+            new Thread(new FutureTask<Void>(() -> {
+                for (int status = 503; ; status = 403) {
+                    try (var socket = proxy.accept()) {
+                        new Scanner(socket.getInputStream()).findWithinHorizon("\r\n\r\n", 0);
+                        socket.getOutputStream().write(("HTTP/1.1 " + status + " No\r\nContent-Length: 0\r\n\r\n").getBytes());
+                    }
+                }
+            })).start();
+            assertFails("status 403", () -> new Client("http://127.0.0.1:" + proxy.getLocalPort()).election(NAME).campaign("me"));
+        }
     }
 
     @Test void missingProgramIsReported() { assertFails("SIDELOCK_BIN", () -> DevServer.start("/no/such/program")); }

@@ -17,7 +17,7 @@ use sidelock_wire::queries::locks::GetLock;
 use sidelock_wire::queries::token::VerifyToken;
 
 use crate::test_bench::{
-    Bench, NO_QUORUM_AFTER, SESSION_SAFE, claim_ref, config, id, ms, request, token, waiting,
+    Bench, NO_QUORUM_AFTER, SESSION_SAFE, claim_ref, config, id, request, token, waiting,
 };
 
 /// A lock manager that has used `a` once and requests its delegation for a second claim.

@@ -335,7 +335,7 @@ impl World {
             .add("unblocked_waiters", self.unblocked_waiters.count());
     }
 
-    /// A sidecar reads a delegated lock by itself, which rests on its clock. So do the safe times in the model.
+    /// A sidecar verifies the token of a delegated lock by itself, which rests on its clock. So do the safe times in the model.
     pub fn check_answers(&mut self) {
         for answer in self.answers.iter().filter(|_| self.clocks_in_bounds) {
             answer

@@ -22,3 +22,4 @@ pub(crate) mod stored_messages;
 pub(crate) mod stored_table;
 pub mod vote_sync;
 mod wal_check;
+mod wal_sync;

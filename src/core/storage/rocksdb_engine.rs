@@ -1,10 +1,11 @@
 //! The storage engine of a real node: one RocksDB database with three column families.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
@@ -13,6 +14,7 @@ use rocksdb::{
 
 use super::error::StorageError;
 use super::wal_check;
+use super::wal_sync::WalSync;
 use sidelock_platform::directory_lock::DirectoryLock;
 use sidelock_platform::file_descriptors;
 use sidelock_platform::private_files;
@@ -35,7 +37,10 @@ const META_MEMTABLE_BYTES: usize = MIB;
 const MEMTABLES_PER_FAMILY: i32 = 4;
 /// A column family that is rarely flushed keeps old WAL files. When these reach this size, RocksDB flushes it. This also
 /// limits how much a start has to replay.
-const WAL_BYTES_MAX: u64 = 64 * MIB as u64;
+const WAL_BYTES_MAX: usize = 64 * MIB;
+/// Each process uses a random share of the sizes above, in thousandths. All nodes write the same bytes, so with equal sizes they
+/// would all flush at the same moment.
+const SIZE_SHARES: RangeInclusive<usize> = 700..=1_000;
 /// Effectively never. All column families share one write-ahead log, so a stall of any of them would stop all grants.
 const NO_STALL: i32 = 1 << 30;
 /// When a view for a snapshot ends, RocksDB rewrites all files of its last level, only to drop their sequence numbers. That is
@@ -47,6 +52,7 @@ pub struct RocksDbEngine {
     /// All writes up to this RocksDB sequence number are durable. Every write contains it, so that `wal_check.rs` can
     /// distinguish a lost durable write from a half-written end.
     synced_sequence: AtomicU64,
+    wal: Mutex<WalSync>,
 }
 
 /// The database. Its directory stays locked while it is open.
@@ -71,6 +77,8 @@ impl RocksDbEngine {
             _ => StorageError::io(dir, error),
         })?;
         wal_check::check_and_truncate(dir)?;
+        let share = rand::random_range(SIZE_SHARES);
+        let scaled = |bytes: usize| bytes / 1_000 * share;
         let families = [
             (Keyspace::Log, LOG_MEMTABLE_BYTES),
             (Keyspace::Meta, META_MEMTABLE_BYTES),
@@ -78,14 +86,23 @@ impl RocksDbEngine {
         ];
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let families = families.map(|(space, memtable)| {
-            ColumnFamilyDescriptor::new(family_name(space), family_options(space, memtable, &cache))
+            ColumnFamilyDescriptor::new(
+                family_name(space),
+                family_options(space, scaled(memtable), &cache),
+            )
         });
-        let db = DB::open_cf_descriptors(&database_options(), dir, families)
+        let db = DB::open_cf_descriptors(&database_options(scaled(WAL_BYTES_MAX)), dir, families)
             .map_err(|error| open_error(dir, &error))?;
         Ok(Self {
             database: Arc::new(OpenDatabase { db, _lock: lock }),
             synced_sequence: AtomicU64::new(0),
+            wal: Mutex::new(WalSync::open(dir).map_err(|error| StorageError::io(dir, error))?),
         })
+    }
+
+    /// Only the disk thread writes and syncs, so a running node never waits for this lock.
+    fn wal(&self) -> MutexGuard<'_, WalSync> {
+        self.wal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -132,13 +149,15 @@ impl Engine for RocksDbEngine {
         writes.put_log_data(wal_check::synced_mark(
             self.synced_sequence.load(Ordering::Acquire),
         ));
-        self.database.db.write(writes).map_err(io_error)
+        let mut wal = self.wal();
+        self.database.db.write(writes).map_err(io_error)?;
+        wal.record_write()
     }
 
     fn sync(&self) -> io::Result<()> {
         // Read before the fsync, which may not cover what is written meanwhile.
         let synced = self.database.db.latest_sequence_number();
-        self.database.db.flush_wal(true).map_err(io_error)?;
+        self.wal().sync()?;
         self.synced_sequence.fetch_max(synced, Ordering::AcqRel);
         Ok(())
     }
@@ -206,19 +225,19 @@ fn column_family(db: &DB, space: Keyspace) -> &ColumnFamily {
         .expect("all column families are opened with the database")
 }
 
-fn database_options() -> Options {
+fn database_options(wal_bytes_max: usize) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // `wal_check` has removed a half-written end, so everything that is left must be intact.
     options.set_wal_recovery_mode(DBRecoveryMode::AbsoluteConsistency);
     options.set_paranoid_checks(true);
-    // A WAL file that is missing, or shorter than at its last fsync, stops the node.
+    // A closed WAL file that is missing, or shorter than at its last fsync, stops the node.
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_max_background_jobs(2);
     options
         .set_max_open_files(i32::try_from(file_descriptors::table_files_max()).unwrap_or(i32::MAX));
-    options.set_max_total_wal_size(WAL_BYTES_MAX);
+    options.set_max_total_wal_size(wal_bytes_max as u64);
     options.set_db_write_buffer_size(MEMTABLES_BYTES_MAX);
     // Delete obsolete files in the background, not in the thread that drops the last iterator.
     options.set_avoid_unnecessary_blocking_io(true);

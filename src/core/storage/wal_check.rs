@@ -347,7 +347,7 @@ fn truncate_file(path: &Path, length: u64) -> io::Result<u64> {
 }
 
 /// The log files, oldest first. Their names are numbers.
-fn log_files(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
+pub(super) fn log_files(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let mut files = Vec::new();
     let entries = fs::read_dir(dir).map_err(|source| StorageError::io(dir, source))?;
     for entry in entries {

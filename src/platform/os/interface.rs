@@ -44,6 +44,9 @@ pub trait OperatingSystem {
     /// Signals that end a process, and that other systems do not have.
     const OWN_SIGNALS: &[Signal];
 
+    /// Syncs the contents of a file in the way that RocksDB does on this system.
+    fn sync_data(file: &File) -> io::Result<()>;
+
     /// A text that changes with each boot, and only then.
     fn boot_id() -> io::Result<String>;
 

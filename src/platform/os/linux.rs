@@ -64,6 +64,10 @@ impl OperatingSystem for Linux {
         socket2::SockRef::from(&socket).set_tcp_notsent_lowat(bytes)
     }
 
+    fn sync_data(file: &File) -> io::Result<()> {
+        file.sync_data()
+    }
+
     fn set_thread_priority(nice: i32) -> io::Result<()> {
         // Unlike POSIX, Linux changes only the calling thread.
         Ok(process::setpriority_process(None, nice)?)

@@ -75,6 +75,11 @@ impl OperatingSystem for Portable {
         Ok(())
     }
 
+    fn sync_data(file: &File) -> io::Result<()> {
+        // On macOS, the standard library would also empty the drive's cache, which takes many milliseconds.
+        Ok(rustix::fs::fsync(file)?)
+    }
+
     fn set_thread_priority(_nice: i32) -> io::Result<()> {
         Ok(())
     }

@@ -1,5 +1,6 @@
 // Preloaded into a process, this stalls fsync and fdatasync while the file $FAULT_CONTROL/PID exists. A stalled call
-// appends a byte to that file. If PID.files is a link to a directory, writes to the files in there stall too.
+// appends a byte to that file. If PID.files is a link to a directory, writes to the files in there stall too. If
+// PID.flushes exists, only the syncs of RocksDB's own threads and of its manifest stall.
 
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -7,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -33,13 +35,26 @@ static int is_in_stalled_directory(int file) {
     return length > 0 && readlink(link, path, sizeof path) > length && memcmp(path, directory, (size_t)length) == 0;
 }
 
+static void wait_before_sync(int file) {
+    char link[PATH_MAX], path[PATH_MAX] = "", thread[16] = "";
+    prctl(PR_GET_NAME, thread);
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    int is_manifest = readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/MANIFEST-");
+    snprintf(link, sizeof link, "%s/%d.flushes", getenv("FAULT_CONTROL"), getpid());
+    // At its first new WAL file, RocksDB syncs the manifest once within the write.
+    static int manifest_syncs;
+    if (access(link, F_OK) != 0 || strstr(thread, "rocksdb:") || (is_manifest && manifest_syncs++ > 0)) {
+        wait_until_allowed();
+    }
+}
+
 int fsync(int file) {
-    wait_until_allowed();
+    wait_before_sync(file);
     return (int)syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
-    wait_until_allowed();
+    wait_before_sync(file);
     return (int)syscall(SYS_fdatasync, file);
 }
 

@@ -118,6 +118,28 @@ async fn a_grant_does_not_wait_for_the_leaders_sync() {
 }
 
 #[tokio::test]
+async fn a_grant_does_not_wait_for_the_flush_that_a_new_wal_file_starts() {
+    let site = Site::start().await;
+    for node in 1..=3 {
+        fs::write(site.nodes.control_file(node).with_extension("flushes"), "").unwrap();
+        site.nodes.stall(node);
+    }
+    let has_stalled = |node| fs::metadata(site.nodes.control_file(node)).unwrap().len() > 0;
+    let fill = async |worker: usize| {
+        for count in (0..200).take_while(|_| !(1..=3).all(has_stalled)) {
+            let id = format!("c{worker}-{count}");
+            let body = json!({"lock": id, "value": "v".repeat(4_000)});
+            assert_eq!(site.pod.put(&id, body).await.status, 201);
+        }
+    };
+    futures::future::join_all((0..16).map(fill)).await;
+    for node in 1..=3 {
+        site.nodes.until_stalled(node).await;
+    }
+    assert_eq!(site.claim().await, 201);
+}
+
+#[tokio::test]
 async fn a_hung_sync_shows_in_readiness_and_metrics_until_it_ends() {
     let site = Site::start().await;
     let follower = site.leader % 3 + 1;

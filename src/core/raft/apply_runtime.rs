@@ -1,24 +1,30 @@
 //! Runs the state machine on a runtime of its own. openraft would run it beside the heartbeats, which would then wait for
-//! each long command and for each reader of the table.
+//! each long command and for each reader of the table. Only a short entry that finds the table free stays on Raft's thread,
+//! because the change of threads would take longer than its commands.
 
 use std::io;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt, stream};
-use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::traffic::RaftTraffic;
-use crate::raft_types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::raft_types::{LogEntry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::storage::snapshot::SnapshotBuilder;
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
 use crate::storage::state_machine::StateMachine;
+use sidelock_table::command::{Command, Operation};
 
 /// Entries that go to the other thread at once.
 const ENTRIES_PER_CALL: usize = 64;
+/// The limits of a short entry. It usually takes some 50 µs. If each command uses its whole
+/// [budget](sidelock_table::collections::work_budget::COMMAND_STEPS_MAX), it still takes less than a heartbeat interval.
+const SHORT_COMMANDS_MAX: usize = 4;
+const SHORT_BYTES_MAX: usize = 1_024;
 
 pub struct OffloadedStateMachine {
     /// Nobody waits for this lock, because openraft makes one call at a time.
@@ -73,7 +79,16 @@ impl RaftStateMachine<TypeConfig> for OffloadedStateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         let mut parts = entries.ready_chunks(ENTRIES_PER_CALL);
-        while let Some(part) = parts.next().await {
+        while let Some(mut part) = parts.next().await {
+            if let [Ok((entry, responder))] = &mut part[..]
+                && is_short(entry)
+                && let Some(reply) = self.machine.lock().await.try_apply(entry)
+            {
+                if let Some(responder) = responder.take() {
+                    responder.send(reply);
+                }
+                continue;
+            }
             self.call(|mut machine| async move { machine.apply(stream::iter(part)).await })
                 .await?;
         }
@@ -107,4 +122,23 @@ impl RaftStateMachine<TypeConfig> for OffloadedStateMachine {
         self.call(|mut machine| async move { machine.get_current_snapshot().await })
             .await
     }
+}
+
+fn is_short(entry: &LogEntry) -> bool {
+    let EntryPayload::Normal(batch) = &entry.payload else {
+        return false;
+    };
+    let concerns_named_claims = |command: &Command| match command {
+        Command::Operate(it) => !matches!(it.operation, Operation::CloseSession),
+        Command::Renew(_)
+        | Command::Take(_)
+        | Command::RenewLeases(_)
+        | Command::ReleaseDurable(_)
+        | Command::Transact(_)
+        | Command::Hint(_) => true,
+        _ => false,
+    };
+    batch.commands().len() <= SHORT_COMMANDS_MAX
+        && batch.encoded().len() <= SHORT_BYTES_MAX
+        && batch.commands().iter().all(concerns_named_claims)
 }

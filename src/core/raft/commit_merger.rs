@@ -5,13 +5,15 @@
 //! entries never wait. A follower that applies a commit later also starts its timers later, as with a slower network, so
 //! no lease gets shorter. The reply to the later append covers the one that was left out.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::raft_types::{LogId, TypeConfig};
+use crate::timings::timer_now;
 
 /// How long a commit waits for the next entries. The followers of an idle cluster lag by this time.
 pub const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
@@ -27,6 +29,8 @@ struct CommitMerger {
     /// Read from the input, but not sent yet.
     pending: Option<AppendRequest>,
     has_started: bool,
+    /// Kept between commits. To extend a timer is free, but a new one costs a system call.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// Leaves out appends without entries if another append follows within [`COMMIT_DELAY_MAX`].
@@ -39,6 +43,7 @@ pub fn merge_commits(
         last_sent: None,
         pending: None,
         has_started: false,
+        timer: None,
     };
     let merged = stream::unfold(merger, |mut merger| async move {
         let append = merger.next_append().await?;
@@ -54,15 +59,15 @@ impl CommitMerger {
             None => self.input.next().await?,
         };
         while self.is_commit_only(&append) {
-            match timeout(COMMIT_DELAY_MAX, self.input.next()).await {
+            match self.next_in_time().await {
                 // The next append starts at the same entry, so it reports this commit or a later one.
-                Ok(Some(next)) if next.prev_log_id == append.prev_log_id => append = next,
-                Ok(Some(next)) => {
+                Some(next) if next.prev_log_id == append.prev_log_id => append = next,
+                Some(next) => {
                     self.pending = Some(next);
                     break;
                 }
                 // The time is over, or the input has ended.
-                Ok(None) | Err(_) => break,
+                None => break,
             }
         }
         self.has_started = true;
@@ -70,6 +75,17 @@ impl CommitMerger {
             self.last_sent = Some(last.log_id);
         }
         Some(append)
+    }
+
+    async fn next_in_time(&mut self) -> Option<AppendRequest> {
+        let due = timer_now() + COMMIT_DELAY_MAX;
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
+        timer.as_mut().reset(due);
+        tokio::select! {
+            biased;
+            next = self.input.next() => next,
+            () = timer => None,
+        }
     }
 
     /// The first append of a stream asks which entries the node has. It is always sent.
@@ -162,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_follower_learns_of_commits_in_batches_and_of_the_last_one_at_once() {
-        let (mut pacer, start) = (CommitPacer::default(), crate::timings::timer_now());
+        let (mut pacer, start) = (CommitPacer::default(), timer_now());
         for (ms, commit, last, passed) in
             [(0, 1, 2, 1), (19, 2, 3, 1), (20, 3, 4, 3), (21, 4, 4, 4)]
         {

@@ -117,8 +117,20 @@ impl StateMachine {
         Ok((machine, table))
     }
 
+    /// Applies an entry if that needs neither a wait for a reader nor a write. Otherwise nothing changes.
+    pub(crate) fn try_apply(&mut self, entry: &LogEntry) -> Option<BatchReply> {
+        self.disk.writer.check_failure().ok()?;
+        let table = self.table.clone();
+        let mut shared = table.0.try_lock().ok()?;
+        (!shared.table.is_worth_storing()).then(|| self.apply_entry(&mut shared, entry).0)
+    }
+
     /// Returns the replies to the entry, and whether the table should be written now.
-    fn apply_entry(&mut self, entry: &LogEntry) -> (BatchReply, bool) {
+    fn apply_entry(
+        &mut self,
+        shared: &mut AppliedTableInner,
+        entry: &LogEntry,
+    ) -> (BatchReply, bool) {
         self.last_applied = Some(entry.log_id);
         let (commands, unix_ms): (&[Command], u64) = match &entry.payload {
             EntryPayload::Blank => (&[], 0),
@@ -130,7 +142,6 @@ impl StateMachine {
         };
         let index = entry.log_id.index;
         let _span = apply_span(entry);
-        let mut shared = self.table.lock();
         if let Some(listener) = &shared.listener {
             listener.before_apply();
         }
@@ -270,7 +281,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
             self.disk.writer.check_failure()?;
-            let (reply, is_worth_storing) = self.apply_entry(&entry);
+            let (reply, is_worth_storing) =
+                self.apply_entry(&mut self.table.clone().lock(), &entry);
             if let Some(responder) = responder {
                 responder.send(reply);
             }

@@ -8,12 +8,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use sidelock::core::raft::status::LogProgress;
+use sidelock::core::raft_types::CommandBatch;
 use sidelock::platform::clock::{BootClock, Clock, Instant, SharedClock};
 use sidelock::platform::file_descriptors;
 use sidelock::platform::runtime_thread::RuntimeThread;
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::runtime::driver;
 use sidelock::sidecar::service::{ClaimState, ClusterScope, Sidecar};
+use sidelock::table::command::Command;
 use sidelock::timers::grace_period::OVERLOAD_THRESHOLD;
 use sidelock::tls::connector::Connector;
 use sidelock::tls::node_mark::NODE_WINDOW_BYTES;
@@ -269,19 +272,39 @@ async fn a_long_command_causes_no_election() {
     for clock in &nodes.clocks {
         clock.is_next_command_long.store(true, Ordering::Relaxed);
     }
-    // The next renewal is the long command.
-    let slow_commits = async || {
-        let all = nodes.metric(leader, "sidelock_commit_seconds_count").await;
-        all - nodes
-            .metric(leader, "sidelock_commit_seconds_bucket{le=\"2.5\"}")
-            .await
-    };
-    until("a long command", async || {
-        (slow_commits().await > 0.0).then_some(())
+    let large = vec![Command::ServeQueues; 100];
+    in_time(nodes.cluster.group(leader).propose(large))
+        .await
+        .unwrap();
+    let has_stalled = |it: &Arc<SlowCommandClock>| !it.is_next_command_long.load(Ordering::Relaxed);
+    until("a long command at each node", async || {
+        nodes.clocks.iter().all(has_stalled).then_some(())
     })
     .await;
     assert_eq!(nodes.leader().await, (leader, term));
     assert_holds(&sidecar, "held").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn raft_does_not_wait_for_a_reader_of_the_table_even_with_a_short_entry() {
+    let nodes = Nodes::start(false).await;
+    let (leader, _) = nodes.leader().await;
+    let group = nodes.cluster.group(leader);
+    in_time(group.propose(Vec::new())).await.unwrap();
+    let (table, (report, reading)) = (group.applied_table().clone(), oneshot::channel());
+    let (release, released) = mpsc::sync_channel::<()>(0);
+    std::thread::spawn(move || table.read(|_, _| (report.send(()), released.recv())));
+    in_time(reading).await.unwrap();
+    for _ in 0..3 {
+        let last = LogProgress::of(&group).last_index;
+        let (raft, short) = (group.raft().clone(), CommandBatch::new(Vec::new()));
+        tokio::spawn(async move { raft.client_write(short).await });
+        let is_committed = async || (LogProgress::of(&group).committed > last).then_some(());
+        until("a commit", is_committed).await;
+    }
+    assert!(LogProgress::of(&group).apply_lag() >= 3);
+    drop(release);
+    in_time(group.propose(Vec::new())).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

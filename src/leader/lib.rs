@@ -1,6 +1,7 @@
 //! Every decision of a cluster's leader about locks, without clock, locks or I/O. Requests, applied entries and the time go
 //! in; replies, log entries and the next wake-up come out. A node (`sidelock-core`) and the simulations drive the same [`Leader`].
 
+pub mod delegation_pauses;
 pub mod history_retention;
 mod late_revisions;
 pub mod proposals;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::delegation_pauses::DelegationPauses;
 use crate::history_retention::{HistoryRetention, HistoryTrimmer};
 use crate::proposals::next_entry::Proposals;
 use crate::proposals::proposal_queue::{EntryContents, ReplyReceiver};
@@ -9,11 +10,12 @@ use crate::table_quota::QuotaSetter;
 use crate::table_times::TableTimes;
 use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
-use sidelock_table::command::Command;
+use sidelock_table::command::{Command, GrantHints};
 use sidelock_table::durable::lease::CLOCK_STEP_MS;
 use sidelock_table::duration::millis_u32;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{LockName, Revision, SessionId};
+use sidelock_table::version::Feature;
 use sidelock_timers::expiry_timers::ExpiryTimers;
 use sidelock_timers::grace_period::GracePeriod;
 use sidelock_timers::hot_locks::HotLocks;
@@ -59,6 +61,7 @@ pub struct Leader {
     wait_limits: WaitLimits,
     sweeper: Sweeper,
     hot_locks: HotLocks,
+    delegation_pauses: DelegationPauses,
     history: HistoryTrimmer,
     quota: QuotaSetter,
     /// See [`sidelock_table::state::lock_table::Counters::clock_revision`].
@@ -166,17 +169,37 @@ impl Leader {
             backlog.watched_after = watched_after;
             proposals.push_timer_commands(sweeper.step(now, &mut backlog));
         }
-        let linger_time = |added: &[Command]| self.hot_locks.linger_time(now, table, added);
+        let is_awaited = proposals.is_awaited();
+        let linger_time = |added: &[Command]| match is_awaited {
+            true => self.hot_locks.linger_time(now, table, added),
+            false => self.hot_locks.release_linger_time(table, added),
+        };
         if let Some(until) = proposals.collect(now, linger_time) {
             return NextEntry::Wait(Some(until));
         }
         // No request of the entry waits for the sweep to reach its locks.
         let freeing = self.free_locks(now, table, proposals.requested_locks());
         let deadlock = proposals.next_deadlock(table, log_index);
-        match proposals.seal(deadlock, self.hot_locks.hints(now, table), freeing) {
+        match proposals.seal(deadlock, self.hints(now, table), freeing) {
             Some(entry) => NextEntry::Propose(entry),
             None => NextEntry::Wait(self.sweeper.next_step_at()),
         }
+    }
+
+    /// The command that goes before the others in an entry that is proposed now.
+    fn hints(&self, now: Instant, table: &Table) -> Option<Command> {
+        let mut hints = GrantHints::default();
+        if table.has(Feature::GrantHints) {
+            hints.leaving = self.hot_locks.leaving_waiters(now);
+        }
+        if table.has(Feature::PausedDelegations) {
+            hints.undelegated_prefixes = self.delegation_pauses.prefixes();
+        }
+        (hints != GrantHints::default()).then_some(Command::Hint(hints))
+    }
+
+    pub fn delegation_pauses(&mut self) -> &mut DelegationPauses {
+        &mut self.delegation_pauses
     }
 
     pub fn on_committed(&mut self, now: Instant, proposed_at: Instant) {

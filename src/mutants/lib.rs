@@ -140,6 +140,8 @@ mutants! {
     // Lists.
     /// Unused delegations that slide into a page are listed as held.
     UnusedDelegationListed by "quorum 2",
+    /// Locks are delegated again while a list resolves their delegations.
+    DelegatedDuringList by "service no_lock_is_delegated_while_a_list_covers_it",
     /// The list of contended locks lacks those whose waiters are all within one sidecar.
     ListMissesLocalWaiters by "quorum 1",
     /// The wait-for graph lacks the waiters within a sidecar.
@@ -341,6 +343,8 @@ mutants! {
     LeavingWaitersGranted by "sim a_lock_keeps_its_rate_while_waiters_hang_up",
     /// A claim that joins the queue of a hot lock gets a log entry at once, ahead of the next release.
     JoinsTakeEntries by "sim a_hand_over_takes_one_entry",
+    /// An asynchronous release gets a log entry at once, ahead of the next request.
+    AsyncReleaseTakesEntry by "service an_asynchronous_release_shares_the_next_entry",
     /// Every waiter of an overloaded lock joins the cluster's queue.
     AllWaitersJoin by "sim thousands_of_attempts_a_second_cost_the_cluster_few_commands",
     /// All deferred waiters that outlast the others join the cluster's queue at once.

@@ -155,6 +155,8 @@ pub struct GrantHints {
     pub leaving: Vec<LeavingWaiters>,
     /// Sessions whose sidecars have confirmed their next durable grants in advance. Sorted. Only a leader of 0.4.0 lists any.
     pub ready_sessions: Vec<SessionId>,
+    /// Locks with these prefixes are granted without a delegation. Needs [`crate::version::Feature::PausedDelegations`].
+    pub undelegated_prefixes: Vec<Arc<str>>,
 }
 
 /// Waiters that will probably give up before a grant can reach them. They keep their places, but later waiters go first.
@@ -440,6 +442,16 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// The number of the claim or delegation that this operation releases.
+    pub fn released_claim(&self) -> Option<Seq> {
+        match self {
+            Self::Release(release) => Some(release.claim),
+            Self::KeepMinHold(kept) => Some(kept.claim),
+            Self::ReturnDelegation(returned) => Some(returned.delegation),
+            _ => None,
+        }
+    }
+
     /// How many numbers the operation uses up beyond its own.
     pub fn extra_seqs(&self) -> u64 {
         match self {

@@ -107,6 +107,8 @@ pub enum Feature {
     RenewedTerms,
     /// The field [`crate::command::LeaseRenewal::is_confirmation`]. Before, a second confirmation kept a grant from being given back.
     RepeatedConfirmations,
+    /// The field [`crate::command::GrantHints::undelegated_prefixes`].
+    PausedDelegations,
 }
 
 impl Feature {
@@ -147,7 +149,10 @@ impl Feature {
             | Self::NestedClosures
             | Self::Sweeps
             | Self::EarlyRecords => 4,
-            Self::CountedConsents | Self::RenewedTerms | Self::RepeatedConfirmations => 5,
+            Self::CountedConsents
+            | Self::RenewedTerms
+            | Self::RepeatedConfirmations
+            | Self::PausedDelegations => 5,
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Follows the locks that change hands, and decides which hints a log entry gets and how long it may wait for the next release:
-//! rules H2 and H3 of `docs/internals/protocol.md`.
+//! rules H2, H3 and H6 of `docs/internals/protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,17 +9,20 @@ use crate::give_up_ages::GiveUpAges;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{LockRequest, Mode};
-use sidelock_table::command::{Command, GrantHints, LeavingWaiters};
+use sidelock_table::command::{Command, LeavingWaiters};
 use sidelock_table::effect::Effect;
 use sidelock_table::id::LockName;
 use sidelock_table::state::lock_table::Table;
-use sidelock_table::version::Feature;
 
 /// After a hand-over, changes of the lock's queue wait for four commit times, within these bounds. If the hold is longer, one
 /// entry ahead of its release costs under a fifth of the rate.
 const LINGER_COMMITS: u32 = 4;
 const LINGER_MIN: Duration = Duration::from_millis(25);
 const LINGER_MAX: Duration = Duration::from_millis(80);
+/// An asynchronous release waits for one commit time, within these bounds. A request that comes later would not have had to
+/// wait for the release's own entry.
+const RELEASE_LINGER_MIN: Duration = Duration::from_millis(1);
+const RELEASE_LINGER_MAX: Duration = Duration::from_millis(20);
 /// Entries in each of the maps. With the longest names, the hints of a log entry stay below 140 KiB.
 const TRACKED_MAX: usize = 256;
 
@@ -94,8 +97,8 @@ impl HotLocks {
         self.commit_time = (self.commit_time * 7 + took) / 8;
     }
 
-    /// The command that goes before the others in an entry that is proposed now.
-    pub fn hints(&self, now: Instant, table: &Table) -> Option<Command> {
+    /// The waiters that an entry passes over, if it is proposed now.
+    pub fn leaving_waiters(&self, now: Instant) -> Vec<LeavingWaiters> {
         let leaving = self.overloaded.iter().filter_map(|(lock, ages)| {
             let ages = ages.leaving_ages(now, self.commit_time)?;
             Some(LeavingWaiters {
@@ -104,12 +107,17 @@ impl HotLocks {
                 to: self.arrivals.first_younger_than(now, ages.start),
             })
         });
-        let hints = GrantHints {
-            leaving: leaving.collect(),
-            ready_sessions: Vec::new(),
-        };
-        (!hints.leaving.is_empty() && table.has(Feature::GrantHints))
-            .then_some(Command::Hint(hints))
+        leaving.collect()
+    }
+
+    /// How long asynchronous releases may wait for the next entry. `None` if a claim waits for one of their locks.
+    pub fn release_linger_time(&self, table: &Table, commands: &[Command]) -> Option<Duration> {
+        let can_wait = |it| table.is_uncontended_release(it) || matches!(it, Command::Renew(_));
+        let linger = self
+            .commit_time
+            .clamp(RELEASE_LINGER_MIN, RELEASE_LINGER_MAX);
+        (commands.iter().all(can_wait) && !mutants::is_active(Mutant::AsyncReleaseTakesEntry))
+            .then_some(linger)
     }
 
     /// How much longer these commands may wait for the release of a hot lock. `None` if one of them is due.

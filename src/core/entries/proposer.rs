@@ -117,6 +117,7 @@ impl Proposer {
     pub fn enqueue_operation(
         &self,
         operate: SequencedOperation,
+        is_async: bool,
         span: SpanHandle,
         origin: RequestOrigin,
     ) {
@@ -133,7 +134,7 @@ impl Proposer {
             arrived: self.0.telemetry.now(),
             span,
         }));
-        let proposal = Proposal::Command(Command::Operate(operate));
+        let proposal = Proposal::of_operation(operate, is_async);
         self.enqueue(origin.sidecar, proposal, reply_to);
     }
 

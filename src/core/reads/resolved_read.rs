@@ -14,6 +14,7 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::Table;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::ClaimStage;
+use sidelock_table::version::Feature;
 use sidelock_table::views::locks::PAGE_MAX;
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
@@ -30,15 +31,22 @@ pub enum ResolvedReadError {
 
 /// The caller has checked the access, and has confirmed that this node leads.
 ///
-/// A delegation that is granted after its lock was resolved can be in the output. It shows a claim that got the lock during
-/// this read. The read fails rather than show an older delegation.
+/// A list fails rather than show a delegation, whose claim may have ended before others in the list began. A single lock may
+/// show one that was granted during this read, because that was its state at the grant. So may a list before table version 5.
 pub async fn read_resolved(
     reader: &TableReader,
     query: &AnyQuery,
     rights: &Rights,
 ) -> Result<AnyOutput, ResolvedReadError> {
     let (began, visible) = (reader.now(), query.visible(&rights.readable()));
-    let revision = reader.read(|table| table.counters().revision);
+    let (revision, can_pause) = reader.read(|table| {
+        (
+            table.counters().revision,
+            table.has(Feature::PausedDelegations),
+        )
+    });
+    let pauses = can_pause && query.scope().lock().is_none() && query.wait().is_zero();
+    let mut pause = None;
     // If the first delegations are in use, a small page needs no more of them.
     let mut count_max = query.items_max().unwrap_or(1).min(PAGE_MAX);
     let mut shown = Vec::new();
@@ -47,6 +55,9 @@ pub async fn read_resolved(
         let (mut locks, bounded) = query.locks_to_resolve(reader, &visible, count_max);
         locks.append(&mut shown);
         let locks = only_delegated(reader, locks);
+        if pauses && !locks.is_empty() {
+            pause.get_or_insert_with(|| reader.pause_delegations(query.covered(&visible)));
+        }
         let resolved = reader.resolve_delegations(&locks).await;
         resolved.map_err(ResolvedReadError::Unresolved)?;
         if mutants::is_active(Mutant::UnusedDelegationListed) {
@@ -63,7 +74,7 @@ pub async fn read_resolved(
         let is_outdated = reader.read(|table| has_delegation_up_to(table, &shown, revision));
         let is_late = round > 1 && reader.now().since(began) >= LAST_ROUND_AFTER;
         if round == ROUNDS_MAX || is_late || locks.is_empty() && shown.is_empty() {
-            return match is_outdated {
+            return match is_outdated || pauses && !shown.is_empty() {
                 true => Err(ResolvedReadError::Unresolved(UnresolvedDelegation)),
                 false => Ok(output),
             };

@@ -65,6 +65,14 @@ pub fn copy_closures(table: &Table) -> Vec<(Arc<str>, Closure)> {
         .collect()
 }
 
+pub(crate) struct DelegationPause<'a>(&'a EffectDispatcher, NameFilter);
+
+impl Drop for DelegationPause<'_> {
+    fn drop(&mut self) {
+        self.0.leader().delegation_pauses().end(&self.1);
+    }
+}
+
 type WaitingRead = oneshot::Sender<Result<(), ReadError>>;
 
 /// Clones share the confirmation rounds.
@@ -215,6 +223,12 @@ impl TableReader {
             }
         }
         Ok(())
+    }
+
+    /// Until the result is dropped, new entries delegate no lock with these names.
+    pub(crate) fn pause_delegations(&self, names: NameFilter) -> DelegationPause<'_> {
+        self.0.dispatcher.leader().delegation_pauses().begin(&names);
+        DelegationPause(&self.0.dispatcher, names)
     }
 
     /// Call it under the table's lock, together with the decision to wait.

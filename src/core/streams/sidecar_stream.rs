@@ -186,7 +186,7 @@ impl SidecarStream {
             if self.leader_due || self.trust_bundle_due {
                 return Ok(Some(self.leader_frame()));
             }
-            // While a sidecar waits for its session, it treats a repeated status as a failed open.
+            // A sidecar of 0.4.0 or earlier that waits for its session treats a repeated status as a failed open.
             let is_opening = self.is_opening();
             tokio::select! {
                 biased;
@@ -325,8 +325,13 @@ impl SidecarStream {
             }
             match self.pending_open {
                 Some(_) => self.parked_operations.push((operation, span)),
-                None => self.submit_operation(role, operation, span),
+                None => self.submit_operation(role, operation, frame.is_async, span),
             }
+        }
+        if frame.needs_flush {
+            self.table
+                .proposer()
+                .with_proposals(|it| it.flush_releases());
         }
         for attempts in frame.attempts.into_iter().take(ATTEMPTS_REPORTED_MAX) {
             self.record_attempts(attempts.try_into().map_err(malformed_frame)?);
@@ -530,7 +535,7 @@ impl SidecarStream {
         self.pending_attach = None;
         let role = self.leadership.borrow().role();
         for (operation, span) in std::mem::take(&mut self.parked_operations) {
-            self.submit_operation(role, operation, span);
+            self.submit_operation(role, operation, false, span);
         }
         Ok(())
     }
@@ -549,11 +554,17 @@ impl SidecarStream {
         self.rights_review = self.new_rights_review().map(|review| review.run().boxed());
     }
 
-    fn submit_operation(&self, role: Role, operation: SequencedOperation, span: SpanHandle) {
+    fn submit_operation(
+        &self,
+        role: Role,
+        operation: SequencedOperation,
+        is_async: bool,
+        span: SpanHandle,
+    ) {
         let proposer = self.table.proposer();
         match self.gate.refusal(role, &operation) {
             Some(reply) => self.outbox.push_reply(reply),
-            None => proposer.enqueue_operation(operation, span, self.origin()),
+            None => proposer.enqueue_operation(operation, is_async, span, self.origin()),
         }
     }
 

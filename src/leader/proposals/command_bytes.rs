@@ -55,7 +55,8 @@ pub(crate) fn estimate_bytes(command: &Command) -> usize {
         Command::Fleet(_) => FLEET_BYTES_MAX,
         Command::Hint(hints) => {
             let locks = hints.leaving.iter().map(|it| it.lock.as_str().len() + 24);
-            locks.sum::<usize>() + hints.ready_sessions.len() * 8
+            let prefixes = hints.undelegated_prefixes.iter().map(|it| it.len() + 4);
+            locks.chain(prefixes).sum::<usize>() + hints.ready_sessions.len() * 8
         }
         Command::Renew(renewals) => renewals.len() * 20,
         Command::EndDeadlock(command) => {

@@ -1,5 +1,6 @@
 //! Batches commands into log entries. While one entry is being written, the next commands are collected; they form the next
-//! entry. An entry waits only for the release of a hot lock, if the disks are slow, or if it has nothing but early renewals.
+//! entry. An entry waits only for the release of a hot lock, if the disks are slow, or if it has nothing but early renewals
+//! and asynchronous releases.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use super::proposal_queue::{EntryContents, ProposalQueue, ReplyReceiver, Sidecar
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
-use sidelock_table::command::{Command, LeaseRenewal, Renewal};
+use sidelock_table::command::{Command, LeaseRenewal, Renewal, SequencedOperation};
 use sidelock_table::deadlock::found_deadlock::FoundDeadlock;
 use sidelock_table::id::LockName;
 use sidelock_table::reply::Reply;
@@ -25,9 +26,21 @@ pub(crate) const RENEWAL_DELAY_MAX: Duration = TICK_INTERVAL.saturating_mul(3);
 /// A request for a place in the log.
 pub enum Proposal {
     Command(Command),
+    /// Nobody at the sidecar waits for the reply, so the command may share a later entry.
+    AsyncRelease(Command),
     /// Goes before all other commands, and is never refused.
     SessionRenewal(Renewal, RenewalPace),
     LeaseRenewal(LeaseRenewal, RenewalPace),
+}
+
+impl Proposal {
+    /// `is_async` is the flag of the operation's frame.
+    pub fn of_operation(operation: SequencedOperation, is_async: bool) -> Self {
+        match is_async {
+            true => Self::AsyncRelease(Command::Operate(operation)),
+            false => Self::Command(Command::Operate(operation)),
+        }
+    }
 }
 
 /// Many sessions and claims renew all the time, and each entry costs several disk writes.
@@ -42,9 +55,11 @@ pub enum RenewalPace {
 #[derive(Default)]
 pub struct Proposals<R> {
     queue: ProposalQueue<R>,
-    /// The commands that have left the queue, and wait for the release of a hot lock until `linger_until`.
+    /// The commands that have left the queue, and wait for further ones until `linger_until`.
     entry: EntryContents<R>,
     linger_until: Option<Instant>,
+    /// Something is due besides asynchronous releases.
+    is_awaited: bool,
     entry_limit: EntryLimit,
     /// Results of the background search. An entry ends at most one deadlock, with its first command.
     deadlocks: VecDeque<FoundDeadlock>,
@@ -62,10 +77,15 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
     /// # Errors
     /// Returns the receiver if the sidecar has more than its share of a full queue.
     pub fn push(&mut self, sidecar: SidecarKey, proposal: Proposal, receiver: R) -> Result<(), R> {
-        self.needs_wake |= match proposal {
+        let is_due = match proposal {
             Proposal::Command(command) => {
                 self.queue.push_command(sidecar, command, receiver)?;
                 true
+            }
+            Proposal::AsyncRelease(command) => {
+                self.queue.push_command(sidecar, command, receiver)?;
+                self.needs_wake = true;
+                false
             }
             Proposal::SessionRenewal(renewal, pace) => {
                 self.queue.push_renewal(renewal, receiver);
@@ -77,7 +97,23 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
                 pace == RenewalPace::AtOnce
             }
         };
+        if is_due {
+            self.flush_releases();
+        }
         Ok(())
+    }
+
+    /// Ends the wait of the asynchronous releases.
+    pub fn flush_releases(&mut self) {
+        if !self.is_awaited && (self.linger_until.is_some() || self.has_due_commands()) {
+            self.is_awaited = true;
+            self.linger_until = self.linger_until.map(|_| Instant::default());
+        }
+        self.needs_wake = true;
+    }
+
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_awaited
     }
 
     /// Queues the results of a search, in place of those of an earlier one.
@@ -118,7 +154,10 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         // The nearest tick counts, so that late ticks do not add up.
         if now + TICK_INTERVAL / 2 >= self.next_renewal_flush {
             self.next_renewal_flush = now + RENEWAL_DELAY_MAX;
-            self.are_renewals_due |= self.queue.has_renewals();
+            if self.queue.has_renewals() {
+                self.are_renewals_due = true;
+                self.flush_releases();
+            }
         }
         self.push_timer_commands(due);
         self.needs_wake |= is_sweep_due || self.has_due_commands();
@@ -152,7 +191,7 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         self.linger_until.is_none() && !self.queue.has_timer_commands()
     }
 
-    /// Moves queued commands into the entry. If all its commands can wait for the release of a hot lock, returns until when.
+    /// Moves queued commands into the entry. If all its commands can wait, returns until when.
     pub(crate) fn collect(
         &mut self,
         now: Instant,
@@ -195,6 +234,7 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         freeing: Vec<Command>,
     ) -> Option<EntryContents<R>> {
         (self.linger_until, self.pause_until) = (None, None);
+        self.is_awaited &= self.has_due_commands();
         let mut entry = std::mem::take(&mut self.entry);
         if deadlock.is_none() && entry.commands.is_empty() {
             return None;

@@ -29,6 +29,10 @@ pub struct OutgoingFrame {
     pub renewals: Vec<Renewal>,
     /// Operations in the order of their numbers.
     pub operations: Vec<SequencedOperation>,
+    /// All operations are releases whose callers do not wait. They may share a later log entry.
+    pub is_async: bool,
+    /// A request now waits for such releases, of this frame or of earlier ones.
+    pub needs_flush: bool,
     /// The `traceparent` of traced operations that are sent for the first time.
     pub traceparents: Vec<(Seq, Arc<str>)>,
     /// Calls to the leader, the most urgent first.
@@ -64,6 +68,7 @@ impl OutgoingFrame {
     /// Whether there is nothing to send.
     pub fn is_empty(&self) -> bool {
         self.open_session.is_none()
+            && !self.needs_flush
             && self.renewals.is_empty()
             && self.operations.is_empty()
             && self.calls.is_empty()

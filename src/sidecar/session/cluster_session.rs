@@ -267,10 +267,10 @@ impl ClusterSession {
             self.lease.await_attached(stream);
             return;
         }
-        // A leader reports its status again if it could not open the session. Together with an early request, the session may
-        // have been requested twice, and the second request has ended what the first one had opened.
-        let was_detached = status.has_open_failed && self.lease.is_attached_to(stream);
-        if status.is_leader && (was_detached || self.lease.is_opening_on(stream)) {
+        // Together with an early request, the session may have been requested twice. The failed request has then ended what the
+        // first one had opened.
+        let is_bound = self.lease.is_opening_on(stream) || self.lease.is_attached_to(stream);
+        if status.is_leader && is_bound && (status.has_open_failed || was_reelected) {
             self.lease.detach(Some(now + RETRY_PAUSE));
         }
     }
@@ -397,6 +397,16 @@ impl ClusterSession {
     /// See [`OperationQueue::hold_queries_after`].
     pub fn hold_queries_after(&mut self, caller: CallerId) {
         self.operations.hold_queries_after(caller);
+    }
+
+    /// See [`OperationQueue::mark_async`].
+    pub fn mark_async(&mut self, first: Seq) {
+        self.operations.mark_async(first);
+    }
+
+    /// See [`OperationQueue::record_flush`].
+    pub fn record_flush(&mut self) {
+        self.operations.record_flush();
     }
 
     /// Whether one more claim can be requested.
@@ -541,6 +551,7 @@ impl ClusterSession {
             let generation = self.lease.generation();
             (frame.operations, frame.traceparents) =
                 self.operations.next_batch(session, generation, build);
+            frame.is_async = self.operations.has_sent_async() && !frame.operations.is_empty();
         }
     }
 

@@ -78,6 +78,8 @@ struct QueuedOperation {
     /// The `traceparent` of the request, until it was sent.
     traceparent: Option<Arc<str>>,
     was_sent: bool,
+    /// A release whose caller does not wait for the reply.
+    is_async: bool,
     is_answered: bool,
     /// When a claim was requested. `None` for other operations.
     requested_at: Option<Instant>,
@@ -106,6 +108,8 @@ pub struct OperationQueue {
     next_seq: Seq,
     /// Queries of callers after each of these wait until the operations up to its number are answered. Oldest first.
     query_barriers: VecDeque<(CallerId, Seq)>,
+    /// The last batch had only asynchronous releases, and no flush has followed it.
+    has_sent_async: bool,
     /// When to send everything again, if the cluster could not handle it.
     resend_at: Option<Instant>,
     /// Number of operations sent so far, including those that were sent again.
@@ -125,6 +129,7 @@ impl OperationQueue {
             durable_requests: 0,
             next_seq: Seq(applied.0 + 1),
             query_barriers: VecDeque::new(),
+            has_sent_async: false,
             resend_at: None,
             sent_total: 0,
         }
@@ -217,6 +222,29 @@ impl OperationQueue {
         if let Some(last) = self.pending.back() {
             self.query_barriers.push_back((caller, last.seq));
         }
+    }
+
+    /// The number that the next operation gets.
+    pub fn next_seq(&self) -> Seq {
+        self.next_seq
+    }
+
+    /// Nobody waits for the replies to the releases from this number on.
+    pub fn mark_async(&mut self, first: Seq) {
+        let newest_first = self.pending.iter_mut().rev();
+        for queued in newest_first.take_while(|it| it.seq >= first) {
+            queued.is_async = queued.operation.released_claim().is_some();
+        }
+    }
+
+    /// Whether the leader may be keeping the last batch for its next entry.
+    pub fn has_sent_async(&self) -> bool {
+        self.has_sent_async
+    }
+
+    /// A frame asks the leader to propose the asynchronous releases now.
+    pub fn record_flush(&mut self) {
+        self.has_sent_async = false;
     }
 
     /// Queries of callers after this one must not be sent yet.
@@ -322,6 +350,7 @@ impl OperationQueue {
                 continue;
             }
             queued.was_sent = true;
+            self.has_sent_async = queued.is_async && (self.has_sent_async || operations.is_empty());
             traces.extend(queued.traceparent.take().map(|trace| (queued.seq, trace)));
             bytes += operation_bytes(&queued.operation);
             operations.push(SequencedOperation {
@@ -468,6 +497,7 @@ impl OperationQueue {
             purpose,
             traceparent: trace,
             was_sent: false,
+            is_async: false,
             is_answered: false,
             requested_at: since,
         });

@@ -49,7 +49,7 @@ impl Table {
     }
 
     /// The hints of the entry that is being applied, or was applied last.
-    fn grant_hints(&self) -> Option<&GrantHints> {
+    pub(crate) fn grant_hints(&self) -> Option<&GrantHints> {
         self.entry_hints.as_ref().map(|(_, hints)| hints)
     }
 
@@ -149,6 +149,15 @@ impl Table {
         };
         self.claim(holder)
             .is_some_and(|it| it.locks.iter().any(has_waiters))
+    }
+
+    /// Whether a command releases a claim of a session, and no claim waits for its locks.
+    pub fn is_uncontended_release(&self, command: &Command) -> bool {
+        let Command::Operate(sequenced) = command else {
+            return false;
+        };
+        let (session, released) = (sequenced.session, sequenced.operation.released_claim());
+        released.is_some_and(|seq| !self.has_waiters_behind(ClaimRef { session, seq }))
     }
 
     fn is_ready(&self, claim: ClaimRef) -> bool {

@@ -162,6 +162,17 @@ impl Table {
         requested_size.min(TOKEN_BLOCK_MAX).min(left)
     }
 
+    /// Whether a list is waiting until the table has all claims of these locks.
+    fn is_delegation_paused(&self, locks: &[LockRequest]) -> bool {
+        let hints = self.grant_hints().into_iter();
+        let mut prefixes = hints.flat_map(|it| &it.undelegated_prefixes);
+        prefixes.any(|prefix| {
+            locks
+                .iter()
+                .any(|it| it.name.as_str().starts_with(&**prefix))
+        }) && !mutants::is_active(Mutant::DelegatedDuringList)
+    }
+
     /// Makes a granted claim a delegation if it was requested as one.
     pub(crate) fn grant_delegation(
         &mut self,
@@ -176,7 +187,10 @@ impl Table {
         };
         // A policy may have changed since the request.
         let requested_size = self.allowed_block_size(locks, *block);
-        let block = if requested_size > 0 && !self.would_pass_waiters(grant.claim, locks) {
+        let block = if requested_size > 0
+            && !self.is_delegation_paused(locks)
+            && !self.would_pass_waiters(grant.claim, locks)
+        {
             self.counters.reserve_tokens(requested_size.into())
         } else {
             None

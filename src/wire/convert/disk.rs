@@ -266,7 +266,7 @@ fn decode_stored_reply(
     }
 }
 
-convert_struct!(GrantHints <=> disk::GrantHints { leaving, ready_sessions; unset id });
+convert_struct!(GrantHints <=> disk::GrantHints { leaving, ready_sessions, undelegated_prefixes; unset id });
 convert_struct!(Sweep <=> disk::Sweep { session, ended_ms, claims });
 convert_struct!(LeavingWaiters <=> disk::LeavingWaiters { lock, from, to });
 

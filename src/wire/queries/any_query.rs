@@ -72,6 +72,8 @@ pub trait ErasedQuery: Any + Debug + Send + Sync {
     fn access(&self) -> Access<'_>;
     /// The readable names that the sidecar's name prefix also reaches.
     fn visible(&self, readable: &NameFilter) -> NameFilter;
+    /// The visible names that the output can contain.
+    fn covered(&self, visible: &NameFilter) -> NameFilter;
     fn locks_to_resolve(
         &self,
         source: &dyn QuerySource,
@@ -149,6 +151,12 @@ impl<Q: ListedQuery> ErasedQuery for Erased<Q> {
 
     fn visible(&self, readable: &NameFilter) -> NameFilter {
         readable.intersection(&self.name_prefix.reach())
+    }
+
+    fn covered(&self, visible: &NameFilter) -> NameFilter {
+        let (Access::All(prefix) | Access::Filtered(prefix) | Access::ReadOrClaim(prefix)) =
+            self.query.access();
+        visible.under(prefix)
     }
 
     fn locks_to_resolve(

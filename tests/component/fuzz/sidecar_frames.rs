@@ -325,6 +325,8 @@ pub fn frame(dice: &mut Dice, known: &KnownState) -> v1::SidecarFrame {
         last_commit: None,
         credentials: None,
         wants_heartbeats: false,
+        is_async: dice.once_in(4),
+        needs_flush: dice.once_in(8),
         policy_subscription: None,
         open: dice.once_in(2).then(|| open(dice, 1, 1)),
         renewals: (0..dice.below(2)).map(|_| renewal(dice, known)).collect(),

@@ -74,3 +74,26 @@ fn a_read_does_not_wait_for_the_release_of_a_lost_session() {
     bench.renewed(RenewalNumber(1), RenewalOutcome::UnknownSession);
     assert_eq!(sent_requests(&mut bench), 1);
 }
+
+#[test]
+fn the_leader_learns_whether_anybody_waits_for_a_release() {
+    let flags = |bench: &mut Bench| -> Vec<(bool, bool)> {
+        let frames = bench.send();
+        frames
+            .iter()
+            .map(|it| (it.is_async, it.needs_flush))
+            .collect()
+    };
+    let mut bench = Bench::open();
+    take_and_release(&mut bench, "first", 1);
+    assert_eq!(flags(&mut bench), [(true, false)]);
+    read(&mut bench, Consistency::Linearizable);
+    assert_eq!(flags(&mut bench), [(false, true)]);
+    bench.applied_release(PreviousState::Held);
+
+    bench.claim_granted("second", request("b"), 2);
+    bench.claim_granted("third", request("c"), 3);
+    bench.release("second");
+    bench.step(|manager, now| manager.release_async(now, &id("third")));
+    assert_eq!(flags(&mut bench), [(false, false)]);
+}

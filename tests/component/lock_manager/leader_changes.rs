@@ -1,6 +1,6 @@
 //! Another node leads, while the stream to the old leader stays open and silent.
 
-use sidelock_sidecar::cluster_client::frame::{CallRequest, IncomingFrame, LeaderStatus};
+use sidelock_sidecar::cluster_client::frame::{CallRequest, IncomingFrame, LeaderStatus, Slowness};
 use sidelock_sidecar::ids::StreamRef;
 use sidelock_sidecar::service::{Consistency, SidecarMode};
 use sidelock_table::id::{LockName, Revision};
@@ -107,4 +107,26 @@ fn the_end_of_a_long_poll_at_a_deposed_leader_does_not_count_as_a_quorum() {
     bench.pass(600);
     let mode = bench.step(|manager, now| manager.mode_view(now).status.mode);
     assert_eq!(mode, SidecarMode::ReadOnly);
+}
+
+#[test]
+fn only_a_reported_failure_repeats_the_request_for_a_session() {
+    for has_open_failed in [false, true] {
+        let mut bench = Bench::disconnected();
+        let opens = |bench: &mut Bench| bench.send().iter().any(|it| it.open_session.is_some());
+        bench.connect();
+        assert!(opens(&mut bench));
+        bench.receive(IncomingFrame {
+            leader_status: Some(LeaderStatus {
+                slowness: Some(Slowness::Commits),
+                term: 1,
+                is_leader: true,
+                no_quorum_for: ms(0),
+                has_open_failed,
+            }),
+            ..IncomingFrame::default()
+        });
+        bench.now_ms += 200;
+        assert_eq!(opens(&mut bench), has_open_failed);
+    }
 }

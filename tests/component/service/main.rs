@@ -7,6 +7,7 @@ mod deadlocks;
 mod expiry;
 mod leases;
 mod messages;
+mod next_entry;
 mod overload;
 mod policy_feed;
 mod rests;

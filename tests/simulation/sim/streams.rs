@@ -125,8 +125,15 @@ impl World {
             let request = Request::Operation(operation.seq);
             match self.pods[pod].at_node.gate.refusal(role, &operation) {
                 Some(reply) => self.send(pod, |it| it.replies.push(reply)),
-                None => self.enqueue(pod, Proposal::Command(Command::Operate(operation)), request),
+                None => self.enqueue(
+                    pod,
+                    Proposal::of_operation(operation, frame.is_async),
+                    request,
+                ),
             }
+        }
+        if frame.needs_flush {
+            self.log.proposals.flush_releases();
         }
         for v1::Query { id, query, .. } in frame.queries {
             let Some(v1::query::Query::Durable(request)) = query else {

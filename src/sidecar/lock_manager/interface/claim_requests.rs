@@ -90,9 +90,11 @@ impl LockManager {
         if !self.is_in_session(now, id) {
             return None;
         }
+        let first = self.session.operations().next_seq();
         Some(match self.release(now, id) {
             Completion::Ready(result) => result,
             Completion::Pending(caller) => {
+                self.session.mark_async(first);
                 if !mutants::is_active(Mutant::QueryPassesRelease) {
                     self.session.hold_queries_after(caller);
                 }

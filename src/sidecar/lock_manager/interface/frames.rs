@@ -148,8 +148,20 @@ impl LockManager {
         let role = self.stream_role(stream);
         self.session.is_current_stream(stream)
             && (self.session.has_frame(now, stream)
-                || self.calls.has_calls_for(stream, role)
-                || self.reads.has_queries_for(stream, role))
+                || self.has_requests_for(stream, role)
+                || self.needs_flush(stream, role))
+    }
+
+    fn has_requests_for(&self, stream: StreamRef, role: StreamRole) -> bool {
+        self.calls.has_calls_for(stream, role) || self.reads.has_queries_for(stream, role)
+    }
+
+    /// Whether a call or a query is held back behind a release that the leader may be keeping for its next entry.
+    fn needs_flush(&self, stream: StreamRef, mut role: StreamRole) -> bool {
+        role.query_barrier.take().is_some()
+            && role.is_attached
+            && self.session.operations().has_sent_async()
+            && self.has_requests_for(stream, role)
     }
 
     /// The next frame. `now` must be read right before this call, and the frame must be sent after it: the safe
@@ -174,6 +186,10 @@ impl LockManager {
         let build =
             |target, seq| build_request(claims, delegations, &self.name_prefix, target, seq);
         self.session.fill_frame(now, stream, &mut frame, build);
+        if self.needs_flush(stream, role) {
+            frame.needs_flush = true;
+            self.session.record_flush();
+        }
         if frame.is_empty() {
             return None;
         }

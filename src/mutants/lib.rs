@@ -253,7 +253,11 @@ mutants! {
     /// The storage does not get new history records.
     HistoryNotStored by "model",
     /// History records that were ahead of the stored table at a restart stay on the disk, even if the table drops them.
-    EarlyRecordsStay by "rules a_crash_after_early_records_leaves_the_table_of_the_last_write",
+    EarlyRecordsStay by "rules records_that_are_ahead_of_the_stored_table_are_ignored_and_deleted",
+    /// A free lock that is used again or forgotten stays in its stored chunk.
+    LockStaysInChunk by "rules an_upgrade_to_chunks_survives_a_crash_after_any_write",
+    /// A full history drops a team's oldest record, whichever class is the largest.
+    QuietClassEvicted by "rules a_busy_class_drops_only_its_own_history",
     /// An object that changes and then ends between two writes stays on the disk.
     StoredObjectNotDeleted by "model",
     /// Objects that an installed snapshot does not contain stay on the disk.

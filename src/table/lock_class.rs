@@ -77,6 +77,16 @@ impl fmt::Debug for LockClass {
     }
 }
 
+/// The start of a name up to and including the `/` or `:` that ends its first part. The team's prefix comes before that part.
+/// `None` if the name has only one part.
+pub(crate) fn class_prefix<'a>(lock: &'a LockName, team: &Team) -> Option<&'a str> {
+    let name = lock.as_str();
+    let own = name.strip_prefix(&*team.0).unwrap_or(name);
+    let own = own.trim_start_matches(['/', ':']);
+    let end = own.bytes().position(|byte| matches!(byte, b'/' | b':'))?;
+    Some(&name[..=name.len() - own.len() + end])
+}
+
 /// An owner held a lock of one class while it took a lock of another class.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockOrderEdge {
@@ -133,6 +143,21 @@ mod tests {
         }
         for text in ["", "/a", "a/", "a\u{0}b"] {
             assert_eq!(LockClass::parse(text), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_class_prefix_ends_at_a_slash_or_a_colon() {
+        for (name, team, class) in [
+            ("orders/4:2", "", Some("orders/")),
+            (":1:user/7", "", Some(":1:")),
+            ("shop/bücher:7", "shop/", Some("shop/bücher:")),
+            ("shared/db/1", "shop/", Some("shared/")),
+            ("shop/order-17", "shop/", None),
+            ("//", "", None),
+        ] {
+            let lock = LockName::parse(name).unwrap();
+            assert_eq!(class_prefix(&lock, &Team(team.into())), class, "{name}");
         }
     }
 

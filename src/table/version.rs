@@ -99,14 +99,15 @@ pub enum Feature {
     /// The command [`crate::command::Command::Sweep`], and the field [`crate::state::lock_table::Session::ended_at`]. The sessions that
     /// expire in one entry free few locks at once.
     Sweeps,
-    /// The stored history can be ahead of the stored table. No command changes, but earlier releases would load these records.
-    EarlyRecords,
     /// A policy's `max_claims` also counts the claims that await consent.
     CountedConsents,
     /// A renewal of a durable claim also applies while the claim waits, and a shorter `ttl_ms` is remembered for later renewals.
     RenewedTerms,
     /// The field [`crate::command::LeaseRenewal::is_confirmation`]. Before, a second confirmation kept a grant from being given back.
     RepeatedConfirmations,
+    /// New history records and locks that become free join rings, which are stored in chunks. A team's history is divided among
+    /// its classes of locks, and the review of a policy skips these free locks.
+    Rings,
 }
 
 impl Feature {
@@ -145,9 +146,11 @@ impl Feature {
             | Self::Teams
             | Self::RestingSessions
             | Self::NestedClosures
-            | Self::Sweeps
-            | Self::EarlyRecords => 4,
-            Self::CountedConsents | Self::RenewedTerms | Self::RepeatedConfirmations => 5,
+            | Self::Sweeps => 4,
+            Self::CountedConsents
+            | Self::RenewedTerms
+            | Self::RepeatedConfirmations
+            | Self::Rings => 5,
         }
     }
 }

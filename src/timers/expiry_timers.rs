@@ -173,7 +173,7 @@ impl ExpiryTimers {
             self.start_session_timer(now, table, id, session.last_renewal, ttl_ms);
         }
         for (name, lock) in table.locks_after(None) {
-            if let Some(delay) = lock.delay {
+            if let Some(delay) = *lock.delay {
                 self.start_delay_timer(now, name, delay.number, delay.duration_ms);
             }
         }
@@ -194,7 +194,7 @@ impl ExpiryTimers {
         lock: &LockName,
         applied: &RevisionAges,
     ) {
-        if let Some(delay) = table.lock(lock).and_then(|lock| lock.delay)
+        if let Some(delay) = table.lock(lock).and_then(|lock| *lock.delay)
             && let Some(since) = delay.since
         {
             let age_ms = millis_u32(applied.min_age(now, since));
@@ -323,7 +323,7 @@ impl ExpiryTimers {
         let Some(timer) = self.delays.get(lock) else {
             return;
         };
-        let current = table.lock(lock).and_then(|lock| lock.delay);
+        let current = table.lock(lock).and_then(|lock| *lock.delay);
         if current.is_none_or(|current| current.number != timer.delay) {
             self.delays.remove(lock);
         }

@@ -220,6 +220,7 @@ mod tests {
             waiter_count: 0,
             lock_delay_ms: None,
             history: Vec::new(),
+            unsearched_before: None,
         }
     }
 

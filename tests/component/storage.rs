@@ -27,8 +27,8 @@ use sidelock::platform::storage_engine::{
     WriteBatch,
 };
 use sidelock::table::command::{Command, Operation, SequencedOperation};
-use sidelock::table::id::Revision;
 use sidelock::table::state::lock_table::StoredKey;
+use sidelock::table::version::NEWEST;
 use support::{Workload, append, apply, bytes, entry, log_id, open, opened, read_all, run, vote};
 use tempfile::TempDir;
 
@@ -86,44 +86,65 @@ async fn a_restart_loads_the_state_and_replays_only_the_rest_of_the_log() {
     );
 }
 
-#[tokio::test]
-async fn a_restart_ignores_the_history_that_was_written_ahead_of_the_state() {
-    let dir = temporary();
+/// The first entry finalizes an upgrade, and starts a write of several parts. `idle` empty entries follow.
+fn upgrade_entries(idle: u64) -> Vec<LogEntry> {
     let mut workload = Workload::default();
-    let upgrade = Command::SetTableVersion(4);
-    workload.table.apply(0, &upgrade);
-    workload.next_index = 1;
-    let stored = {
-        let mut node = open(dir.path()).expect("opens");
-        let first = vec![entry(1, 0, vec![upgrade])];
-        append(&mut node.log, first.clone()).await.expect("durable");
-        apply(&mut node.machine, first).await.expect("applies");
-        run(&mut node, &mut workload, 20).await;
-        snapshot_of(&mut node.machine).await;
-        let stored = workload.table.clone();
-        run(&mut node, &mut workload, 200).await;
-        stored
-    };
-    let newest = StoredKey::History(Revision(u64::MAX));
-    let ahead = StoredKey::History(Revision(stored.counters().revision.0 + 1));
-    let mut records = 0;
-    let engine = support::open_when_closed(|| RocksDbEngine::open(&dir.path().join("db")));
-    let engine = engine.expect("opens");
-    let (from, to) = (keys::object(&ahead), keys::object(&newest));
-    let counted = engine.scan(Keyspace::State, &from, &to, &mut |_, _| {
-        records += 1;
-        ControlFlow::Continue(())
-    });
-    assert!(counted.is_ok() && records > 0, "no early records");
-    drop(engine);
+    let mut commands = vec![Command::SetTableVersion(4)];
+    commands.extend((0..1_500).flat_map(|_| workload.next()));
+    commands.push(Command::SetTableVersion(NEWEST));
+    commands.extend((0..200).flat_map(|_| workload.next()));
+    let rest = (1..=idle).map(|index| entry(1, index, Vec::new()));
+    [entry(1, 0, commands)].into_iter().chain(rest).collect()
+}
 
-    let mut node = open(dir.path()).expect("opens again");
-    assert_eq!(node.view.read(|table, _| table.clone()), stored);
-    let entries = read_all(&mut node.log).await;
-    apply(&mut node.machine, entries[20..].to_vec())
-        .await
-        .expect("applies");
-    assert_eq!(node.view.read(|table, _| table.clone()), workload.table);
+#[tokio::test]
+async fn a_write_that_is_encoded_in_parts_is_stored_whole_or_not_at_all() {
+    for (idle, is_stored) in [(1, false), (30, true)] {
+        let dir = temporary();
+        let mut node = open(dir.path()).expect("opens");
+        let entries = upgrade_entries(idle);
+        append(&mut node.log, entries.clone())
+            .await
+            .expect("durable");
+        apply(&mut node.machine, entries).await.expect("applies");
+        let table = node.view.read(|table, _| table.clone());
+        let keys = || table.objects().map(|(key, _)| key);
+        assert!(keys().any(|key| matches!(key, StoredKey::History(_))));
+        assert!(keys().any(|key| matches!(key, StoredKey::HistoryChunk(_))));
+        assert!(keys().any(|key| matches!(key, StoredKey::FreeLocks(_))));
+        drop(node);
+
+        let mut node = open(dir.path()).expect("opens again");
+        let stored = node.view.read(|table, _| bytes(table));
+        assert!(stored == if is_stored { bytes(&table) } else { Vec::new() });
+        support::replay(&mut node).await;
+        assert!(node.view.read(|replayed, _| *replayed == table));
+    }
+}
+
+#[tokio::test]
+async fn an_unfinished_write_spoils_no_snapshot() {
+    let (from, to) = (temporary(), temporary());
+    let [mut leader, mut follower] = [&from, &to].map(|dir| open(dir.path()).expect("opens"));
+    for node in [&mut leader, &mut follower] {
+        apply(&mut node.machine, upgrade_entries(0))
+            .await
+            .expect("applies");
+    }
+    let up_to = leader.view.read(|table, _| table.counters().revision);
+    let trim = vec![entry(1, 1, vec![Command::TrimHistory { up_to }])];
+    apply(&mut leader.machine, trim).await.expect("applies");
+    let snapshot = snapshot_of(&mut leader.machine).await;
+    let file = transfer(&snapshot, &follower.storage);
+    let installed = follower.machine.install_snapshot(&snapshot.meta, file);
+    installed.await.expect("installs");
+    let idle = upgrade_entries(30).split_off(2);
+    apply(&mut follower.machine, idle).await.expect("applies");
+    drop(follower);
+
+    let follower = open(to.path()).expect("opens again");
+    let table = leader.view.read(|table, _| table.clone());
+    assert!(follower.view.read(|stored, _| *stored == table));
 }
 
 #[tokio::test]

@@ -170,7 +170,11 @@ fn print_all_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
 }
 
 fn print_lock(args: &Args, table: &ReplayedTable, name: LockName) -> CommandResult {
-    let explanation = ExplainLock { name }.run(table, &NameFilter::all());
+    let (query, all) = (ExplainLock::new(name), NameFilter::all());
+    let mut explanation = query.run(table, &all);
+    while let Some(part) = query.next_part(&explanation) {
+        explanation = part.merge(explanation, part.run(table, &all));
+    }
     let mut lock = to_json(&LockExplanationBody::new(table.freshness(), &explanation));
     if let Some(members) = lock.as_object_mut() {
         // Its events are printed already.

@@ -29,7 +29,9 @@
 //! | state | 0, 16 | sidelock.v1.Fleet | permanent, overwritten |
 //! | state | 0, 17, hash slot | Slot | as in the lock table |
 //! | state | 0, 18, hash slot, hash slot | JointClaim | as in the lock table |
-//! | state | 0, 19, team | HistoryGap | as in the lock table |
+//! | state | 0, 19, team or class | HistoryGap | as in the lock table |
+//! | state | 0, 20, revision, class, 0, team | HistoryChunk | as in the lock table |
+//! | state | 0, 21, number | FreeLocks | as in the lock table |
 //! | state | 0, 255 | empty | while a large snapshot is installed |
 //!
 //! Numbers are big-endian, so that keys sort by what they name: the first number is a u32, the second (the kind) a u8,
@@ -39,6 +41,7 @@
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::{ClaimId, ClaimRef, LockName, Revision, Seq, SessionId};
 use sidelock_table::lock_class::LockClass;
+use sidelock_table::state::history_rings::ChunkKey;
 use sidelock_table::state::lock_table::{StoredKey, StoredObject};
 use sidelock_table::team::{Team, TeamClaimId};
 use sidelock_wire::RAFT_GROUP;
@@ -150,6 +153,12 @@ pub fn object(key: &StoredKey) -> Vec<u8> {
             numeric_key(18, &[first.number().into(), second.number().into()])
         }
         StoredKey::HistoryGap(team) => text_key(19, &team.0),
+        StoredKey::HistoryChunk(ChunkKey { start, class, team }) => {
+            let mut key = numeric_key(20, &[start.0]);
+            key.extend_from_slice(format!("{class}\0{}", team.0).as_bytes());
+            key
+        }
+        StoredKey::FreeLocks(number) => numeric_key(21, &[*number]),
     }
 }
 
@@ -205,6 +214,16 @@ pub fn parse_object(key: &[u8]) -> Option<StoredKey> {
             (StoredKey::JointClaim(pair), 16)
         }
         19 => (StoredKey::HistoryGap(Team(text()?.into())), rest.len()),
+        20 => {
+            let (class, team) = std::str::from_utf8(rest.get(8..)?).ok()?.split_once('\0')?;
+            let key = ChunkKey {
+                start: Revision(number()?),
+                class: class.into(),
+                team: Team(team.into()),
+            };
+            (StoredKey::HistoryChunk(key), rest.len())
+        }
+        21 => (StoredKey::FreeLocks(number()?), 8),
         _ => return None,
     };
     (rest.len() == length).then_some(key)

@@ -18,6 +18,7 @@ pub(crate) mod snapshot;
 pub mod snapshot_file;
 mod snapshot_install;
 pub mod state_machine;
+mod state_write;
 pub(crate) mod stored_messages;
 pub(crate) mod stored_table;
 pub mod vote_sync;

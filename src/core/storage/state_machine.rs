@@ -16,6 +16,7 @@ use super::open_disk::OpenDisk;
 use super::snapshot::{CurrentSnapshot, SnapshotBuilder};
 use super::snapshot_file::{Snapshot, SnapshotFile};
 use super::snapshot_install;
+use super::state_write::StateWrite;
 use super::stored_messages::{put_message, read_message};
 use super::stored_table::{load_table, put_object};
 use crate::raft_codec;
@@ -23,8 +24,6 @@ use crate::raft_types::{
     BatchReply, LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig,
 };
 use sidelock_platform::storage_engine::{Keyspace, WriteBatch};
-use sidelock_table::id::Revision;
-use sidelock_table::state::lock_table::{StoredKey, StoredObject};
 use sidelock_table::{Command, Effect, Table};
 use sidelock_telemetry::names;
 use sidelock_telemetry::traces::SpanHandle;
@@ -82,8 +81,10 @@ pub struct StateMachine {
     last_applied: Option<LogId>,
     membership: StoredMembership,
     current_snapshot: CurrentSnapshot,
-    /// History up to this revision is deleted from the disk.
-    history_dropped: Revision,
+    /// May stay unfinished while the node is idle. The log has its changes.
+    unfinished_write: Option<StateWrite>,
+    /// The [`Table::unstored_percent`] at which the next write starts.
+    due_percent: u64,
     budget: WriteBudget,
 }
 
@@ -111,7 +112,8 @@ impl StateMachine {
             last_applied,
             membership,
             current_snapshot,
-            history_dropped: Revision::default(),
+            unfinished_write: None,
+            due_percent: draw_due_percent(),
             budget: WriteBudget::new(),
         };
         Ok((machine, table))
@@ -145,37 +147,34 @@ impl StateMachine {
         if let Some(listener) = &shared.listener {
             listener.on_applied(&shared.table, unix_ms, &effects);
         }
-        (BatchReply(replies), shared.table.is_worth_storing())
+        let is_worth_storing = shared.table.unstored_percent() >= self.due_percent;
+        (BatchReply(replies), is_worth_storing)
     }
 
-    /// Writes all objects that changed since the last call, and the index of the last applied entry, as one batch.
-    async fn write_changes(&mut self) -> io::Result<()> {
+    /// Starts a batch with all objects that changed since the last call, and the index of the last applied entry.
+    async fn start_write(&mut self) -> io::Result<()> {
+        self.finish_write().await?;
         let mut batch = WriteBatch::default();
-        let (changed, dropped) = {
-            let table = &mut self.table.lock().table;
-            let changes = table.take_changes();
-            (copy_objects(table, changes.keys), changes.history_dropped)
-        };
-        self.delete_history(&mut batch, dropped);
-        put_objects(&mut batch, &changed);
         self.put_applied(&mut batch);
+        self.unfinished_write = Some(StateWrite::start(&mut self.table.lock().table, batch));
+        self.due_percent = draw_due_percent();
+        Ok(())
+    }
+
+    async fn continue_write(&mut self) -> io::Result<()> {
+        match self.unfinished_write.as_mut().map(StateWrite::encode_part) {
+            Some(true) => self.finish_write().await,
+            Some(false) | None => Ok(()),
+        }
+    }
+
+    async fn finish_write(&mut self) -> io::Result<()> {
         // No fsync: the batch comes after its entries in the same write-ahead log. So a crash leaves the state after some
         // entry, and Raft replays the later ones.
-        self.write(batch).await
-    }
-
-    async fn write_early_records(&self) -> io::Result<()> {
-        let records = {
-            let table = &mut self.table.lock().table;
-            let keys = table.take_early_records();
-            copy_objects(table, keys)
-        };
-        if records.is_empty() {
-            return Ok(());
+        match self.unfinished_write.take() {
+            Some(write) => self.write(write.finish()).await,
+            None => Ok(()),
         }
-        let mut batch = WriteBatch::default();
-        put_objects(&mut batch, &records);
-        self.write(batch).await
     }
 
     /// Hands a batch to the disk thread. Waits while too much state is unwritten.
@@ -188,19 +187,8 @@ impl StateMachine {
 
     async fn start_snapshot(&mut self, retries: bool) -> SnapshotBuilder {
         // The snapshot is read from the disk, so all changes must be there.
-        let stored = self.write_changes().await;
+        let stored = self.start_write().await.and(self.finish_write().await);
         SnapshotBuilder::start(&self.disk, &self.current_snapshot, stored, retries)
-    }
-
-    /// Deletes the dropped history as one range.
-    fn delete_history(&mut self, batch: &mut WriteBatch, dropped: Revision) {
-        if dropped <= self.history_dropped {
-            return;
-        }
-        let from = keys::object(&StoredKey::History(self.history_dropped));
-        let to = keys::object(&StoredKey::History(Revision(dropped.0 + 1)));
-        batch.delete_range(Keyspace::State, from, to);
-        self.history_dropped = dropped;
     }
 
     fn put_applied(&self, batch: &mut WriteBatch) {
@@ -245,7 +233,6 @@ impl StateMachine {
     fn replace_table(&mut self, meta: &SnapshotMeta, table: Table) {
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.history_dropped = Revision::default();
         let mut shared = self.table.lock();
         shared.table = table;
         shared.index = self.last_applied.map_or(0, |id| id.index);
@@ -275,10 +262,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responder.send(reply);
             }
             if is_worth_storing {
-                self.write_changes().await?;
-            } else {
-                self.write_early_records().await?;
+                self.start_write().await?;
             }
+            self.continue_write().await?;
         }
         Ok(())
     }
@@ -297,6 +283,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotFile,
     ) -> Result<(), io::Error> {
+        // Later, that write would put old objects into the new state.
+        self.finish_write().await?;
         let table = self.store_snapshot(meta, &snapshot).await?;
         self.replace_table(meta, table);
         self.current_snapshot
@@ -310,24 +298,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// `None` stands for an object that no longer exists. The copies are encoded without the table's lock.
-type CopiedObjects = Vec<(StoredKey, Option<StoredObject>)>;
-
-fn copy_objects(table: &Table, keys: Vec<StoredKey>) -> CopiedObjects {
-    let copy = |key| {
-        let object = table.object(&key);
-        (key, object)
-    };
-    keys.into_iter().map(copy).collect()
-}
-
-fn put_objects(batch: &mut WriteBatch, objects: &CopiedObjects) {
-    for (key, object) in objects {
-        match object {
-            Some(object) => put_object(batch, key, object),
-            None => batch.delete(Keyspace::State, keys::object(key)),
-        }
-    }
+/// Random, so that the nodes of a quorum do not all write after the same entry.
+fn draw_due_percent() -> u64 {
+    rand::random_range(100..120)
 }
 
 /// The first state of a new cluster that was restored from a backup.

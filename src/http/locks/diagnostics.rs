@@ -78,7 +78,7 @@ pub(super) struct Operations;
 async fn explain_lock(Backend(backend): Backend, request: Request) -> Result<Response, Problem> {
     let name = lock_name(request.uri())?;
     let (view, freshness) = backend
-        .read(ExplainLock { name }, consistency_of(request)?)
+        .read(ExplainLock::new(name), consistency_of(request)?)
         .await?;
     let body = LockExplanationBody::new(freshness.clone(), &view);
     Ok(read_response(freshness, &body))

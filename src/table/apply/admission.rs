@@ -35,7 +35,7 @@ impl Table {
                         "permits must be 1 to the limit",
                     )));
                 }
-                let lock = self.locks.get(&request.name).map(Box::as_ref);
+                let lock = self.locks.get(&request.name);
                 let in_force = self.limit_of(&request.name, lock).unwrap_or(limit);
                 // Unused delegated permits fix no limit; see `pending_tries.rs`.
                 let is_undecided = self
@@ -60,7 +60,7 @@ impl Table {
     /// Like [`Self::blocked_refusal`], for a claim that already waits.
     pub(crate) fn blocked_refusal_for(&self, name: &LockName, waiter: Option<ClaimRef>) -> Refusal {
         let lock = self.locks.get(name).expect("a lock that blocks exists");
-        if let Some(delay) = lock.delay {
+        if let Some(delay) = *lock.delay {
             return Refusal::LockDelay {
                 lock: name.clone(),
                 delay_ms: delay.duration_ms,

@@ -2,7 +2,6 @@
 //!
 //! A claim waits in the queues of all its locks or holds all of them, never some of them.
 
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use crate::claim::{ClaimSummary, EndCause, LockRequest, WaitEdge};
@@ -18,7 +17,8 @@ use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::{DelegationState, WaitReason};
 use crate::state::lock_table::{CLAIM_IS_LIVE, owner_claim};
 use crate::state::lock_table::{
-    ClaimRecord, ClaimStage, HistoryEvent, Lock, LockDelay, OwnerClaim, OwnerKey, StoredKey, Table,
+    ClaimExtras, ClaimRecord, ClaimStage, HistoryEvent, Lock, LockDelay, OwnerClaim, OwnerKey,
+    StoredKey, Table,
 };
 use crate::state::record_details::saturate;
 use crate::version::Feature;
@@ -100,6 +100,9 @@ impl Table {
         block: u32,
         position: QueuePosition,
     ) -> OperationReply {
+        if let Some(first) = acquire.locks.first() {
+            self.locks.select(&first.name);
+        }
         if let Err(refusal) = self.validate_acquire(acquire) {
             return OperationReply::Refused(refusal);
         }
@@ -238,7 +241,7 @@ impl Table {
     pub(crate) fn store_value(&mut self, claim_ref: ClaimRef, value: &Arc<str>) {
         let claim = self.claims.get_mut(&claim_ref).expect(CLAIM_IS_LIVE);
         self.usage.remove_claim(claim_ref, claim);
-        claim.value = Some(value.clone());
+        claim.extras.make_mut().value = Some(value.clone());
         let bytes = self.usage.add_claim(claim_ref, claim);
         self.count_unstored(bytes);
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
@@ -446,25 +449,28 @@ impl Table {
             context.tries_to_check.insert(name.clone());
         }
         if context.changed_locks.insert(name.clone()) {
-            self.dirty_keys.insert(StoredKey::Lock(name.clone()));
             if !self.free_locks.is_empty() {
                 self.free_locks
                     .remove(&lock.team, &(before, name.clone()), 1);
             }
+            self.locks.mark_dirty(name);
         }
     }
 
     /// Adds an accepted claim in the stage `Waiting`.
     fn insert_claim(&mut self, claim_ref: ClaimRef, acquire: &Acquire, position: QueuePosition) {
+        let extras = ClaimExtras {
+            metadata: acquire.metadata.clone(),
+            value: acquire.value.clone(),
+            quotas: self.quotas_of(claim_ref, &acquire.locks),
+            reserved_arrivals: 0..0,
+        };
         let claim = ClaimRecord {
             info: acquire.info.clone(),
             locks: acquire.locks.as_slice().into(),
-            metadata: acquire.metadata.clone(),
-            value: acquire.value.clone(),
             identity: self.charged_identity(claim_ref.session),
             team: self.team_of(claim_ref.session),
-            reserved_arrivals: 0..0,
-            quotas: self.quotas_of(claim_ref, &acquire.locks),
+            extras: extras.into(),
             stage: ClaimStage::Waiting {
                 position,
                 overtakes: 0,
@@ -479,7 +485,7 @@ impl Table {
     /// The reverse of [`Self::remove_claim`].
     pub(crate) fn add_claim(&mut self, claim_ref: ClaimRef, claim: Box<ClaimRecord>) {
         let entry = owner_claim(claim_ref, &claim);
-        self.claim_counts.add(&claim.quotas);
+        self.claim_counts.add(&claim.extras.quotas);
         let bytes = self.usage.add_claim(claim_ref, &claim);
         self.count_unstored(bytes);
         let is_new = self.claims.insert(claim_ref, claim).is_none();
@@ -494,7 +500,7 @@ impl Table {
         self.dirty_keys.record_removal(StoredKey::Claim(claim_ref));
         self.remove_owner_claim(&owner_claim(claim_ref, &claim));
         self.usage.remove_claim(claim_ref, &claim);
-        self.claim_counts.remove(&claim.quotas);
+        self.claim_counts.remove(&claim.extras.quotas);
         if matches!(claim.stage, ClaimStage::Waiting { .. }) {
             self.waiting_claims.remove(&claim_ref);
         }
@@ -594,14 +600,14 @@ impl Table {
             return;
         }
         let died_at = session_end.map_or(at, |it| it.revision);
-        let current = self.lock(name).and_then(|lock| lock.delay);
+        let current = self.lock(name).and_then(|lock| *lock.delay);
         let since = current.map_or(died_at, |it| it.since.unwrap_or(at).max(died_at));
         let since = self.has(Feature::DatedDelays).then_some(since);
         self.counters.last_delay.0 += 1;
         let delay = self.counters.last_delay;
         let lock = self.lock_or_insert(name);
-        let delay_ms = extended_delay(lock.delay, delay_ms);
-        lock.delay = Some(LockDelay {
+        let delay_ms = extended_delay(*lock.delay, delay_ms);
+        *lock.delay.make_mut() = Some(LockDelay {
             number: delay,
             duration_ms: delay_ms,
             since,
@@ -614,13 +620,10 @@ impl Table {
     }
 
     pub(crate) fn lock_or_insert(&mut self, name: &LockName) -> &mut Lock {
-        match self.locks.entry(name.clone()) {
-            Entry::Occupied(lock) => lock.into_mut(),
-            Entry::Vacant(place) => {
-                self.placement.index_lock(name);
-                place.insert(Box::default())
-            }
+        if !self.locks.select(name) {
+            self.placement.index_lock(name);
         }
+        self.locks.get_or_insert(name)
     }
 }
 

@@ -6,6 +6,7 @@
 use super::claim_lifecycle::EndDetails;
 use crate::claim::EndCause;
 use crate::collections::lock_queue::QueuePosition;
+use crate::collections::rare::Rare;
 use crate::collections::work_budget::{COMMAND_STEPS_MAX, WorkBudget};
 use crate::command::Command;
 use crate::deadlock::detection::{Deadlock, DetectionResult};
@@ -173,13 +174,11 @@ impl Table {
         name: &LockName,
         number: DelayNumber,
     ) -> bool {
-        let Some(lock) = self.locks.get_mut(name) else {
-            return false;
-        };
-        if lock.delay.is_none_or(|delay| delay.number != number) {
+        let delay = self.lock(name).and_then(|lock| *lock.delay);
+        if delay.is_none_or(|delay| delay.number != number) {
             return false;
         }
-        lock.delay = None;
+        self.lock_or_insert(name).delay = Rare::default();
         self.unstored_expiries += 1;
         let revision = self.next_revision();
         self.mark_changed(context, name, revision);
@@ -234,7 +233,7 @@ impl Table {
             .resume_before
             .filter(|_| context.budget.has_remaining())?;
         let next = self.deferred_queues.pop_deferred_before(before)?;
-        self.dirty_keys.insert(StoredKey::Lock(next.0.clone()));
+        self.locks.mark_dirty(&next.0);
         Some(next)
     }
 
@@ -273,6 +272,9 @@ impl Table {
                 if lock.newest_tokens.any.is_some() && !self.is_evicted(&name) {
                     self.free_locks
                         .insert(&lock.team, (revision, name.clone()), 1);
+                    if self.has(Feature::Rings) {
+                        self.locks.retire(&name);
+                    }
                     self.report_free_lock(context, &name);
                 } else {
                     self.forget_lock(context, &name);

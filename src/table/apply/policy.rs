@@ -159,7 +159,7 @@ impl Table {
                 Some(name) => Bound::Excluded(name.as_str()),
                 None => Bound::Included(prefix.as_ref()),
             };
-            let locks = self.locks.range::<str, _>((from, Bound::Unbounded));
+            let locks = self.locks.listed_from(from);
             let locks = locks.take_while(|(name, _)| name.as_str().starts_with(prefix.as_ref()));
             let page: Vec<LockName> = locks.map(|(name, _)| name.clone()).take(left).collect();
             let mut last = after;

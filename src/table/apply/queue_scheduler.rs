@@ -160,7 +160,7 @@ impl Table {
                 resume_at: from,
             },
         );
-        self.dirty_keys.insert(StoredKey::Lock(name.clone()));
+        self.locks.mark_dirty(name);
     }
 
     /// Counts a grant as an overtake for the earlier waiters of lower priority that requested one of its locks, and

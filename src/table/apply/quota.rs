@@ -102,7 +102,9 @@ impl Table {
     }
 
     fn value_growth(&self, claim: ClaimRef, value: &str) -> u64 {
-        let old = self.claim(claim).and_then(|claim| claim.value.as_deref());
+        let old = self
+            .claim(claim)
+            .and_then(|claim| claim.extras.value.as_deref());
         allocated_bytes(value.len().saturating_sub(old.map_or(0, str::len)))
     }
 

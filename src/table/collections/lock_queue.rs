@@ -3,6 +3,7 @@
 
 use crate::claim::Mode;
 use crate::collections::occupancy::Occupancy;
+use crate::collections::rare::{HasEmpty, Rare};
 use crate::id::ClaimRef;
 
 /// How many waiters one chunk holds. A query reads the totals of all chunks and the waiters of one chunk. With 10,000
@@ -63,7 +64,11 @@ pub enum Link {
 #[derive(Debug, Clone, Default)]
 pub struct LockQueue {
     /// No chunk is empty.
-    chunks: Vec<QueueChunk>,
+    chunks: Rare<Vec<QueueChunk>>,
+}
+
+impl HasEmpty for Vec<QueueChunk> {
+    const EMPTY: &'static Self = &Vec::new();
 }
 
 #[derive(Debug, Clone)]
@@ -250,7 +255,8 @@ impl LockQueue {
     /// Has no effect unless a claim waits at this position.
     pub(crate) fn set_link(&mut self, position: QueuePosition, link: Link) {
         let (chunk_index, index) = self.locate(position);
-        if let Some(chunk) = self.chunks.get_mut(chunk_index)
+        if let Some(chunks) = self.chunks.allocated_mut()
+            && let Some(chunk) = chunks.get_mut(chunk_index)
             && chunk.waiters[index].position == position
             && std::mem::replace(&mut chunk.waiters[index].link, link) != link
         {
@@ -296,7 +302,7 @@ impl LockQueue {
         limit: Option<u32>,
     ) -> QueuePosition {
         let mut occupancy = holders;
-        for chunk in &self.chunks {
+        for chunk in self.chunks.iter() {
             let all = occupancy.plus(chunk.totals.occupancy);
             let all_fit = chunk.last().is_some_and(|last| {
                 let mut before = all;
@@ -322,17 +328,17 @@ impl LockQueue {
         let (chunk_index, index) = self.locate(waiter.position);
         if chunk_index == self.chunks.len() {
             // Nearly every claim arrives at the end of the queue, so full chunks stay full.
-            match self.chunks.last_mut() {
+            match self.chunks.make_mut().last_mut() {
                 Some(chunk) if chunk.waiters.len() < CHUNK_LEN_MAX => {
                     chunk.waiters.push(waiter);
                     chunk.totals.add(&waiter);
                     chunk.link_max = chunk.link_max.max(waiter.link);
                 }
-                _ => self.chunks.push(QueueChunk::new(vec![waiter])),
+                _ => self.chunks.make_mut().push(QueueChunk::new(vec![waiter])),
             }
             return true;
         }
-        let chunk = &mut self.chunks[chunk_index];
+        let chunk = &mut self.chunks.make_mut()[chunk_index];
         if chunk.waiters[index].position == waiter.position {
             return false;
         }
@@ -343,14 +349,16 @@ impl LockQueue {
             let rest = chunk.waiters.split_off(CHUNK_LEN_MAX / 2);
             chunk.totals = QueueTotals::of(&chunk.waiters);
             chunk.update_link_max();
-            self.chunks.insert(chunk_index + 1, QueueChunk::new(rest));
+            self.chunks
+                .make_mut()
+                .insert(chunk_index + 1, QueueChunk::new(rest));
         }
         true
     }
 
     pub(crate) fn remove(&mut self, position: QueuePosition) -> Option<QueuedClaim> {
         let (chunk_index, index) = self.locate(position);
-        let chunk = self.chunks.get_mut(chunk_index)?;
+        let chunk = self.chunks.allocated_mut()?.get_mut(chunk_index)?;
         if chunk.waiters[index].position != position {
             return None;
         }
@@ -364,10 +372,10 @@ impl LockQueue {
             chunk.update_link_max();
         }
         if chunk.waiters.is_empty() {
-            self.chunks.remove(chunk_index);
+            self.chunks.make_mut().remove(chunk_index);
         }
         if self.chunks.is_empty() {
-            self.chunks = Vec::new(); // frees the memory, because most locks have no waiters
+            self.chunks = Rare::default(); // frees the memory, because most locks have no waiters
         }
         Some(waiter)
     }

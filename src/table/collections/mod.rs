@@ -1,7 +1,9 @@
 pub(crate) mod dirty_keys;
 pub mod holders;
+pub(crate) mod lock_map;
 pub mod lock_queue;
 pub mod occupancy;
+pub mod rare;
 pub mod shares;
 pub mod small_set;
 pub mod work_budget;

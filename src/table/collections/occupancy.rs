@@ -1,6 +1,7 @@
 //! How much of a lock some claims take, and which semaphore limits they state.
 
 use crate::claim::Mode;
+use crate::collections::rare::{HasEmpty, Rare};
 
 /// How much of one lock some claims take: its holders, or its holders and the waiters ahead of a position.
 ///
@@ -16,7 +17,11 @@ pub(crate) struct Occupancy {
 /// The limits that live semaphore claims of one lock state, each with the number of these claims. There can be more
 /// than one only after a policy changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct SemaphoreLimits(Vec<(u32, u32)>);
+pub(crate) struct SemaphoreLimits(Rare<Vec<(u32, u32)>>);
+
+impl HasEmpty for Vec<(u32, u32)> {
+    const EMPTY: &'static Self = &Vec::new();
+}
 
 impl Occupancy {
     pub(crate) fn of(mode: Mode) -> Self {
@@ -119,8 +124,8 @@ impl SemaphoreLimits {
             return;
         };
         match self.0.binary_search_by_key(&limit, |(limit, _)| *limit) {
-            Ok(at) => self.0[at].1 += 1,
-            Err(at) => self.0.insert(at, (limit, 1)),
+            Ok(at) => self.0.make_mut()[at].1 += 1,
+            Err(at) => self.0.make_mut().insert(at, (limit, 1)),
         }
     }
 
@@ -129,13 +134,13 @@ impl SemaphoreLimits {
             return;
         };
         if let Ok(at) = self.0.binary_search_by_key(&limit, |(limit, _)| *limit) {
-            self.0[at].1 -= 1;
+            self.0.make_mut()[at].1 -= 1;
             if self.0[at].1 == 0 {
-                self.0.remove(at);
+                self.0.make_mut().remove(at);
             }
         }
         if self.0.is_empty() {
-            self.0 = Vec::new(); // frees the memory, because most locks are not semaphores
+            self.0 = Rare::default(); // frees the memory, because most locks are not semaphores
         }
     }
 }

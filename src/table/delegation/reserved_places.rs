@@ -34,7 +34,7 @@ impl Table {
         {
             let first = self.counters.last_arrival + 1;
             self.counters.last_arrival += u64::from(WAITERS_MAX);
-            claim.reserved_arrivals = first..self.counters.last_arrival + 1;
+            claim.extras.make_mut().reserved_arrivals = first..self.counters.last_arrival + 1;
             // A policy that forbids the delegation wants the table to see each claim.
             let is_forbidden = self.allowed_block_size(&acquire.locks, block_size) == 0;
             if is_forbidden && matches!(reply, OperationReply::Queued { .. }) {
@@ -72,7 +72,7 @@ impl Table {
         if !can_wait_at_sidecar(locks) || claim.locks.first()?.name != locks.first()?.name {
             return None;
         }
-        let arrival = claim.reserved_arrivals.next()?;
+        let arrival = claim.extras.allocated_mut()?.reserved_arrivals.next()?;
         self.dirty_keys.insert(StoredKey::Claim(request));
         Some(arrival)
     }
@@ -124,7 +124,7 @@ impl Table {
     fn has_reserved_places(&self, request: ClaimRef) -> bool {
         self.claims
             .get(&request)
-            .is_some_and(|claim| claim.reserved_arrivals.end > 0)
+            .is_some_and(|claim| claim.extras.reserved_arrivals.end > 0)
     }
 
     fn send_request_recall(&self, context: &mut ApplyContext, request: ClaimRef) {

@@ -16,7 +16,7 @@ use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::DelegationState;
 use crate::state::lock_table::CLAIM_IS_LIVE;
 use crate::state::lock_table::{
-    ClaimRecord, ClaimStage, HistoryEvent, NewestTokens, StoredKey, Table,
+    ClaimExtras, ClaimRecord, ClaimStage, HistoryEvent, NewestTokens, StoredKey, Table,
 };
 use crate::state::record_details::saturate;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -313,16 +313,19 @@ impl Table {
             name: request.name.clone(),
             mode: retained.mode,
         };
-        let claim = ClaimRecord {
-            info: retained.info.clone(),
-            locks: Arc::new([request.clone()]),
+        let extras = ClaimExtras {
             metadata: retained.metadata.clone(),
             value: None,
-            identity: self.charged_identity(claim_ref.session),
-            team: self.team_of(claim_ref.session),
             // Locks whose policy limits claims are never delegated.
             quotas: Vec::new(),
             reserved_arrivals: 0..0,
+        };
+        let claim = ClaimRecord {
+            info: retained.info.clone(),
+            locks: Arc::new([request.clone()]),
+            identity: self.charged_identity(claim_ref.session),
+            team: self.team_of(claim_ref.session),
+            extras: extras.into(),
             stage: ClaimStage::Holding {
                 tokens: Arc::new([retained.token]),
                 granted_at: self.counters.revision,

@@ -88,7 +88,7 @@ impl Table {
         let is_key = lease.is_some_and(|lease| lease.is_key) && !is_lost;
         let holder = KeyHolder {
             id: lease.filter(|_| is_key).map(|lease| lease.id.id.clone()),
-            value: claim.value.clone().filter(|_| !is_lost),
+            value: claim.extras.value.clone().filter(|_| !is_lost),
             left_ms: lease.map_or(0, |lease| lease.ttl_ms),
             renewed_at: lease.map_or(*granted_at, |lease| lease.renewed_at),
             token: *tokens.get(place)?,

@@ -88,6 +88,10 @@ impl Table {
         if is_new {
             // The review adds all existing locks to the index by slot.
             self.start_review(&ALL_LOCKS.into());
+            // The review skips these locks. Their number is bounded.
+            for (name, _) in self.locks.retired() {
+                self.placement.index_lock(name);
+            }
             self.continue_policy_reviews(context);
         }
         Ok(())

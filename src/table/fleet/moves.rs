@@ -13,7 +13,7 @@ use crate::effect::Effect;
 use crate::id::{ClaimRef, LockName, Revision, Token};
 use crate::reply::Refusal;
 use crate::state::apply_context::ApplyContext;
-use crate::state::lock_table::{NewestTokens, StoredKey, Table};
+use crate::state::lock_table::{NewestTokens, Table};
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -270,7 +270,7 @@ impl Table {
                 // The other clusters have granted newer ones.
                 let outdated = std::mem::take(&mut lock.newest_tokens);
                 self.forget_tokens(outdated);
-                self.dirty_keys.insert(StoredKey::Lock(name.clone()));
+                self.locks.mark_dirty(&name);
             }
             self.forget_if_idle(context, &name);
         }
@@ -431,7 +431,6 @@ impl Table {
             return;
         };
         self.forget_tokens(lock.newest_tokens);
-        self.dirty_keys.insert(StoredKey::Lock(name.clone()));
         if let Some(drained) = self.placement.unindex_lock(name) {
             context.effects.push(Effect::ClosingSlotChanged(drained));
         }

@@ -150,7 +150,7 @@ fn locks_agree_with_claims(table: &Table) -> Result<(), String> {
             }
         }
     }
-    for (name, lock) in &table.locks {
+    for (name, lock) in table.locks.iter() {
         let expected = holders.remove(name).unwrap_or_default();
         ensure(lock.holders.claims().eq(&expected), || {
             format!(
@@ -233,7 +233,7 @@ fn totals_agree_with_claims(table: &Table) -> Result<(), String> {
             }
         }
     }
-    for (name, lock) in &table.locks {
+    for (name, lock) in table.locks.iter() {
         let (holders, queue, limits) = expected.remove(name).unwrap_or_default();
         let agree = lock.holders == holders && lock.queue == queue && lock.limits == limits;
         ensure(agree, || {
@@ -284,11 +284,15 @@ fn free_locks_are_indexed(table: &Table) -> Result<(), String> {
             table.free_locks
         )
     })?;
+    let used = table.locks.retired().find(|(_, lock)| !idle(lock));
+    ensure(used.is_none(), || {
+        format!("{used:?} is in use, but in the ring of free locks")
+    })?;
     ensure(table.free_locks.len() <= FREE_LOCKS_MAX, || {
         format!("{} free locks are kept", table.free_locks.len())
     })?;
     let useless = |name: &&LockName| {
-        let lock = table.locks.get(*name);
+        let lock = table.locks.get(name);
         lock.is_none_or(|lock| lock.newest_tokens.any.is_none())
     };
     let free = table.free_locks.teams().flat_map(|(_, locks)| locks);
@@ -409,7 +413,7 @@ fn counters_bound_all_numbers(table: &Table) -> Result<(), String> {
         })
     };
     for claim in table.claims.values() {
-        let last_reserved = claim.reserved_arrivals.end.saturating_sub(1);
+        let last_reserved = claim.extras.reserved_arrivals.end.saturating_sub(1);
         bound("reserved arrival", last_reserved, counters.last_arrival)?;
         match &claim.stage {
             ClaimStage::Waiting { position, .. } => {
@@ -425,7 +429,7 @@ fn counters_bound_all_numbers(table: &Table) -> Result<(), String> {
             }
         }
     }
-    for lock in table.locks.values() {
+    for (_, lock) in table.locks.iter() {
         bound("lock revision", lock.revision.0, counters.revision.0)?;
         bound(
             "delay",
@@ -485,7 +489,7 @@ fn promotion_follows_overtakes(table: &Table) -> Result<(), String> {
 
 /// A lock has one exclusive holder, or shared holders, or semaphore holders, never a mixture.
 fn holders_are_compatible(table: &Table) -> Result<(), String> {
-    for (name, lock) in &table.locks {
+    for (name, lock) in table.locks.iter() {
         let mut seen = EarlierClaims::default();
         for holder in lock.holders.claims() {
             seen.add(mode(table, *holder, name)?);
@@ -525,7 +529,7 @@ fn tokens_increase_with_grants(table: &Table) -> Result<(), String> {
             })?;
         }
     }
-    for (name, lock) in &table.locks {
+    for (name, lock) in table.locks.iter() {
         ensure(
             lock.newest_tokens.exclusive <= lock.newest_tokens.any,
             || {
@@ -540,6 +544,6 @@ fn tokens_increase_with_grants(table: &Table) -> Result<(), String> {
 }
 
 fn lock<'a>(table: &'a Table, name: &LockName) -> Result<&'a Lock, String> {
-    let lock = table.locks.get(name).map(Box::as_ref);
+    let lock = table.locks.get(name);
     lock.ok_or_else(|| format!("the lock {name} does not exist"))
 }

@@ -38,7 +38,8 @@ pub(crate) fn closing_slots_are_reviewed(table: &Table) -> Result<(), String> {
     let slots = HashSlot::all();
     let indexed = slots.flat_map(|slot| table.placement().locks_of(slot, None));
     let indexed: BTreeSet<&LockName> = indexed.collect();
-    ensure(indexed == table.locks.keys().collect(), || {
+    let names = table.locks.iter().map(|(name, _)| name);
+    ensure(indexed == names.collect(), || {
         format!("the index by slot has {indexed:?}")
     })?;
     for (name, claim) in &table.claims {

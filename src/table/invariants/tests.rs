@@ -16,6 +16,7 @@ use crate::id::{
 };
 use crate::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use crate::reply::OperationReply;
+use crate::state::history_rings::ChunkKey;
 use crate::state::lock_table::{
     ClaimRecord, ClaimStage, Counters, HistoryEvent, HistoryRecord, LockDelay, NewestTokens,
     OwnerClaim, Session, Table,
@@ -84,7 +85,6 @@ fn claim_info(name: &str) -> ClaimInfo {
 
 fn claim(owner: &str, requests: &[(&str, Mode)], stage: ClaimStage) -> ClaimRecord {
     ClaimRecord {
-        reserved_arrivals: 0..0,
         info: claim_info(owner),
         locks: requests
             .iter()
@@ -93,11 +93,9 @@ fn claim(owner: &str, requests: &[(&str, Mode)], stage: ClaimStage) -> ClaimReco
                 mode: *mode,
             })
             .collect(),
-        metadata: BTreeMap::new(),
-        value: None,
         identity: "pod".into(),
         team: Team::default(),
-        quotas: Vec::new(),
+        extras: Default::default(),
         stage,
     }
 }
@@ -110,7 +108,7 @@ fn close_slot(table: &mut Table, state: SlotState) {
         version: 1,
         clusters: BTreeMap::new(),
     });
-    for lock in table.locks.keys() {
+    for (lock, _) in table.locks.iter() {
         table.placement.index_lock(lock);
     }
     let lock = table.contended_locks.first().expect("a claim waits");
@@ -134,7 +132,7 @@ fn closing(review: SlotReview) -> SlotState {
 /// Adds a claim to all maps, whether that is legal or not.
 fn insert_claim(table: &mut Table, claim_ref: ClaimRef, claim: ClaimRecord) {
     for (index, request) in claim.locks.iter().enumerate() {
-        let lock = table.locks.entry(request.name.clone()).or_default();
+        let lock = table.locks.get_or_insert(&request.name);
         lock.limits.add(request.mode);
         match &claim.stage {
             ClaimStage::Waiting { position, .. } => {
@@ -232,7 +230,7 @@ fn valid_table() -> Table {
             waiting(2),
         ),
     );
-    let free = table.locks.entry(lock_name("f")).or_default();
+    let free = table.locks.get_or_insert(&lock_name("f"));
     free.revision = Revision(7);
     free.newest_tokens = NewestTokens {
         any: token(9),
@@ -333,8 +331,7 @@ const CORRUPTIONS: &[Corruption] = &[
     }),
     ("locks_agree_with_claims", |t| {
         t.locks
-            .entry(lock_name("s"))
-            .or_default()
+            .get_or_insert(&lock_name("s"))
             .queue
             .insert(QueuedClaim {
                 position: position(10, 1),
@@ -359,12 +356,12 @@ const CORRUPTIONS: &[Corruption] = &[
             .insert(&Team::default(), (Revision(8), lock_name("a")), 1);
     }),
     ("free_locks_are_indexed", |t| {
-        t.locks.entry(lock_name("f")).or_default().newest_tokens.any = None;
+        t.locks.get_or_insert(&lock_name("f")).newest_tokens.any = None;
     }),
     ("free_locks_are_indexed", |t| {
         for number in 100..10_200 {
             let name = lock_name(&format!("free-{number}"));
-            let lock = t.locks.entry(name.clone()).or_default();
+            let lock = t.locks.get_or_insert(&name);
             lock.revision = Revision(number);
             lock.newest_tokens.any = token(1);
             t.free_locks
@@ -372,7 +369,7 @@ const CORRUPTIONS: &[Corruption] = &[
         }
     }),
     ("totals_agree_with_claims", |t| {
-        let holders = &mut t.locks.entry(lock_name("p")).or_default().holders;
+        let holders = &mut t.locks.get_or_insert(&lock_name("p")).holders;
         let holder = holders
             .remove(&claim_ref(2, 2))
             .expect("inserted by valid_table()");
@@ -383,8 +380,7 @@ const CORRUPTIONS: &[Corruption] = &[
     }),
     ("totals_agree_with_claims", |t| {
         t.locks
-            .entry(lock_name("p"))
-            .or_default()
+            .get_or_insert(&lock_name("p"))
             .limits
             .remove(PERMIT(1, 4));
     }),
@@ -445,7 +441,7 @@ const CORRUPTIONS: &[Corruption] = &[
     ("history_is_bounded", |t| {
         let record = history_record(HistoryEvent::Queued);
         t.counters.revision = Revision(20_000);
-        let all = (1..10_002).map(|at| (Revision(at), record.clone()));
+        let all = (1..10_002).map(|at| (Revision(at), record.clone().into()));
         t.history.extend(all);
     }),
     ("usage_agrees_with_objects", |t| {
@@ -453,6 +449,13 @@ const CORRUPTIONS: &[Corruption] = &[
     }),
     ("usage_agrees_with_objects", |t| {
         t.history_by_team.insert(&Team::default(), Revision(1), 1)
+    }),
+    ("usage_agrees_with_objects", |t| {
+        let chunk = ChunkKey::of_single_records(&Team::default());
+        t.history_rings.insert(&chunk, Revision(1), 1)
+    }),
+    ("free_locks_are_indexed", |t| {
+        t.locks.retire(&lock_name("a"))
     }),
     ("claim_counts_agree_with_claims", |t| {
         t.claim_counts.add(&[("pod".into(), "a".into())])
@@ -464,7 +467,7 @@ const CORRUPTIONS: &[Corruption] = &[
         let cycle = [].into();
         t.history.insert(
             Revision(1),
-            history_record(HistoryEvent::Deadlocked { cycle }),
+            history_record(HistoryEvent::Deadlocked { cycle }).into(),
         );
         t.deadlock_records.insert(Revision(1));
     }),
@@ -522,7 +525,7 @@ const CORRUPTIONS: &[Corruption] = &[
             duration_ms: 100,
             since: None,
         };
-        t.locks.entry(lock_name("a")).or_default().delay = Some(delay);
+        t.locks.get_or_insert(&lock_name("a")).delay = Some(delay).into();
     }),
     ("promotion_follows_overtakes", |t| {
         claim_mut(t, 2, 3).stage = ClaimStage::Waiting {
@@ -555,7 +558,7 @@ const CORRUPTIONS: &[Corruption] = &[
         );
     }),
     ("tokens_increase_with_grants", |t| {
-        let holders = &mut t.locks.entry(lock_name("s")).or_default().holders;
+        let holders = &mut t.locks.get_or_insert(&lock_name("s")).holders;
         holders.remove(&claim_ref(1, 2));
         insert_claim(
             t,
@@ -565,26 +568,24 @@ const CORRUPTIONS: &[Corruption] = &[
     }),
     ("tokens_increase_with_grants", |t| {
         t.locks
-            .entry(lock_name("a"))
-            .or_default()
+            .get_or_insert(&lock_name("a"))
             .newest_tokens
             .exclusive = token(2);
     }),
     ("tokens_increase_with_grants", |t| {
-        t.locks.entry(lock_name("a")).or_default().newest_tokens.any = token(2);
+        t.locks.get_or_insert(&lock_name("a")).newest_tokens.any = token(2);
     }),
     ("tokens_increase_with_grants", |t| {
         t.locks
-            .entry(lock_name("s"))
-            .or_default()
+            .get_or_insert(&lock_name("s"))
             .newest_tokens
             .exclusive = token(3);
     }),
     ("tokens_increase_with_grants", |t| {
-        t.locks.entry(lock_name("s")).or_default().newest_tokens.any = token(2);
+        t.locks.get_or_insert(&lock_name("s")).newest_tokens.any = token(2);
     }),
     ("tokens_increase_with_grants", |t| {
-        t.locks.entry(lock_name("f")).or_default().newest_tokens.any = token(7);
+        t.locks.get_or_insert(&lock_name("f")).newest_tokens.any = token(7);
     }),
     ("no_waiter_could_be_granted", |t| {
         insert_claim(
@@ -597,7 +598,7 @@ const CORRUPTIONS: &[Corruption] = &[
             ),
         );
         claim_mut(t, 2, 3).stage = waiting(0);
-        let queue = &mut t.locks.entry(lock_name("a")).or_default().queue;
+        let queue = &mut t.locks.get_or_insert(&lock_name("a")).queue;
         let eve = queue
             .remove(position(10, 1))
             .expect("inserted by valid_table()");

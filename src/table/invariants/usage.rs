@@ -3,6 +3,7 @@
 use super::lookup::ensure;
 use crate::collections::shares::EvictionOrder;
 use crate::state::claim_counts::ClaimCounts;
+use crate::state::history_rings::HistoryRings;
 use crate::state::lock_table::Table;
 use crate::state::usage_counts::Usage;
 
@@ -32,14 +33,34 @@ pub(super) fn usage_agrees_with_objects(table: &Table) -> Result<(), String> {
     ensure(
         table.history_by_team == records && table.order_edges_by_team == edges,
         || "the shares of history or lock order differ from their objects".to_owned(),
-    )
+    )?;
+    rings_agree_with_history(table)
+}
+
+/// Each record is in one ring, in order, and counts for the bytes of that ring.
+fn rings_agree_with_history(table: &Table) -> Result<(), String> {
+    let rings = &table.history_rings;
+    let (mut expected, mut revisions) = (HistoryRings::default(), Vec::new());
+    for key in rings.chunk_keys() {
+        for at in rings.records(&key).into_iter().flatten() {
+            let record = table.history.get(at).filter(|it| it.team == key.team);
+            expected.insert(&key, *at, record.map_or(0, |it| it.footprint()));
+            revisions.push(at);
+        }
+    }
+    revisions.sort_unstable();
+    let is_complete = revisions.into_iter().eq(table.history.keys());
+    let is_ordered = rings.is_ordered_up_to(table.counters.revision);
+    ensure(is_complete && is_ordered && *rings == expected, || {
+        format!("the rings differ from the history: {rings:?}")
+    })
 }
 
 /// The policies' quotas count each live claim and each claim that awaits consent once.
 pub(super) fn claim_counts_agree_with_claims(table: &Table) -> Result<(), String> {
     let mut expected = ClaimCounts::default();
     for claim in table.claims.values() {
-        expected.add(&claim.quotas);
+        expected.add(&claim.extras.quotas);
     }
     for pending in table.pending_consents.values() {
         expected.add(&pending.quotas());

@@ -135,7 +135,7 @@ fn blocked_claims(
     is_closed: impl Fn(&Lock, bool) -> bool,
 ) -> Result<BTreeSet<ClaimRef>, String> {
     let mut blocked = BTreeSet::new();
-    for (name, lock) in &table.locks {
+    for (name, lock) in table.locks.iter() {
         let limit = limit_in_force(table, name, lock)?;
         let has_policy_limit = policy_limit(table, name).is_some();
         let mut ahead = EarlierClaims::default();

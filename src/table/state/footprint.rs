@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::lock_table::{ClaimRecord, HistoryEvent, HistoryRecord};
+use super::lock_table::{ClaimExtras, ClaimRecord, HistoryEvent, HistoryRecord};
 use crate::claim::{ClaimInfo, LockRequest, WaitEdge};
 use crate::command::Acquire;
 use crate::durable::ended_ids::EndedId;
@@ -35,14 +35,17 @@ impl ClaimRecord {
         let Self {
             info,
             locks,
-            metadata,
-            value,
+            extras,
             stage: _,
             identity: _,
             team: _,
+        } = self;
+        let ClaimExtras {
+            metadata,
+            value,
             quotas: _,
             reserved_arrivals: _,
-        } = self;
+        } = &**extras;
         claim_bytes(info, locks, metadata, value.as_deref(), is_durable)
     }
 }

@@ -1,16 +1,19 @@
 //! The history of the lock table: one record for each change of a claim. When it is full, the team whose records are largest in
-//! sum loses its oldest one.
+//! sum loses the oldest record of its largest class.
 
 use std::sync::Arc;
 
+use super::history_rings::{ChunkKey, NO_CLASS, Removal};
 use super::lock_table::{HistoryEvent, HistoryRecord, StoredKey, Table};
 use super::record_details::RecordDetails;
 use crate::claim::{ClaimInfo, EndCause, LockRequest, WaitEdge};
 use crate::id::{ClaimRef, Revision};
+use crate::lock_class::class_prefix;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::CLAIM_IS_LIVE;
 use crate::team::Team;
 use crate::version::Feature;
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many records are kept unless an operator chose another number. The leader also drops old records, with
 /// [`crate::command::Command::TrimHistory`].
@@ -44,6 +47,20 @@ impl HistoryEvent {
             | Self::LeftQueue { .. }
             | Self::BreakRequested { .. } => None,
         }
+    }
+}
+
+impl HistoryRecord {
+    /// [`NO_CLASS`] unless all its locks have the same one.
+    pub(crate) fn class(&self) -> &str {
+        let mut classes = self
+            .locks
+            .iter()
+            .map(|it| class_prefix(&it.name, &self.team));
+        let first = classes.next().flatten();
+        first
+            .filter(|_| classes.all(|other| other == first))
+            .unwrap_or(NO_CLASS)
     }
 }
 
@@ -111,14 +128,15 @@ impl Table {
             identity: self.identity_of(claim_ref),
             team: self.team_of_claim(claim_ref),
         };
-        if record.event.cycle().is_some() {
-            self.deadlock_records.insert(revision);
-        }
-        let bytes = record.footprint();
-        self.history_by_team.insert(&record.team, revision, bytes);
-        self.count_unstored(bytes);
-        self.unstored_records += 1;
-        self.history.insert(revision, record);
+        let chunk = match self.has(Feature::Rings) {
+            true => self
+                .history_rings
+                .chunk_for(&record.team, record.class(), revision),
+            false => ChunkKey::of_single_records(&record.team),
+        };
+        self.count_unstored(record.footprint());
+        self.insert_record(&chunk, revision, Arc::new(record));
+        self.record_new_history(chunk, revision);
         // After the limit was reduced, each new record replaces two old ones.
         for _ in 0..2 {
             if self.has_excess_history() {
@@ -139,7 +157,7 @@ impl Table {
         if self.has(Feature::RecordDetails)
             && let Some(record) = self.history.get_mut(&revision)
         {
-            add(&mut record.details);
+            add(&mut Arc::make_mut(record).details);
         }
     }
 
@@ -167,29 +185,93 @@ impl Table {
         }
     }
 
-    /// The newest record that was dropped to make room, of the teams for which `is_read` holds. 0 if there is none.
+    /// The newest record that was dropped to make room, of the name prefixes for which `is_read` holds. 0 if there is none.
     pub(crate) fn newest_evicted_record(&self, is_read: impl Fn(&Team) -> bool) -> Revision {
         let gaps = self.history_gaps.iter().filter(|(team, _)| is_read(team));
         gaps.map(|(_, newest)| *newest).max().unwrap_or_default()
     }
 
-    fn evict_record(&mut self) {
-        let victim = self.history_by_team.next_victim().map(|(_, at)| *at);
-        let Some((at, record)) = victim.and_then(|at| Some((at, self.remove_record(at)?))) else {
-            return;
-        };
-        if !self.has(Feature::Teams) {
-            return;
+    /// Returns false if the revision has a record already.
+    pub(crate) fn insert_record(
+        &mut self,
+        chunk: &ChunkKey,
+        at: Revision,
+        record: Arc<HistoryRecord>,
+    ) -> bool {
+        if record.event.cycle().is_some() {
+            self.deadlock_records.insert(at);
         }
-        // Readers select by name, and any team may read a shared lock.
+        let bytes = record.footprint();
+        self.history_by_team.insert(&record.team, at, bytes);
+        self.history_rings.insert(chunk, at, bytes);
+        self.history.insert(at, record).is_none()
+    }
+
+    /// Release 0.4.0 stores records ahead of the table. The replay of the log creates them again.
+    pub(super) fn discard_records_ahead(&mut self) {
+        while let Some((&at, _)) = self.history.last_key_value()
+            && at > self.counters.revision
+        {
+            self.remove_record(at);
+        }
+        if mutants::is_active(Mutant::EarlyRecordsStay) {
+            self.dirty_keys.take();
+        }
+    }
+
+    fn record_new_history(&mut self, chunk: ChunkKey, at: Revision) {
+        let is_new = !chunk.is_stored() || chunk.start == at;
+        if !mutants::is_active(Mutant::HistoryNotStored) {
+            self.dirty_keys.record_put(stored_key(chunk, at), is_new);
+        }
+    }
+
+    /// Up to half of a team's share is for its newest records, of any class. Otherwise many quiet classes would leave a busy
+    /// one so few records that a reader could not follow them.
+    fn next_victim_record(&self) -> Option<Revision> {
+        let (team, records) = self.history_by_team.largest()?;
+        let recent = self
+            .counters
+            .revision
+            .0
+            .saturating_sub(records.len() as u64 / 2);
+        self.history_rings.next_victim(team, Revision(recent))
+    }
+
+    fn evict_record(&mut self) {
+        if let Some(at) = self.next_victim_record()
+            && let Some((record, removal)) = self.remove_record(at)
+            && self.has(Feature::Teams)
+        {
+            self.record_gap(at, &record, removal);
+        }
+    }
+
+    /// Readers select by name, so a gap belongs to a prefix of all the record's locks.
+    fn record_gap(&mut self, mut at: Revision, record: &HistoryRecord, removal: Removal) {
+        let class = Team(removal.chunk.class);
+        if class.has_prefix() {
+            if !removal.ends_ring {
+                return self.widen_gap(class, at);
+            }
+            // The team takes the gap over, so that the classes with a gap are bounded like the rings.
+            if let Some(newest) = self.history_gaps.remove(&class) {
+                at = at.max(newest);
+                self.dirty_keys.insert(StoredKey::HistoryGap(class));
+            }
+        }
+        // Any team may read a shared lock.
         let mut names = record.locks.iter().map(|lock| lock.name.as_str());
-        let team = match names.all(|name| record.team.covers(name)) {
-            true => record.team,
-            false => Team::default(),
-        };
-        let newest = self.history_gaps.entry(team.clone()).or_default();
+        match names.all(|name| record.team.covers(name)) {
+            true => self.widen_gap(removal.chunk.team, at),
+            false => self.widen_gap(Team::default(), at),
+        }
+    }
+
+    fn widen_gap(&mut self, prefix: Team, at: Revision) {
+        let newest = self.history_gaps.entry(prefix.clone()).or_default();
         *newest = at.max(*newest);
-        self.dirty_keys.insert(StoredKey::HistoryGap(team));
+        self.dirty_keys.insert(StoredKey::HistoryGap(prefix));
     }
 
     /// Records of this age would be gone by now in any case.
@@ -199,17 +281,27 @@ impl Table {
         }
     }
 
-    fn remove_record(&mut self, at: Revision) -> Option<HistoryRecord> {
-        let is_oldest = self.history.keys().next() == Some(&at);
+    fn remove_record(&mut self, at: Revision) -> Option<(Arc<HistoryRecord>, Removal)> {
         let record = self.history.remove(&at)?;
-        self.history_by_team
-            .remove(&record.team, &at, record.footprint());
+        let bytes = record.footprint();
+        self.history_by_team.remove(&record.team, &at, bytes);
         self.deadlock_records.remove(&at);
-        if is_oldest {
-            self.history_dropped = at;
-        } else if at <= self.reported_revision || self.early_records.contains(at) {
-            self.evicted_records.push(at);
+        let mut remove_from =
+            |class: &str| self.history_rings.remove(&record.team, class, at, bytes);
+        let removal = remove_from(record.class()).or_else(|| remove_from(NO_CLASS))?;
+        let key = stored_key(removal.chunk.clone(), at);
+        match removal.ends_chunk || !removal.chunk.is_stored() {
+            true => self.dirty_keys.record_removal(key),
+            false => self.dirty_keys.insert(key),
         }
-        Some(record)
+        Some((record, removal))
+    }
+}
+
+/// The object in which a record is stored.
+fn stored_key(chunk: ChunkKey, at: Revision) -> StoredKey {
+    match chunk.is_stored() {
+        true => StoredKey::HistoryChunk(chunk),
+        false => StoredKey::History(at),
     }
 }

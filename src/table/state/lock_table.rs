@@ -1,6 +1,6 @@
 //! The state of the lock table: sessions, claims, locks, policies, history and counters.
 //!
-//! All maps are sorted, so that every replica iterates over them in the same order and stores the same bytes.
+//! Only sorted maps are iterated, so that every replica sees the same order and stores the same bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -8,13 +8,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::deferred_queues::{DeferredQueue, DeferredQueues};
-use super::early_records::EarlyRecords;
+use super::history_rings::{ChunkKey, HistoryRings};
 use crate::claim::{ClaimInfo, EndCause, LockRequest, Mode, WaitEdge};
 use crate::collections::dirty_keys::DirtyKeys;
 use crate::collections::holders::Holders;
+use crate::collections::lock_map::LockMap;
 use crate::collections::lock_queue::LockQueue;
 use crate::collections::lock_queue::QueuePosition;
 use crate::collections::occupancy::SemaphoreLimits;
+use crate::collections::rare::{HasEmpty, Rare};
 use crate::collections::shares::EvictionOrder;
 use crate::collections::work_budget::EntryBudget;
 use crate::command::{Closure, GrantHints, Policy};
@@ -50,7 +52,7 @@ pub struct Table {
     pub(crate) ended_sessions: BTreeSet<SessionId>,
     pub(crate) replies: BTreeMap<(SessionId, Seq), OperationReply>,
     pub(crate) claims: BTreeMap<ClaimRef, Box<ClaimRecord>>,
-    pub(crate) locks: BTreeMap<LockName, Box<Lock>>,
+    pub(crate) locks: LockMap<Lock>,
     /// Only of claims that are a delegation or may still be refused.
     pub(crate) delegation_states: BTreeMap<ClaimRef, DelegationState>,
     /// Derived from `delegation_states`.
@@ -75,10 +77,12 @@ pub struct Table {
     /// How many claims each identity has under each policy that limits them. Derived from `claims` and `pending_consents`.
     pub(crate) claim_counts: ClaimCounts,
     pub(crate) usage: Usage,
-    pub(crate) history: BTreeMap<Revision, HistoryRecord>,
+    /// The storage shares the records while it encodes them.
+    pub(crate) history: BTreeMap<Revision, Arc<HistoryRecord>>,
+    pub(crate) history_rings: HistoryRings,
     /// Weighted by their bytes. Derived from `history`.
     pub(crate) history_by_team: EvictionOrder<Revision>,
-    /// The newest record of each team that was dropped to make room.
+    /// The newest record that was dropped to make room, by the name prefix of its team or class.
     pub(crate) history_gaps: BTreeMap<Team, Revision>,
     /// The records of `history` that report a deadlock. Derived from `history`.
     pub(crate) deadlock_records: BTreeSet<Revision>,
@@ -106,22 +110,14 @@ pub struct Table {
     pub(crate) entry_hints: Option<(u64, GrantHints)>,
     /// Not replicated: the rules of the command that is being applied.
     pub(crate) rules: Rules,
-    /// Not replicated: all changed objects except history records since the last [`Table::take_changes`].
+    /// Not replicated: all changed objects except locks since the last [`Table::take_changes`].
     pub(crate) dirty_keys: DirtyKeys<StoredKey>,
     /// Not replicated: the bytes of the large objects among these changes, history records included.
     pub(crate) unstored_large_bytes: u64,
     /// Not replicated: how many orphans, expired leases and lock-delays these changes remove.
     pub(crate) unstored_expiries: usize,
-    /// Not replicated: how many history records were added meanwhile, including those that are dropped again.
-    pub(crate) unstored_records: u64,
-    /// Not replicated: the newest history record that [`Table::take_changes`] has returned.
+    /// Not replicated: the revision at the last [`Table::take_changes`].
     pub(crate) reported_revision: Revision,
-    /// Not replicated: history records up to this revision are dropped.
-    pub(crate) history_dropped: Revision,
-    /// Not replicated: the stored records that were dropped since [`Table::take_changes`], while older ones stay.
-    pub(crate) evicted_records: Vec<Revision>,
-    /// Not replicated: the new history records that the storage has already.
-    pub(crate) early_records: EarlyRecords,
 }
 
 /// The number of objects in the table.
@@ -241,19 +237,34 @@ pub struct ClaimRecord {
     pub info: ClaimInfo,
     /// In the order of the request. Shared with history.
     pub locks: Arc<[LockRequest]>,
-    /// Key-value pairs of the app, for people.
-    pub metadata: BTreeMap<String, String>,
-    /// The value that others can read while the claim holds.
-    pub value: Option<Arc<str>>,
     /// The identity whose share of the table's quota the claim uses. Empty if the claim is older than
     /// [`crate::version::Feature::Quota`].
     pub identity: Arc<str>,
     pub team: Team,
-    /// The limits of claims for which this claim counts. Usually there are none.
+    pub stage: ClaimStage,
+    pub extras: Rare<ClaimExtras>,
+}
+
+/// The fields that are empty in most claims.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClaimExtras {
+    /// Key-value pairs of the app, for people.
+    pub metadata: BTreeMap<String, String>,
+    /// The value that others can read while the claim holds.
+    pub value: Option<Arc<str>>,
+    /// The limits of claims for which this claim counts.
     pub quotas: Vec<QuotaKey>,
     /// Unused arrival numbers for the claims that wait at the sidecar. `0..0` unless a delegation was requested.
     pub reserved_arrivals: Range<u64>,
-    pub stage: ClaimStage,
+}
+
+impl HasEmpty for ClaimExtras {
+    const EMPTY: &'static Self = &Self {
+        metadata: BTreeMap::new(),
+        value: None,
+        quotas: Vec::new(),
+        reserved_arrivals: 0..0,
+    };
 }
 
 impl ClaimRecord {
@@ -295,7 +306,7 @@ pub struct Lock {
     pub holders: Holders,
     pub queue: LockQueue,
     /// The lock-delay in force.
-    pub delay: Option<LockDelay>,
+    pub delay: Rare<Option<LockDelay>>,
     pub newest_tokens: NewestTokens,
     /// The revision of the last visible change.
     pub revision: Revision,
@@ -305,6 +316,19 @@ pub struct Lock {
     pub(crate) team: Team,
     /// The limits that live semaphore claims state. Derived from `claims`.
     pub(crate) limits: SemaphoreLimits,
+}
+
+// Beyond these sizes, the allocator takes 32 more bytes for each held lock.
+const _: () = assert!(size_of::<ClaimRecord>() <= 160 && size_of::<Lock>() <= 128);
+
+/// The fields of a [`Lock`] that remain when it is free.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FreeLock {
+    pub name: LockName,
+    pub newest_tokens: NewestTokens,
+    pub revision: Revision,
+    pub value_checksums: [u32; 2],
+    pub team: Team,
 }
 
 /// The newest tokens that were granted on one lock, for [`Table::verify_token`]. A free lock is kept for them until
@@ -328,6 +352,10 @@ pub struct LockDelay {
     pub duration_ms: u32,
     /// The revision from which it counts. `None` without [`crate::version::Feature::DatedDelays`].
     pub since: Option<Revision>,
+}
+
+impl HasEmpty for Option<LockDelay> {
+    const EMPTY: &'static Self = &None;
 }
 
 /// A record of one change, for people and auditors.
@@ -400,6 +428,7 @@ pub enum StoredKey {
     Lock(LockName),
     /// The policy of a name prefix.
     Policy(Arc<str>),
+    /// A record from before [`crate::version::Feature::Rings`].
     History(Revision),
     /// The delegation state of a live claim.
     Delegation(ClaimRef),
@@ -421,6 +450,9 @@ pub enum StoredKey {
     Slot(HashSlot),
     JointClaim(SlotPair),
     HistoryGap(Team),
+    HistoryChunk(ChunkKey),
+    /// A chunk of free locks. These locks have no [`Self::Lock`].
+    FreeLocks(u64),
 }
 
 /// The value of a [`StoredKey`].
@@ -455,8 +487,10 @@ pub enum StoredObject {
     Fleet(Fleet),
     Slot(Slot),
     JointClaim(JointClaim),
-    /// The newest record of a team that was dropped to make room.
+    /// The newest record of a team or class that was dropped to make room.
     HistoryGap(Revision),
+    HistoryChunk(Vec<(Revision, Arc<HistoryRecord>)>),
+    FreeLocks(Vec<FreeLock>),
 }
 
 impl PartialEq for Table {
@@ -485,6 +519,7 @@ impl PartialEq for Table {
             claim_counts,
             usage,
             history,
+            history_rings,
             history_by_team,
             history_gaps,
             deadlock_records,
@@ -505,11 +540,7 @@ impl PartialEq for Table {
             dirty_keys: _,
             unstored_large_bytes: _,
             unstored_expiries: _,
-            unstored_records: _,
             reported_revision: _,
-            history_dropped: _,
-            evicted_records: _,
-            early_records: _,
         } = self;
         *counters == other.counters
             && *sessions == other.sessions
@@ -533,6 +564,7 @@ impl PartialEq for Table {
             && *claim_counts == other.claim_counts
             && *usage == other.usage
             && *history == other.history
+            && *history_rings == other.history_rings
             && *history_by_team == other.history_by_team
             && *history_gaps == other.history_gaps
             && *order_edges_by_team == other.order_edges_by_team
@@ -597,18 +629,16 @@ impl Table {
 
     /// The lock with this name. `None` if it is free and forgotten.
     pub fn lock(&self, name: &LockName) -> Option<&Lock> {
-        self.locks.get(name).map(Box::as_ref)
+        self.locks.get(name)
     }
 
-    /// Locks whose name is greater than `after`, by name. With `None`, all locks.
+    /// Locks whose name is greater than `after`, by name. With `None`, from the first. Free locks may be left out.
     pub fn locks_after<'a>(
         &'a self,
         after: Option<&LockName>,
     ) -> impl Iterator<Item = (&'a LockName, &'a Lock)> {
-        let from = after.map_or(Bound::Unbounded, |name| Bound::Excluded(name.clone()));
-        self.locks
-            .range((from, Bound::Unbounded))
-            .map(|(name, lock)| (name, lock.as_ref()))
+        let from = after.map_or(Bound::Unbounded, |name| Bound::Excluded(name.as_str()));
+        self.locks.listed_from(from)
     }
 
     /// The same for the locks that have waiters.
@@ -625,7 +655,7 @@ impl Table {
         self.history
             .iter()
             .rev()
-            .map(|(revision, record)| (*revision, record))
+            .map(|(revision, record)| (*revision, record.as_ref()))
     }
 
     /// All policies, by prefix.

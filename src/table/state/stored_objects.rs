@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::history_rings::ChunkKey;
 use super::lock_table::{
     ClaimRecord, ClaimStage, Counters, Lock, Origin, StoredKey, StoredObject, Table,
 };
@@ -36,6 +37,10 @@ pub enum LoadError {
     InvalidStage(ClaimRef),
     #[error("the unused lock {0:?} has no newest token")]
     UnusedLock(LockName),
+    #[error("{0:?} has a record that occurs twice or belongs elsewhere")]
+    InvalidChunk(StoredKey),
+    #[error("the chunks of the history overlap, or are newer than the table")]
+    UnorderedHistory,
     /// A newer program has written the table.
     #[error("the table has version {0}")]
     NewerVersion(u32),
@@ -75,8 +80,13 @@ impl TableLoader {
         }
         table.index_delegations()?;
         table.index_locks()?;
-        table.discard_early_records();
-        table.index_history();
+        table.discard_records_ahead();
+        if !table
+            .history_rings
+            .is_ordered_up_to(table.counters.revision)
+        {
+            return Err(LoadError::UnorderedHistory);
+        }
         table.index_ordered_prefixes();
         table.reported_revision = table.counters.revision;
         // The storage does not know whether a deadlock search was abandoned, so a search must run.
@@ -111,12 +121,14 @@ impl Table {
                 .map(StoredObject::Delegation),
             StoredKey::Lock(name) => self
                 .locks
-                .get(name)
-                .map(|lock| self.lock_object(name, lock)),
+                .get_listed(name)
+                .map(|(_, lock)| self.lock_object(name, lock)),
             StoredKey::Policy(prefix) => {
                 self.policies.get(prefix).cloned().map(StoredObject::Policy)
             }
-            StoredKey::History(at) => self.history.get(at).cloned().map(StoredObject::History),
+            StoredKey::History(at) => self.single_record(*at),
+            StoredKey::HistoryChunk(key) => self.history_chunk(key),
+            StoredKey::FreeLocks(number) => self.free_lock_chunk(*number),
             StoredKey::LockOrder(before, after) => {
                 let edge = self.lock_order.get(&(before.clone(), after.clone()));
                 edge.cloned().map(StoredObject::LockOrder)
@@ -179,7 +191,7 @@ impl Table {
                 StoredObject::Delegation(it.clone()),
             )
         });
-        let locks = self.locks.iter();
+        let locks = self.locks_after(None);
         let locks =
             locks.map(|(name, it)| (StoredKey::Lock(name.clone()), self.lock_object(name, it)));
         let policies = self.policies.iter();
@@ -189,9 +201,9 @@ impl Table {
                 StoredObject::Policy(it.clone()),
             )
         });
-        let history = self.history.iter();
+        let history = self.history.keys();
         let history =
-            history.map(|(at, it)| (StoredKey::History(*at), StoredObject::History(it.clone())));
+            history.filter_map(|at| Some((StoredKey::History(*at), self.single_record(*at)?)));
         let order = self.lock_order.iter();
         let order = order.map(|((before, after), it)| {
             let key = StoredKey::LockOrder(before.clone(), after.clone());
@@ -268,6 +280,7 @@ impl Table {
             .chain(slots)
             .chain(joint_claims)
             .chain(gaps)
+            .chain(self.chunks())
     }
 
     /// Builds a table from stored objects in any order. [`Table::take_changes`] does not return them again.
@@ -323,22 +336,30 @@ impl Table {
                     self.deferred_queues.add(name.clone(), deferred);
                 }
                 let lock = Lock {
-                    delay,
+                    delay: delay.into(),
                     newest_tokens,
                     revision,
                     value_checksums,
                     team,
                     ..Lock::default()
                 };
-                self.locks.insert(name, Box::new(lock)).is_some()
+                !self.locks.load(&name, lock, None)
             }
             (StoredKey::Policy(prefix), StoredObject::Policy(it)) => {
                 self.policies.insert(prefix, it).is_some()
             }
-            (StoredKey::History(at), StoredObject::History(mut it)) => {
-                self.history_by_team.weights().share_text(&mut it.team);
-                self.history_by_team.insert(&it.team, at, it.footprint());
-                self.history.insert(at, it).is_some()
+            (StoredKey::History(at), StoredObject::History(it)) => {
+                !self.load_record(&ChunkKey::of_single_records(&it.team), at, Arc::new(it))
+            }
+            (StoredKey::HistoryChunk(chunk), StoredObject::HistoryChunk(records)) => {
+                let load = |(at, record)| self.load_record(&chunk, at, record);
+                if !chunk.is_stored() || !records.into_iter().all(load) {
+                    return Err(LoadError::InvalidChunk(key));
+                }
+                false
+            }
+            (StoredKey::FreeLocks(chunk), StoredObject::FreeLocks(locks)) => {
+                !locks.into_iter().all(|it| self.load_free_lock(chunk, it))
             }
             (StoredKey::LockOrder(before, after), StoredObject::LockOrder(it)) => {
                 self.insert_order_edge((before, after), it)
@@ -398,7 +419,9 @@ impl Table {
                 | StoredKey::Fleet
                 | StoredKey::Slot(_)
                 | StoredKey::JointClaim(_)
-                | StoredKey::HistoryGap(_),
+                | StoredKey::HistoryGap(_)
+                | StoredKey::HistoryChunk(_)
+                | StoredKey::FreeLocks(_),
                 _mismatch,
             ) => return Err(LoadError::WrongObjectKind(key)),
         };
@@ -437,7 +460,7 @@ impl Table {
         self.share_lock_names(claim_ref);
         let claim = &self.claims[&claim_ref];
         self.claims_by_owner.insert(owner_claim(claim_ref, claim));
-        self.claim_counts.add(&claim.quotas);
+        self.claim_counts.add(&claim.extras.quotas);
         let wait_reason = self.wait_reason(claim_ref);
         for (at, request) in claim.locks.iter().enumerate() {
             let Some(lock) = self.locks.get_mut(&request.name) else {
@@ -483,7 +506,7 @@ impl Table {
         let claim = self.claims.get_mut(&claim_ref);
         let requests = claim.and_then(|claim| Arc::get_mut(&mut claim.locks));
         for request in requests.into_iter().flatten() {
-            if let Some((name, _)) = self.locks.get_key_value(&request.name) {
+            if let Some((name, _)) = self.locks.get_listed(&request.name) {
                 request.name = name.clone();
             }
         }
@@ -507,9 +530,8 @@ impl Table {
     }
 
     fn index_locks(&mut self) -> Result<(), LoadError> {
-        for (name, lock) in &mut self.locks {
+        for (name, lock) in self.locks.iter() {
             self.placement.index_lock(name);
-            self.free_locks.weights().share_text(&mut lock.team);
             if !lock.queue.is_empty() {
                 self.contended_locks.insert(name.clone());
             }
@@ -522,23 +544,20 @@ impl Table {
             self.free_locks
                 .insert(&lock.team, (lock.revision, name.clone()), 1);
         }
+        for lock in self.locks.values_mut() {
+            self.free_locks.weights().share_text(&mut lock.team);
+        }
         Ok(())
     }
 
     fn lock_object(&self, name: &LockName, lock: &Lock) -> StoredObject {
         StoredObject::Lock {
-            delay: lock.delay,
+            delay: *lock.delay,
             newest_tokens: lock.newest_tokens,
             revision: lock.revision,
             value_checksums: lock.value_checksums,
             team: lock.team.clone(),
             deferred: self.deferred_queues.get(name),
         }
-    }
-
-    fn index_history(&mut self) {
-        let deadlocks = self.history.iter();
-        let deadlocks = deadlocks.filter(|(_, record)| record.event.cycle().is_some());
-        self.deadlock_records = deadlocks.map(|(at, _)| *at).collect();
     }
 }

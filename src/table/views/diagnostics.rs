@@ -140,6 +140,8 @@ pub struct LockExplanation {
     pub lock_delay_ms: Option<u32>,
     /// The last history records, newest first.
     pub history: Vec<HistoryView>,
+    /// Set if no record was found, but those before this revision were not searched. Never leaves the node.
+    pub unsearched_before: Option<Revision>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -277,7 +279,7 @@ impl Table {
         let mut remaining = WAITERS_READ_MAX;
         for (name, lock) in visible
             .names(&self.contended_locks)
-            .filter_map(|name| self.locks.get_key_value(name))
+            .filter_map(|name| self.locks.get_listed(name))
         {
             if self
                 .add_wait_edges(name, lock, &mut remaining, &mut view.edges)
@@ -358,15 +360,28 @@ impl Table {
         });
         let queue = lock.queue.into_iter();
         let queue = queue.map(|waiter| self.waiter_details(name, waiter));
+        let (history, unsearched_before) = self.last_records(name, None);
         LockExplanation {
             holders: holders.collect(),
             queue: queue.collect(),
-            history: self.lock_history(name, None, RECORDS_SHOWN_MAX).0,
+            history,
+            unsearched_before,
             name: lock.name,
             holder_count: lock.holder_count,
             waiter_count: lock.waiter_count,
             lock_delay_ms: lock.lock_delay_ms,
         }
+    }
+
+    /// One step of the search for [`LockExplanation::history`], with its [`LockExplanation::unsearched_before`].
+    pub fn last_records(
+        &self,
+        name: &LockName,
+        before: Option<Revision>,
+    ) -> (Vec<HistoryView>, Option<Revision>) {
+        let (records, next) = self.lock_history(name, before, RECORDS_SHOWN_MAX);
+        let next = next.filter(|at| records.is_empty() && self.history.keys().next() != Some(at));
+        (records, next)
     }
 
     pub(super) fn hold_time(

@@ -351,7 +351,7 @@ impl Table {
         };
         for (walked, (revision, record)) in records.rev().enumerate() {
             if record.locks.iter().any(|request| request.name == *name) {
-                found.push(HistoryView::new(*revision, record.clone()));
+                found.push(HistoryView::new(*revision, HistoryRecord::clone(record)));
             }
             compared += record.locks.len();
             if found.len() >= limit || (walked + 1).max(compared / 8) >= SCAN_MAX {
@@ -386,7 +386,7 @@ impl Table {
         for (walked, (revision, record)) in self.history.range(newer).enumerate() {
             if query.selects(record) {
                 page.records
-                    .push(HistoryView::new(*revision, record.clone()));
+                    .push(HistoryView::new(*revision, HistoryRecord::clone(record)));
             }
             compared += record.locks.len();
             if page.records.len() >= query.limit || (walked + 1).max(compared / 8) >= SCAN_MAX {
@@ -434,8 +434,8 @@ impl Table {
             identity: self.identity_of(claim_ref),
             mode: self.mode_of(claim_ref, lock)?,
             token: self.token_of(claim_ref, lock)?,
-            metadata: claim.metadata.clone(),
-            value: claim.value.clone(),
+            metadata: claim.extras.metadata.clone(),
+            value: claim.extras.value.clone(),
             break_requested: *break_requested,
         })
     }

@@ -1,8 +1,9 @@
 //! The lock names that a reader may see.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use crate::collections::lock_map::LockMap;
 use crate::id::LockName;
 
 /// All names that start with one of some prefixes. A read skips the other names without looking at them, so the locks of
@@ -50,16 +51,16 @@ impl NameFilter {
         self.covers(prefix) || self.prefixes().any(|own| own.starts_with(prefix))
     }
 
-    /// The entries whose names pass and are greater than `after`, by name.
+    /// The listed locks whose names pass and are greater than `after`, by name.
     pub(crate) fn entries<'a, V>(
         &'a self,
-        map: &'a BTreeMap<LockName, V>,
+        map: &'a LockMap<V>,
         after: Option<&'a LockName>,
     ) -> impl Iterator<Item = (&'a LockName, &'a V)> {
         self.prefixes().flat_map(move |prefix| {
             let after = after.map(LockName::as_str).filter(|after| *after >= prefix);
             let from = after.map_or(Bound::Included(prefix), Bound::Excluded);
-            let entries = map.range::<str, _>((from, Bound::Unbounded));
+            let entries = map.listed_from(from);
             entries.take_while(move |(name, _)| name.as_str().starts_with(prefix))
         })
     }
@@ -88,7 +89,8 @@ mod tests {
     fn a_filter_lists_each_name_that_it_contains_once() {
         let names = ["a/1", "a/b/1", "ab", "b/1", "c/1", "c/2", "d"];
         let names = names.map(|name| LockName::parse(name).unwrap());
-        let map = BTreeMap::from(names.clone().map(|name| (name, ())));
+        let mut map = LockMap::default();
+        assert!(names.iter().all(|name| map.load(name, (), None)));
         let filter = NameFilter::new(["c/", "a/b/", "a/"]);
         let listed = |filter: &NameFilter, after: Option<&LockName>| {
             let entries = filter.entries(&map, after);

@@ -44,7 +44,11 @@ impl TryFrom<v1::ClaimInfo> for ClaimInfo {
             },
             claim_id,
             priority: parse_priority("ClaimInfo.priority", info.priority)?,
-            trace_id: info.trace_id.into(),
+            // The default needs no allocation.
+            trace_id: match info.trace_id.is_empty() {
+                true => Arc::default(),
+                false => info.trace_id.into(),
+            },
             app: match info.app {
                 Some(app) => Some(Arc::new(AppInfo::try_from(*app)?)),
                 None => None,

@@ -191,6 +191,7 @@ impl TryFrom<v1::LockExplanation> for LockExplanation {
             waiter_count: explanation.waiters,
             lock_delay_ms: explanation.lock_delay_ms,
             history: decode_all(explanation.history)?,
+            unsearched_before: None,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Data that a node stores: the commands of log entries, and the objects of the lock table.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use prost::Message;
 
@@ -16,14 +17,15 @@ use super::read::encode_history_record;
 use super::reply::{NodeAnswer, decode_operation_reply, encode_applied_reply};
 use crate::{convert_oneof, convert_struct, convert_wrapper, disk, v1};
 use sidelock_table::collections::lock_queue::QueuePosition;
+use sidelock_table::collections::rare::Rare;
 use sidelock_table::command::{BreakLock, Command, GrantHints, LeavingWaiters, Sweep};
 use sidelock_table::id::{DelayNumber, Revision, Seq, SessionId, Token};
 use sidelock_table::reply::{OperationReply, SequencedReply};
 use sidelock_table::state::claim_counts::QuotaKey;
 use sidelock_table::state::deferred_queues::DeferredQueue;
 use sidelock_table::state::lock_table::{
-    ClaimRecord, ClaimStage, Counters, LockDelay, NewestTokens, Origin, Session, StoredKey,
-    StoredObject,
+    ClaimExtras, ClaimRecord, ClaimStage, Counters, FreeLock, LockDelay, NewestTokens, Origin,
+    Session, StoredKey, StoredObject,
 };
 use sidelock_table::team::Team;
 use sidelock_table::version;
@@ -101,6 +103,17 @@ pub fn encode_object(key: &StoredKey, object: &StoredObject) -> Vec<u8> {
         StoredObject::History(record) => {
             encode_history_record(history_revision(key), record).encode_to_vec()
         }
+        StoredObject::HistoryChunk(records) => {
+            let records = records
+                .iter()
+                .map(|(at, it)| encode_history_record(*at, it))
+                .collect();
+            disk::HistoryChunk { records }.encode_to_vec()
+        }
+        StoredObject::FreeLocks(locks) => {
+            let locks = encode_all(locks);
+            disk::FreeLocks { locks }.encode_to_vec()
+        }
         StoredObject::LockOrder(edge) => {
             diagnostics::encode_order_edge(order_classes(key), edge).encode_to_vec()
         }
@@ -143,6 +156,16 @@ pub fn decode_object(key: &StoredKey, bytes: &[u8]) -> Result<StoredObject, Stor
         StoredKey::History(_) => {
             let view = HistoryView::try_from(v1::HistoryRecord::decode(bytes)?)?;
             StoredObject::History(view.record)
+        }
+        StoredKey::HistoryChunk(_) => {
+            let views: Vec<HistoryView> = decode_all(disk::HistoryChunk::decode(bytes)?.records)?;
+            let records = views
+                .into_iter()
+                .map(|it| (it.revision, Arc::new(it.record)));
+            StoredObject::HistoryChunk(records.collect())
+        }
+        StoredKey::FreeLocks(_) => {
+            StoredObject::FreeLocks(decode_all(disk::FreeLocks::decode(bytes)?.locks)?)
         }
         StoredKey::LockOrder(..) => {
             StoredObject::LockOrder(v1::LockOrderEdge::decode(bytes)?.try_into()?)
@@ -193,7 +216,9 @@ fn reply_seq(key: &StoredKey) -> Seq {
         | StoredKey::Fleet
         | StoredKey::Slot(_)
         | StoredKey::JointClaim(_)
-        | StoredKey::HistoryGap(_) => Seq(0),
+        | StoredKey::HistoryGap(_)
+        | StoredKey::HistoryChunk(_)
+        | StoredKey::FreeLocks(_) => Seq(0),
     }
 }
 
@@ -218,7 +243,9 @@ fn history_revision(key: &StoredKey) -> Revision {
         | StoredKey::Fleet
         | StoredKey::Slot(_)
         | StoredKey::JointClaim(_)
-        | StoredKey::HistoryGap(_) => Revision(0),
+        | StoredKey::HistoryGap(_)
+        | StoredKey::HistoryChunk(_)
+        | StoredKey::FreeLocks(_) => Revision(0),
     }
 }
 
@@ -243,7 +270,9 @@ fn order_classes(key: &StoredKey) -> (&str, &str) {
         | StoredKey::Fleet
         | StoredKey::Slot(_)
         | StoredKey::JointClaim(_)
-        | StoredKey::HistoryGap(_) => ("", ""),
+        | StoredKey::HistoryGap(_)
+        | StoredKey::HistoryChunk(_)
+        | StoredKey::FreeLocks(_) => ("", ""),
     }
 }
 
@@ -378,13 +407,26 @@ convert_struct!(Session <=> disk::Session {
 convert_struct!(ClaimRecord <=> disk::Claim {
     info,
     locks,
-    metadata,
-    value,
     stage,
     identity,
     team,
-    quotas,
-    reserved_arrivals: reserved_arrivals_start + reserved_arrivals_end,
+    extras: metadata + value + quotas + reserved_arrivals_start + reserved_arrivals_end,
+});
+
+type StoredExtras = (
+    BTreeMap<String, String>,
+    Option<String>,
+    Vec<disk::Quota>,
+    u64,
+    u64,
+);
+
+convert_struct!(FreeLock <=> disk::FreeLock {
+    name,
+    newest_tokens: newest_any + newest_exclusive + newest_semaphore,
+    revision,
+    value_checksums: newest_value + value_before,
+    team,
 });
 
 convert_oneof!(ClaimStage <=> disk::claim::Stage, in Claim {
@@ -395,7 +437,23 @@ convert_oneof!(ClaimStage <=> disk::claim::Stage, in Claim {
 convert_struct!(DeferredQueue <=> disk::DeferredQueue { since, resume_at: rank + arrival });
 
 fields! {
-    Range<u64> as (u64, u64): |range| (range.start, range.end), |_, (start, end)| Ok(start..end);
+    Rare<ClaimExtras> as StoredExtras:
+        |extras| {
+            let ClaimExtras { metadata, value, quotas, reserved_arrivals: reserved } = &**extras;
+            (metadata.clone(), value.encode(), quotas.encode(), reserved.start, reserved.end)
+        },
+        |field, (metadata, value, quotas, start, end)| {
+            let (value, quotas) = (value.map(Arc::from), Field::decode(field, quotas)?);
+            Ok(ClaimExtras { metadata, value, quotas, reserved_arrivals: start..end }.into())
+        };
+    NewestTokens as (u64, u64, u64):
+        |it| [it.any, it.exclusive, it.semaphore].map(|token| token.map_or(0, Token::get)).into(),
+        |field, (any, exclusive, semaphore)| Ok(Self {
+            any: zero_if_none::decode(field, any)?,
+            exclusive: zero_if_none::decode(field, exclusive)?,
+            semaphore: zero_if_none::decode(field, semaphore)?,
+        });
+    [u32; 2] as (u32, u32): |pair| (*pair).into(), |_, pair| Ok(pair.into());
     QuotaKey as disk::Quota:
         |(identity, prefix)| disk::Quota { identity: identity.encode(), prefix: prefix.encode() },
         |_, quota| Ok((quota.identity.into(), quota.prefix.into()));

@@ -5,13 +5,21 @@ use super::name_prefix::NamePrefix;
 use super::query::{LIST_BYTES_MAX, Query, QuerySource, Scope};
 use crate::convert::error::{ConvertResult, parse_lock_name};
 use crate::{truncate_to_bytes, v1};
-use sidelock_table::id::LockName;
+use sidelock_table::id::{LockName, Revision};
 use sidelock_table::views::diagnostics::LockExplanation;
 use sidelock_table::views::name_filter::NameFilter;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExplainLock {
     pub name: LockName,
+    /// Set in the later parts, which only search older history.
+    before: Option<Revision>,
+}
+
+impl ExplainLock {
+    pub fn new(name: LockName) -> Self {
+        Self { name, before: None }
+    }
 }
 
 impl Query for ExplainLock {
@@ -34,14 +42,36 @@ impl Query for ExplainLock {
 
     fn decode(request: Self::Request) -> ConvertResult<Self> {
         let name = parse_lock_name("DiagnosticQuery.lock_explanation", &request)?;
-        Ok(Self { name })
+        Ok(Self::new(name))
     }
 
     fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
         let age = |revision| source.min_age(revision);
-        let mut explanation = source.read(|table| table.explain_lock(&self.name, age));
+        let mut explanation = source.read(|table| match self.before {
+            None => table.explain_lock(&self.name, age),
+            Some(_) => {
+                let (history, unsearched_before) = table.last_records(&self.name, self.before);
+                LockExplanation {
+                    name: self.name.clone(),
+                    holders: Vec::new(),
+                    holder_count: 0,
+                    queue: Vec::new(),
+                    waiter_count: 0,
+                    lock_delay_ms: None,
+                    history,
+                    unsearched_before,
+                }
+            }
+        });
         source.fill_times(&mut explanation.history);
         explanation
+    }
+
+    fn next_part(&self, output: &Self::Output) -> Option<Self> {
+        Some(Self {
+            name: self.name.clone(),
+            before: Some(output.unsearched_before?),
+        })
     }
 
     fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
@@ -77,7 +107,11 @@ impl Query for ExplainLock {
         strip_records(&mut output.history, prefix);
     }
 
-    fn merge(&self, one: Self::Output, _other: Self::Output) -> Self::Output {
-        one
+    fn merge(&self, one: Self::Output, older: Self::Output) -> Self::Output {
+        LockExplanation {
+            history: older.history,
+            unsearched_before: older.unsearched_before,
+            ..one
+        }
     }
 }

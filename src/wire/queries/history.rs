@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::name_prefix::{NamePrefix, SHARED_PREFIXES_MAX};
-use super::page::merge_sorted;
 use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
 use crate::convert::error::{
     ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
@@ -109,9 +108,16 @@ impl Query for GetHistory {
     /// Revisions of a lock increase across moves, so one cursor fits all clusters.
     fn merge(&self, one: Self::Output, other: Self::Output) -> Self::Output {
         let dropped_up_to = one.dropped_up_to.max(other.dropped_up_to);
-        let pages = [one, other].map(|page| (page.records, page.has_more));
-        let (records, has_more) = merge_sorted(pages, self.limit, |view| Reverse(view.revision));
-        let next = records.last().filter(|_| has_more).map(|it| it.revision);
+        // A cluster may have ended its search early, even without a record. Older records belong to the next page.
+        let searched_to = one.next().max(other.next());
+        let mut records = one.records;
+        records.extend(other.records);
+        records.retain(|view| Some(view.revision) >= searched_to);
+        records.sort_by_key(|view| Reverse(view.revision));
+        let is_cut = records.len() > self.limit;
+        records.truncate(self.limit);
+        let last = records.last().filter(|_| is_cut).map(|it| it.revision);
+        let next = last.or(searched_to);
         page_of(records, next, dropped_up_to)
     }
 }

@@ -28,26 +28,6 @@ impl<T> Page<T> {
     }
 }
 
-/// Each page comes with whether more follow. A page that is not the last one ends the list at its last item: its cluster may
-/// have more items before those of the other.
-pub(super) fn merge_sorted<T, K: Ord>(
-    pages: [(Vec<T>, bool); 2],
-    limit: usize,
-    key: fn(&T) -> K,
-) -> (Vec<T>, bool) {
-    let ends = pages.iter().filter(|(_, has_more)| *has_more);
-    let end = ends.filter_map(|(items, _)| items.last().map(key)).min();
-    let [(mut items, _), (more, _)] = pages;
-    items.extend(more);
-    items.sort_by_key(key);
-    if let Some(end) = &end {
-        items.retain(|item| key(item) <= *end);
-    }
-    let has_more = end.is_some() || items.len() > limit;
-    items.truncate(limit);
-    (items, has_more)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

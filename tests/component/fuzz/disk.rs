@@ -12,10 +12,7 @@ pub struct Disk(BTreeMap<StoredKey, StoredObject>);
 impl Disk {
     /// Writes what has changed since the last call.
     pub fn write_changes(&mut self, table: &mut Table) {
-        let changes = table.take_changes();
-        let is_dropped = |key: &StoredKey| matches!(key, StoredKey::History(at) if *at <= changes.history_dropped);
-        self.0.retain(|key, _| !is_dropped(key));
-        for key in changes.keys {
+        for key in table.take_changes() {
             match table.object(&key) {
                 Some(object) => self.0.insert(key, object),
                 None => self.0.remove(&key),

@@ -21,14 +21,14 @@ fn every_command_takes_few_steps_at_its_largest_size() {
         let effects = largest.apply(&mut table).1.len();
         let steps = table.last_command_steps();
         // Effects and changed objects show work that the command does not count.
-        let changes = table.take_changes().keys.len();
+        let changes = table.take_changes().len();
         let work = format!("{name}: {steps} steps, {effects} effects, {changes} changes");
         assert!(steps.max(effects) <= STEPS_MAX, "{work}");
         // A step can change a claim and add a history record.
         assert!(changes <= 2 * STEPS_MAX, "{work}");
         // Giving a slot away counts no steps: it removes a fixed number of free locks.
         let done = if name == "fleet_give_away" {
-            changes
+            largest.table.sizes().free_locks - table.sizes().free_locks
         } else {
             steps
         };

@@ -152,7 +152,7 @@ fn a_slot_in_use_is_not_given_away() {
         Err(FleetError::InUse(slot())),
         "a lock-delay is in force"
     );
-    let delay = one.table.lock(&name(LOCK)).and_then(|lock| lock.delay);
+    let delay = one.table.lock(&name(LOCK)).and_then(|lock| *lock.delay);
     let number = delay.expect("the holder has died").number;
     let lock = name(LOCK);
     let (_, effects) = one.apply(Command::EndLockDelay { lock, number });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sidelock_table::Table;
 use sidelock_table::id::*;
-use sidelock_table::state::lock_table::{HistoryEvent, StoredKey};
+use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery};
 use sidelock_table::{claim::*, command::*, reply::*};
 
@@ -41,10 +41,7 @@ fn the_same_log_gives_the_same_table_also_after_reloading_it() {
     let mut stored = BTreeMap::new();
     for (index, command) in (1..).zip(&test.log) {
         replica.apply(index, command);
-        let changes = replica.take_changes();
-        let dropped = changes.history_dropped;
-        stored.retain(|key, _| !matches!(key, StoredKey::History(at) if *at <= dropped));
-        for key in changes.keys {
+        for key in replica.take_changes() {
             match replica.object(&key) {
                 Some(object) => stored.insert(key, object),
                 None => stored.remove(&key),

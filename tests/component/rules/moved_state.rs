@@ -11,7 +11,9 @@ use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::last_values::{LastValue, MOVED_VALUES_MAX, SLOT_VALUES_MAX};
 use sidelock_table::fleet::placement::{Slot, SlotState};
 use sidelock_table::id::*;
-use sidelock_table::state::lock_table::{Counters, NewestTokens, StoredKey, StoredObject};
+use sidelock_table::state::lock_table::{
+    Counters, FreeLock, NewestTokens, StoredKey, StoredObject,
+};
 
 use super::delegations::delegate;
 use super::durable_claims::{ID, request};
@@ -88,6 +90,24 @@ fn treatment(key: &StoredKey, object: &StoredObject, next: &Table) -> Treatment 
                 are_tokens_outdated && counters.revision >= *revision && is_value_known,
             )
         }
+        StoredObject::FreeLocks(locks) => Treatment::Carried(locks.iter().cloned().all(|lock| {
+            let FreeLock {
+                name,
+                newest_tokens,
+                revision,
+                value_checksums,
+                team,
+            } = lock;
+            let single = StoredObject::Lock {
+                delay: None,
+                deferred: None,
+                newest_tokens,
+                revision,
+                value_checksums,
+                team,
+            };
+            treatment(&StoredKey::Lock(name), &single, next) == Treatment::Carried(true)
+        })),
         StoredObject::Slot(Slot {
             epoch,
             last_values,
@@ -106,6 +126,7 @@ fn treatment(key: &StoredKey, object: &StoredObject, next: &Table) -> Treatment 
         | StoredObject::PolicyReview(_)
         | StoredObject::Closure(_) => Treatment::Awaited,
         StoredObject::History(_)
+        | StoredObject::HistoryChunk(_)
         | StoredObject::HistoryGap(_)
         | StoredObject::EndedId(_)
         | StoredObject::LockOrder(_)

@@ -2,15 +2,16 @@
 
 mod background_deadlocks;
 mod bounded_work;
+mod chunks;
 mod closures;
 mod deadlocks;
 mod delegated_permits;
 mod delegations;
 mod denials;
 mod durable_claims;
-mod early_records;
 mod fleets;
 mod grants_and_queues;
+mod history_classes;
 mod history_times;
 mod hot_locks;
 mod keys;

@@ -9,7 +9,6 @@ use sidelock_table::deadlock::lock_order::ORDER_EDGES_MAX;
 use sidelock_table::durable::consent::CONSENTS_MAX;
 use sidelock_table::id::*;
 use sidelock_table::reply::*;
-use sidelock_table::state::lock_table::StoredKey;
 use sidelock_table::team::Team;
 use sidelock_table::version::{Feature, NEWEST};
 use sidelock_table::views::locks::HistoryQuery;
@@ -251,11 +250,7 @@ fn a_busy_team_drops_only_its_own_history() {
         let mut stored = BTreeMap::new();
         for _ in 0..4 {
             test.churn((staging, "staging/"), 30);
-            let changes = test.table.take_changes();
-            stored.retain(
-                |key, _| !matches!(key, StoredKey::History(at) if *at <= changes.history_dropped),
-            );
-            for key in changes.keys {
+            for key in test.table.take_changes() {
                 match test.table.object(&key) {
                     Some(object) => stored.insert(key, object),
                     None => stored.remove(&key),

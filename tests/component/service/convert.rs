@@ -576,6 +576,7 @@ fn lock_explanation() -> impl Strategy<Value = LockExplanation> {
         .prop_map(
             |(name, holders, queue, (holder_count, waiters, lock_delay_ms), history)| {
                 LockExplanation {
+                    unsearched_before: None,
                     name,
                     holders,
                     holder_count,
@@ -657,12 +658,7 @@ fn diagnostic_result() -> impl Strategy<Value = (AnyQuery, AnyOutput)> {
                 },
             )
         }),
-        lock_explanation().prop_map(|it| answered(
-            ExplainLock {
-                name: it.name.clone()
-            },
-            it
-        )),
+        lock_explanation().prop_map(|it| answered(ExplainLock::new(it.name.clone()), it)),
     ]
 }
 
@@ -735,7 +731,7 @@ proptest! {
             GetWaits::default().erase(),
 GetWaits::with_local_waiters().erase(),
             ListSessions.erase(),
-            ExplainLock { name }.erase(),
+            ExplainLock::new(name).erase(),
         ] {
             let message = through_bytes(v1::Query { query: Some(query.encode()), ..Default::default() });
             prop_assert_eq!(decode_query(message.query.unwrap()), Ok(Some(query)));

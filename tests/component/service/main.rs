@@ -6,6 +6,7 @@ mod convert;
 mod deadlocks;
 mod expiry;
 mod leases;
+mod long_history;
 mod messages;
 mod overload;
 mod policy_feed;

@@ -62,14 +62,8 @@ pub fn run(
     run.outcome_counts
 }
 
-fn is_history_up_to(key: &StoredKey, dropped: Revision) -> bool {
-    matches!(key, StoredKey::History(revision) if *revision <= dropped)
-}
-
 fn store_changes(table: &mut Table, stored: &mut BTreeMap<StoredKey, StoredObject>) {
-    let changes = table.take_changes();
-    stored.retain(|key, _| !is_history_up_to(key, changes.history_dropped));
-    for key in changes.keys {
+    for key in table.take_changes() {
         match table.object(&key) {
             Some(object) => stored.insert(key, object),
             None => stored.remove(&key),
@@ -203,7 +197,7 @@ impl Run {
                     );
                 }
             }
-            assert_eq!(claim.value, expected.value);
+            assert_eq!(claim.extras.value, expected.value);
         }
         for (name, lock) in self.table.locks_after(None) {
             let delay_fields = |delay_fields: LockDelay| {

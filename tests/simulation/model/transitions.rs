@@ -163,7 +163,7 @@ fn lock_states(run: &Run) -> BTreeMap<LockName, LockState> {
     let visible = locks.map(|(name, lock)| {
         let holders = lock.holders.claims().copied().collect();
         let queue = lock.queue.claims().copied().collect();
-        (name.clone(), (holders, queue, lock.delay))
+        (name.clone(), (holders, queue, *lock.delay))
     });
     visible.collect()
 }

@@ -105,7 +105,7 @@ impl LargeTable {
         if steps > self.longest_command.0 {
             self.longest_command = (steps, format!("{command:?}").chars().take(300).collect());
         }
-        if self.table.is_worth_storing() {
+        if self.table.unstored_percent() >= 100 {
             self.table.take_changes(); // as the storage does
         }
         result

@@ -1,0 +1,90 @@
+//! Queries find a lock's records behind more records than one read passes.
+
+use std::time::Duration;
+
+use sidelock::table::Table;
+use sidelock::table::claim::Mode;
+use sidelock::table::command::Command;
+use sidelock::table::id::{LockName, Revision};
+use sidelock::table::views::contention::{ContentionView, TimeWindow};
+use sidelock::table::views::locks::{
+    HistoryPage, HistoryQuery, HistorySource, HistoryView, SCAN_MAX,
+};
+use sidelock::table::views::name_filter::NameFilter;
+use sidelock::wire::queries::explanation::ExplainLock;
+use sidelock::wire::queries::history::GetHistory;
+use sidelock::wire::queries::{Query, QuerySource};
+use sidelock_testkit::table::large_table::{LargeTable, locks, waits};
+
+struct Untimed(Table);
+
+impl QuerySource for Untimed {
+    fn with_table(&self, read: &mut dyn FnMut(&Table)) {
+        read(&self.0);
+    }
+
+    fn min_age(&self, _: Revision) -> Duration {
+        Duration::ZERO
+    }
+
+    fn newest_older_than(&self, _: HistorySource, _: Duration) -> Option<Revision> {
+        None
+    }
+
+    fn fill_times(&self, _: &mut [HistoryView]) {}
+
+    fn attempts_after(&self, _: &HistoryQuery) -> HistoryPage {
+        unreachable!("these queries read only the table")
+    }
+
+    fn contention(&self, _: TimeWindow, _: usize, _: &NameFilter) -> ContentionView {
+        unreachable!("these queries read only the table")
+    }
+}
+
+/// The lock is held, and two reads' worth of records are newer than its grant.
+fn old_grant() -> (Untimed, LockName) {
+    let (mut test, sessions) = LargeTable::with_sessions(1);
+    let (records, up_to) = (100_000, Revision(0));
+    test.apply(&Command::LimitHistory { records, up_to });
+    let report = locks("cron", 1, Mode::Exclusive);
+    test.granted(sessions[0], waits(&report));
+    for lock in locks("orders", 2 * SCAN_MAX, Mode::Exclusive) {
+        test.granted(sessions[0], waits(&[lock]));
+    }
+    (Untimed(test.table), report[0].name.clone())
+}
+
+#[test]
+fn an_explanation_searches_the_whole_history_in_parts() {
+    let ((source, name), all) = (old_grant(), NameFilter::all());
+    for (name, found) in [(name, 1), (LockName::parse("unused").unwrap(), 0)] {
+        let query = ExplainLock::new(name);
+        let (mut why, mut parts) = (query.run(&source, &all), 1);
+        while let Some(part) = query.next_part(&why) {
+            why = part.merge(why, part.run(&source, &all));
+            parts += 1;
+        }
+        assert_eq!(
+            (why.holders.len(), why.history.len(), parts),
+            (found, found, 3)
+        );
+    }
+}
+
+#[test]
+fn a_fleet_keeps_the_cursor_of_a_page_without_records() {
+    let ((source, name), all) = (old_grant(), NameFilter::all());
+    let other = Untimed(Table::default());
+    let mut query = GetHistory {
+        name,
+        before: None,
+        limit: 5,
+    };
+    let pages = [(); 3].map(|()| {
+        let page = query.merge(query.run(&source, &all), query.run(&other, &all));
+        query.before = page.next();
+        (page.records.len(), page.has_more)
+    });
+    assert_eq!(pages, [(0, true), (0, true), (1, false)]);
+}

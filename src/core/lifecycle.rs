@@ -16,7 +16,7 @@ use super::membership::local_node::LocalNode;
 use super::membership::peer_poll::PeerPoll;
 use super::membership::self_check;
 use super::node_config::Config;
-use super::raft::group::{GroupError, RaftGroup};
+use super::raft::group::{GroupError, LogRetention, RaftGroup};
 use super::raft::log_trimmer;
 use super::raft::network::{Network, ReplicaId};
 use super::raft::peer_addresses::PeerAddresses;
@@ -107,6 +107,10 @@ impl NodeLifecycle {
         }
     }
 
+    fn log_retention(&self) -> LogRetention {
+        self.config.log_retention.staggered(self.config.node_id)
+    }
+
     /// Starts the Raft group and everything that serves its table, and waits for the end.
     async fn run_group(&self, binding: ClusterBinding) -> Result<GroupEnd, GroupError> {
         let replica_id = ReplicaId {
@@ -123,7 +127,7 @@ impl NodeLifecycle {
         let (group, leadership) = RaftGroup::build(
             replica_id,
             self.config.timings,
-            self.config.log_retention,
+            self.log_retention(),
             &self.storage,
             network.clone(),
             Some(self.runtimes.apply.clone()),
@@ -193,7 +197,7 @@ impl NodeLifecycle {
             finalize::finalize_new_cluster(&self.local_node, group),
             table_age::track(group, table.reader(), network, &self.clock),
             age_exchange::learn_ages(table, network, &self.clock),
-            log_trimmer::trim_by_size(group, self.config.log_retention),
+            log_trimmer::trim_by_size(group, self.log_retention()),
         );
     }
 

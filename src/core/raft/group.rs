@@ -77,6 +77,16 @@ impl Default for LogRetention {
     }
 }
 
+impl LogRetention {
+    /// Up to 9 % less log between two snapshots, so that the nodes of a quorum do not all take theirs after the same entry.
+    pub(crate) fn staggered(mut self, node_id: u16) -> Self {
+        for limit in [&mut self.entries_per_snapshot, &mut self.bytes_per_snapshot] {
+            *limit -= *limit / 100 * u64::from(node_id % 10);
+        }
+        self
+    }
+}
+
 /// The members by Raft id.
 #[derive(Debug, Clone, Default)]
 pub struct Memberships {

@@ -71,9 +71,9 @@ impl Default for ContentionTracker {
 }
 
 impl ContentionTracker {
-    /// Forgets the current waiters, but not the finished waits.
-    pub fn clear_waiters(&mut self) {
-        self.waiters.clear();
+    /// Forgets the current waiters, but not the finished waits. Dropping the result frees their memory.
+    pub fn take_waiters(&mut self) -> impl Sized + use<> {
+        std::mem::take(&mut self.waiters)
     }
 
     /// A claim starts to wait at a sidecar, which has only one team.

@@ -71,10 +71,13 @@ pub async fn read_resolved(
         }
         // A query that sorts all locks cannot name the ones that it shows before it has run.
         shown = only_delegated(reader, query.shown_locks(&output));
-        let is_outdated = reader.read(|table| has_delegation_up_to(table, &shown, revision));
+        let is_outdated = match pauses {
+            true => !shown.is_empty(),
+            false => reader.read(|table| has_delegation_up_to(table, &shown, revision)),
+        };
         let is_late = round > 1 && reader.now().since(began) >= LAST_ROUND_AFTER;
         if round == ROUNDS_MAX || is_late || locks.is_empty() && shown.is_empty() {
-            return match is_outdated || pauses && !shown.is_empty() {
+            return match is_outdated {
                 true => Err(ResolvedReadError::Unresolved(UnresolvedDelegation)),
                 false => Ok(output),
             };

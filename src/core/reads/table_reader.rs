@@ -451,6 +451,7 @@ impl QuerySource for TableReader {
         let now = self.0.clock.now();
         let report =
             |tracker: &mut ContentionTracker| tracker.report_of(now, window, limit, visible);
-        self.0.dispatcher.telemetry().with_contention(report)
+        // No entry can be applied during a report. The table's lock shows that to Raft's thread, which must not wait.
+        self.read(|_| self.0.dispatcher.telemetry().with_contention(report))
     }
 }

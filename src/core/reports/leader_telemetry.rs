@@ -151,13 +151,12 @@ impl LeaderTelemetry {
         // Both change under the lock, so an entry that is applied meanwhile is recorded completely or not at all.
         let mut state = self.state();
         self.0.serving.store(serving, Ordering::Relaxed);
-        let mut contention = std::mem::take(&mut state.contention);
-        contention.clear_waiters();
-        *state = LeaderTelemetryState {
-            contention,
-            recorded_revision: state.recorded_revision,
-            ..LeaderTelemetryState::default()
-        };
+        let mut old = std::mem::take(&mut *state);
+        let old_waiters = old.contention.take_waiters();
+        (state.contention, state.recorded_revision) = (old.contention, old.recorded_revision);
+        // Freeing many waits takes long, and Raft's thread may need this lock.
+        drop(state);
+        drop(old_waiters);
     }
 
     /// Remembers the span of a queued operation.

@@ -225,6 +225,8 @@ fn column_family(db: &DB, space: Keyspace) -> &ColumnFamily {
         .expect("all column families are opened with the database")
 }
 
+/// `wal_sync.rs` needs these options off, as they are by default: `manual_wal_flush`, `recycle_log_file_num` and
+/// `async_wal_precreate`.
 fn database_options(wal_bytes_max: usize) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);

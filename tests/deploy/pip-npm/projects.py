@@ -14,9 +14,9 @@ CACHE = Path(os.environ.get("SIDELOCK_CACHE") or Path(os.environ.get("XDG_CACHE_
 
 
 def documented_command(start: str) -> str:
-    """The manual's command, for this machine's architecture. The README must have the same one."""
-    manual, readme = (re.findall(rf"^{start} .*", (ROOT / it).read_text(), re.MULTILINE) for it in ("docs/operate/install.md", "README.md"))
-    assert len(manual) == 1 and manual == readme, (manual, readme)
+    """The manual's command, for this machine's architecture."""
+    manual = re.findall(rf"^{start} .*", (ROOT / "docs/operate/install.md").read_text(), re.MULTILINE)
+    assert len(manual) == 1, manual
     command: str = manual[0]
     return command.replace("x86_64", "aarch64").replace("x64", "arm64") if platform.machine() == "aarch64" else command
 

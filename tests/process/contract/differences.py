@@ -1,4 +1,4 @@
-"""The intended differences between the kinds of claim. docs/reference/claim-kinds.md must list exactly these."""
+"""The intended differences between the kinds of claim. docs/internals/claim-kinds.md must list exactly these."""
 
 import dataclasses
 import difflib
@@ -7,7 +7,7 @@ import pathlib
 
 from pykit import ROOT
 
-PAGE = "docs/reference/claim-kinds.md"
+PAGE = "docs/internals/claim-kinds.md"
 HEADER = ["| kind | differs in | how |", "|---|---|---|"]
 # What the page calls a promise whose name only the tests know. No two promises share a title, so that the page changes
 # whenever a difference covers other promises.

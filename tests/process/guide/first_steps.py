@@ -5,6 +5,7 @@ text, and tokens and durations may differ. The next block is pasted only when al
 """
 
 import contextlib
+import json
 import os
 import re
 import signal
@@ -84,9 +85,9 @@ class Terminals(contextlib.ExitStack):
 
 
 def readme(binary, directory):
-    """Another stage of CI runs the build. This starts what `make run` starts after it."""
+    """Other stages of CI run the build and the tests. This starts what `make run` starts after the build."""
     (_, first, _), *others = steps("README.md")
-    same("the first command", first, "make run\n")
+    same("the first commands", [line.partition("#")[0].strip() for line in first.splitlines()], ["make run", "make test"])
     server_command = re.search(r"^run: build .*\n\t@exec (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1]
     text = (ROOT / "README.md").read_text()
     same("the version", re.search(r"^Version (\S+)", text, re.MULTILINE)[1], run(binary, "--version").stdout.split()[1])
@@ -97,6 +98,7 @@ def readme(binary, directory):
         # curl exits with 0 whatever the status is.
         responses = [line for line in terminals.shell.said if line.startswith("{")]
         same("grant and renewal", ['"state":"granted"' in it and '"code"' not in it for it in responses], [True, True])
+        same("both are safe for most of their 60 s", [json.loads(it)["safe_for_ms"] > 30_000 for it in responses], [True, True])
         program = pages.only_block(ROOT / "README.md", "python")
         env = terminals.env | {"PYTHONPATH": str(ROOT / "clients/python")}
         same("the Python program", run(sys.executable, "-B", "-c", program, env=env).stdout.split()[0], "token")

@@ -225,6 +225,9 @@ def stops_within_the_lease(stage, copy):
 
 def fencing(stage):
     """Postgres refuses the writes of two frozen holders: one before the next holder has written, and one after."""
+    taught = pages.only_block(f"{pages.ROOT}/docs/safety.md", "sql").removesuffix(";\n").split(";\n")
+    (program,) = [it.text for it in pages.programs() if it.page == "fencing"]
+    same("the statements of docs/safety.md in the program", [f'"{it}"' in program for it in taught], [True, True])
     with postgres.running() as database, contextlib.ExitStack() as first_frozen:
         database.sql(pages.only_block(f"{pages.GUIDE}/fencing.md", "sql"))
         env = database.env | {"PYTHONPATH": build.python_libraries()}

@@ -37,9 +37,9 @@ class TokenIssuer:
         jwks.write_text(json.dumps({"keys": [{"kid": "1", "alg": "RS256", "kty": "RSA", "n": _encode(modulus), "e": "AQAB"}]}))
         self.node_flags = [f"--token-jwks={jwks}", f"--token-issuer={ISSUER}", f"--token-audience={AUDIENCE}"]
 
-    def token(self, subject: str) -> str:
+    def token(self, subject: str, ttl_seconds: int = TTL_SECONDS) -> str:
         now = int(time.time())
-        claims = {"iss": ISSUER, "aud": [AUDIENCE], "sub": subject, "nbf": now, "exp": now + TTL_SECONDS}
+        claims = {"iss": ISSUER, "aud": [AUDIENCE], "sub": subject, "nbf": now, "exp": now + ttl_seconds}
         message = ".".join(_encode(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "1"}, claims))
         signature = subprocess.check_output(["openssl", "dgst", "-sha256", "-sign", self._key_file], input=message.encode(), timeout=180)
         return f"{message}.{_encode(signature)}"

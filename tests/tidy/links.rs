@@ -100,10 +100,23 @@ fn missing_files_and_headings_are_noticed() {
     assert_eq!(Vec::from_iter(found), ["a-b_c-d", "a-b_c-d-1"]);
 }
 
-/// `scripts/alerts` checks the links of alerts.
 #[test]
-fn pages_that_released_programs_name_exist() {
-    for page in ["docs/fleets.md", "docs/problems.md", "docs/telemetry.md"] {
-        assert!(root().join(page).exists(), "{page} is missing");
+fn pages_and_headings_that_releases_name_exist() {
+    let readme = root().join("README.md");
+    let lines = include_str!("released_links.txt").lines();
+    for link in lines.filter(|line| !line.starts_with('#')) {
+        assert!(leads_somewhere(&readme, link), "{link} is missing");
+    }
+}
+
+#[test]
+fn the_table_of_contents_lists_every_page_for_users() {
+    let docs = root().join("docs");
+    let listed = relative_links(&read(&docs.join("README.md")));
+    for folder in ["guide", "operate", "reference"] {
+        for page in pages(&docs.join(folder)) {
+            let is_listed = listed.iter().any(|link| docs.join(link) == page);
+            assert!(is_listed, "docs/README.md lacks {}", page.display());
+        }
     }
 }

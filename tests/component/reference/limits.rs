@@ -13,7 +13,7 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("table", "PRIORITY_MAX", "Highest priority"),
     ("table", "OVERTAKES_MAX", "Times that one waiter can be overtaken by claims of higher priority"),
     ("table", "WAITERS_MAX", "Claims that wait for one lock, unless a policy sets `max_waiters`"),
-    ("table", "CONSENTS_MAX", "Claims in a cluster that await the [consent](policies.md#consent) that a policy requires"),
+    ("table", "CONSENTS_MAX", "Claims in a cluster that await the [consent](../guide/consent.md) that a policy requires"),
     ("table", "POLICIES_MAX", "Policies of a cluster"),
     ("table", "POLICY_BYTES_MAX", "Bytes of text in all policies"),
     ("core", "CLOSURES_MAX", "Closed prefixes"),

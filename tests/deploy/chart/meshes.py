@@ -1,4 +1,4 @@
-"""Compares the table in docs/operate/meshes.md with what the chart renders and what a real injector adds to a pod."""
+"""Compares the table of meshes in the chart's README with what the chart renders and what a real injector adds to a pod."""
 
 import os
 import re
@@ -6,7 +6,7 @@ import re
 import injected
 from helm import ROOT, find, pod_templates
 
-PAGE = os.path.join(ROOT, "docs", "operate", "meshes.md")
+PAGE = os.path.join(ROOT, "helm", "sidelock", "README.md")
 MESH_KEY = re.compile(r"istio|linkerd|kuma")
 SETTING = re.compile(r"(?:(label|annotation) )?`([\w./-]+): (\w+)`")
 ALL_PODS = {"policies": [{"prefix": "a/"}], "fleet": {"name": "eu", "join": "a:5627"}, "restore": {"from": "backups"}}
@@ -16,7 +16,8 @@ COMPONENTS = {"core", "injector", "keeper", "hook", "policies", "fleet", "backup
 def rows():
     """Yields the cells of each row: mesh and mode, the chart's pods, pods with a sidecar, how far it is tested."""
     with open(PAGE) as file:
-        lines = [line for line in file if line.startswith("|")]
+        section = file.read().split("\n## Service meshes\n")[1].split("\n## ")[0]
+    lines = [line for line in section.splitlines() if line.startswith("|")]
     for line in lines[2:]:
         yield line.strip().strip("|").split("|")
 

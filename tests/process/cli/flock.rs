@@ -198,7 +198,7 @@ fn the_lock_is_held_until_all_that_the_command_has_started_has_ended() {
         ),
         (format!("sh -c \"{patient}\"; echo never"), true, 128 + 15),
     ] {
-        // Only Linux can trace an orphan that has its own process group. docs/guide/develop.md states that limit.
+        // Only Linux can trace an orphan that has its own process group. docs/operate/install.md states that limit.
         if cfg!(feature = "portable") && script.contains("timeout") {
             continue;
         }

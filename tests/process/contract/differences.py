@@ -58,7 +58,8 @@ NOT_UNDER_QUOTA = Difference(
 LOCAL_WAITS = Difference(
     ["delegated"], ["contention"],
     "When claims wait for a delegated lock within one sidecar, `GET /v1/contention?scope=cluster` does not show these"
-    " waits at first. It counts them once the claims appear in the [history](../operate/history.md).")
+    " waits at first. It counts them once the claims appear in the"
+    " [history](../operate/monitoring.md#who-held-this-lock-last-night).")
 LOCAL_RELEASE = Difference(
     ["delegated"], ["read-only mode"],
     "A release returns 204 even while the cluster is unreachable, because the sidecar keeps the delegation and completes"
@@ -97,7 +98,7 @@ OUTLIVES_DRAIN = Difference(
     "A sidecar that shuts down does not wait for the claim to be released. The claim keeps its lock.")
 ID_CROSSES_PREFIXES = Difference(
     ["durable"], ["own team only"],
-    "If the claim has a [random id](../operate/teams.md#claim-ids), a caller who knows that id can reach the claim"
+    "If the claim has a [random id](security.md#claim-ids), a caller who knows that id can reach the claim"
     " through a sidecar with another name prefix. Access rules can forbid this.")
 PUBLIC_VALUE = Difference(
     ["Redis"], ["lists"],

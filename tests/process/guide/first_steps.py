@@ -1,4 +1,4 @@
-"""Pastes the README, the tutorial and docs/guide/without-a-sidecar.md into a shell, as a new user does.
+"""Pastes the README, the tutorial and the scripts for functions and CI jobs into a shell, as a new user does.
 
 A `text` or `json` block right after an `sh` block lists lines that the commands must print, in any order. `…` stands for any
 text, and tokens and durations may differ. The next block is pasted only when all these lines have appeared.
@@ -13,6 +13,7 @@ import socket
 import sys
 from pathlib import Path
 
+import oidc_job
 import pages
 from copies import Copy, Wrong, living, same
 from pykit import ROOT, call, clean_environment, lock_path, reserve_port, run, wait_for, watch
@@ -121,7 +122,7 @@ def tutorial(binary, directory):
 def without_a_sidecar(binary, directory):
     """Both scripts deploy while they hold the lock, and free it. The second one calls the shared sidecar without the proxy."""
     os.mkdir(directory)
-    in_the_job, shared = pages.commands(ROOT / "docs/guide/without-a-sidecar.md")
+    in_the_job, _, shared = pages.scripts_without_a_sidecar()
     with ProductionCluster(binary, directory, Credentials(binary, f"{directory}/tls"), size=1) as cluster:
         living.add(cluster)
         Path(directory, "api-token").write_text(api_token := os.urandom(32).hex())
@@ -153,4 +154,4 @@ def without_a_sidecar(binary, directory):
             same(f"{name}: holders afterwards", holders(), 0)
 
 
-PAGES = {"readme": readme, "tutorial": tutorial, "without-a-sidecar": without_a_sidecar}
+PAGES = {"readme": readme, "tutorial": tutorial, "without-a-sidecar": without_a_sidecar, "oidc-job": oidc_job.play}

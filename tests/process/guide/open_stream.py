@@ -1,4 +1,4 @@
-"""The rules of docs/guide/README.md for an app that keeps its lock with an open event stream."""
+"""The rules of docs/guide/plain-http.md for an app that keeps its lock with an open event stream."""
 
 import contextlib
 import os
@@ -17,7 +17,7 @@ LEADER = f"{pages.ROOT}/clients/guide/leader-election/leader.sh"
 def play(binary, directory):
     """A healthy stream is never silent for as long as the guide allows. If the sidecar freezes or dies, the guide's leader stops
     while the lock is still its own."""
-    page = Path(pages.GUIDE, "README.md")
+    page = Path(pages.GUIDE, "plain-http.md")
     silence = re.search(r"^\| silence for (\d+) seconds ", page.read_text(), re.MULTILINE)[1]
     same("the silence that leader.sh allows", re.findall(r"read -r -t (\d+)", Path(LEADER).read_text()), [silence])
     os.mkdir(directory)
@@ -35,7 +35,8 @@ def play(binary, directory):
             lock = sidecar.cluster.nodes[1].read(f"{lock_path(f'{NAME_PREFIX}leader/scheduler')}?consistency=linearizable")
             same("the holder when the leader has stopped", [it["token"] for it in lock["holders"]], [token])
 
-        stream = start("stream", "bash", "-c", pages.only_block(page, "sh").replace("http://localhost:5625", sidecar.pod.url))
+        command = pages.only_block(page, "sh", "Keep a lock with an event stream")
+        stream = start("stream", "bash", "-c", command.replace("http://localhost:5625", sidecar.pod.url))
         stream.line("^event: granted$")
         for _ in range(2):
             stream.line("^:", int(silence))

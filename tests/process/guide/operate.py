@@ -12,11 +12,11 @@ from sidecar import Sidecar
 
 NEW, LOST = 4, 2  # the node that the guide adds, and the one that it replaces
 HELD = "orders/42"  # the lock that it looks at and takes away
-# The pages of each run, in the order in which their commands are pasted.
+# The pages of each run, in the order in which their commands are pasted. A section that a run names after `#` belongs only to that run.
 PAGES = {
-    "operators": [f"operate/{page}" for page in ("cluster", "backup", "monitoring", "history", "maintenance")],
-    "tls": ["operate/tls"],
-    "teams": ["operate/teams"],
+    "operators": [f"operate/{page}" for page in ("cluster", "backup", "monitoring", "maintenance")],
+    "tls": ["operate/cluster#Certificates and rules", "operate/security"],
+    "teams": ["operate/security#Teams", "operate/maintenance#Free leaked claims"],
     "policies": ["reference/policies"],
     "coming-from": ["guide/migrating"],
 }
@@ -28,13 +28,20 @@ def play(binary, work, document):
     {"operators": operators, "tls": own_certificates, "teams": teams, "policies": policies, "coming-from": coming_from}[document](binary, directory)
 
 
+def commands_of(entry):
+    page, _, section = entry.partition("#")
+    path, named = f"{pages.ROOT}/docs/{page}.md", {it for entries in PAGES.values() for it in entries}
+    titles = [section] if section else [title for title in pages.sections(path) if f"{page}#{title}" not in named]
+    return [block for title in titles for block in pages.commands(path, title)]
+
+
 def paste(document, directory, prepare):
     """Runs each block; `prepare` makes ready for it, and says where its core and its sidecar are."""
     blocks = []
     for page in PAGES[document]:
-        found = pages.commands(f"{pages.ROOT}/docs/{page}.md")
+        found = commands_of(page)
         if not found:
-            raise Wrong(f"no commands were found in {page}.md")
+            raise Wrong(f"no commands were found in {page}")
         blocks += found
     path = f"{os.path.dirname(directory)}/bin:{os.environ['PATH']}"
     for number, block in enumerate(blocks, 1):
@@ -46,17 +53,17 @@ def paste(document, directory, prepare):
 
 
 def variables(node, sidecar):
-    """What the first block of docs/operate/cluster.md exports. Only the addresses are replaced."""
-    block = pages.commands(f"{pages.ROOT}/docs/operate/cluster.md")[0]
+    """What docs/operate/cluster.md tells an operator to export. Only the addresses are replaced."""
+    block = pages.commands(f"{pages.ROOT}/docs/operate/cluster.md", "Connect as an operator")[0]
     block = block.replace("core-1.example:5627", node.http).replace("127.0.0.1:5625", sidecar.http)
     lines = run("bash", "-euc", f"{block}env", env=clean_environment()).stdout.splitlines()
     return dict(line.split("=", 1) for line in lines if line.startswith("SIDELOCK_"))
 
 
 def own_certificates(binary, directory):
-    """One node and one sidecar with the certificates that docs/operate/tls.md makes, and its rules."""
+    """One node and one sidecar with the certificates that docs/operate/cluster.md makes, and its rules."""
     tls = Certificates(f"{directory}/tls", operator="ops")
-    rules = pages.only_block(f"{pages.ROOT}/docs/operate/tls.md", "yaml")
+    rules = pages.only_block(f"{pages.ROOT}/docs/operate/cluster.md", "yaml")
     with Cluster(binary, directory, size=1, tls=tls, rules=rules) as cluster:
         living.add(cluster)
         sidecar = cluster.add_sidecar("cart", keeps_state=True)
@@ -70,8 +77,8 @@ def own_certificates(binary, directory):
 
 
 def teams(binary, directory):
-    """Two namespaces with the rule of docs/operate/teams.md. In the end, `shop` holds only the shared lock."""
-    rules = pages.only_block(f"{pages.ROOT}/docs/operate/teams.md", "yaml")
+    """Two namespaces with the rule of docs/operate/security.md. In the end, `shop` holds only the shared lock."""
+    rules = pages.only_block(f"{pages.ROOT}/docs/operate/security.md", "yaml")
     with ProductionCluster(binary, directory, Credentials(binary, f"{directory}/tls"), rules=rules) as cluster:
         living.add(cluster)
         shop, bank = (cluster.add_pod(team, "--shared-prefix", "shared/", team=team) for team in ("shop", "bank"))

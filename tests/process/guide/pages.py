@@ -8,13 +8,25 @@ ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", "..", "..")
 GUIDE = f"{ROOT}/docs/guide"
 LANGUAGES = ("curl", "python", "go", "java", "typescript")
 SHELL_RUN = "run"  # `sidelock run`, beside those that every page has
+# A section with one of these titles counts as a page of its own. The guides of earlier releases have a file for each.
+PAGE_OF_SECTION = {
+    "A cron job, once": "cron-job-once",
+    "Leader election": "leader-election",
+    "A rate limit with a semaphore": "rate-limit",
+    "A guarded migration": "migration-guard",
+    "Several records at once": "several-records",
+    "Handing a lock over": "hand-over",
+    "A lock over the steps of a pipeline": "pipeline",
+    "Once an hour": "once-an-hour",
+    "Locks and transactions": "transactions",
+}
 # The pages that have other languages than LANGUAGES.
 LANGUAGES_OF_PAGE = {"plain-http": ("csharp", "ruby"), "fencing": ("python",), "transactions": ("python",)}
 ALL_LANGUAGES = (*LANGUAGES, "csharp", "ruby", SHELL_RUN)
 FENCES = {"sh": None, "python": "python", "go": "go", "java": "java", "ts": "typescript", "csharp": "csharp", "ruby": "ruby"}
 # A page also has the programs in clients/guide that it links to.
 LINK = re.compile(r"\]\((\.\./\.\./clients/guide/[\w-]+/(\w+)\.(\w+))\)")
-LANGUAGE_OF_SUFFIX = {"sh": "curl", "go": "go", "java": "java", "mts": "typescript"}
+LANGUAGE_OF_SUFFIX = {"sh": "curl", "go": "go", "java": "java", "mts": "typescript", "cs": "csharp", "rb": "ruby"}
 LABEL_OF_STEM = {"watch": "watch", "finish": "worker"}
 FENCE = re.compile(r"^```(\w+) program(?:=([a-z-]+))?$")
 
@@ -33,15 +45,26 @@ class Program:
         return "-".join(part for part in (self.page, self.language, self.label) if part)
 
 
-def _lines(path):
+def sections(path):
+    """The lines below each heading of the second level, by its title. The lines before the first one have the title ""."""
+    found, title = {"": []}, ""
     with open(path) as file:
-        return file.read().splitlines()
+        for line in file.read().splitlines():
+            if line.startswith("## "):
+                title = line.removeprefix("## ")
+            found.setdefault(title, []).append(line)
+    return found
 
 
-def _blocks(path):
+def _lines(path, section=None):
+    found = sections(path)
+    return [line for lines in found.values() for line in lines] if section is None else found[section]
+
+
+def _blocks(lines):
     """(info string, text) of each fenced block that begins at the left edge."""
     info, block = None, []
-    for line in _lines(path):
+    for line in lines:
         if info is None and line.startswith("```"):
             info, block = line, []
         elif info is not None and line == "```":
@@ -59,24 +82,25 @@ def _program(page, info, text):
     return Program(page, language, label, text)
 
 
-def _linked(page):
-    for path, stem, suffix in LINK.findall("\n".join(_lines(f"{GUIDE}/{page}.md"))):
+def _linked(page, lines):
+    for path, stem, suffix in LINK.findall("\n".join(lines)):
         with open(f"{GUIDE}/{path}") as file:
-            yield Program(page, LANGUAGE_OF_SUFFIX[suffix], LABEL_OF_STEM.get(stem.lower(), ""), file.read())
+            language = SHELL_RUN if stem == SHELL_RUN else LANGUAGE_OF_SUFFIX[suffix]
+            yield Program(page, language, LABEL_OF_STEM.get(stem.lower(), ""), file.read())
 
 
 def programs():
     """All programs that the pages contain or link to."""
     pages = sorted(name.removesuffix(".md") for name in os.listdir(GUIDE) if name.endswith(".md") and name != "README.md")
+    parts = [(PAGE_OF_SECTION.get(title, page), lines) for page in pages for title, lines in sections(f"{GUIDE}/{page}.md").items()]
     return [
         _program(page, info, text)
-        for page in pages for info, text in _blocks(f"{GUIDE}/{page}.md") if FENCE.match(info)
-    ] + [program for page in pages for program in _linked(page)]
+        for page, lines in parts for info, text in _blocks(lines) if FENCE.match(info)
+    ] + [program for page, lines in parts for program in _linked(page, lines)]
 
 
 def complaints(found, judged):
-    """What is missing: a language of a page, a page in the list, a judge of a page."""
-    listed = "\n".join(_lines(f"{GUIDE}/README.md"))
+    """What is missing: a language of a page, or a judge of a page."""
     for page in sorted({program.page for program in found} | set(judged)):
         kinds = [(program.language, program.label) for program in found if program.page == page]
         labels = {label for _, label in kinds}
@@ -85,18 +109,21 @@ def complaints(found, judged):
         for kind in [(language, label) for language in languages for label in labels or {""} if not only_shell]:
             if kinds.count(kind) != 1:
                 yield f"{page}: {kinds.count(kind)} programs in {'-'.join(filter(None, kind))}"
-        if f"({page}.md)" not in listed:
-            yield f"README.md does not list {page}.md"
         if page not in judged:
             yield f"{page}: nothing judges it"
 
 
-def only_block(path, fence):
-    """The page's one block in this language."""
-    (text,) = [text for info, text in _blocks(path) if info == f"```{fence}"]
+def only_block(path, fence, section=None):
+    """The one block in this language that the page or the section has."""
+    (text,) = [text for info, text in _blocks(_lines(path, section)) if info == f"```{fence}"]
     return text
 
 
-def commands(path):
+def commands(path, section=None):
     """The blocks of shell that a healthy cluster can take; those that it cannot are marked `console`."""
-    return [text for info, text in _blocks(path) if info == "```sh"]
+    return [text for info, text in _blocks(_lines(path, section)) if info == "```sh"]
+
+
+def scripts_without_a_sidecar():
+    """For a job with a certificate, a job with an OIDC token, and a caller of a shared sidecar."""
+    return commands(f"{GUIDE}/plain-http.md", "Functions and hosted CI runners")

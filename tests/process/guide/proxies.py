@@ -1,4 +1,4 @@
-"""Reverse proxies with the configurations of docs/guide/without-a-sidecar.md. Only addresses and paths are replaced."""
+"""Reverse proxies with the configurations in docs/guide/proxies. Only addresses and paths are replaced."""
 
 import contextlib
 import socket
@@ -9,21 +9,20 @@ import pages
 from copies import Wrong, starting
 from pykit import Process, call, clean_environment, reserve_port, run
 
-PAGE = f"{pages.GUIDE}/without-a-sidecar.md"
 PUBLIC_NAME = "locks.example"
 
 
-def configuration(fence, replacements):
-    text = pages.only_block(PAGE, fence)
+def configuration(name, replacements):
+    text = Path(pages.GUIDE, "proxies", name).read_text()
     for old, new in replacements.items():
         if old not in text:
-            raise Wrong(f"the guide's {fence} block does not contain {old!r}")
+            raise Wrong(f"the guide's {name} does not contain {old!r}")
         text = text.replace(old, new)
     return text
 
 
 def nginx(folder, port, sidecar):
-    server = configuration("nginx", {"listen 443": f"listen 127.0.0.1:{port}", "/etc/nginx": str(folder), "127.0.0.1:5625": sidecar})
+    server = configuration("nginx.conf", {"listen 443": f"listen 127.0.0.1:{port}", "/etc/nginx": str(folder), "127.0.0.1:5625": sidecar})
     paths = "".join(f"{it}_temp_path {folder}/{it}; " for it in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     main = f"daemon off; master_process off; pid {folder}/pid; events {{}}"
     (folder / "nginx.conf").write_text(f"{main}\nhttp {{ access_log off; {paths}\n{server}}}\n")
@@ -32,7 +31,7 @@ def nginx(folder, port, sidecar):
 
 def haproxy(folder, port, sidecar):
     replacements = {"bind :443": f"bind 127.0.0.1:{port}", "/etc/haproxy": str(folder), "127.0.0.1:5625": sidecar}
-    (folder / "haproxy.cfg").write_text(configuration("haproxy", replacements))
+    (folder / "haproxy.cfg").write_text(configuration("haproxy.cfg", replacements))
     # Without -n, HAProxy allocates memory for as many connections as the limit on open files allows.
     return ["haproxy", "-db", "-n", "100", "-f", folder / "haproxy.cfg"]
 
@@ -42,7 +41,7 @@ def envoy(folder, port, sidecar):
         "0.0.0.0, port_value: 443": f"127.0.0.1, port_value: {port}", "/etc/envoy": str(folder),
         "127.0.0.1:5625": sidecar, "port_value: 5625": f"port_value: {sidecar.split(':')[1]}",
     }
-    (folder / "envoy.yaml").write_text(configuration("yaml", replacements))
+    (folder / "envoy.yaml").write_text(configuration("envoy.yaml", replacements))
     return ["envoy", "-c", folder / "envoy.yaml", "--concurrency", "1", "--disable-hot-restart", "--log-level", "warning"]
 
 

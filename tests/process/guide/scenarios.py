@@ -229,7 +229,7 @@ def fencing(stage):
     (program,) = [it.text for it in pages.programs() if it.page == "fencing"]
     same("the statements of docs/safety.md in the program", [f'"{it}"' in program for it in taught], [True, True])
     with postgres.running() as database, contextlib.ExitStack() as first_frozen:
-        database.sql(pages.only_block(f"{pages.GUIDE}/fencing.md", "sql"))
+        database.sql(pages.only_block(f"{pages.GUIDE}/fencing.md", "sql", "Fencing with Postgres"))
         env = database.env | {"PYTHONPATH": build.python_libraries()}
 
         def start_and_read():

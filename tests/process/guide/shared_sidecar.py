@@ -1,4 +1,4 @@
-"""The shared sidecar of docs/guide/without-a-sidecar.md behind real proxies: no lock gets a second holder."""
+"""The shared sidecar of docs/guide/plain-http.md behind real proxies: no lock gets a second holder."""
 
 import contextlib
 import functools
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pages
 from copies import Copy, Wrong, living, same, starting
-from proxies import PAGE, Proxy, envoy, haproxy, nginx
+from proxies import Proxy, envoy, haproxy, nginx
 from pykit import WAIT_SECONDS, DevServer, clean_environment, expect, lock_path, wait_for
 from pykit.production import Credentials, ProductionCluster
 
@@ -73,7 +73,7 @@ class Site(contextlib.ExitStack):
 
 def recipe_keeps_its_lock(start_sidecar, configure, binary, directory):
     """While jobs deploy, second jobs wait for the same locks. The sidecar ends their waits, not the proxy."""
-    _, recipe = pages.commands(PAGE)
+    *_, recipe = pages.scripts_without_a_sidecar()
     recipes = {f"deploy/{job}": recipe.replace("deploy/prod", f"deploy/{job}") for job in range(JOBS)}
     with Site(directory) as site:
         site.start(binary, start_sidecar, configure)

@@ -29,7 +29,7 @@ class Bank:
     def __init__(self, stage, database, pool):
         self.stage, self.database, self.pool = stage, database, pool
         self.env = database.env | {"PYTHONPATH": build.python_libraries()}
-        database.sql(pages.only_block(f"{pages.GUIDE}/transactions.md", "sql") + GATES)
+        database.sql(pages.only_block(f"{pages.GUIDE}/fencing.md", "sql", "Locks and transactions") + GATES)
 
     def sites(self, count, edits=None):
         """Their ports."""

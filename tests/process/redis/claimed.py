@@ -1,4 +1,4 @@
-"""The libraries that docs/guide/redis.md names as working, and the versions that workers/oldest and workers/newest pin."""
+"""The libraries that docs/reference/redis.md names as working, and the versions that workers/oldest and workers/newest pin."""
 
 import json
 import re
@@ -8,7 +8,7 @@ from typing import NamedTuple
 from harness import HERE
 
 AGES = ("oldest", "newest")
-PAGE = HERE / "../../../docs/guide/redis.md"
+PAGE = HERE / "../../../docs/reference/redis.md"
 # Debian 12's package, which scripts/setup installs. PHP's own registry is not available to CI.
 SYMFONY = "5.4"
 

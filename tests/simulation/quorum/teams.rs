@@ -1,4 +1,4 @@
-//! Divides the pods among two teams, as `docs/operate/teams.md` describes. Both use the same lock names.
+//! Divides the pods among two teams, as `docs/operate/security.md` describes. Both use the same lock names.
 
 use std::sync::Arc;
 

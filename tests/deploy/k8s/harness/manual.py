@@ -6,16 +6,16 @@ import re
 from harness.commands import Failed, attempt
 from harness.images import REGISTRY, ROOT
 
-PROCEDURES = ROOT / "docs/operate/kubernetes-procedures.md"
+PROCEDURES = ROOT / "docs/operate/kubernetes.md"
 MONITORING = ROOT / "docs/operate/monitoring.md"
 CHART_README = ROOT / "helm/sidelock/README.md"
 
 
 def readme_command(pattern):
-    """The first command in the chart's README that begins so, with its continuation lines."""
-    found = re.search(rf"^ *({pattern}(?:.*[\\|]\n)*.*)", CHART_README.read_text(), re.MULTILINE)
+    """The first command on the page about Kubernetes, or else in the chart's README, that begins so, with its continuation lines."""
+    found = re.search(rf"^ *({pattern}(?:.*[\\|]\n)*.*)", PROCEDURES.read_text() + CHART_README.read_text(), re.MULTILINE)
     if not found:
-        raise Failed(f"the chart's README has no command like {pattern!r}")
+        raise Failed(f"the manual has no command like {pattern!r}")
     return found[1].replace("YOUR-REGISTRY", REGISTRY)
 
 
@@ -28,11 +28,11 @@ def shell(script, checkout, **variables):
 
 
 class Manual:
-    """The `sh` blocks of the page on procedures. `unused` has (section, number) of those that have not run."""
+    """The `sh` blocks of the page about Kubernetes. `unused` has (section, number) of those that have not run."""
 
     def __init__(self, checkout):
         self.checkout, self.blocks = checkout, {}
-        for section in re.split(r"^## ", PROCEDURES.read_text(), flags=re.MULTILINE)[1:]:
+        for section in re.split(r"^###? ", PROCEDURES.read_text(), flags=re.MULTILINE)[1:]:
             for number, block in enumerate(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)):
                 self.blocks[section.partition("\n")[0], number] = block
         self.unused = set(self.blocks)

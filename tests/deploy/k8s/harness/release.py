@@ -30,7 +30,7 @@ class Release(Namespace):
         self.checkout = checkout
 
     def install(self, values, *options, checkout=None):
-        """Runs the README's command. All pods of the release must comply with the restricted standard."""
+        """Runs the manual's command. All pods of the release must comply with the restricted standard."""
         self.ensure(RESTRICTED)
         arguments = shlex.join([*as_options(values), *options, "--namespace", self.name, "--wait"])
         command = readme_command("helm install sidelock")

@@ -13,7 +13,7 @@ from harness.manual import shell
 from harness.namespace import INJECT, Namespace, container_status
 from parts.injection import PROXY, SIDECAR, sidecars
 
-MANUAL = ROOT / "docs/operate/meshes.md"
+MANUAL = ROOT / "helm/sidelock/README.md"
 WEBHOOKS = "mutatingwebhookconfiguration"
 SIDECAR_UID, GRPC_PORT, WEB_PORT = "65532", 5626, 8080
 # Pods may call only the services of their own namespace.

@@ -91,7 +91,7 @@ def check_egress(world):
     world.wait_injection()
     shop.create(idle_pod("cart"))
     world.eventually("a namespace that denies egress reaches no node", lambda: open_ports(world, shop, "cart") == [])
-    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/operate/kubernetes.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "helm/sidelock/README.md").read_text(), re.DOTALL)
     shop.apply(*(yaml.safe_load(it) for it in blocks if "kind: NetworkPolicy" in it))
     world.eventually("with the manual's policy, its pod gets a lock", lambda: claim(shop, "cart", "two") == (201, "granted"))
 

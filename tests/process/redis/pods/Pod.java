@@ -4,7 +4,7 @@ import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 
-/** A replica that runs the Java code of docs/guide/switching.md, with the protocol of `pod.py`. */
+/** A replica that runs the Java code of docs/guide/migrating.md, with the protocol of `pod.py`. */
 public class Pod {
     static final int PATIENCE_MS = 600_000;
     RedissonClient redis;

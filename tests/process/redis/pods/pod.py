@@ -1,4 +1,4 @@
-"""A replica that runs the Python code of docs/guide/switching.md. `../worker_process.py` describes the protocol.
+"""A replica that runs the Python code of docs/guide/migrating.md. `../worker_process.py` describes the protocol.
 
     pod.py FILE_WITH_THE_CODE
 

@@ -15,7 +15,7 @@ import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.AbstractPlatformTransactionManager;
 import org.springframework.transaction.support.DefaultTransactionStatus;
 
-/** What the README says of a task with {@code @Transactional}. */
+/** What clients/README.md says of a task with {@code @Transactional}. */
 @Timeout(120)
 class TransactionOrderTest {
     private static final String NAME = "shedlock/transaction-order";

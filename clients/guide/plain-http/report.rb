@@ -1,0 +1,72 @@
+require "json"
+require "net/http"
+require "securerandom"
+require "timeout"
+
+SIDECAR = URI(ENV.fetch("SIDELOCK_URL", "http://127.0.0.1:5625"))
+MARGIN = 2 # seconds that the work has to stop
+LOST = %w[claim-lost not-found jeopardy].freeze
+
+class LockError < StandardError; end # the message is the code
+
+def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+
+def call(method, path, deadline, body = {})
+  seconds = deadline - now
+  raise Timeout::Error unless seconds.positive?
+
+  response = Timeout.timeout(seconds) do
+    Net::HTTP.start(SIDECAR.hostname, SIDECAR.port, nil, read_timeout: nil) do |http| # nil: no proxy
+      http.send_request(method, path, JSON.generate(body), "content-type" => "application/json")
+    end
+  end
+  fields = JSON.parse(response.body || "{}")
+  response.is_a?(Net::HTTPSuccess) ? fields : raise(LockError, fields["code"])
+rescue Timeout::Error, SystemCallError, IOError, SocketError, JSON::ParserError
+  raise LockError, "sidecar-unreachable"
+end
+
+# Returns the next deadline, or raises by the current one.
+def renew(claim, deadline)
+  sent = now
+  renewed = sent + call("POST", "#{claim}/renew", deadline)["safe_for_ms"] / 1000.0 - MARGIN
+  renewed > now ? renewed : raise(LockError, "deadline-passed")
+rescue LockError => error
+  raise if LOST.include?(error.message) || now + 0.2 >= deadline
+
+  sleep 0.2
+  retry
+end
+
+def release(claim)
+  call("DELETE", claim, now + 5)
+rescue LockError => error
+  warn "release: #{error.message}"
+end
+
+def with_lock(name, wait:)
+  claim = "/v1/claims/#{SecureRandom.uuid}"
+  token = call("PUT", claim, now + wait + 10, { lock: name, wait_ms: wait * 1000 })["token"]
+  deadline = renew(claim, now + 5)
+  work = Thread.new { yield token }
+  deadline = renew(claim, deadline) until work.join((deadline - now) / 3)
+  work.value
+ensure
+  work.kill.join if work&.alive?
+  release(claim)
+end
+
+$stdout.sync = true
+begin
+  with_lock("report", wait: 60) do |token|
+    puts "working with token #{token}"
+    Integer(ARGV.fetch(0)).times do |step|
+      File.write("report.txt", "#{token} #{step}\n", mode: "a")
+      sleep 0.1
+    end
+  end
+  puts "done"
+rescue LockError => error
+  puts "failed: #{error.message}"
+  exit 1
+end

@@ -5,7 +5,7 @@ url=${SIDELOCK_URL:-http://127.0.0.1:5625} from=$1 to=$2 amount=$3
 claim=$url/v1/claims/$(openssl rand -hex 16) # a new claim id for each attempt
 
 answer=$(curl -sS -X PUT "$claim" -H 'content-type: application/json' \
-    -d "{\"locks\": [{\"name\": \"$from\"}, {\"name\": \"$to\"}], \"wait_ms\": 30000, \"ttl_ms\": 20000}")
+    -d "{\"locks\": [{\"name\": \"$from\"}, {\"name\": \"$to\"}], \"wait_ms\": 30000, \"durable\": true, \"ttl_ms\": 20000}")
 case $answer in
     *'"state":"granted"'*) ;;
     *) echo "failed: $answer" >&2; exit 1 ;;

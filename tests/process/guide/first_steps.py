@@ -1,4 +1,4 @@
-"""Pastes the README, the tutorial and the scripts for functions and CI jobs into a shell, as a new user does.
+"""Pastes the README, the tutorial, the trial of a fleet and the scripts for functions and CI jobs into a shell, as a new user does.
 
 A `text` or `json` block right after an `sh` block lists lines that the commands must print, in any order. `…` stands for any
 text, and tokens and durations may differ. The next block is pasted only when all these lines have appeared.
@@ -154,4 +154,26 @@ def without_a_sidecar(binary, directory):
             same(f"{name}: holders afterwards", holders(), 0)
 
 
-PAGES = {"readme": readme, "tutorial": tutorial, "without-a-sidecar": without_a_sidecar, "oidc-job": oidc_job.play}
+def is_ready(address):
+    try:
+        return call(address, "GET", "/readyz")[0] == 200
+    except ConnectionError:
+        return False
+
+
+def fleet(binary, directory):
+    """The two clusters of docs/operate/fleets.md form a fleet. Only the ports are replaced."""
+    with Terminals(binary, directory) as terminals:
+        shift = int(terminals.address.split(":")[1]) - 5625
+        start, join = (re.sub(r"\b56\d\d\b", lambda port: str(int(port[0]) + shift), block)
+                       for block in pages.commands(ROOT / "docs/operate/fleets.md"))
+        nodes = re.findall(r"--http (\S+)", start)
+        env = terminals.env | {"PATH": f"{directory}/bin:{os.environ['PATH']}", "SIDELOCK_CORE_URL": f"http://{nodes[0]}"}
+        terminals.callback(Copy("servers", ["bash", "-c", f"{start}wait"], directory, env).kill)
+        wait_for("both nodes", lambda: all(map(is_ready, nodes)))
+        Copy("join", ["bash", "-euc", join], directory, env).finish()
+        statuses = {call(nodes[0], "GET", lock_path(f"orders/{number}"))[0] for number in range(20)}
+        same("the first cluster's responses about 20 locks", statuses, {200, 421})
+
+
+PAGES = {"readme": readme, "tutorial": tutorial, "without-a-sidecar": without_a_sidecar, "oidc-job": oidc_job.play, "fleet": fleet}

@@ -1,14 +1,34 @@
 // Names the party behind a claim for people, and links to its trace.
 
 import { el } from './dom.js';
-import { idElement, shorten } from './format.js';
+import { splitIdentity } from './identity.js';
 
 /**
  * @typedef {{service?: string, program?: string, pid?: number, thread?: string, call_site?: string}} App
  * @typedef {{claim_id: string, owner: string, identity: string, trace_id?: string, app?: App}} Claim
  */
 
+/** Random digits or a UUID. An id such as `nightly-1` is a name. */
+const GENERATED_ID = /[0-9a-f]{12}/i;
+
 let traceUrl = '';
+
+export function areIdsShown() {
+  return document.querySelector('#show-ids:checked') !== null;
+}
+
+/** @param {Claim} claim */
+export function isRedisClaim({ claim_id: id }) {
+  return /^redis-([0-9a-f]{2}~|[0-9a-f]{32}$)/.test(id);
+}
+
+/**
+ * Most apps state no service, and are named by their program. Empty if the claim names neither.
+ * @param {Claim} claim
+ */
+export function serviceName({ app }) {
+  return app?.service ?? app?.program ?? '';
+}
 
 /** @param {(string | undefined)[]} parts */
 export function joinNames(parts) {
@@ -19,10 +39,11 @@ export function joinNames(parts) {
  * The owner, if the app has chosen one.
  * @param {Claim} claim
  */
-export function namedOwner({ claim_id: id, owner, app }) {
+export function namedOwner(claim) {
+  const { claim_id: id, owner, app } = claim;
   if (owner === id || owner.startsWith('~auto.')) return undefined;
   // Each key of a Redis client has an owner of its own: the name of the connection and a random suffix.
-  if (!/^redis-[0-9a-f]{2}~/.test(id)) return owner;
+  if (!isRedisClaim(claim)) return owner;
   return app?.service ? undefined : owner.replace(/\.[0-9a-f]{8}$/, '');
 }
 
@@ -31,7 +52,7 @@ export function namedOwner({ claim_id: id, owner, app }) {
  * @param {Claim} claim
  */
 export function partyName(claim) {
-  return joinNames([claim.app?.service ?? claim.app?.program, namedOwner(claim)]);
+  return joinNames([serviceName(claim), namedOwner(claim)]);
 }
 
 /**
@@ -43,24 +64,35 @@ export function processText({ app: { program = '', pid, thread, call_site: site 
 }
 
 /**
- * The party, then the claim id.
+ * The party, or else an id that the app has chosen, or else the sidecar.
  * @param {Claim} claim
- * @returns {(Node | string)[]}
  */
-export function claimNodes(claim) {
-  const name = partyName(claim);
-  const party = name ? [el('strong', { title: name }, shorten(name, 48)), ' '] : [];
-  return [...party, idElement(claim.claim_id, name ? 12 : undefined)];
+export function claimName(claim) {
+  return partyName(claim) || (GENERATED_ID.test(claim.claim_id) ? splitIdentity(claim.identity).pod : claim.claim_id);
 }
 
 /**
- * The party, or else the claim id.
+ * The name of a claim and, on request, its whole id for copying.
  * @param {Claim} claim
- * @returns {Node | string}
+ * @returns {HTMLElement}
  */
 export function nameElement(claim) {
-  const [name, id] = [partyName(claim), claim.claim_id];
-  return name ? el('strong', { title: `claim ${id}`, 'data-id': id }, name) : idElement(id);
+  const [name, id] = [claimName(claim), claim.claim_id];
+  const shownId = areIdsShown() && name !== id ? [' ', el('code', {}, id)] : [];
+  return el('span', { title: `claim ${id}`, 'data-id': id }, el('strong', {}, name), ...shownId);
+}
+
+/**
+ * Takes generated ids and principals out of a sentence of the server, which calls a claim `NAME (ID)` or just `ID`.
+ * @param {string} sentence
+ * @param {Claim[]} claims those that the sentence may mention
+ */
+export function withoutIds(sentence, claims) {
+  if (areIdsShown()) return sentence;
+  return claims.reduce((text, { claim_id: id, identity }) => {
+    const short = text.replaceAll(identity, () => splitIdentity(identity).pod);
+    return GENERATED_ID.test(id) ? short.replaceAll(` (${id})`, '').replaceAll(` ${id}`, ' a claim') : short;
+  }, sentence);
 }
 
 /** @param {string | undefined} template the server's `--trace-url` */
@@ -70,11 +102,12 @@ export function setTraceUrl(template) {
 
 /**
  * @param {string | undefined} traceId
- * @param {string} [label] the text of the link, in place of the id
  * @returns {Node | string}
  */
-export function traceElement(traceId, label) {
-  if (!traceId || !traceUrl) return idElement(traceId, 12);
+export function traceElement(traceId) {
+  if (!traceId) return '';
+  const id = areIdsShown() ? el('code', {}, traceId) : '';
+  if (!traceUrl) return id;
   const href = traceUrl.replaceAll('{trace_id}', encodeURIComponent(traceId));
-  return el('a', { href, class: 'trace', target: '_blank', rel: 'noreferrer' }, label ?? idElement(traceId, 12));
+  return el('a', { href, class: 'trace', target: '_blank', rel: 'noreferrer' }, id || 'Open trace');
 }

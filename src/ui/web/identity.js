@@ -9,7 +9,7 @@ import { el } from './dom.js';
  */
 export function splitIdentity(identity) {
   const [, pod = identity, principal = ''] = /^(.+) \((.+)\)$/s.exec(identity) ?? [];
-  return { pod, principal, account: accountOf(principal) };
+  return { pod, principal, ...accountOf(principal) };
 }
 
 /**
@@ -18,7 +18,8 @@ export function splitIdentity(identity) {
  */
 function accountOf(principal) {
   const found = /^spiffe:\/\/[^/]+\/ns\/([^/]+)\/sa\/(.+)$/.exec(principal) ?? /^system:serviceaccount:([^:]+):(.+)$/.exec(principal);
-  return found ? `${found[1]}/${found[2]}` : principal.replace(/^spiffe:\/\/[^/]+\//, '');
+  if (found) return { account: `${found[1]}/${found[2]}`, namespace: found[1] };
+  return { account: principal.replace(/^spiffe:\/\/[^/]+\//, ''), namespace: '' };
 }
 
 /**

@@ -1,7 +1,10 @@
 // Entry point: creates the panels and passes each overview from the server to all of them.
 
 import { setTraceUrl } from './claim-names.js';
+import { byId } from './dom.js';
+import { updateElections } from './elections.js';
 import { subscribeToOverviews } from './overview-stream.js';
+import { createBreakDialog } from './panels/break-dialog.js';
 import { createClusterPanel } from './panels/cluster.js';
 import { createConsentsPanel } from './panels/consents.js';
 import { createContentionPanel } from './panels/contention.js';
@@ -18,12 +21,17 @@ import { createSidecarPanel } from './panels/sidecar.js';
 import { setForbidden } from './panels/status-line.js';
 import { TimelinePanel } from './panels/timeline.js';
 import { createWaitGraphPanel } from './panels/wait-graph.js';
+import { startNavigation } from './views.js';
 
+let latest; // the overview that the panels show
+
+startNavigation(redraw);
+byId('show-ids').addEventListener('change', redraw);
 const header = createHeader();
+const replayBar = createReplayBar();
 createSearch();
 const panels = [
-  header,
-  createReplayBar(),
+  createBreakDialog(),
   createDrainDialog(header.showDrainStarted),
   new TimelinePanel(),
   createLockPanel(),
@@ -42,9 +50,21 @@ function updatePanels(overview) {
   if (header.isPaused()) return;
   setTraceUrl(overview.trace_url);
   setForbidden(overview.forbidden === true);
-  for (const panel of panels) {
+  latest = overview;
+  callEach([header, replayBar, ...panels], (panel) => panel.update(overview));
+  updateElections(overview).then((hasChanged) => hasChanged && redraw());
+}
+
+/** Shows the same data again, also while updates are paused. A panel that loads data of its own has a method for this. */
+function redraw() {
+  if (latest) callEach(panels, (panel) => (panel.redraw ? panel.redraw() : panel.update(latest)));
+}
+
+/** @type {<Panel>(some: Panel[], call: (panel: Panel) => void) => void} */
+function callEach(some, call) {
+  for (const panel of some) {
     try {
-      panel.update(overview);
+      call(panel);
     } catch (error) {
       reportError(error); // An error in one panel must not stop the others.
     }

@@ -9,6 +9,14 @@ from pykit import Sidecar, read_line, wait_for
 from pykit.production import NAME_PREFIX
 
 TIMEOUT_SECONDS = 20.0  # for the page to show the current data of the API
+VIEWS = ("waits", "locks", "deadlocks", "operations")
+PANELS_OF_VIEW = {
+    "waits": ["timeline", "wait-graph"],
+    "locks": ["held-locks", "contention"],
+    "deadlocks": ["deadlocks", "lock-order"],
+    "operations": ["interventions", "sidecar", "sessions"],
+    "lock": ["lock", "timeline", "lock-history"],
+}
 
 # Chromium logs each refused request as an error. Checks cause the first on purpose. The second is a node that still
 # reads a large table for an earlier request.
@@ -92,9 +100,10 @@ class UiPage:
         )
         return sorted(map(tuple, edges))
 
-    def keep_held_locks_in_view(self):
-        """The page refreshes that table only in view, and a growing timeline would push it out again after scrolling."""
-        self.page.set_viewport_size({"width": 1440, "height": 1600})
+    def show(self, view):
+        """Clicks the tab of a view."""
+        self.page.locator(f"#tab-{view}").click()
+        self.page.locator(f"#tab-{view}[aria-current]").wait_for()
 
     def select_lock(self, lock):
         """Selects a lock with the search field."""

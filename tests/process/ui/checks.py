@@ -14,6 +14,7 @@ from pykit.servers import Server
 from workload import CONSENT_LOCKS, NIGHTLY, SPECIAL_CHARACTERS, STATIC_LOCKS, WORKERS_PER_LOCK, hold, release, wait, workers
 
 WORKERS_SECONDS = 1.5
+OPERATIONS = "#view=operations"
 CHECKS = []
 DISRUPTIVE_CHECKS = []  # these stop servers, change the leader or flood the history, so they run last
 
@@ -28,10 +29,10 @@ def disruptive_check(function):
     return function
 
 
-def open_both_pages(env):
+def open_both_pages(env, fragment=""):
     """Yields the server and the page, first of the leader, then of a sidecar."""
     for server in (env.leader, env.sidecar_1):
-        with open_page(env.browser, server) as ui:
+        with open_page(env.browser, server, fragment) as ui:
             yield server, ui
 
 
@@ -57,7 +58,7 @@ def node_shows_cluster_members(env):
             for m in env.leader.read("/v1/cluster")["members"]
         ]
 
-    with open_page(env.browser, env.leader) as ui:
+    with open_page(env.browser, env.leader, OPERATIONS) as ui:
         wait_until_equal(members, lambda: ui.rows("#cluster"))
         leader = env.leader.read("/v1/cluster")["leader"]
         wait_until_equal(f"leader: node {leader}", lambda: ui.text("#server-state"))
@@ -76,7 +77,7 @@ def sidecar_shows_its_status(env):
         facts = ui.facts("#sidecar-facts")
         return facts["Mode"], facts["Claims held"], facts["Claims waiting"], ui.rows("#sidecar")
 
-    with open_page(env.browser, env.sidecar_1) as ui:
+    with open_page(env.browser, env.sidecar_1, OPERATIONS) as ui:
         wait_until_equal(status, lambda: shown(ui))
         wait_until_equal("mode: normal", lambda: ui.text("#server-state"))
         assert ui.facts("#sidecar-facts")["Name prefix"] == NAME_PREFIX
@@ -89,7 +90,7 @@ def node_shows_who_uses_the_table(env):
         usage = env.leader.read("/v1/cluster")["table_usage"]
         return [[it["identity"], it["claims"], it["bytes"]] for it in usage["identities"]]
 
-    with open_page(env.browser, env.leader) as ui:
+    with open_page(env.browser, env.leader, OPERATIONS) as ui:
         wait_until_equal("256 MiB", lambda: ui.facts("#cluster-usage-facts").get("Quota"))
         wait_until_equal(identities, lambda: ui.rows("#cluster-usage"))
         assert {MACHINE_IDENTITY, "system:serviceaccount:shop:demo-sidecar-2"} <= {row[0] for row in identities()}, identities()
@@ -114,7 +115,7 @@ def sidecar_shows_its_memory(env):
         uses = env.sidecar_1.read("/v1/status")["memory"]["uses"]
         return [[use["name"], use["bytes"], use["refusals"]] for use in uses if use["name"] == "claims"]
 
-    with open_page(env.browser, env.sidecar_1) as ui:
+    with open_page(env.browser, env.sidecar_1, OPERATIONS) as ui:
         wait_until_equal("80 MiB", lambda: ui.facts("#sidecar-memory-facts").get("Budget"))
         wait_until_equal(claims, lambda: [row for row in ui.rows("#sidecar-memory") if row[0] == "claims"])
         assert claims()[0][1] > 0, claims()
@@ -126,7 +127,7 @@ def sidecar_shows_its_memory(env):
         ui.replace_fields(memory=None)
         wait_until_equal(False, ui.page.locator("#sidecar-memory").is_visible)
         assert ui.page.locator("#sidecar-connections").is_visible(), "the connections are hidden too"
-    with open_page(env.browser, env.sidecar_2) as ui:
+    with open_page(env.browser, env.sidecar_2, OPERATIONS) as ui:
         wait_until_equal("none", lambda: ui.facts("#sidecar-memory-facts").get("Budget"))
 
 
@@ -142,7 +143,7 @@ def contention_equals_api(env):
     def without_growing_values(rows):
         return [[*row[:3], "grows", row[4], "grows", *row[6:]] if row[1] else row for row in rows]
 
-    for server, ui in open_both_pages(env):
+    for server, ui in open_both_pages(env, "#view=locks"):
         def shown_locks():
             return [row[0] for row in ui.rows("#contention")]
 
@@ -221,7 +222,7 @@ def assert_boxes_do_not_overlap(ui, graph):
 
 @check
 def lock_order_equals_api(env):
-    for server, ui in open_both_pages(env):
+    for server, ui in open_both_pages(env, "#view=deadlocks"):
         order = server.read("/v1/lock-order")
         edges = sorted((e["before"], e["after"], "inverted" if e["inverted"] else "consistent") for e in order["items"])
         assert ("shop/orders", "shop/stock", "inverted") in edges and ("shop/stock", "shop/orders", "inverted") in edges, edges
@@ -235,7 +236,7 @@ def lock_order_equals_api(env):
 
 @check
 def deadlocks_equal_api(env):
-    for server, ui in open_both_pages(env):
+    for server, ui in open_both_pages(env, "#view=deadlocks"):
         deadlocks = [
             [item["revision"], item["victim"],
              [[e["waiter"]["claim_id"], e["lock"], e["blocker"]["claim_id"]] for e in item["edges"]]]
@@ -263,7 +264,7 @@ def sessions_equal_api(env):
         names = ("identity", "session", "claims", "waiting", "delegations", "ttl_ms")
         return [[item[name] for name in names] for item in server.read("/v1/sessions")["items"]]
 
-    for server, ui in open_both_pages(env):
+    for server, ui in open_both_pages(env, OPERATIONS):
         wait_until_equal(lambda: sessions(server), lambda: ui.rows("#sessions"))
         assert len(sessions(server)) == (3 if server is env.leader else 2), sessions(server)
 
@@ -299,8 +300,10 @@ def url_contains_selected_lock(env):
     with open_page(env.browser, env.sidecar_1) as ui:
         ui.select_lock(SPECIAL_CHARACTERS)
         fragment = ui.fragment()
+        ui.show("waits")
         ui.page.locator("#wait-graph-svg a", has_text=NIGHTLY).click()
         wait_until_equal(f"Lock {NIGHTLY}", lambda: ui.text("#lock-title"))
+        ui.page.go_back()
         ui.page.go_back()
         wait_until_equal(f"Lock {SPECIAL_CHARACTERS}", lambda: ui.text("#lock-title"))
     with open_page(env.browser, env.sidecar_1, fragment) as ui:
@@ -342,19 +345,21 @@ def page_works_with_keyboard_only(env):
         wait_until_equal("lock-title", focused)
         tab_to("lock-break")
         press("Enter")
+        wait_until_equal("break", focused)
+        press("Enter")
         wait_until_equal("break-reason", focused)
         tab_to("break-force")
         press("Space")
         assert ui.page.locator("#break-warning").is_visible(), "the dialog does not warn about force"
         press("Escape")
-        wait_until_equal("lock-break", focused)
+        wait_until_equal("break", focused)
         press("Enter")
         tab_to("cancel")
         press("Enter")
         wait_until_equal(False, ui.page.locator("#break-dialog").is_visible)
-        tab_to("lock-close")
+        tab_to("tab-waits")
         press("Enter")
-        wait_until_equal(False, ui.page.locator("#lock").is_visible)
+        wait_until_equal(True, ui.page.locator("#wait-graph").is_visible)
         # Links in a table keep the focus when the table is updated.
         ui.page.locator("#wait-graph-table").evaluate("(node) => { node.closest('details').open = true; }")
         ui.page.locator("#wait-graph-table a").first.focus()
@@ -385,6 +390,7 @@ def follower_links_to_leader(env):
         with open_page(env.browser, cluster.others(leader)[0]) as ui:
             ui.select_lock(NIGHTLY)
             ui.page.locator("#lock-break").click()
+            ui.page.locator("#break").click()
             link = ui.page.locator("#break-dialog .error a")
             wait_until_equal(f"{leader.url}/ui#lock=jobs%2Fnightly", lambda: link.get_attribute("href"))
             assert ui.page.locator("#break-dialog [type=submit]").is_disabled(), "the button would call the follower"
@@ -393,7 +399,7 @@ def follower_links_to_leader(env):
 @check
 def follower_behind_sidelock_ui_breaks_a_lock(env):
     hold(env.sidecar_2, "stuck-1", "stuck")
-    with open_page(env.browser, env.follower) as ui:
+    with open_page(env.browser, env.follower, OPERATIONS) as ui:
         wait_until_equal(3, lambda: len(ui.rows("#cluster-nodes")))
         assert ui.page.locator("#cluster-nodes a").count() == 0, "the page links to nodes that would refuse the browser"
         break_lock(ui, f"{ui.prefix}stuck")
@@ -409,9 +415,10 @@ def break_passes_lock_to_next_claim(env):
             with ui.page.expect_response("**/break") as response:
                 break_lock(ui, lock)
             detail = response.value.json()["detail"]
-            wait_until_equal(True, lambda: detail in ui.text("#lock-break-result"))
+            wait_until_equal(True, lambda: detail in ui.text("#break-result"))
             assert not ui.page.locator("#break-dialog").is_visible(), "the dialog is still open"
-            wait_until_equal(True, lambda: ui.rows("#lock-holders")[0][0] != holder)
+            ui.page.locator("#break-result a").click()
+            wait_until_equal(True, lambda: [row[0] for row in ui.rows("#lock-holders")] not in ([], [holder]))
             entries = server.read(f"{lock_path(lock)}/history?limit=50")["items"]
             note = next(entry["note"] for entry in entries if entry["event"] == "break-asked")
             assert "test of the page" in note, note
@@ -422,19 +429,21 @@ def break_passes_lock_to_next_claim(env):
 def break_lock(ui, lock):
     ui.select_lock(lock)
     ui.page.locator("#lock-break").click()
+    ui.page.locator("#break").click()
     ui.page.locator("#break-reason").fill("test of the page")
     ui.page.locator("#break-dialog [type=submit]").click()
 
 
 @check
 def consent_is_given_and_denied(env):
-    with open_page(env.browser, env.sidecar_1) as claimant, open_page(env.browser, env.sidecar_2) as validator:
+    with open_page(env.browser, env.sidecar_1, OPERATIONS) as claimant, open_page(env.browser, env.sidecar_2, OPERATIONS) as validator:
         panel = validator.page.locator("#consents")
         assert not panel.is_visible(), "the panel is visible, although there is nothing to decide"
         for lock in CONSENT_LOCKS:
             wait(env.sidecar_1, claim_id_for(lock), lock, durable=True, metadata={"ticket": "<b>7</b>"})
         shown = [[lock, MACHINE_IDENTITY, "ticket: <b>7</b>", "0 of 1"] for lock in CONSENT_LOCKS]
         wait_until_equal(shown, lambda: [row[:4] for row in validator.rows("#consents")])
+        assert validator.text("#tab-operations .count") == "2 to decide"
         assert not claimant.page.locator("#consents").is_visible(), "the claimant could decide about its own claims"
 
         approved, denied = CONSENT_LOCKS
@@ -503,12 +512,14 @@ def replay_moves_to_revisions_and_events(env):
         wait_until_equal(1, lambda: len(ui.rows("#lock-queue")))
         ui.page.locator("#replay-previous").click()
         wait_until_equal(0, lambda: len(ui.rows("#lock-queue")))
+        ui.show("operations")
+        assert ui.page.locator(".danger:visible").count() == 0, "nobody can change the past"
 
 
 @check
 def text_has_enough_contrast(env):
     backgrounds = set()
-    selectors = ("body", "#server", "#search label", "main a.lock", "#server-state", "#lock-break", ".muted", "th")
+    selectors = ("body", "#server", "#search label", "main a.lock", "#server-state", "#break", "nav a", "nav .count", ".muted", "th")
     for scheme in ("light", "dark"):
         with open_page(env.browser, env.sidecar_1, color_scheme=scheme) as ui:
             ui.select_lock(NIGHTLY)
@@ -546,7 +557,7 @@ def page_fits_all_screen_widths(env):
 
 @check
 def pause_stops_updates(env):
-    with open_page(env.browser, env.sidecar_1) as ui:
+    with open_page(env.browser, env.sidecar_1, OPERATIONS) as ui:
         ui.page.locator("#pause").click()
         wait_until_equal("paused", lambda: ui.text("#connection"))
         before = ui.text("#sidecar")
@@ -592,9 +603,9 @@ def lost_connection_is_shown_and_restored(env):
 
 @disruptive_check
 def drain_needs_confirmation(env):
-    with open_page(env.browser, env.leader) as ui:
+    with open_page(env.browser, env.leader, OPERATIONS) as ui:
         assert not ui.page.locator("#drain").is_visible(), "a node cannot be drained, but shows the button"
-    with open_page(env.browser, env.sidecar_1, server_stops=True) as ui:
+    with open_page(env.browser, env.sidecar_1, OPERATIONS, server_stops=True) as ui:
         ui.page.locator("#drain").click()
         ui.page.locator("#drain-dialog .cancel").click()
         assert env.sidecar_1.read("/v1/mode").get("reason") != "draining", "Cancel started the drain"

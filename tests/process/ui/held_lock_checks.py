@@ -16,7 +16,7 @@ def names(ui):
 
 
 def search(ui, text):
-    ui.keep_held_locks_in_view()
+    ui.show("locks")
     ui.page.locator("#held-search").fill(text)
 
 
@@ -36,7 +36,7 @@ def assert_held_locks_equal_api(server, ui):
         items = server.read(f"/v1/held-locks?limit=10&{query}")["items"]
         return [[it["name"], it["holder"]["claim_id"], it["holder"]["identity"], it["mode"], it["waiters"]] for it in items]
 
-    ui.keep_held_locks_in_view()
+    ui.show("locks")
     for header, sort, order in (("Lock", "name", "asc"), ("Lock", "name", "desc"), ("Waiters", "waiters", "desc"),
                                 ("Sidecar", "holder", "asc")):
         sort_by(ui, header, f"{order}ending")
@@ -92,11 +92,12 @@ def held_locks_stay_usable_with_100_000_locks(env):
             list(pool.map(take_fifty, range(0, 100_000, 50)))
         wait(sidecar, "late", "rows/77777")
         with open_page(env.browser, sidecar) as ui:
-            ui.keep_held_locks_in_view()
+            ui.show("locks")
             wait_until_equal("10 of 100,000 locks", lambda: ui.text("#held-count"))
             sort_by(ui, "Waiters", "descending")
             assert names(ui)[0] == "rows/77777", names(ui)
             search(ui, "rows/99999")
             wait_until_equal(["rows/99999"], lambda: names(ui))
+            ui.show("waits")
             wait_until_equal(["rows/77777"], lambda: ui.page.locator(".lock-group .lock").all_inner_texts()[:1])
             assert ui.page.locator("*").count() < 2_500

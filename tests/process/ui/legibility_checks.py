@@ -4,7 +4,7 @@ import itertools
 import re
 import urllib.parse
 
-from browser import open_page, wait_until_equal
+from browser import VIEWS, open_page, wait_until_equal
 from checks import check, open_both_pages
 from pykit import wait_for
 from timeline_checks import ALL, lanes
@@ -46,9 +46,10 @@ def deadlocks_are_grouped_by_cycle(env):
             deadlock_of_transfer(env.sidecar_1, env.sidecar_2, f"accounts/{number}", f"refunds/{number}", "billing")
 
     repeat(range(14))
-    with open_page(env.browser, env.sidecar_2) as ui:
+    with open_page(env.browser, env.sidecar_2, "#view=deadlocks") as ui:
         counts = ui.page.locator(".deadlock .count").all_inner_texts
         wait_until_equal(["14×", "1×"], counts)
+        assert ui.text("#tab-deadlocks .count").endswith(" recent")
         rows = ui.rows(".deadlock")
         assert sorted([row[1], row[2], row[4]] for row in rows) == [
             ["pay.py:14", "refunds/13", "refund.py:71"], ["refund.py:75", "accounts/13", "pay.py:10"]], rows
@@ -102,7 +103,7 @@ def chart_is_filled_when_the_page_opens(env):
     wait_for("a past", lambda: env.sidecar_2.read("/v1/contention?scope=cluster")["items"][0]["wait_max_ms"] > 6_000)
     for server in (env.leader, env.sidecar_2):
         # With only one overview, a line can come only from the history.
-        with open_page(env.browser, server, "#lock=unrelated", script=ONLY_FIRST_OVERVIEW) as ui:
+        with open_page(env.browser, server, "#view=locks", script=ONLY_FIRST_OVERVIEW) as ui:
             for measure in ("waiters", "wait_ms"):
                 ui.page.locator("#chart-measure").select_option(measure)
                 wait_until_equal(True, lambda ui=ui: ui.page.locator("#chart").evaluate(
@@ -119,19 +120,21 @@ def tables_fit_all_screen_widths(env):
            "thread": "ForkJoinPool.commonPool-worker-12", "call_site": "InvoiceReconciliationService.java:1234"}
     hold(env.sidecar_1, "a" * 36, lock, app=app, value="v" * 200)
     wait(env.sidecar_2, "b" * 36, lock, app=app)
-    for _, ui in open_both_pages(env):
-        ui.select_lock(ui.prefix + lock)
+    for _, ui in open_both_pages(env, "#view=locks"):
         ui.page.locator("#held-limit").select_option("100")
-        for part in ("#lock-queue", "#held-locks", "#timeline-groups"):
+        ui.page.locator("#held-locks", has_text=app["service"]).wait_for()
+        ui.select_lock(ui.prefix + lock)
+        for part in ("#lock-queue", "#timeline-groups"):
             ui.page.locator(part, has_text=app["service"]).wait_for()
         ui.page.locator("#timeline-lanes").press("ArrowRight")
         ui.page.eval_on_selector_all("details", "(all) => all.forEach((one) => { one.open = true; })")
-        for width in (360, 768, 1024, 1280, 1440):
-            ui.page.set_viewport_size({"width": width, "height": 800})
-            wait_until_equal([], lambda ui=ui: ui.page.eval_on_selector_all("table", READ_CUT_TABLES))
-            wait_until_equal(width, lambda ui=ui: ui.page.evaluate("document.documentElement.scrollWidth"))
-        # Nine columns do not fit side by side into the narrow panel.
-        wait_until_equal(["Lock order"], ui.page.locator(".stacked caption").all_text_contents)
+        for view in ("lock", *VIEWS):
+            ui.show(view)
+            for width in (360, 768, 1024, 1280, 1440):
+                ui.page.set_viewport_size({"width": width, "height": 800})
+                wait_until_equal([], lambda ui=ui: ui.page.eval_on_selector_all("table", READ_CUT_TABLES))
+                wait_until_equal(width, lambda ui=ui: ui.page.evaluate("document.documentElement.scrollWidth"))
+            wait_until_equal([], ui.page.locator(".stacked:visible caption").all_text_contents)
     release(env.sidecar_2, "b" * 36)
     release(env.sidecar_1, "a" * 36)
 
@@ -148,20 +151,27 @@ def control_and_direction_characters_stay_inert(env):
     wait(env.sidecar_1, "inert-claim-that-needs-consent", f"consent/{text}", durable=True, **about)
     with open_page(env.browser, env.sidecar_2, f"#prefix={urllib.parse.quote(text)}") as ui:
         # The search fields accept what the page shows.
+        ui.show("locks")
         ui.page.locator("#held-search").fill(shown)
+        wait_until_equal(True, lambda: shown in ui.text("#held-table") and shown in ui.text("#contention-table"))
+        ui.show("waits")
         ui.page.locator("#lock-name").fill(shown)
         wait_until_equal(True, lambda: lock in lanes(ui) and ui.page.locator("#lock-suggestions option").count() > 0)
         texts = [ui.page.evaluate(READ_SHOWN_TEXT)]
         ui.select_lock(f"{shown}/1")
-        for button in ("#lock-break", "#consents [data-decision=deny]"):
+        ui.page.locator("#lock-break").click()
+        for button in ("#break", "#consents [data-decision=deny]"):
             ui.page.locator(button).click()
             ui.page.keyboard.press("Escape")
+        texts.append(ui.page.evaluate(READ_SHOWN_TEXT))
+        ui.page.go_back()
+        ui.page.locator("#lock-holders tbody tr").wait_for()
         ui.page.locator("#timeline-lanes").press("ArrowRight")
         track = ui.page.locator(".track").first
         track.hover(position={"x": track.bounding_box()["width"] - 3, "y": 17})
         assert shown in ui.page.locator("#timeline-lanes").get_attribute("title")
         parts = ("timeline-groups", "timeline-ranking", "timeline-details", "lock-summary", "lock-history", "held-table", "consents",
-                 "deadlocks", "contention-table", "wait-graph-svg", "lock-order-svg", "break-dialog", "consent-dialog")
+                 "deadlocks", "contention-table", "wait-graph-svg", "lock-order-svg", "break-dialog", "consent-dialog", "tab-lock")
         wait_until_equal([], lambda: [part for part in parts if shown not in ui.page.locator(f"#{part}").text_content()])
         assert r"\u001b[2J\u009b\u2028\u200f" in ui.text("#lock-holders"), ui.text("#lock-holders")
         texts.append(ui.page.evaluate(READ_SHOWN_TEXT))

@@ -3,7 +3,7 @@
 import contextlib
 import re
 
-from browser import open_page, wait_until_equal
+from browser import PANELS_OF_VIEW, VIEWS, open_page, wait_until_equal
 from checks import check
 from pykit.production import OPEN_RULES, OTHER_TEAM, ProductionCluster
 from timeline_checks import ALL, lanes
@@ -29,11 +29,14 @@ def small_cluster(env, name, **options):
 
 
 def wait_for_panels(ui, texts):
-    ui.keep_held_locks_in_view()
+    ui.show("locks")
     ui.page.locator("#held-limit").select_option("100")
     ui.page.locator("#contention-window").select_option("1h")
-    wait_until_equal([], lambda: [panel for panel, text in texts.items() if text not in ui.page.locator(f"#{panel}").text_content()])
-    wait_until_equal([], ui.page.locator(".status-line:visible").all_inner_texts)
+    for view in VIEWS:
+        ui.show(view)
+        for panel in texts.keys() & PANELS_OF_VIEW[view]:
+            wait_until_equal(True, lambda panel=panel: texts[panel] in ui.page.locator(f"#{panel}").text_content())
+        wait_until_equal([], ui.page.locator(".status-line:visible").all_inner_texts)
 
 
 def assert_only_own_team_is_shown(env, sidecar):
@@ -41,6 +44,7 @@ def assert_only_own_team_is_shown(env, sidecar):
         wait_for_panels(ui, {"timeline": "ledger/eu", "held-locks": "ledger/eu", "sessions": sidecar.name, "deadlocks": "dead/a",
                              "lock-order": "shop/stock", "contention": "ledger/eu", "wait-graph": "ledger/eu"})
         overview = ui.page.content()
+        ui.show("locks")
         ui.page.locator("#held-search").fill(SECRET)
         wait_until_equal("0 matching locks", lambda: ui.text("#held-count"))
         ui.select_lock(NIGHTLY)
@@ -86,12 +90,14 @@ def panels_name_the_right_that_they_lack(env):
         without_rights.start()
         cluster.start()
         hold(without_prefix, "c-1", "shop/1", wait_ms=30_000)
-        with open_page(env.browser, without_rights) as ui:
+        with open_page(env.browser, without_rights, "#view=locks") as ui:
             for panel in PANELS:
                 wait_until_equal(True, lambda panel=panel: "needs the right to read locks" in ui.text(f"#{panel}"))
+            ui.show("deadlocks")
             assert "No recent deadlocks" not in ui.text("#deadlocks")
         with open_page(env.browser, without_prefix) as ui:
             wait_for_panels(ui, {"held-locks": "shop/1", "sessions": "shop/machine"})
+            ui.show("waits")
             wait_until_equal(["shop/1"], lambda: list(lanes(ui)))
             ui.select_lock("bank/1")
             _, problem = without_prefix.call("GET", "/v1/history?prefix=bank/1")

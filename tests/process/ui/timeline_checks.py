@@ -110,7 +110,7 @@ def selected_wait_names_its_blocker_and_can_be_shared(env):
         assert blocker[5] == "invoices.py[4242] MainThread at invoices.py:88", blocker
         assert ui.page.locator(".lane[data-key^=billing] .bar.hold.related").count() == 1
         # The second waiter adds to what the blocker has caused.
-        assert {name: ms for name, ms, _ in ranking(ui)}["billing · month-end"] > blocker[2], ranking(ui)
+        assert {name: ms for name, ms, _ in ranking(ui)}["billing"] > blocker[2], ranking(ui)
         assert ranking(ui) == sorted(ranking(ui), key=lambda row: -row[1])
         records = incident.a.read(f"{lock_path(ORDER)}/history")["items"]
         record = next(it for it in records if it["claim_id"] == wait["claim_id"])
@@ -159,7 +159,7 @@ def holder_is_named_with_process_and_call_site(env):
     with open_page(env.browser, sidecar, "#lock=outbox") as ui:
         hold(sidecar, "c-1", "outbox", owner="digest", app=app)
         wait_until_equal({"outbox": {"<b>mail</b> · digest": ["hold"]}}, lambda: lanes(ui))
-        wait_until_equal(True, lambda: "<b>mail</b> · digest c-1\tshop/pod-a pod-a\tsend.py[7] Task-3 at send.py:12" in ui.text("#lock-holders"))
+        wait_until_equal(True, lambda: "<b>mail</b> · digest\tshop/pod-a pod-a\tsend.py[7] Task-3 at send.py:12" in ui.text("#lock-holders"))
     why = " ".join(run_command(env, "locks", "why", "outbox", "--url", sidecar.url).stdout.split())
     assert why.startswith("outbox: held by digest of <b>mail</b> (c-1) on shop/pod-a"), why
     assert "digest <b>mail</b> c-1 send.py[7] Task-3 send.py:12" in why and "TIME REVISION" in why, why

@@ -1,11 +1,13 @@
-// The dialog that breaks a lock: it asks for a reason, and reports why a break was refused.
+// The Break button and its dialog, which asks for a reason, and reports why a break was refused.
 
 import { BASE_PATH, NotLeaderError, lockPath, post } from '../api.js';
 import { byId, el, setText } from '../dom.js';
-import { lockHref } from '../selected-lock.js';
+import { fromInert, inert } from '../inert-text.js';
+import { lockHref, lockLink } from '../selected-lock.js';
+import { readUrlState } from '../url-state.js';
 
-/** Returns a function that opens the dialog for a lock. `onResult(text)` is called after a successful request. */
-export function createBreakDialog(onResult) {
+/** `#view=operations&break=NAME` fills in the name of the lock. */
+export function createBreakDialog() {
   const dialog = byId('break-dialog');
   const form = dialog.querySelector('form');
   const errorMessage = dialog.querySelector('.error');
@@ -29,7 +31,7 @@ export function createBreakDialog(onResult) {
       const body = { reason: form.reason.value, force: form.force.checked };
       const { detail } = await post(`${lockPath(lock)}/break`, body);
       dialog.close();
-      onResult(`Result of the break: ${detail}.`);
+      byId('break-result').replaceChildren(el('span', {}, 'Result of the break of ', lockLink(lock), `: ${detail}.`));
     } catch (error) {
       showError(error);
     } finally {
@@ -37,9 +39,11 @@ export function createBreakDialog(onResult) {
     }
   });
 
-  return (name, overview) => {
-    lock = name;
-    cluster = overview.cluster;
+  byId('break-form').addEventListener('submit', (event) => {
+    event.preventDefault();
+    // Two names can look alike if one contains the text of an escape. The link has the exact one.
+    const [linked = '', typed] = [readUrlState().break, byId('break-name').value];
+    lock = typed === inert(linked) ? linked : fromInert(typed);
     form.reset();
     byId('break-warning').hidden = true;
     // A follower cannot break locks. The user learns this before typing a reason. `sidelock ui` passes a break on to the leader.
@@ -47,9 +51,25 @@ export function createBreakDialog(onResult) {
     submit.disabled = follower;
     errorMessage.hidden = true;
     if (follower) showError(new NotLeaderError());
-    setText(byId('break-lock-name'), name);
+    setText(byId('break-lock-name'), lock);
     dialog.showModal();
     form.reason.focus();
+  });
+
+  const followUrl = () => {
+    const name = readUrlState().break;
+    byId('break-name').value = inert(name ?? '');
+    setText(byId('break-result'), '');
+    if (name) byId('break').focus();
+  };
+  addEventListener('hashchange', followUrl);
+  followUrl();
+
+  return {
+    update(overview) {
+      cluster = overview.cluster;
+      byId('interventions').hidden = overview.replay !== undefined;
+    },
   };
 }
 

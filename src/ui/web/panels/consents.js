@@ -3,6 +3,7 @@
 import { post } from '../api.js';
 import { byId, el, setText } from '../dom.js';
 import { createTable } from '../table.js';
+import { setTabNote } from '../views.js';
 
 /** The panel is hidden while there is nothing to decide. Nodes have no identity of their own, so they never show it. */
 export function createConsentsPanel() {
@@ -27,6 +28,7 @@ export function createConsentsPanel() {
       if (consents === undefined) return;
       items = consents.items;
       byId('consents').hidden = items.length === 0;
+      setTabNote('operations', items.length > 0 ? `${items.length} to decide` : '');
       table.update(items);
     },
   };

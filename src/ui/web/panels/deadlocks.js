@@ -1,12 +1,13 @@
 // Recent deadlocks, one entry for each cycle: how often it occurred, and the claims and call sites of the last time.
 
-import { nameElement, processText, traceElement } from '../claim-names.js';
+import { areIdsShown, nameElement, processText, traceElement } from '../claim-names.js';
 import { byId, el, setText, updateChildren } from '../dom.js';
 import { formatDuration, formatInteger, formatTime, idElement, integerElement, pluralize, shorten } from '../format.js';
 import { identityElement } from '../identity.js';
 import { timeOfOverview } from '../overview-stream.js';
 import { lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
+import { setTabNote } from '../views.js';
 import { createStatusLine } from './status-line.js';
 
 /**
@@ -17,6 +18,8 @@ import { createStatusLine } from './status-line.js';
 
 /** Further cycles take one line each until they are opened. */
 const OPEN_CYCLES_MAX = 2;
+/** For so long, the tab counts a cycle. */
+const NOTED_FOR_MS = 900_000;
 
 export function createDeadlocksPanel() {
   const statusLine = createStatusLine('deadlocks');
@@ -27,6 +30,8 @@ export function createDeadlocksPanel() {
       statusLine.update(deadlocks);
       if (deadlocks === undefined) return;
       byId('deadlocks-empty').hidden = deadlocks.items.length > 0;
+      const recent = deadlocks.items.filter(({ time }) => timeOfOverview(overview) - Date.parse(time) < NOTED_FOR_MS);
+      setTabNote('deadlocks', recent.length > 0 ? `${recent.length} recent` : '');
       let opened = list.querySelectorAll('[open]').length;
       const create = () => createItem(opened++ < OPEN_CYCLES_MAX);
       updateChildren(list, deadlocks.items, cycleKey, create, (item, deadlock) => updateItem(item, deadlock, timeOfOverview(overview)));
@@ -63,14 +68,16 @@ function updateItem(item, { revision, victim, edges, truncated, time, count = 1 
   last.dateTime = time ?? '';
   setText(last, time ? `last ${formatTime(time).slice(0, -4)} UTC, ${formatDuration(Math.max(0, now - Date.parse(time)))} ago` : '');
 
-  if (body.dataset.shown === `${revision} ${victim}`) return; // A recorded deadlock does not change.
-  body.dataset.shown = `${revision} ${victim}`;
+  const shown = `${revision} ${victim} ${areIdsShown()}`;
+  if (body.dataset.shown === shown) return; // A recorded deadlock does not change.
+  body.dataset.shown = shown;
   const locks = edges.map(({ lock }) => el('bdi', {}, shorten(lock, 40)));
   cycle.replaceChildren(...locks.flatMap((lock) => [lock, ' → ']), truncated || locks.length === 0 ? '…' : locks[0].cloneNode(true));
   const table = createEdgeTable(victim);
   table.update(edges);
+  const refused = edges.find(({ waiter }) => waiter.claim_id === victim)?.waiter;
   body.replaceChildren(table.element, el('p', { class: 'victim muted' },
-    'Claim ', idElement(victim), ' was refused at revision ', integerElement(revision), '.',
+    refused ? nameElement(refused) : idElement(victim), ' was refused at revision ', integerElement(revision), '.',
     truncated ? ' The cycle has more claims than are shown.' : undefined));
 }
 
@@ -82,7 +89,7 @@ function createEdgeTable(victim) {
     { header: 'Waited for', value: ({ lock }) => lockLink(lock) },
     { header: 'Blocked by', value: ({ blocker, held }) => partyElement(blocker, held ? undefined : el('small', {}, ' earlier in the queue')) },
     { header: 'Call site', value: ({ blocker }) => callSiteElement(blocker) },
-    { header: 'Trace', value: ({ waiter }) => traceElement(waiter.trace_id, 'Open trace') },
+    { header: 'Trace', value: ({ waiter }) => traceElement(waiter.trace_id) },
   ], ({ lock }) => lock);
 }
 

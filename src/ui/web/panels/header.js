@@ -34,7 +34,7 @@ export function createHeader() {
     showConnection();
   });
   byId('skip').addEventListener('click', (event) => {
-    event.preventDefault(); // The URL fragment is reserved for the selected lock.
+    event.preventDefault(); // The URL fragment is reserved for the state of the page.
     byId('main').focus();
   });
 

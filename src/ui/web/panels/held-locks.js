@@ -3,11 +3,13 @@
 import { get } from '../api.js';
 import { nameElement, processText, traceElement } from '../claim-names.js';
 import { el, setText } from '../dom.js';
+import { hasOnlyStandbys } from '../elections.js';
 import { durationElement, formatInteger, integerElement, pluralize } from '../format.js';
 import { identityElement } from '../identity.js';
 import { fromInert } from '../inert-text.js';
 import { lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
+import { isInCurrentView } from '../views.js';
 import { createStatusLine } from './status-line.js';
 
 /**
@@ -31,7 +33,7 @@ const COLUMNS = [
   { header: 'Mode', value: ({ mode }) => mode },
   { header: 'Held for', value: (lock) => durationElement(lock.held_ms), numeric: true, sort: 'age' },
   { header: 'Waiters', value: waitersElement, numeric: true, sort: 'waiters' },
-  { header: 'Trace', value: ({ holder, delegated }) => (delegated ? '' : traceElement(holder.trace_id, 'Open trace')) },
+  { header: 'Trace', value: ({ holder, delegated }) => (delegated ? '' : traceElement(holder.trace_id)) },
 ];
 
 /** @param {string} name */
@@ -40,11 +42,13 @@ const part = (name) => /** @type {HTMLInputElement} */ (document.getElementById(
 export class HeldLocksPanel {
   #statusLine = createStatusLine('held-locks');
   #table = createTable('Held locks', COLUMNS, (/** @type {HeldLock} */ { name }) => name);
+  /** @type {HeldLock[]} */
+  #items = [];
   #sort = 'age';
   #isDescending = true;
   #isInView = false;
   #isLoading = false;
-  #dueAt = Infinity;
+  #dueAt = 0;
   /**
    * Of a replay.
    * @type {number | undefined}
@@ -70,7 +74,13 @@ export class HeldLocksPanel {
   update({ replay }) {
     const hasMoved = replay?.current.revision !== this.#revision;
     this.#revision = replay?.current.revision;
+    if (hasMoved) this.#dueAt = 0;
     if (hasMoved || (this.#isInView && !document.hidden && performance.now() >= this.#dueAt)) this.#load();
+  }
+
+  redraw() {
+    this.#table.update(this.#items);
+    if (performance.now() >= this.#dueAt) this.#load();
   }
 
   /** @param {string} sort */
@@ -88,7 +98,7 @@ export class HeldLocksPanel {
 
   /** Sends one request at a time. If the question changes meanwhile, drops the answer and asks again. */
   async #load() {
-    if (this.#isLoading) return;
+    if (this.#isLoading || !isInCurrentView('held-locks')) return;
     this.#isLoading = true;
     const [path, revision, began] = [this.#path(), this.#revision, performance.now()];
     /** @type {HeldLocks | Error} */
@@ -106,6 +116,7 @@ export class HeldLocksPanel {
   #show(locks) {
     const { items, total, truncated } = locks;
     this.#statusLine.update(locks, truncated ? 'This list is incomplete: there are too many locks to read all of them.' : '');
+    this.#items = items;
     this.#table.update(items);
     this.#table.showOrder(this.#sort, this.#isDescending);
     const isSearch = part('search').value !== '';
@@ -123,6 +134,7 @@ function holderElement({ holder, holder_count: count, delegated }) {
 }
 
 /** @param {HeldLock} lock */
-function waitersElement({ waiters }) {
+function waitersElement({ name, waiters }) {
+  if (waiters > 0 && hasOnlyStandbys(name)) return el('span', { class: 'muted' }, integerElement(waiters), ' on standby');
   return el('span', { class: waiters > 0 ? 'count' : 'muted' }, integerElement(waiters));
 }

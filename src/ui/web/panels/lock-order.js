@@ -1,7 +1,8 @@
 // In which order apps take locks of different classes, and where two orders contradict each other.
 
+import { claimName, joinNames, nameElement } from '../claim-names.js';
 import { byId, el, setText, updateChildren } from '../dom.js';
-import { idElement, integerElement, pluralize } from '../format.js';
+import { integerElement, pluralize } from '../format.js';
 import { drawGraph } from '../graph.js';
 import { identityElement, splitIdentity } from '../identity.js';
 import { lockLink } from '../selected-lock.js';
@@ -66,9 +67,9 @@ function updateInversions(inversions) {
   const create = () => el('li', {}, el('strong', { class: 'bad' }), el('span'));
   const keyOf = ({ classes }) => classes.join('\n');
   updateChildren(byId('inversions'), inversions, keyOf, create, (item, { classes, count, sample }) => {
-    const { claim_id: claim, identity, taken, owner, held } = sample;
+    const { identity, taken, held } = sample;
     setText(item.firstChild, [...classes, classes[0]].join(' → '));
-    const example = `claim ${claim} on ${splitIdentity(identity).pod} took ${taken} while its owner (${owner}) held ${held}`;
+    const example = `${joinNames([claimName(sample), splitIdentity(identity).pod])} took ${taken} while it held ${held}`;
     setText(item.lastChild, ` (${pluralize(count, 'time')}). Example: ${example}.`);
   });
 }
@@ -81,7 +82,7 @@ function createEdgeTable() {
     { header: 'Inverted', value: (edge) => (edge.inverted ? el('strong', { class: 'bad' }, 'yes') : '') },
     { header: 'Example: lock held', value: ({ sample }) => lockLink(sample.held) },
     { header: 'Lock taken', value: ({ sample }) => lockLink(sample.taken) },
-    { header: 'Claim', value: ({ sample }) => idElement(sample.claim_id) },
+    { header: 'Who', value: ({ sample }) => nameElement(sample) },
     { header: 'Sidecar', value: ({ sample }) => identityElement(sample.identity) },
     { header: 'Contradicts the policy of', value: (edge) => edge.violated_policy ?? '' },
   ], (edge) => `${edge.before}\n${edge.after}`);

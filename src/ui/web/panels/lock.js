@@ -1,129 +1,111 @@
 // The selected lock: who holds it, who waits and why, and what happened before.
 
 import { get, lockPath } from '../api.js';
-import { claimNodes, processText, traceElement } from '../claim-names.js';
+import { claimName, nameElement, processText, traceElement, withoutIds } from '../claim-names.js';
 import { byId, el, setText } from '../dom.js';
-import { durationElement, formatTime, idElement, integerElement, pluralize } from '../format.js';
+import { standsBy } from '../elections.js';
+import { durationElement, formatTime, integerElement, pluralize } from '../format.js';
 import { identityElement } from '../identity.js';
-import { clearSelectedLock, selectedLock } from '../selected-lock.js';
+import { readLockHistory } from '../lock-history.js';
+import { selectedLock } from '../selected-lock.js';
 import { createTable } from '../table.js';
-import { createBreakDialog } from './break-dialog.js';
 import { createStatusLine } from './status-line.js';
 
-const HISTORY_MAX = 50;
+/** A history that took several requests is read less often. */
+const PAUSE_PER_FURTHER_REQUEST_MS = 1_000;
 
 export function createLockPanel() {
-  const panel = byId('lock');
-  const statusLine = createStatusLine('lock');
-  const tables = {
-    holders: createHoldersTable(),
-    queue: createQueueTable(),
-    waits: createWaitsTable(),
-    history: createHistoryTable(),
-  };
-  for (const [name, { element }] of Object.entries(tables)) byId(`lock-${name}`).append(element);
-  const openBreakDialog = createBreakDialog((result) => {
-    setText(byId('lock-break-result'), result);
-    refresh();
-  });
+  const [statusLine, historyLine] = ['lock', 'lock-history'].map(createStatusLine);
+  const tables = { holders: createHoldersTable(), queue: createQueueTable(), history: createHistoryTable() };
+  byId('lock-holders').append(tables.holders.element);
+  byId('lock-queue').append(tables.queue.element);
+  byId('lock-history-table').append(tables.history.element);
   let lock; // the name of the lock in the panel
-  let overview = {};
-  let records = []; // its history, which names the claims of recent waits
-  let request; // the AbortController of the request in progress
-  let previousFocus; // gets the focus back when the panel closes
+  let state;
+  let history;
+  let historyDueAt = 0;
+  let request; // the AbortController of the requests in progress
 
+  const redraw = () => {
+    // The panel only grows. A queue that changes every second would make the timeline below it jump.
+    byId('lock').style.minHeight = state ? `${byId('lock').offsetHeight}px` : '';
+    showState(state, tables);
+    tables.history.update(history?.records ?? []);
+    setText(byId('lock-history-remark'), history?.remark ?? 'The history is not loaded yet.');
+  };
+  /** @param {AbortSignal} signal */
+  const loadState = async (signal) => {
+    const loaded = await get(`${lockPath(lock)}/why`, signal);
+    signal.throwIfAborted();
+    if (loaded.history[0]?.revision !== state?.history[0]?.revision) historyDueAt = 0;
+    state = loaded;
+    statusLine.update(state);
+  };
+  /** @param {AbortSignal} signal */
+  const loadHistory = async (signal) => {
+    if (performance.now() < historyDueAt) return;
+    const loaded = await readLockHistory(lock, signal);
+    signal.throwIfAborted();
+    history = loaded;
+    historyDueAt = performance.now() + (history.requests - 1) * PAUSE_PER_FURTHER_REQUEST_MS;
+    historyLine.clear();
+  };
   const refresh = async () => {
     if (lock === undefined || request) return;
-    // If another lock is selected meanwhile, `request` changes and this response is dropped.
-    const current = request = new AbortController();
-    try {
-      const path = lockPath(lock);
-      const [state, history] = await Promise.all([
-        get(`${path}/why`, current.signal),
-        get(`${path}/history?limit=${HISTORY_MAX}`, current.signal),
-      ]);
-      if (request !== current) return;
-      statusLine.update(state);
-      showState(state, tables);
-      records = history.items;
-      tables.history.update(records);
-      setText(byId('lock-history-gap'), history.dropped_up_to ? '(it was full, so older records may be missing)' : '');
-    } catch (error) {
-      if (request === current) statusLine.showError(error);
-    } finally {
-      if (request === current) request = undefined;
+    const { signal } = request = new AbortController();
+    for (const [load, line] of [[loadState, statusLine], [loadHistory, historyLine]]) {
+      await load(signal).then(redraw, (error) => signal.aborted || line.showError(error));
+      if (signal.aborted) return; // Another lock is selected.
     }
+    request = undefined;
   };
 
-  const open = () => {
-    clear(lock, tables);
-    records = [];
-    statusLine.clear();
-    showRecentWaits(overview, lock, records, tables.waits);
+  const followSelection = () => {
+    if (selectedLock() === lock) return;
+    request?.abort();
+    request = state = history = undefined;
+    historyDueAt = 0;
+    lock = selectedLock();
+    if (lock === undefined) return;
+    setText(byId('lock-title'), `Lock ${lock}`);
     byId('lock-title').focus({ preventScroll: true });
-    byId('timeline').scrollIntoView({ block: 'start' });
+    byId('lock-break').href = `#view=operations&break=${encodeURIComponent(lock)}`;
+    statusLine.clear();
+    historyLine.clear();
+    redraw();
     refresh();
   };
-  const close = () => {
-    const canFocus = previousFocus?.isConnected && previousFocus !== document.body;
-    (canFocus ? previousFocus : byId('lock-name')).focus();
-  };
-  const followSelection = () => {
-    const name = selectedLock();
-    if (name === lock) return;
-    request?.abort();
-    request = undefined;
-    if (lock === undefined) previousFocus = document.activeElement;
-    lock = name;
-    panel.hidden = lock === undefined;
-    if (lock === undefined) close();
-    else open();
-  };
-
-  byId('lock-close').addEventListener('click', clearSelectedLock);
-  byId('lock-break').addEventListener('click', () => openBreakDialog(lock, overview));
+  addEventListener('resize', () => { byId('lock').style.minHeight = ''; });
   addEventListener('hashchange', followSelection);
   followSelection();
 
   return {
-    update(newOverview) {
-      overview = newOverview;
-      byId('lock-break').hidden = overview.replay !== undefined;
-      showRecentWaits(overview, lock, records, tables.waits);
+    redraw,
+    update({ replay }) {
+      byId('lock-break').hidden = replay !== undefined;
       refresh();
     },
   };
 }
 
-function clear(lock, tables) {
-  setText(byId('lock-title'), `Lock ${lock}`);
-  for (const part of ['state', 'summary', 'queue-length', 'history-gap', 'break-result']) setText(byId(`lock-${part}`), '');
-  for (const table of Object.values(tables)) table.update([]);
-}
-
-function showState({ state, why, holders, queue, queue_length: length }, tables) {
+function showState(explanation, tables) {
+  const { name, state = '', why = '', holders = [], queue = [], queue_length: length = 0, history = [] } = explanation ?? {};
+  const claims = [...holders.map((holder) => holder.user ?? holder), ...queue, ...history];
+  byId('lock').querySelector('.body').hidden = explanation === undefined;
   setText(byId('lock-state'), state);
   byId('lock-state').dataset.state = state;
-  setText(byId('lock-summary'), why);
+  // A node of an earlier release says "without history" after it has searched only its newest records.
+  const summary = why.replace(/^free, without history/, 'free');
+  setText(byId('lock-summary'), withoutIds(summary, claims));
   tables.holders.update(holders);
-  tables.queue.update(queue);
+  tables.queue.update(queue.map((waiter) => ({ ...waiter, why: (standsBy(name, waiter) ? 'standby: ' : '') + withoutIds(waiter.why, claims) })));
   const shown = length > queue.length ? `, first ${queue.length} shown` : '';
   setText(byId('lock-queue-length'), `(${pluralize(length, 'claim')}${shown})`);
 }
 
-function showRecentWaits({ contention }, lock, records, table) {
-  const waits = contention?.items.find((item) => item.lock === lock)?.samples ?? [];
-  byId('lock-waits-section').hidden = waits.length === 0;
-  table.update(waits.map((wait) => ({
-    ...wait,
-    app: records.find((record) => claimKey(record) === claimKey(wait))?.app,
-    blocker: records.find((record) => record.claim_id === wait.behind),
-  })));
-}
-
 const claimKey = ({ identity, claim_id }) => `${identity} ${claim_id}`;
 const claimColumns = [
-  { header: 'Who', value: (claim) => el('span', {}, ...claimNodes(claim)) },
+  { header: 'Who', value: nameElement },
   { header: 'Sidecar', value: (claim) => identityElement(claim.identity) },
   { header: 'Process', value: processText },
 ];
@@ -149,16 +131,6 @@ function createQueueTable() {
   ], claimKey, 'No claim waits for this lock.');
 }
 
-function createWaitsTable() {
-  return createTable('Recent waits', [
-    ...claimColumns,
-    { header: 'Waited', value: (wait) => durationElement(wait.waited_ms), numeric: true },
-    { header: 'Blocked by', value: ({ blocker, behind }) => (blocker ? el('span', {}, ...claimNodes(blocker)) : idElement(behind)) },
-    { header: 'Trace', value: (wait) => traceElement(wait.trace_id) },
-    { header: 'Time since grant', value: (wait) => durationElement(wait.ago_ms), numeric: true },
-  ], (wait) => `${claimKey(wait)} ${wait.waited_ms}`);
-}
-
 function createHistoryTable() {
   return createTable('History, newest first', [
     { header: 'Time (UTC) and revision', value: timeElement },
@@ -170,7 +142,7 @@ function createHistoryTable() {
     { header: 'Held', value: (entry) => durationElement(entry.held_ms), numeric: true },
     { header: 'Note', value: (entry) => entry.note },
     { header: 'Trace', value: (entry) => traceElement(entry.trace_id) },
-  ], (entry) => entry.revision, 'No history is recorded for this lock.');
+  ], (entry) => entry.revision);
 }
 
 function timeElement({ time, revision }) {
@@ -186,7 +158,7 @@ function modeText({ mode, permits, limit }) {
 
 function holderState({ delegated, user, breaking }) {
   const states = [];
-  if (delegated) states.push(user ? `delegated, used by ${user.claim_id}` : 'delegated');
+  if (delegated) states.push(user ? `delegated, used by ${claimName(user)}` : 'delegated');
   if (breaking) states.push('break requested');
   return states.join(', ');
 }

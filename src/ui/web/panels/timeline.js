@@ -1,5 +1,6 @@
 // The timeline: who held a lock or the locks of a prefix, who waited, and who made others wait.
 
+import { get, lockPath } from '../api.js';
 import { setText } from '../dom.js';
 import { formatDuration, formatInteger, formatTime, pluralize } from '../format.js';
 import { fromInert, inert } from '../inert-text.js';
@@ -8,10 +9,11 @@ import { drawAxis, drawGroups } from '../timeline/chart.js';
 import { createDetails, describeSpan } from '../timeline/details.js';
 import { HistoryFeed, RECORDS_MAX } from '../timeline/feed.js';
 import { followPointer } from '../timeline/gestures.js';
-import { counterparts, groupByLock, overlap, rankHolders } from '../timeline/lanes.js';
+import { counterparts, groupByLock, overlap, rankServices } from '../timeline/lanes.js';
 import { drawRanking } from '../timeline/ranking.js';
 import { buildSpans, isBlocked, spanId } from '../timeline/spans.js';
 import { changeUrlState, readUrlState } from '../url-state.js';
+import { isInCurrentView } from '../views.js';
 
 /**
  * @typedef {import('../timeline/spans.js').Span} Span
@@ -32,6 +34,7 @@ const MARGIN_MS = 300_000;
 /** A large history is drawn less often than every second, so that the page keeps responding. */
 const PAUSE_PER_DRAWING_TIME = 10;
 const PAUSE_MAX_MS = 5_000;
+const RECALL_INTERVAL_MS = 3_000;
 
 /** @param {string} name */
 const part = (name) => /** @type {HTMLInputElement} */ (document.getElementById(`timeline-${name}`));
@@ -53,6 +56,7 @@ export class TimelinePanel {
   /** The time that the loaded records describe. Bars end here at the latest, because a later end may not be loaded yet. */
   #loadedUntil = 0;
   #dueAt = 0;
+  #recallDueAt = 0;
   #showDetails = createDetails(part('details'));
 
   constructor() {
@@ -75,7 +79,12 @@ export class TimelinePanel {
     this.#overview = overview;
     this.#now = replay ? timeOfOverview(overview) : Math.max(this.#now, overview.unix_ms);
     const isDue = !replay && performance.now() >= this.#dueAt;
-    if (isDue || hasMoved || this.#feed?.isBehind || this.#feed?.problems.length) this.#load(hasMoved);
+    if (hasMoved) this.#closeFeed();
+    if (isDue || hasMoved || this.#feed?.isBehind || this.#feed?.problems.length) this.#load();
+  }
+
+  redraw() {
+    this.#draw();
   }
 
   #connectControls() {
@@ -94,8 +103,8 @@ export class TimelinePanel {
     });
     part('ranking').addEventListener('click', ({ target }) => {
       const key = target instanceof Element && target.closest('li')?.dataset.key;
-      const spans = rankHolders(this.#groups).find((holder) => holder.key === key)?.spans ?? [];
-      this.#select(spans.filter((span) => !isBlocked(span)).sort((a, b) => overlap(b, this.#range) - overlap(a, this.#range))[0]);
+      const spans = rankServices(this.#groups).find((rank) => rank.key === key)?.spans ?? [];
+      this.#select(spans.sort((a, b) => overlap(b, this.#range) - overlap(a, this.#range))[0]);
     });
   }
 
@@ -103,7 +112,7 @@ export class TimelinePanel {
     const { lock, prefix = '' } = readUrlState();
     part('prefix').value = inert(prefix);
     setText(part('title'), `Timeline of ${lock ?? (prefix ? `${prefix}…` : 'all locks')}`);
-    this.#load(false);
+    this.#load();
     this.#draw();
   }
 
@@ -117,13 +126,17 @@ export class TimelinePanel {
     return { from: this.#now - (MINUTES_OF_PERIOD.get(period) ?? 0) * 60_000, to: this.#now, period };
   }
 
-  /** @param {boolean} isOutdated whether the loaded records are no longer valid */
-  async #load(isOutdated) {
-    if (!this.#overview) return;
+  #closeFeed() {
+    this.#feed?.close();
+    this.#feed = undefined;
+  }
+
+  async #load() {
+    if (!this.#overview || !isInCurrentView('timeline')) return;
     const state = readUrlState();
     const prefix = state.lock ?? state.prefix ?? '';
-    const { from } = this.#wantedRange();
-    if (isOutdated || this.#feed?.prefix !== prefix || from < this.#feed.since) {
+    const { from, period } = this.#wantedRange();
+    if (this.#feed?.prefix !== prefix || from < this.#feed.since) {
       this.#feed?.close();
       this.#feed = new HistoryFeed(prefix, from - MARGIN_MS);
     }
@@ -140,10 +153,23 @@ export class TimelinePanel {
     this.#loadedUntil = Math.min(until, feed.lagsAt);
     this.#draw();
     this.#dueAt = began + Math.min(PAUSE_MAX_MS, (performance.now() - began) * PAUSE_PER_DRAWING_TIME);
+    // With a prefix, the feed has recalled its delegations.
+    if (prefix === '' && period && !this.#overview.replay && !document.hidden) this.#recallSomeDelegations();
+  }
+
+  /** Waits for a delegated lock reach the history only when its sidecar returns it. The most contended locks go first. */
+  async #recallSomeDelegations() {
+    if (performance.now() < this.#recallDueAt) return;
+    this.#recallDueAt = Infinity;
+    const isUnreported = (/** @type {Span} */ { kind, end }) => kind === 'counted' && end === Infinity;
+    const delegated = this.#groups.filter(({ lanes }) => lanes.some(({ spans }) => spans.some(isUnreported)));
+    // After an error, the bar still says that the grants are not reported.
+    for (const { lock } of delegated.slice(0, LOCKS_MAX)) await get(`${lockPath(lock)}/why`).catch(() => undefined);
+    this.#recallDueAt = performance.now() + RECALL_INTERVAL_MS;
   }
 
   #draw() {
-    if (!this.#overview) return;
+    if (!this.#overview || !isInCurrentView('timeline')) return;
     const { lock, prefix = '', span: id } = readUrlState();
     const now = this.#loadedUntil;
     const spans = this.#history.spans.filter((span) => (lock ? span.lock === lock : span.lock.startsWith(prefix)));
@@ -158,7 +184,7 @@ export class TimelinePanel {
     const shown = groups.filter((group, index) => index < LOCKS_MAX || group.lock === selected?.lock);
     drawAxis(part('axis'), scene);
     drawGroups(part('groups'), shown, scene);
-    drawRanking(part('ranking'), rankHolders(groups));
+    drawRanking(part('ranking'), rankServices(groups));
     part('details').hidden = !selected;
     if (selected) {
       setText(part('sentence'), describeSpan(selected, now));
@@ -178,7 +204,9 @@ export class TimelinePanel {
     setText(part('status'), problems.join(' '));
     part('status').hidden = problems.length === 0;
     part('empty').hidden = this.#groups.length > 0 || problems.length > 0;
-    setText(part('empty'), isLoaded && !isBehind ? 'The history has no claims in this time.' : 'Loading the history…');
+    const nothing = isTruncated ? 'The page has no records of this time. Select a lock or a prefix to load fewer.'
+      : 'The history has no claims in this time. A longer period may have some.';
+    setText(part('empty'), isLoaded && !isBehind ? nothing : 'Loading the history…');
     part('blameless').hidden = this.#groups.length === 0 || part('ranking').children.length > 0;
     const { lock, prefix = '' } = readUrlState();
     setText(part('remarks'), [

@@ -1,11 +1,12 @@
 // The wait-for graph: which claim waits for which lock, and which claim holds it.
 
-import { claimNodes, partyName, processText } from '../claim-names.js';
-import { byId, el, setText } from '../dom.js';
+import { claimName, nameElement, partyName, processText } from '../claim-names.js';
+import { byId, setText } from '../dom.js';
+import { standsBy } from '../elections.js';
 import { pluralize, shorten } from '../format.js';
 import { drawGraph } from '../graph.js';
 import { identityElement, splitIdentity } from '../identity.js';
-import { lockHref, lockLink } from '../selected-lock.js';
+import { lockHref, lockLink, showLockList } from '../selected-lock.js';
 import { createTable } from '../table.js';
 import { createStatusLine } from './status-line.js';
 
@@ -17,14 +18,16 @@ export function createWaitGraphPanel() {
   byId('wait-graph-table').append(table.element);
   return {
     update({ waits }) {
-      const { nodes, edges, complete } = buildGraph(waits?.edges ?? []);
+      const { blocked = [], standbys = [] } = Object.groupBy(waits?.edges ?? [], ({ lock, waiter }) => (standsBy(lock, waiter) ? 'standbys' : 'blocked'));
+      const { nodes, edges, complete } = buildGraph(blocked);
       statusLine.update(waits, hintFor(waits, complete));
       if (waits === undefined) return;
-      byId('wait-graph-empty').hidden = waits.edges.length > 0;
-      byId('wait-graph-content').hidden = waits.edges.length === 0;
+      byId('wait-graph-empty').hidden = blocked.length > 0;
+      byId('wait-graph-content').hidden = blocked.length === 0;
+      showLockList(byId('wait-graph-elections'), standbys);
       drawGraph(byId('wait-graph-svg'), nodes, edges);
-      table.update(waits.edges);
-      setText(byId('wait-graph-count'), pluralize(waits.edges.length, 'edge'));
+      table.update(blocked);
+      setText(byId('wait-graph-count'), pluralize(blocked.length, 'edge'));
     },
   };
 }
@@ -55,9 +58,9 @@ function buildGraph(waits) {
       continue;
     }
     for (const node of newNodes) nodes.set(node.id, node);
-    addEdge(waiterNode, lockNode, 'waits-for', `${waiter.claim_id} waits for ${lock}`);
-    if (held) addEdge(lockNode, blockerNode, 'held-by', `${lock} is held by ${blocker.claim_id}`);
-    else addEdge(waiterNode, blockerNode, 'behind', `${blocker.claim_id} is ahead of ${waiter.claim_id} for ${lock}`);
+    addEdge(waiterNode, lockNode, 'waits-for', `${claimName(waiter)} waits for ${lock}`);
+    if (held) addEdge(lockNode, blockerNode, 'held-by', `${lock} is held by ${claimName(blocker)}`);
+    else addEdge(waiterNode, blockerNode, 'behind', `${claimName(blocker)} is ahead of ${claimName(waiter)} for ${lock}`);
   }
   return { nodes: [...nodes.values()], edges: [...edges.values()], complete };
 }
@@ -71,7 +74,7 @@ function createClaimNode(claim) {
   return {
     id: claimKey(claim),
     kind: 'claim',
-    label: shorten(partyName(claim) || claimId, 24),
+    label: shorten(claimName(claim), 24),
     subLabel: shorten(splitIdentity(identity).pod, 20),
     tooltip: [partyName(claim), processText(claim), `claim ${claimId} on ${identity}`].filter(Boolean).join(', '),
   };
@@ -85,10 +88,10 @@ function claimKey({ identity, claim_id: claimId }) {
 function createEdgeTable() {
   const keyOf = ({ lock, waiter, blocker, held }) => [lock, claimKey(waiter), claimKey(blocker), held].join('\n');
   return createTable('Waiting claims', [
-    { header: 'Waiting claim', value: ({ waiter }) => el('span', {}, ...claimNodes(waiter)) },
+    { header: 'Waiting claim', value: ({ waiter }) => nameElement(waiter) },
     { header: 'Sidecar', value: ({ waiter }) => identityElement(waiter.identity) },
     { header: 'Lock', value: ({ lock }) => lockLink(lock) },
-    { header: 'Blocked by', value: ({ blocker }) => el('span', {}, ...claimNodes(blocker)) },
+    { header: 'Blocked by', value: ({ blocker }) => nameElement(blocker) },
     { header: 'Sidecar', value: ({ blocker }) => identityElement(blocker.identity) },
     { header: 'Because it', value: ({ held }) => (held ? 'holds the lock' : 'is earlier in the queue') },
   ], keyOf);

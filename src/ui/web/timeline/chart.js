@@ -5,7 +5,7 @@ import { formatDuration, formatTime, pluralize, triesText } from '../format.js';
 import { fragmentWith } from '../url-state.js';
 import { labelOf } from './labels.js';
 import { shownLanes } from './lanes.js';
-import { isBlocked, markOf } from './spans.js';
+import { isBlocked, isStandby, markOf } from './spans.js';
 
 /**
  * @typedef {import('./spans.js').Span} Span
@@ -77,9 +77,9 @@ export function drawGroups(parent, groups, scene) {
     svg('svg', { class: 'track', 'aria-hidden': 'true' }));
   updateChildren(parent, groups, (/** @type {LockGroup} */ { lock }) => lock, create,
     (/** @type {Element} */ { children: [heading, lanes] }, /** @type {LockGroup} */ group) => {
-      heading.children[0].setAttribute('href', fragmentWith({ lock: group.lock, prefix: undefined, span: undefined }));
+      heading.children[0].setAttribute('href', fragmentWith({ lock: group.lock, span: undefined }));
       const facts = [group.waited >= 1 && `${formatDuration(group.waited)} of waiting`, group.refused && triesText(group.refused)];
-      setText(heading.children[1], facts.filter(Boolean).join(', ') || 'nobody waited');
+      setText(heading.children[1], facts.filter(Boolean).join(', ') || (group.hasStandbys ? 'election' : 'nobody waited'));
       const shown = shownLanes(group.lanes);
       updateChildren(lanes, shown, (/** @type {Lane} */ lane) => lane.key || lane.name, createLane,
         (/** @type {Element} */ node, /** @type {Lane} */ lane) => {
@@ -123,13 +123,13 @@ function drawLane(node, lane, scene) {
     const x = xOf(scene, selected.start);
     shapes.push(svg('rect', { class: 'band', x, height, width: Math.max(1, xOf(scene, Math.min(selected.end, scene.now)) - x) }));
   }
-  for (const [classes, alike] of Map.groupBy(bars, ({ span }) => `bar ${span.kind} ${emphasis(span)}`)) {
+  for (const [classes, alike] of Map.groupBy(bars, ({ span }) => `bar ${styleOf(span)} ${emphasis(span)}`)) {
     shapes.push(svg('path', { class: classes, d: alike.map(outline).join('') }));
   }
   for (const { span, left, right, middle } of bars) {
     const text = right - left > 40 ? barText(span, scene.now) : '';
     if (text && text.length * 6.5 + 16 < right - left) {
-      shapes.push(svg('text', { class: `on-${span.kind} ${emphasis(span)}`, x: left + 9, y: middle + 4 }, text));
+      shapes.push(svg('text', { class: `on-${styleOf(span)} ${emphasis(span)}`, x: left + 9, y: middle + 4 }, text));
     }
   }
   const marks = placeMarks(bars, scene);
@@ -190,6 +190,11 @@ function placeMarks(bars, scene) {
     }
   }
   return placed;
+}
+
+/** @param {Span} span */
+function styleOf(span) {
+  return isStandby(span) ? 'standby' : span.kind;
 }
 
 /** @param {Bar} bar */

@@ -1,12 +1,12 @@
 // Says in words what the selected span is, and who blocked it or waited for it.
 
-import { processText, traceElement } from '../claim-names.js';
+import { areIdsShown, processText, traceElement } from '../claim-names.js';
 import { el } from '../dom.js';
-import { formatDuration, formatTime, idElement, pluralize } from '../format.js';
+import { formatDuration, formatTime, pluralize } from '../format.js';
 import { identityElement } from '../identity.js';
 import { createTable } from '../table.js';
 import { partyOf } from './lanes.js';
-import { isBlocked, spanId } from './spans.js';
+import { isBlocked, isStandby, spanId } from './spans.js';
 
 /**
  * @typedef {import('./spans.js').Span} Span
@@ -53,6 +53,7 @@ export function describeSpan(span, now) {
       : `The sidecar ${name} grants ${lock} by itself. It reports to whom when you select the lock in a running cluster.`;
   }
   if (span.end === Infinity) {
+    if (isStandby(span)) return `${name} has stood by for ${time} in the election ${lock}.`;
     if (kind === 'wait') return `${name} has waited ${time} for ${lock}, and still waits.`;
     return `${name} has held ${lock} for ${time}, and still holds it.${note ? ` A break was requested (${note}).` : ''}`;
   }
@@ -73,8 +74,8 @@ export function createDetails(parent) {
     { header: 'Since (UTC)', value: ({ span }) => (Number.isFinite(span.start) ? formatTime(span.start).slice(11) : '') },
     { header: 'Sidecar', value: ({ span }) => identityElement(span.claim.identity) },
     { header: 'Process', value: (row) => claimOf(row) && processText(row.span.claim) },
-    { header: 'Claim', value: (row) => (row.span.kind === 'tries' ? '' : idElement(claimOf(row)?.claim_id)) },
-    { header: 'Trace', value: (row) => traceElement(claimOf(row)?.trace_id, 'Open trace') },
+    { header: 'Claim', value: (row) => (row.span.kind !== 'tries' && areIdsShown() ? el('code', {}, claimOf(row)?.claim_id) : '') },
+    { header: 'Trace', value: (row) => traceElement(claimOf(row)?.trace_id) },
   ];
   const table = createTable('The selected claim and its counterparts', columns, (/** @type {Row} */ row) => spanId(row.span));
   const remark = el('p', { class: 'muted' });
@@ -82,11 +83,11 @@ export function createDetails(parent) {
 
   /** @type {(selected: Span, others: {span: Span, ms: number}[], now: number) => void} */
   return (selected, others, now) => {
-    const [own, role] = isBlocked(selected) ? ['Waiter', 'Blocked by'] : ['Holder', 'Kept waiting'];
-    const shown = others.slice(0, COUNTERPARTS_MAX).map((other) => ({ ...other, role }));
+    const [own, role] = isStandby(selected) ? ['Standby', 'Leader'] : isBlocked(selected) ? ['Waiter', 'Blocked by'] : ['Holder', 'Kept waiting'];
+    const shown = others.slice(0, COUNTERPARTS_MAX).map((other) => ({ ...other, role: isStandby(other.span) ? 'Standby' : role }));
     table.update([{ role: own, span: selected, ms: durationOf(selected, now) }, ...shown]);
     const alone = isBlocked(selected)
-      ? 'History has no holder for this time. A lock-delay, or another lock of the claim, may have blocked it.'
+      ? 'The loaded records have no holder for this time. A lock-delay, or another lock of the claim, may have blocked it.'
       : 'Nobody waited.';
     const more = others.length - shown.length;
     remark.textContent = others.length === 0 ? alone : more > 0 ? `And ${pluralize(more, 'shorter one')}.` : '';

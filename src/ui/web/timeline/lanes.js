@@ -1,8 +1,8 @@
 // Sorts the spans of a time range into lanes, one for each holder of a lock, and finds who made others wait.
 
-import { namedOwner, partyName } from '../claim-names.js';
+import { namedOwner, partyName, serviceName } from '../claim-names.js';
 import { splitIdentity } from '../identity.js';
-import { isBlocked, markOf } from './spans.js';
+import { isBlocked, isStandby, markOf } from './spans.js';
 
 /**
  * @typedef {import('./spans.js').Span} Span
@@ -10,7 +10,10 @@ import { isBlocked, markOf } from './spans.js';
  * @typedef {{key: string, name: string, identity: string, process?: string, thread?: string}} Party
  * @typedef {{caused: number, refused: number}} Blame milliseconds that others waited, and their refused tries
  * @typedef {Party & Blame & {spans: Span[]}} Lane
- * @typedef {{lock: string, lanes: Lane[], waited: number, refused: number, marks: number}} LockGroup
+ * @typedef {{lock: string, lanes: Lane[], waited: number, refused: number, marks: number, hasStandbys: boolean,
+ *   blame: Map<Span, Blame>}} LockGroup
+ * @typedef {Blame & {key: string, name: string, spans: Span[], locks: string[], sidecars: number}} Rank a service, and the
+ *   holds with which it made others wait
  */
 
 const LANES_MAX = 12;
@@ -41,25 +44,51 @@ export function groupByLock(spans, range, selected) {
     if (locks.size <= QUIET_LOCKS_MAX || span === selected || isBlocked(span) || markOf(span)) grouped.add(span.lock);
   }
   const byLock = Map.groupBy(inRange.filter(({ lock }) => grouped.has(lock)), ({ lock }) => lock);
-  const groups = [...byLock].map(([lock, all]) => ({
-    lock,
-    lanes: lanesOf(all, blameHolders(all, range)),
-    waited: sum(all.filter(isBlocked).map((span) => overlap(span, range))),
-    refused: sum(all.map(refusedTries)),
-    marks: all.filter(markOf).length,
-  }));
+  const groups = [...byLock].map(([lock, all]) => {
+    const contending = all.filter((span) => !isStandby(span));
+    const blame = blameHolders(contending, range);
+    return {
+      lock,
+      blame,
+      lanes: lanesOf(all, blame),
+      waited: sum(contending.filter(isBlocked).map((span) => overlap(span, range))),
+      refused: sum(contending.map(refusedTries)),
+      marks: contending.filter(markOf).length,
+      hasStandbys: contending.length < all.length,
+    };
+  });
   groups.sort((a, b) => b.waited - a.waited || b.refused - a.refused || b.marks - a.marks || a.lock.localeCompare(b.lock));
   return { groups, total: locks.size };
 }
 
 /**
- * The holders that made others wait, the worst first.
+ * The services that made others wait, the worst first.
  * @param {LockGroup[]} groups
- * @returns {Lane[]}
+ * @returns {Rank[]}
  */
-export function rankHolders(groups) {
-  const guilty = groups.flatMap(({ lanes }) => lanes).filter(({ caused, refused }) => caused >= 1 || refused > 0);
-  return [...Map.groupBy(guilty, ({ key }) => key).values()].map(joinLanes).sort(byBlame);
+export function rankServices(groups) {
+  const holds = groups.flatMap(({ blame }) => [...blame]).filter(([, { caused, refused }]) => caused > 0 || refused > 0)
+    .map(([span, blame]) => ({ span, ...blame, ...serviceOf(span) })).sort(byBlame);
+  const ranks = [...Map.groupBy(holds, ({ key }) => key)].map(([key, own]) => ({
+    key,
+    name: own[0].name,
+    spans: own.map(({ span }) => span),
+    locks: [...new Set(own.map(({ span }) => span.lock))],
+    sidecars: new Set(own.map(({ span }) => span.claim.identity)).size,
+    caused: sum(own.map(({ caused }) => caused)),
+    refused: sum(own.map(({ refused }) => refused)),
+  }));
+  return ranks.filter(({ caused, refused }) => caused >= 1 || refused > 0).sort(byBlame);
+}
+
+/**
+ * Two namespaces can each have a service of one name.
+ * @param {Span} span
+ */
+function serviceOf({ kind, claim }) {
+  const { pod, namespace } = splitIdentity(claim.identity);
+  const name = (kind !== 'counted' && (serviceName(claim) || namedOwner(claim))) || pod;
+  return { key: `${name}\n${namespace}`, name };
 }
 
 /**
@@ -99,7 +128,7 @@ export function counterparts(selected, spans, now) {
 export function partyOf({ kind, claim }, byProcess) {
   const { identity, app = {} } = claim;
   if (kind === 'counted') return { key: `${identity}\ncounted`, name: splitIdentity(identity).pod, identity, process: 'granted by the sidecar itself' };
-  const name = (byProcess ? app.service ?? app.program : partyName(claim)) || splitIdentity(identity).pod;
+  const name = (byProcess ? serviceName(claim) : partyName(claim)) || splitIdentity(identity).pod;
   const thread = byProcess || namedOwner(claim) ? undefined : app.thread;
   const process = app.pid ? `pid ${app.pid}` : undefined;
   return { key: [name, identity, process, thread].join('\n'), name, identity, process, thread };

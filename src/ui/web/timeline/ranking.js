@@ -1,32 +1,37 @@
-// The holders that made others wait longest.
+// The services that made others wait longest.
 
 import { el, setText, updateChildren } from '../dom.js';
-import { formatDuration, triesText } from '../format.js';
-import { labelOf } from './labels.js';
+import { formatDuration, formatInteger, pluralize, shorten, triesText } from '../format.js';
 
-/** @typedef {import('./lanes.js').Lane} Lane */
+/** @typedef {import('./lanes.js').Rank} Rank */
 
 const RANKS_MAX = 6;
 
 /**
- * Each item has the key of its holder in `data-key`.
+ * Each item has the key of its service in `data-key`.
  * @param {Element} list
- * @param {Lane[]} holders the worst first
+ * @param {Rank[]} ranks the worst first
  */
-export function drawRanking(list, holders) {
-  const shown = holders.slice(0, RANKS_MAX);
-  const create = (/** @type {Lane} */ holder) => el('li', {},
-    el('button', { type: 'button', title: `Select the longest hold of ${labelOf(holder, shown).tooltip}` },
-      el('strong'), el('data'), el('span', { class: 'share' }), el('small')));
-  const update = (/** @type {Element} */ item, /** @type {Lane} */ holder) => {
-    const { caused, refused } = holder;
-    const { name, place } = labelOf(holder, shown);
-    const [who, time, share, remark] = /** @type {HTMLElement[]} */ ([...item.children[0].children]);
-    setText(who, name);
+export function drawRanking(list, ranks) {
+  const create = (/** @type {Rank} */ { name }) => el('li', {},
+    el('button', { type: 'button', title: `Select the longest hold of ${name}` },
+      el('strong', {}, name), el('data'), el('span', { class: 'share' }), el('small')));
+  const update = (/** @type {Element} */ item, /** @type {Rank} */ rank) => {
+    const { caused } = rank;
+    const [, time, share, remark] = /** @type {HTMLElement[]} */ ([...item.children[0].children]);
     time.setAttribute('value', String(Math.round(caused)));
     setText(time, caused >= 1 ? formatDuration(Math.round(caused)) : '');
-    share.style.width = `${(100 * caused) / Math.max(holders[0].caused, 1)}%`;
-    setText(remark, [place, refused > 0 && triesText(Math.max(1, Math.round(refused)))].filter(Boolean).join(', '));
+    share.style.width = `${(100 * caused) / Math.max(ranks[0].caused, 1)}%`;
+    setText(remark, remarkOn(rank));
   };
-  updateChildren(list, shown, (/** @type {Lane} */ { key }) => key, create, update);
+  updateChildren(list, ranks.slice(0, RANKS_MAX), (/** @type {Rank} */ { key }) => key, create, update);
+}
+
+/** @param {Rank} rank */
+function remarkOn({ locks, sidecars, refused }) {
+  return [
+    shorten(locks[0], 40) + (locks.length > 1 ? ` and ${formatInteger(locks.length - 1)} more` : ''),
+    sidecars > 1 && `on ${pluralize(sidecars, 'sidecar')}`,
+    refused > 0 && triesText(Math.max(1, Math.round(refused))),
+  ].filter(Boolean).join(', ');
 }

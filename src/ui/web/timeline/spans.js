@@ -1,5 +1,7 @@
 // Turns history records into spans: the times for which a claim waited for a lock, or held it.
 
+import { standsBy } from '../elections.js';
+
 /**
  * @typedef {import('./feed.js').HistoryItem} HistoryItem
  * @typedef {import('../claim-names.js').Claim} Claim
@@ -39,6 +41,9 @@ const MARK_OF_CAUSE = {
 
 /** @param {Span} span */
 export const isBlocked = ({ kind }) => kind === 'wait' || kind === 'tries';
+
+/** @param {Span} span */
+export const isStandby = (span) => isBlocked(span) && standsBy(span.lock, span.claim);
 
 /** @param {Span} span */
 export const markOf = ({ kind, cause }) => cause && (MARK_OF_CAUSE[cause] ?? (kind === 'wait' ? 'timeout' : undefined));

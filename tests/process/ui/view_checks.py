@@ -1,0 +1,194 @@
+"""Checks of the navigation, and of what the views tell about services, elections and a long history."""
+
+import re
+import uuid
+
+from browser import PANELS_OF_VIEW, VIEWS, open_page, wait_until_equal
+from checks import check
+from incident import ORDER, RedisLock
+from pykit import lock_path, wait_for
+from team_checks import small_cluster
+from timeline_checks import ALL, click_bar, lanes, ranking, url_state
+from workload import NIGHTLY, claim, hold, release, wait
+
+
+def assert_view(ui, view):
+    wait_until_equal(PANELS_OF_VIEW[view], lambda: ui.page.locator("section:visible").evaluate_all("(all) => all.map(({id}) => id)"))
+    assert ui.page.locator("nav [aria-current=page]:visible").get_attribute("id") == f"tab-{view}"
+    assert ui.page.locator(".danger:visible").count() == (2 if view == "operations" else 0)
+
+
+@check
+def tabs_and_links_select_one_view(env):
+    with open_page(env.browser, env.sidecar_1, f"{ALL}&prefix=ledger%2F") as ui:
+        for view in VIEWS:
+            ui.show(view)
+            assert_view(ui, view)
+        ui.page.reload()
+        assert_view(ui, "operations")
+        ui.page.go_back()
+        assert_view(ui, "deadlocks")
+        ui.show("waits")
+        ui.page.locator(".lock-group a", has_text="ledger/eu").click()
+        assert_view(ui, "lock")
+        ui.show("waits")
+        assert url_state(ui) == {"last": "1h", "prefix": "ledger/"}, url_state(ui)
+        for fragment, view in (("#lock=jobs%2Fnightly&last=15m", "lock"), ("#view=<b>", "waits"), ("#view=locks", "locks"),
+                               ("#view=lock", "waits"), ("#view=locks&lock=pool", "lock"), ("#lock=%", "waits")):
+            ui.page.goto(f"{ui.origin}/ui{fragment}")
+            assert_view(ui, view)
+
+
+@check
+def view_reads_its_data_only_when_it_is_shown(env):
+    with open_page(env.browser, env.sidecar_1, "#view=operations") as ui:
+        first = ui.text("#sidecar")
+        wait_until_equal(True, lambda: ui.text("#sidecar") != first)
+        assert not [url for url in ui.requests if "/v1/" in url and "limit=1&consistency=cached" not in url], ui.requests
+        ui.page.locator("#pause").click()
+        ui.show("locks")
+        wait_until_equal(True, lambda: NIGHTLY in ui.text("#held-locks") and NIGHTLY in ui.text("#contention-table"))
+
+
+@check
+def first_view_shows_a_wait_within_one_sidecar(env):
+    def hold_under_a_delegation():
+        granted = hold(sidecar, uuid.uuid4().hex, "inner", app={"service": "slow"}, wait_ms=30_000)
+        return granted["claim_id"] if granted.get("local") else release(sidecar, granted["claim_id"])
+
+    sidecar = env.incident().b
+    with open_page(env.browser, sidecar, ALL) as ui:
+        wait_until_equal(True, lambda: ORDER in lanes(ui))
+        holder = wait_for("a delegation", hold_under_a_delegation)
+        wait(sidecar, "inner-2", "inner", app={"service": "patient"})
+        wait_until_equal(True, lambda: "patient" in ui.text("#wait-graph") and "slow" in ui.text("#timeline-ranking"))
+    release(sidecar, "inner-2", holder)
+
+
+@check
+def blame_is_ranked_by_service(env):
+    holders = [(sidecar, {"service": "checkout", "pid": pid, "thread": f"Thread-{pid}"})
+               for pid, sidecar in enumerate((env.sidecar_1, env.sidecar_2) * 2, 1)] + [(env.sidecar_1, {"program": "<i>report.py"})]
+    for number, (sidecar, app) in enumerate(holders):
+        hold(sidecar, f"ranked-holder-number-{number}-of-five", "ranked", limit=5, app=app, owner=f"job-{number}", durable=number == 0)
+    wait(env.sidecar_2, "ranked-waiter", "ranked", limit=5)
+    with open_page(env.browser, env.sidecar_1, "#prefix=ranked") as ui:
+        wait_until_equal([["checkout", "ranked, on 2 sidecars"], ["<i>report.py", "ranked"]], lambda: [row[::2] for row in ranking(ui)])
+        wait_until_equal(4, lambda: round((rows := ranking(ui))[0][1] / rows[1][1], 1))
+    release(env.sidecar_2, "ranked-waiter")
+    for number, (sidecar, _) in enumerate(holders):
+        release(sidecar, f"ranked-holder-number-{number}-of-five")
+
+
+@check
+def names_replace_ids_until_ids_are_wanted(env):
+    incident = env.incident()
+    holder = incident.claim({"service": "mail"}, "named").take()
+    waiters = [incident.queue(app, "named") for app in ({}, {"program": "send.py"})]
+    with open_page(env.browser, incident.a, ALL) as ui:
+        def assert_no_ids(selector, text):
+            wait_until_equal(True, lambda: text in ui.text(selector))
+            ui.page.eval_on_selector_all("details", "(all) => all.forEach((one) => { one.open = true; })")
+            # Other checks choose owners such as `owner-85baa937`, and the page shows what an app has chosen.
+            assert not (ids := re.findall(".*[0-9a-f]{7}.*", re.sub(r"owner-\w{8}", "", ui.text("main")))), ids
+
+        click_bar(ui, ORDER, "checkout", "wait")
+        assert_no_ids("#wait-graph", "send.py")
+        for view, text in (("locks", "mail"), ("deadlocks", "billing · month-end was refused")):
+            ui.show(view)
+            assert_no_ids("main", text)
+        for lock, text in ((ORDER, "shipping"), ("named", "send.py")):
+            ui.select_lock(lock)
+            assert_no_ids("#lock-history", text)
+        assert "by mail on pod-b for" in ui.text("#lock-summary"), ui.text("#lock-summary")
+        ui.page.locator("#show-ids").check()
+        record = incident.a.read("/v1/locks/named/history")["items"][-1]
+        assert record["claim_id"] in ui.text("#lock-holders") and record["trace_id"] in ui.text("#lock-history")
+    for it in (*waiters, holder):
+        it.release()
+
+
+@check
+def standby_is_not_contention(env):
+    def compete(lock, service, waiter=None, **fields):
+        hold(one, holder := uuid.uuid4().hex, lock, app={"service": service}, wait_ms=30_000, **fields)
+        wait(two, uuid.uuid4().hex, lock, app={"service": waiter or service}, **fields)
+        return holder
+
+    def links(selector):
+        return sorted(ui.page.locator(f"{selector} a").all_text_contents())
+
+    with small_cluster(env, "elections") as cluster:
+        one, two = cluster.add_pod("one"), cluster.add_pod("two")
+        cluster.start()
+        compete("leader/mail", "mail")
+        claim(two, "poll", (409,), lock="leader/mail")
+        leader = compete("scheduler", "scheduler", value="10.0.0.7")
+        compete("primary", "database", value="10.0.0.8", durable=True)
+        hold(one, "local-leader", "local", app={"program": "cron.py"}, value="a")
+        wait(one, "local-standby", "local", app={"program": "cron.py"}, value="b")
+        elections = ["leader/mail", "local", "primary", "scheduler"]
+        # Each of these lacks one property of an election.
+        compete("plain", "plain")
+        compete("mixed", "mixed", waiter="other", value="v")
+        compete("pool", "pool", value="v", limit=1)
+        holder = compete("busy", "busy", value="v")
+        for number in range(8):
+            wait(one, f"next-in-line-for-the-busy-lock-{number}", "busy", app={"service": "busy"}, value="v", priority=1, durable=True)
+            release(one, holder)
+            holder = f"next-in-line-for-the-busy-lock-{number}"
+            wait_until_equal("granted", lambda holder=holder: one.read(f"/v1/claims/{holder}")["state"])
+        contended = ["busy", "mixed", "plain", "pool"]
+        with open_page(env.browser, one) as ui:
+            wait_until_equal(elections, lambda: links("#wait-graph-elections"))
+            wait_until_equal(contended, lambda: sorted(row[0] for row in ranking(ui)))
+            assert links("#wait-graph-table") == contended and sorted(list(lanes(ui))[:4]) == contended, lanes(ui)
+            ui.page.locator("[data-key=scheduler] .bar.standby").wait_for()
+            release(one, leader)
+            wait_until_equal(2, ui.page.locator("[data-key=scheduler] .bar.hold").count)
+            assert sorted(row[0] for row in ranking(ui)) == contended, ranking(ui)
+            ui.show("locks")
+            for selector, locks in (("#contention-table", contended), ("#chart-legend", contended), ("#contention-elections", elections)):
+                wait_until_equal(locks, lambda selector=selector: links(selector))
+            wait_until_equal(3, lambda: ui.text("#held-table").count("1 on standby"))
+
+
+@check
+def redis_key_is_not_an_election(env):
+    incident = env.incident()
+    key = RedisLock(incident.a, "invoices", owner="printer").take()
+    [holder] = incident.a.read("/v1/locks/invoices")["holders"]
+    assert holder["value"] and holder["app"]["service"] == "printer", holder
+    # The page reads the locks in the order of their waiting times, so it knows the key before the election.
+    claims = [key, incident.queue(holder["app"], "invoices"),
+              incident.claim(holder["app"], "invoices-primary", value="a").take(), incident.queue(holder["app"], "invoices-primary")]
+    with open_page(env.browser, incident.a, "#prefix=invoices") as ui:
+        wait_until_equal(["invoices-primary"], ui.page.locator("#wait-graph-elections a").all_text_contents)
+        wait_until_equal([["printer", "invoices"]], lambda: [row[::2] for row in ranking(ui)])
+    for it in reversed(claims):
+        it.release()
+
+
+@check
+def lock_never_denies_its_history(env):
+    """The responses are those of a node that finds nothing among its newest records, after an outage."""
+    hold(env.sidecar_1, "last-night", "report", owner="nightly-job")
+    release(env.sidecar_1, "last-night")
+    path = lock_path("report")
+    wait_until_equal("free", lambda: env.sidecar_1.read(path)["state"])
+    why = env.sidecar_1.read(f"{path}/why")
+    cursor = str(why["history"][0]["revision"] + 1)
+    first_page = {"status": 503, "json": {"title": "No quorum"}}
+    with open_page(env.browser, env.sidecar_1, server_stops=True) as ui:
+        ui.page.route(f"**{path}/why", lambda route: route.fulfill(json=why | {"history": [], "why": "free, without history; nobody waits"}))
+        ui.page.route(re.compile(rf"{path}/history\?limit=\d+$"), lambda route: route.fulfill(**first_page))
+        ui.select_lock("report")
+        wait_until_equal("No quorum", lambda: ui.text("#lock-history .status-line"))
+        assert not re.search("(?i)(no|without) history", ui.text("main")), ui.text("main")
+        first_page = {"json": {"items": [], "next_cursor": cursor}}
+        wait_until_equal(["ended: released", "granted"], lambda: [row[1] for row in ui.rows("#lock-history")])
+        assert "nightly-job" in ui.text("#lock-history") and ui.text("#lock-history-remark") == ""
+        first_page = {"json": {"items": [], "dropped_up_to": 7}}
+        wait_until_equal(True, lambda: "may have been dropped" in ui.text("#lock-history-remark"))
+        ui.select_lock("never-used")
+        wait_until_equal("No history is recorded for this lock.", lambda: ui.text("#lock-history-remark"))

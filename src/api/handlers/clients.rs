@@ -77,7 +77,7 @@ pub(crate) async fn stream_client_events(
 
 /// Get later deadlines for the claims of a client
 ///
-/// A holder must stop when `safe_for_ms` has passed, so ask again after a third of it. The sidecar answers alone. The
+/// A holder must stop when `safe_for_ms` has passed, so ask again after `renew_in_ms`. The sidecar answers alone. The
 /// request also binds claims to a new stream, and unbinds those that the client has given up.
 #[utoipa::path(
     post, path = "/v1/clients/{client_id}/renew", operation_id = "renewClient", tag = "claims",

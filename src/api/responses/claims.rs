@@ -79,10 +79,14 @@ pub(crate) struct ClaimBody<'a> {
     token: Option<u64>,
     /// The locks, in the order of the request.
     locks: Vec<ClaimLock<'a>>,
-    /// The time until the claim expires. Renew it after a third of its `ttl_ms`.
+    /// The time until the claim expires, unless it is renewed. A holder may rely only on `safe_for_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 10000)]
     expires_in_ms: Option<u64>,
+    /// When to renew the claim, whether it holds or waits. Present whenever `expires_in_ms` is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, example = 3216)]
+    renew_in_ms: Option<u64>,
     /// For how long nobody else can get the locks, even if the sidecar never reaches the cluster again. Only an operator
     /// who breaks a lock can end this time early. 0 for a durable claim that another sidecar has taken, or renewed last.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -176,6 +180,7 @@ impl<'a> From<&'a ClaimView> for ClaimBody<'a> {
                 })
                 .collect(),
             expires_in_ms: view.expires_in.map(millis),
+            renew_in_ms: view.renew_in().map(millis),
             safe_for_ms: view.safe_for.map(millis),
             safe_until_boottime_ms: view.safe_until.map(|until| millis(until.since_boot())),
             waited_ms: millis(view.waited),

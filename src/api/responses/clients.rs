@@ -17,6 +17,10 @@ pub(crate) struct ClientRenewalBody {
     /// For how long nobody else can get the locks, from the moment when the client sent the request. 0 for a claim that
     /// waits or is in jeopardy.
     safe_for_ms: BTreeMap<String, u64>,
+    /// When to renew again: the least `renew_in_ms` of these claims. Absent if none of them has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    renew_in_ms: Option<u64>,
     /// The `reason` of each claim that has ended, or else its `state`; `not-found` for an unknown or durable claim.
     ended: BTreeMap<String, String>,
 }
@@ -29,6 +33,8 @@ impl ClientRenewalBody {
             self.ended.insert(id, reason.to_owned());
         } else {
             self.safe_for_ms.insert(id, view.safe_for.map_or(0, millis));
+            let times = [self.renew_in_ms, view.renew_in().map(millis)];
+            self.renew_in_ms = times.into_iter().flatten().min();
         }
     }
 

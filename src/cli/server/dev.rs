@@ -262,6 +262,10 @@ fn welcome(url: &str, operator: SocketAddr, redis: Option<String>, keeps_data: b
         true => String::new(),
         false => format!(" --core-url {operator_url}"),
     };
+    let url_flag = match url == format!("http://localhost:{SIDECAR_PORT}") {
+        true => String::new(),
+        false => format!(" --url {url}"),
+    };
     let redis = redis.map(|address| format!("\n  Redis clients  {address}"));
     let redis = redis.unwrap_or_default();
     let after_stop = match keeps_data {
@@ -275,10 +279,14 @@ fn welcome(url: &str, operator: SocketAddr, redis: Option<String>, keeps_data: b
            API reference  {url}/docs\n  \
            Cluster        sidelock cluster status{operator_flag}{redis}\n\
          \n\
-         Take your first lock, for 60 seconds:\n\
+         In another terminal, hold a lock while a command runs:\n\
+         \n  \
+           sidelock run{url_flag} orders/1 -- sleep 10\n\
+         \n\
+         Or take a durable lock, which lasts for 60 seconds:\n\
          \n  \
            curl -s {url}/v1/claims -H 'content-type: application/json' \\\n    \
-             -d '{{\"lock\": \"orders/1\", \"ttl_ms\": 60000}}'\n\
+             -d '{{\"lock\": \"orders/2\", \"durable\": true, \"ttl_ms\": 60000}}'\n\
          \n\
          Press Ctrl-C to stop.{after_stop}\n"
     )

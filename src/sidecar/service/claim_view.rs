@@ -52,6 +52,21 @@ pub struct ClaimView {
     pub mode: SidecarMode,
 }
 
+impl ClaimView {
+    /// Keeps a holder without safe time, as in jeopardy, from renewing in a tight loop.
+    const RENEWAL_PAUSE_MIN: Duration = Duration::from_millis(50);
+
+    /// When the app should renew: after a third of the time left, so that two more attempts fit in. `None` without a lease.
+    pub fn renew_in(&self) -> Option<Duration> {
+        let of_lease = self.expires_in? / 3;
+        let of_safe_time = self.safe_for.unwrap_or_default() / 3;
+        Some(match self.state {
+            ClaimState::Queued => of_lease,
+            _ => of_safe_time.max(Self::RENEWAL_PAUSE_MIN).min(of_lease),
+        })
+    }
+}
+
 /// An operator has closed the lock, and asks the holder to leave.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaveNotice {

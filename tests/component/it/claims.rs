@@ -81,6 +81,7 @@ async fn a_granted_claim_has_all_documented_fields() {
         "token",
         "locks",
         "expires_in_ms",
+        "renew_in_ms",
         "safe_for_ms",
         "safe_until_boottime_ms",
         "waited_ms",
@@ -105,6 +106,64 @@ async fn a_granted_claim_has_all_documented_fields() {
     assert!((1..=10_000).contains(&safe), "{claim}");
     assert_eq!(answer.header("sidelock-token"), Some(&*token.to_string()));
     assert_eq!(answer.header("sidelock-mode"), Some("normal"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_kind_of_claim_says_when_to_renew() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let third = |claim: &Value, field: &str| claim[field].as_u64().expect("a time") / 3;
+    for durable in [false, true] {
+        for (kind, mut body) in [
+            ("exclusive", json!({})),
+            ("shared", json!({"mode": "shared"})),
+            ("semaphore", json!({"limit": 1})),
+            ("election", json!({"value": "me"})),
+            ("limited", json!({"max_hold_ms": 60_000})),
+        ] {
+            let id = format!("{kind}-{durable}");
+            (body["lock"], body["durable"], body["ttl_ms"]) =
+                (json!(id), json!(durable), json!(600_000));
+            let granted = put(&served, &id, body.clone()).await.json();
+            let renewed = served
+                .send("POST", &format!("/v1/claims/{id}/renew"), "{}")
+                .await;
+            for claim in [granted, renewed.json()] {
+                assert_eq!(
+                    claim["renew_in_ms"],
+                    third(&claim, "safe_for_ms"),
+                    "{claim}"
+                );
+            }
+            (body["queue"], body["mode"]) = (json!(true), Value::Null);
+            let waiter = put(&served, &format!("{id}-next"), body).await.json();
+            assert_eq!(waiter["state"], "queued", "{waiter}");
+            assert_eq!(waiter["renew_in_ms"], third(&waiter, "expires_in_ms"));
+            assert_eq!(delete(&served, &id).await.status, 204);
+            let ended = get(&served, &format!("/v1/claims/{id}")).await;
+            assert_eq!(ended.get("renew_in_ms"), None, "{ended}");
+        }
+    }
+    until_state(&served, "exclusive-true-next", "granted").await;
+    let elsewhere = get(
+        &cluster.serve_another("two").await,
+        "/v1/claims/exclusive-true-next",
+    )
+    .await;
+    assert_eq!(
+        (&elsewhere["safe_for_ms"], &elsewhere["renew_in_ms"]),
+        (&json!(0), &json!(50))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_name_of_a_field_may_have_escapes() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let answer = served
+        .send("PUT", "/v1/claims/c", r#"{"l\u006fck": "a"}"#)
+        .await;
+    assert_eq!(answer.status, 201, "{}", answer.body);
 }
 
 #[tokio::test(flavor = "multi_thread")]

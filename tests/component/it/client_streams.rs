@@ -55,6 +55,8 @@ async fn claims_end_with_the_stream_of_their_client_unless_they_are_durable() {
         // The session's lease bounds the safe time.
         assert!((1..=10_000).contains(&renewed["safe_for_ms"][id].as_u64().unwrap()));
     }
+    let [a, b] = ["a", "b"].map(|id| renewed["safe_for_ms"][id].as_u64().unwrap());
+    assert_eq!(renewed["renew_in_ms"], a.min(b) / 3);
     drop(stream);
     for id in ["a", "b"] {
         assert_eq!(

@@ -156,6 +156,7 @@ fn every_decision_checks_the_deadline_at_that_moment() {
     // Without `advance`, so no timer has fired.
     let view = bench.manager.read_claim(now, &id("c")).expect("known");
     assert_eq!(view.state, ClaimState::Jeopardy);
+    assert_eq!(view.renew_in().map(|it| it.as_millis()), Some(50));
 }
 
 fn in_jeopardy() -> Bench {

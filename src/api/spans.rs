@@ -1,7 +1,7 @@
 //! Traces: the trace id of each request, and the spans of requests and claims if the trace is sampled.
 
 use std::cell::Cell;
-use std::fmt::Write as _;
+use std::io::Write as _;
 use std::sync::Arc;
 
 use axum::extract::Request;
@@ -69,9 +69,9 @@ impl RequestTrace {
             _ if traces::is_enabled() => Sampling::NotSampled,
             _ => Sampling::Unknown,
         };
-        let trace_id = caller.map_or_else(random_id, |span| span.trace_id().to_string());
+        let trace_id = caller.map_or_else(random_id, |span| span.trace_id().to_string().into());
         Self {
-            trace_id: trace_id.into(),
+            trace_id,
             sampling,
             span: SpanHandle::default(),
             deferred: None,
@@ -153,10 +153,10 @@ fn redacted_path(path: &str, route: &str) -> String {
 }
 
 /// 128 random bits as 32 hexadecimal digits, for trace ids and claim ids.
-pub(super) fn random_id() -> String {
-    let mut text = String::with_capacity(32);
-    write!(text, "{:032x}", rand::random::<u128>()).expect("a String accepts all text");
-    text
+pub(super) fn random_id() -> Arc<str> {
+    let mut digits = [0; 32];
+    write!(&mut digits[..], "{:032x}", rand::random::<u128>()).expect("32 digits fit");
+    str::from_utf8(&digits).expect("digits are ASCII").into()
 }
 
 struct HeaderExtractor<'a>(&'a HeaderMap);

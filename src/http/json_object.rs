@@ -3,6 +3,7 @@
 //! serde's derive is not strict enough, even with `serde_ignored` and `serde_path_to_error`: it accepts an array for an
 //! object, and it reports only the first repeated field.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
@@ -155,6 +156,10 @@ impl<'de, T: JsonObject> Deserialize<'de> for ParsedObject<T> {
     }
 }
 
+/// Borrowed from the body, unless it has escapes.
+#[derive(serde::Deserialize)]
+struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
+
 struct ObjectVisitor<T>(PhantomData<T>);
 
 impl<'de, T: JsonObject> Visitor<'de> for ObjectVisitor<T> {
@@ -170,14 +175,14 @@ impl<'de, T: JsonObject> Visitor<'de> for ObjectVisitor<T> {
             unknown: Vec::new(),
             repeated: Vec::new(),
         };
-        while let Some(name) = map.next_key::<String>()? {
+        while let Some(FieldName(name)) = map.next_key()? {
             let errors = match object.value.read_field(&name, &mut map)? {
                 FieldStatus::Read => continue,
                 FieldStatus::Unknown => &mut object.unknown,
                 FieldStatus::Repeated => &mut object.repeated,
             };
             map.next_value::<IgnoredAny>()?;
-            errors.push(name);
+            errors.push(name.into_owned());
         }
         Ok(object)
     }

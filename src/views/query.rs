@@ -1,6 +1,7 @@
 //! Strict parsing of paths and query strings, the same for sidecars and nodes. Bad percent-encoding, unknown parameters
 //! and repeated parameters are errors, so that the name that is authorized is always the name that is used.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use http::{HeaderMap, Uri};
@@ -44,7 +45,7 @@ impl From<QueryError> for Problem {
 type QueryResult<T> = Result<T, QueryError>;
 
 /// Decodes percent-encoding.
-fn percent_decode(text: &str) -> QueryResult<String> {
+fn percent_decode(text: &str) -> QueryResult<Cow<'_, str>> {
     let begins_with_byte =
         |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     if !text.split('%').skip(1).all(begins_with_byte) {
@@ -53,7 +54,7 @@ fn percent_decode(text: &str) -> QueryResult<String> {
         );
     }
     match percent_decode_str(text).decode_utf8() {
-        Ok(text) => Ok(text.into_owned()),
+        Ok(text) => Ok(text),
         Err(_) => malformed("invalid percent-encoding: the decoded bytes must be UTF-8"),
     }
 }
@@ -63,6 +64,11 @@ fn percent_decode(text: &str) -> QueryResult<String> {
 /// # Errors
 /// If the encoding is malformed.
 pub fn path_name(uri: &Uri) -> QueryResult<String> {
+    borrowed_path_name(uri).map(Cow::into_owned)
+}
+
+/// [`path_name`] for a caller that only parses the name.
+pub fn borrowed_path_name(uri: &Uri) -> QueryResult<Cow<'_, str>> {
     percent_decode(uri.path().split('/').nth(NAME_SEGMENT).unwrap_or(""))
 }
 
@@ -71,7 +77,8 @@ pub fn path_name(uri: &Uri) -> QueryResult<String> {
 /// # Errors
 /// If it is not a valid lock name.
 pub fn lock_name(uri: &Uri) -> QueryResult<LockName> {
-    LockName::parse(&path_name(uri)?).or_else(|error| malformed(format!("the lock name {error}")))
+    LockName::parse(&borrowed_path_name(uri)?)
+        .or_else(|error| malformed(format!("the lock name {error}")))
 }
 
 /// The header `Last-Event-ID`, with which a client continues a stream.
@@ -111,11 +118,11 @@ impl QueryParams {
             let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
             let name = percent_decode(name)?;
             match known.iter().find(|known| **known == name) {
-                None => unknown.push(name),
+                None => unknown.push(name.into_owned()),
                 Some(name) if found.iter().any(|(earlier, _)| earlier == name) => {
                     return malformed(format!("the parameter `{name}` is given more than once"));
                 }
-                Some(name) => found.push((name, percent_decode(text)?)),
+                Some(name) => found.push((name, percent_decode(text)?.into_owned())),
             }
         }
         match unknown.is_empty() {

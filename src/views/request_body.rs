@@ -75,7 +75,10 @@ pub async fn collect_body(
         Ok::<_, axum::BoxError>(Bytes::from(bytes))
     };
     match tokio::time::timeout(timeout, collected).await {
-        Ok(Ok(body)) => Ok(body.slice_ref(body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&body))),
+        Ok(Ok(body)) if body.starts_with(BYTE_ORDER_MARK) => {
+            Ok(body.slice(BYTE_ORDER_MARK.len()..))
+        }
+        Ok(Ok(body)) => Ok(body),
         Ok(Err(error)) if error.is::<LengthLimitError>() => too_large(),
         Ok(Err(_)) => Err(Problem::invalid(
             "the body is incomplete, or its chunks are malformed",

@@ -139,7 +139,7 @@ pub(crate) async fn create_claim(
 /// With several clusters, the id names the hash slot of the first lock, so that every sidecar finds the claim.
 fn new_claim_id(state: &AppState, claim: &ClaimRequest) -> ClaimId {
     let id = match state.sidecar.slot_for_id(claim) {
-        Some(slot) => format!("{}.{slot}", random_id()),
+        Some(slot) => format!("{}.{slot}", random_id()).into(),
         None => random_id(),
     };
     ClaimId::parse(&id).expect("digits and dots are allowed")

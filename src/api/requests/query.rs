@@ -5,11 +5,11 @@ use axum::http::Uri;
 use sidelock_table::id::ClaimId;
 use sidelock_views::problem::Problem;
 pub(crate) use sidelock_views::query::QueryParams;
-use sidelock_views::query::path_name;
+use sidelock_views::query::borrowed_path_name;
 
 /// The claim id in the path.
 pub(crate) fn claim_id(uri: &Uri) -> Result<ClaimId, Problem> {
-    ClaimId::parse(&path_name(uri)?)
+    ClaimId::parse(&borrowed_path_name(uri)?)
         .map_err(|error| Problem::invalid(format!("the claim id {error}")))
 }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::parts::bindings::Bindings;
 use super::parts::callers::Callers;
 use super::parts::delivery::Delivery;
@@ -63,10 +65,13 @@ pub struct Claim {
     pub delivery: Delivery,
     pub bindings: Bindings,
     /// Set if an operator has closed the lock.
-    pub leave_notice: Option<LeaveNotice>,
+    pub leave_notice: Option<Box<LeaveNotice>>,
     pub entry: StoreEntry,
     pub phase: ClaimPhase,
 }
+
+// The allocator's next size is 640 bytes. Box a field that few claims have.
+const _: () = assert!(size_of::<Claim>() <= 512);
 
 /// What the store notes about a claim for its own use.
 #[derive(Debug, Default)]
@@ -168,7 +173,7 @@ pub enum NextTimeout {
 #[derive(Debug, Default)]
 pub struct ClaimEventLog {
     revision: u64,
-    kinds: Vec<ClaimEventKind>,
+    kinds: SmallVec<[ClaimEventKind; EVENTS_MAX]>,
 }
 
 impl ClaimEventLog {
@@ -176,7 +181,7 @@ impl ClaimEventLog {
     pub fn after_revision(revision: u64) -> Self {
         Self {
             revision,
-            kinds: Vec::new(),
+            kinds: SmallVec::new(),
         }
     }
 

@@ -176,10 +176,11 @@ fn copy_report(now: Instant, claim: &mut Claim, report: &DurableView) {
     (lease.ending, lease.is_restored) = (*ending, *is_restored);
     claim.ttl = Duration::from_millis(report.ttl_ms.into());
     claim.waited = Some(Duration::from_millis(report.waited_ms));
-    claim.leave_notice = leave_request.as_ref().map(|request| LeaveNotice {
+    let notice = leave_request.as_ref().map(|request| LeaveNotice {
         reason: request.reason.clone(),
         deadline: now + Duration::from_millis(request.left_ms.into()),
     });
+    claim.leave_notice = notice.map(Box::new);
     if let ClaimPhase::Held { tokens, until, .. } = &mut claim.phase {
         tokens.clone_from(reported_tokens);
         *until = now + Duration::from_millis(report.left_ms.into());

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use smallvec::SmallVec;
+
 use super::claim::Claim;
 use super::footprint::{claim_bytes, text_bytes};
 use super::parts::lease::ClaimLease;
@@ -27,14 +29,14 @@ pub struct Claims {
     /// Durable claims that the cluster has named.
     keys_by_shown_id: BTreeMap<ClaimId, ClaimKey>,
     /// Live claims of each owner that a request has named.
-    keys_by_owner: BTreeMap<OwnerId, BTreeSet<ClaimKey>>,
+    keys_by_owner: BTreeSet<(OwnerId, ClaimKey)>,
     /// Claims that the cluster knows, by their number there.
     keys_by_seq: BTreeMap<Seq, ClaimKey>,
     /// One timer for each claim that has a timeout.
     timers: BTreeSet<(Instant, ClaimKey)>,
     tombstones: Tombstones,
     /// Ended claims that may become tombstones.
-    tombstone_candidates: Vec<ClaimKey>,
+    tombstone_candidates: SmallVec<[ClaimKey; 4]>,
     /// Callers that watched a claim which has changed.
     woken_watchers: Vec<CallerId>,
     unsaved: UnsavedClaims,
@@ -70,11 +72,11 @@ impl Claims {
             keys_by_id: BTreeMap::new(),
             keys_by_secret_id: BTreeMap::new(),
             keys_by_shown_id: BTreeMap::new(),
-            keys_by_owner: BTreeMap::new(),
+            keys_by_owner: BTreeSet::new(),
             keys_by_seq: BTreeMap::new(),
             timers: BTreeSet::new(),
             tombstones: Tombstones::new(memory, hash_key),
-            tombstone_candidates: Vec::new(),
+            tombstone_candidates: SmallVec::new(),
             woken_watchers: Vec::new(),
             unsaved: UnsavedClaims {
                 is_enabled: is_persistent,
@@ -207,9 +209,11 @@ impl Claims {
 
     /// Live claims of the owner that a request names.
     pub fn of_owner(&self, request: &ClaimRequest) -> impl Iterator<Item = &Claim> {
-        let owner = request.owner.as_ref();
-        let keys = owner.and_then(|owner| self.keys_by_owner.get(owner));
-        keys.into_iter().flatten().filter_map(|key| self.get(*key))
+        let entries = request.owner.iter().flat_map(|owner| {
+            let [first, last] = [0, u64::MAX].map(|key| (owner.clone(), ClaimKey(key)));
+            self.keys_by_owner.range(first..=last)
+        });
+        entries.filter_map(|(_, key)| self.get(*key))
     }
 
     /// Whether the owner that a request names has a live claim. Each owner gets at most one claim locally, because
@@ -259,7 +263,7 @@ impl Claims {
         self.last_key += 1;
         let key = ClaimKey(self.last_key);
         if let Some(owner) = claim.request.owner.clone().filter(|_| !claim.has_ended()) {
-            self.keys_by_owner.entry(owner).or_default().insert(key);
+            self.keys_by_owner.insert((owner, key));
         }
         if let Some(seq) = claim.seq() {
             self.keys_by_seq.insert(seq, key);
@@ -374,7 +378,9 @@ impl Claims {
     pub fn record_leave_notice(&mut self, key: ClaimKey, notice: &LeaveNotice, is_repeated: bool) {
         let knows = |it: &Claim| matches!(&it.leave_notice, Some(it) if it.reason == notice.reason);
         if self.is(key, |it| it.is_held() && !(is_repeated && knows(it))) {
-            self.touch(key, |claim| claim.leave_notice = Some(notice.clone()));
+            self.touch(key, |claim| {
+                claim.leave_notice = Some(Box::new(notice.clone()))
+            });
             self.record_event(key, ClaimEventKind::RecallRequested);
         }
     }
@@ -430,16 +436,15 @@ impl Claims {
         std::mem::take(&mut self.woken_watchers)
     }
 
-    /// The changes since the last call, for the state directory.
-    pub fn take_unsaved(&mut self) -> Vec<SavedRecord> {
-        let mut records = Vec::new();
+    /// Appends the changes since the last call, for the state directory.
+    pub fn take_unsaved(&mut self, records: &mut Vec<SavedRecord>) {
         for id in std::mem::take(&mut self.unsaved.removed) {
             // The id may have been claimed again in the meantime.
             if !self.keys_by_id.contains_key(&id) {
                 records.push(SavedRecord::ClaimRemoved(id));
             }
         }
-        for key in std::mem::take(&mut self.unsaved.changed) {
+        while let Some(key) = self.unsaved.changed.pop_first() {
             let Some(claim) = self.by_key.get_mut(&key) else {
                 continue;
             };
@@ -450,7 +455,6 @@ impl Claims {
                 records.push(SavedRecord::ClaimRemoved(claim.id.clone()));
             }
         }
-        records
     }
 
     /// Marks a claim as changed, so that the next [`Self::take_unsaved`] returns it.
@@ -529,14 +533,8 @@ impl Claims {
 
     fn remove_from_owner(&mut self, key: ClaimKey) {
         let claim = self.by_key.get(&key);
-        let Some(owner) = claim.and_then(|claim| claim.request.owner.as_ref()) else {
-            return;
-        };
-        if let Some(keys) = self.keys_by_owner.get_mut(owner) {
-            keys.remove(&key);
-            if keys.is_empty() {
-                self.keys_by_owner.remove(owner);
-            }
+        if let Some(owner) = claim.and_then(|claim| claim.request.owner.clone()) {
+            self.keys_by_owner.remove(&(owner, key));
         }
     }
 }

@@ -35,7 +35,7 @@ pub fn claim_view(
         granted_locally: claim.placement.granted_locally(),
         replayed: false,
         is_durable: claim.is_durable(),
-        leave_notice: claim.leave_notice.clone(),
+        leave_notice: claim.leave_notice.as_deref().cloned(),
         consents: None,
         revision: claim.events.revision(),
         queue_entry: claim.queue_entry.clone(),

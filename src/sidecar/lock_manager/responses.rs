@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use crate::cluster_client::frame::CallReply;
 use crate::ids::CallerId;
 use crate::service::{
@@ -113,7 +115,7 @@ pub enum AwaitedReply {
 #[derive(Debug, Default)]
 pub struct Responses {
     ready: Vec<(CallerId, CallerResponse)>,
-    release_callers: BTreeMap<AwaitedReply, Vec<CallerId>>,
+    release_callers: BTreeMap<AwaitedReply, SmallVec<[CallerId; 1]>>,
     last_caller_id: u64,
 }
 

@@ -3,14 +3,14 @@
 #[derive(Debug, Default)]
 pub struct Delivery {
     /// Responses to the claim request, without those whose caller left before they were written.
-    responses: usize,
+    responses: u32,
     /// Whether any other response has shown the grant. An app may rely on it from then on.
     is_shown: bool,
 }
 
 impl Delivery {
     pub fn start(&mut self, responses: usize) {
-        self.responses = responses;
+        self.responses = u32::try_from(responses).unwrap_or(u32::MAX);
     }
 
     pub fn mark_shown(&mut self) {

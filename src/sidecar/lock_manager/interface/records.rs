@@ -67,7 +67,7 @@ impl LockManager {
     pub fn take_records(&mut self) -> Vec<SavedRecord> {
         let session = self.recovery.session_record(self.session.lease().saved());
         let mut records: Vec<SavedRecord> = session.into_iter().collect();
-        records.append(&mut self.claims.take_unsaved());
+        self.claims.take_unsaved(&mut records);
         records.append(&mut self.give_backs.take_unsaved());
         records
     }

@@ -31,8 +31,11 @@ impl Step<'_> {
         trace: TraceContext,
     ) -> Result<(CallerId, Place), ClaimError> {
         self.check_admission(self.claims.bytes_for(id, &request, &trace))?;
-        let names = self.name_prefix.prefixed_locks(&request.locks);
-        names.map_err(ClaimError::Invalid)?;
+        for lock in &request.locks {
+            self.name_prefix
+                .add(&lock.name)
+                .map_err(ClaimError::Invalid)?;
+        }
         let outer_claim = self.find_outer_claim(&request);
         if let Some(outer) = outer_claim.filter(|_| request.waits_forever()) {
             let info = request.claim_info(id, &trace.linkable_id());

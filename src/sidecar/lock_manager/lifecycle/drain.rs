@@ -20,7 +20,7 @@ impl Step<'_> {
             *self.drain = DrainStage::Renewing;
         }
         for key in self.claims.keys_where(Claim::is_waiting) {
-            self.respond_to_claim_callers(key, &Err(Unavailable::Draining.into()));
+            self.respond_to_claim_callers(key, Err(Unavailable::Draining.into()));
             self.cancel_claim(key, ClaimReason::Draining);
         }
         for lock in self.delegations.start_drain() {

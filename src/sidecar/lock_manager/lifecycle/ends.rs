@@ -20,7 +20,7 @@ impl Step<'_> {
     pub fn end_claim(&mut self, key: ClaimKey, ending: Ending) {
         self.apply_ending(key, ending);
         if let Some(claim) = self.claims.get(key).filter(|it| it.callers.has_waiting()) {
-            self.respond_to_claim_callers(key, &Err(self.ended_error(claim)));
+            self.respond_to_claim_callers(key, Err(self.ended_error(claim)));
         }
     }
 
@@ -34,7 +34,7 @@ impl Step<'_> {
             return self.end_claim(key, ending);
         };
         self.apply_ending(key, ending);
-        self.respond_to_claim_callers(key, &Err(error));
+        self.respond_to_claim_callers(key, Err(error));
     }
 
     /// An app has sent a DELETE. `key` is the claim with the id.
@@ -91,7 +91,7 @@ impl Step<'_> {
 
     /// Ends a claim that was not granted, as if it had never been requested.
     pub fn refuse_claim(&mut self, key: ClaimKey, error: ClaimError) {
-        self.respond_to_claim_callers(key, &Err(error));
+        self.respond_to_claim_callers(key, Err(error));
         self.cancel_claim(key, ClaimReason::Refused);
         self.claims.remove_failed_attempt(key);
     }
@@ -119,7 +119,7 @@ impl Step<'_> {
         if let ClaimError::Held(contention) = &mut error {
             contention.is_own_lock = self.waits_for_itself(key);
         }
-        self.respond_to_claim_callers(key, &Err(error));
+        self.respond_to_claim_callers(key, Err(error));
         self.end_claim(key, Ending::Refused(reason));
         self.claims.remove_failed_attempt(key);
     }

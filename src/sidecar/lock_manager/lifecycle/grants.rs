@@ -70,7 +70,8 @@ impl Step<'_> {
     }
 
     /// Grants a claim and notifies its callers.
-    pub fn grant_claim(&mut self, key: ClaimKey, tokens: Vec<Token>) {
+    pub fn grant_claim(&mut self, key: ClaimKey, mut tokens: Vec<Token>) {
+        tokens.shrink_to_fit();
         let token = tokens.first().copied();
         let value = self.claims.grant(self.now, key, tokens);
         self.record_wait_outcome(key, WaitOutcome::Granted);
@@ -85,7 +86,7 @@ impl Step<'_> {
             true => ClaimAnswer::AlreadyGranted(view),
             false => ClaimAnswer::Granted(view),
         };
-        self.respond_to_claim_callers(key, &Ok(granted));
+        self.respond_to_claim_callers(key, Ok(granted));
         if let Some(value) = value {
             self.hand_over_claim(key);
             self.publish_value(key, value, OperationPurpose::Notify);
@@ -147,15 +148,16 @@ impl Step<'_> {
     }
 
     /// Sends the result to all callers that wait for the response to a claim request.
-    pub fn respond_to_claim_callers(&mut self, key: ClaimKey, result: &ClaimResult) {
-        if let Err(error) = result
+    pub fn respond_to_claim_callers(&mut self, key: ClaimKey, result: ClaimResult) {
+        if let Err(error) = &result
             && let Some(claim) = self.claims.get(key)
         {
             self.telemetry.record_refusal(claim, error);
         }
-        for caller in self.claims.take_callers(key) {
-            let response = CallerResponse::Claim(result.clone());
-            self.responses.respond(caller, response);
+        let callers = self.claims.take_callers(key);
+        for (result, caller) in std::iter::repeat_n(result, callers.len()).zip(callers) {
+            self.responses
+                .respond(caller, CallerResponse::Claim(result));
         }
     }
 }

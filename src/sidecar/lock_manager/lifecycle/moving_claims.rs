@@ -31,7 +31,7 @@ impl Step<'_> {
         self.moving_claims.forget_slot(key);
         let goes_on = claim.queue || claim.bindings.is_bound();
         let error = self.errors.moved(slot.clone());
-        self.respond_to_claim_callers(key, &Err(error.into()));
+        self.respond_to_claim_callers(key, Err(error.into()));
         if goes_on {
             self.claims.restart_request(key);
             self.record_wait_outcome(key, WaitOutcome::Refused);

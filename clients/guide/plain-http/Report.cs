@@ -52,10 +52,10 @@ static class Sidelock
         {
             var body = new JsonObject { ["lock"] = name, ["wait_ms"] = (long)wait.TotalMilliseconds };
             var granted = await Call(HttpMethod.Put, claim, Now + wait.TotalSeconds + 10, body);
-            var deadline = await Renew(claim, Now + 5);
+            var (deadline, renewAt) = await Renew(claim, Now + 5);
             work = Task.Run(() => action((long)granted["token"]!, lost.Token));
-            while (await Task.WhenAny(work, Task.Delay(Until(deadline) / 3)) != work)
-                deadline = await Renew(claim, deadline);
+            while (await Task.WhenAny(work, Task.Delay(Until(renewAt))) != work)
+                (deadline, renewAt) = await Renew(claim, deadline);
             await work;
         }
         finally
@@ -67,8 +67,8 @@ static class Sidelock
         }
     }
 
-    // Returns the next deadline, or throws by the current one.
-    static async Task<double> Renew(string claim, double deadline)
+    // Returns the next deadline and the time of the next renewal, or throws by the current deadline.
+    static async Task<(double, double)> Renew(string claim, double deadline)
     {
         while (true)
         {
@@ -77,7 +77,9 @@ static class Sidelock
                 var sent = Now;
                 var response = await Call(HttpMethod.Post, $"{claim}/renew", deadline);
                 var renewed = sent + (long)response["safe_for_ms"]! / 1000.0 - Margin;
-                return renewed > Now ? renewed : throw new LockException("deadline-passed");
+                // With little safe time left, the margin can put the deadline before the renewal.
+                var renewAt = Math.Min(sent + (long)response["renew_in_ms"]! / 1000.0, (Now + renewed) / 2);
+                return renewed > Now ? (renewed, renewAt) : throw new LockException("deadline-passed");
             }
             catch (LockException error) when (error.Code is not ("claim-lost" or "not-found" or "jeopardy") && Now + 0.2 < deadline)
             {

@@ -26,11 +26,15 @@ rescue Timeout::Error, SystemCallError, IOError, SocketError, JSON::ParserError
   raise LockError, "sidecar-unreachable"
 end
 
-# Returns the next deadline, or raises by the current one.
+# Returns the next deadline and the time of the next renewal, or raises by the current deadline.
 def renew(claim, deadline)
   sent = now
-  renewed = sent + call("POST", "#{claim}/renew", deadline)["safe_for_ms"] / 1000.0 - MARGIN
-  renewed > now ? renewed : raise(LockError, "deadline-passed")
+  response = call("POST", "#{claim}/renew", deadline)
+  renewed = sent + response["safe_for_ms"] / 1000.0 - MARGIN
+  raise LockError, "deadline-passed" unless renewed > now
+
+  # With little safe time left, the margin can put the deadline before the renewal.
+  [renewed, [sent + response["renew_in_ms"] / 1000.0, (now + renewed) / 2].min]
 rescue LockError => error
   raise if LOST.include?(error.message) || now + 0.2 >= deadline
 
@@ -47,9 +51,9 @@ end
 def with_lock(name, wait:)
   claim = "/v1/claims/#{SecureRandom.uuid}"
   token = call("PUT", claim, now + wait + 10, { lock: name, wait_ms: wait * 1000 })["token"]
-  deadline = renew(claim, now + 5)
+  deadline, renew_at = renew(claim, now + 5)
   work = Thread.new { yield token }
-  deadline = renew(claim, deadline) until work.join((deadline - now) / 3)
+  deadline, renew_at = renew(claim, deadline) until work.join([renew_at - now, 0].max)
   work.value
 ensure
   work.kill.join if work&.alive?

@@ -14,11 +14,15 @@ use super::run::{Signals, wait_for_termination};
 use crate::config::duration;
 use crate::platform::detached;
 use crate::table::duration::millis;
+use crate::table::id::ClaimId;
 use crate::telemetry::output::STDOUT;
 use crate::views::policies::{PolicyList, TtlRule};
 
 /// A sidecar answers from its copy of the policies. A new one waits for up to 3 s for that copy.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(4);
+
+const NEEDS_CLAIM_ID: &str = "pass the claim id that `sidelock acquire` printed, not the name of the lock. \
+    Without that id, an operator can free the lock with `sidelock locks break NAME --reason TEXT`";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -141,6 +145,7 @@ async fn print_claim(client: &Client, id: &str, as_json: bool) -> CommandResult 
 }
 
 pub async fn run_renew(args: RenewArgs) -> CommandResult {
+    check_claim_id(&args.id)?;
     let client = args.sidecar.client()?;
     let path = format!("/v1/claims/{}/renew", encode_path_segment(&args.id));
     let body = match args.ttl {
@@ -158,17 +163,28 @@ pub async fn run_renew(args: RenewArgs) -> CommandResult {
 }
 
 pub async fn run_release(args: ReleaseArgs) -> CommandResult {
+    check_claim_id(&args.id)?;
     let client = args.sidecar.client()?;
     let released = acquire::release(&client, &encode_path_segment(&args.id)).await;
     released.map_err(lost_or_failed)?;
     Ok(exit::OK)
 }
 
+/// The error leaves out the text, which may be a secret id with a stray character.
+fn check_claim_id(id: &str) -> Result<(), Failure> {
+    let checked = ClaimId::parse(id).map(drop);
+    checked.map_err(|_| Failure::usage(format_args!("this is not a claim id; {NEEDS_CLAIM_ID}")))
+}
+
 fn lost_or_failed(error: ClientError) -> Failure {
-    let is_lost = error.code() == "claim-lost";
-    let failure = Failure::from(error);
-    match is_lost {
-        true => Failure::new(exit::LOCK_LOST, failure.message),
-        false => failure,
+    let failure = Failure::from(error.clone());
+    match error.code() {
+        "claim-lost" => Failure::new(exit::LOCK_LOST, failure.message),
+        // A name such as `report` has the syntax of an id.
+        "not-found" => Failure::new(
+            exit::FAILED,
+            format_args!("{}; {NEEDS_CLAIM_ID}", failure.message),
+        ),
+        _ => failure,
     }
 }

@@ -14,6 +14,17 @@ pub fn mistake(prefix: &str) -> Option<&'static str> {
     }
 }
 
+/// [`mistake`] for the prefix that a sidecar puts before each name. Without a separator, the prefixes `shop` and `shop2` share locks.
+pub fn name_prefix_warning(prefix: &str) -> Option<String> {
+    let joined = || {
+        format!(
+            "the prefix ends without a separator, so the lock `orders` becomes `{prefix}orders`: write `{prefix}/`"
+        )
+    };
+    let mistake = mistake(prefix).map(str::to_owned);
+    mistake.or_else(|| prefix.ends_with(char::is_alphanumeric).then(joined))
+}
+
 /// [`mistake`] for a prefix in an access rule or a policy, where no empty result shows that it matches nothing.
 fn mistake_in_file(prefix: &str) -> Option<&'static str> {
     let slash = (prefix == "/").then_some("the prefix of all locks is \"\", not `/`");

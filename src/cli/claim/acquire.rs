@@ -1,5 +1,7 @@
 //! Acquires a lock: claims it, waits, and tries again after an outage.
 
+use std::convert::Infallible;
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -8,7 +10,8 @@ use serde_json::{Value, json};
 
 use super::args::ClaimSpec;
 use super::lease::Lease;
-use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT};
+use crate::cli::answers::{self, Explanation};
+use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::config::limits;
@@ -27,6 +30,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Longest time between two attempts, whatever the answer suggests.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// A shorter wait needs no explanation.
+const SILENT_WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub struct HeldLock {
     pub claim_id: String,
@@ -69,13 +74,35 @@ pub async fn acquire(
         was_queued: false,
         leftover: Leftover::Nothing,
     };
-    let result = acquisition.run().await;
+    let result = tokio::select! {
+        biased;
+        result = acquisition.run() => result,
+        never = explain_wait(client, spec) => match never {},
+    };
     match acquisition.leftover {
         Leftover::Nothing => {}
         Leftover::Unknown if spec.is_durable => give_back(client, id).await,
         Leftover::Unknown | Leftover::Refused => drop(release_unused(client, id).await),
     }
     result
+}
+
+/// Prints once, on a terminal, why the lock is not granted at once. Scripts get no output, as from flock(1).
+async fn explain_wait(client: &Client, spec: &ClaimSpec<'_>) -> Infallible {
+    if std::io::stderr().is_terminal() && spec.max_wait() != Some(Duration::ZERO) {
+        let name = &spec.args.name;
+        tokio::time::sleep(SILENT_WAIT_MAX).await;
+        let path = format!("/v1/locks/{}/why", encode_path_segment(name));
+        let lock = client.get(&path).await;
+        match lock.and_then(|lock| answers::parse::<Explanation>(&lock)) {
+            Ok(lock) if !lock.holders.is_empty() || !lock.queue.is_empty() => {
+                print::note(&format!("waiting for {name}: {}", lock.why))
+            }
+            // The claim awaits consent, the cluster is slow, or this sidecar may not read the lock.
+            Ok(_) | Err(_) => print::note(&format!("waiting for {name}")),
+        }
+    }
+    std::future::pending().await
 }
 
 /// What the latest attempt may have left behind.

@@ -29,7 +29,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<PolicyBody>, Failure> {
 }
 
 fn parse(bytes: &[u8]) -> Result<Vec<PolicyBody>, String> {
-    let document = Document::parse(bytes, "the key `policies`")?;
+    let mut document = Document::parse(bytes, "the key `policies`")?;
+    document.expand_short_form("ttl_ms", "default");
     if let Some(blank) = find_blank(document.root()) {
         return Err(document.error_at(
             blank,

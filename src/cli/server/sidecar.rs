@@ -75,7 +75,7 @@ pub struct Args {
     #[arg(long, value_name = "N", env = "SIDELOCK_THREADS",
           value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
-    /// Prefix for the names of all locks, so that several teams can share a cluster
+    /// Prefix for the names of all locks, such as `shop/`, so that several teams can share a cluster
     #[arg(
         long,
         value_name = "TEXT",
@@ -178,7 +178,7 @@ pub async fn run(args: Args) -> CommandResult {
     };
     config.lock_manager.session_ttl = args.session_ttl;
     config.lock_manager.memory = args.memory.start_budget(1);
-    if let Some(warning) = prefix::mistake(&args.name_prefix) {
+    if let Some(warning) = prefix::name_prefix_warning(&args.name_prefix) {
         tracing::warn!(prefix = args.name_prefix, warning, "suspicious name prefix");
     }
     let shared = args.shared_prefixes.concat();

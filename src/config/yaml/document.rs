@@ -61,7 +61,12 @@ impl<'a> Document<'a> {
             .entries()
             .iter()
             .find(|(it, _)| it.text() == Some(key));
-        entry.map_or(&[], |(_, value)| value.items())
+        entry.map_or(&[], |(_, value)| value.as_list())
+    }
+
+    /// Reads each `key: TEXT` as `key: {inner_key: TEXT}`.
+    pub fn expand_short_form(&mut self, key: &str, inner_key: &str) {
+        self.root.expand_short_form(key, inner_key);
     }
 
     /// A field of type `String` gets the text as it was typed. A blank value is an empty list, or `None`.

@@ -52,6 +52,12 @@ fn whole_number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|it: &u64| it.to_string() == text)
 }
 
+/// `a, b` and `-a` are mistyped lists. An empty text could mean no item, while the empty prefix stands for all locks.
+fn is_clearly_one_item(text: &str) -> bool {
+    let has_separator = text.contains(|it: char| it == ',' || it.is_whitespace());
+    !text.is_empty() && !text.starts_with('-') && !has_separator
+}
+
 impl<'de> Deserializer<'de> for Field<'_> {
     type Error = FieldError;
 
@@ -105,9 +111,12 @@ impl<'de> Deserializer<'de> for Field<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FieldError> {
-        match self.0.value {
-            Value::List(_) | Value::Blank => visitor.visit_seq(Items(self.0.items().iter())),
-            _ => Err(self.wrong_type(&visitor)),
+        match &self.0.value {
+            Value::Null => Err(self.wrong_type(&visitor)),
+            Value::Text(text) if !is_clearly_one_item(text) => {
+                Err(self.wrong_type(&"a list in brackets, such as [a, b]"))
+            }
+            _ => visitor.visit_seq(Items(self.0.as_list().iter())),
         }
     }
 

@@ -58,6 +58,45 @@ impl Node {
         }
     }
 
+    /// The items where a list is expected. There, one item may stand without brackets.
+    pub(super) fn as_list(&self) -> &[Self] {
+        match &self.value {
+            Value::Text(_) | Value::Map(_) => std::slice::from_ref(self),
+            _ => self.items(),
+        }
+    }
+
+    /// See [`super::Document::expand_short_form`]. Errors in the new nodes name the line of the text.
+    pub(super) fn expand_short_form(&mut self, key: &str, inner_key: &str) {
+        match &mut self.value {
+            Value::List(items) => {
+                for item in items {
+                    item.expand_short_form(key, inner_key);
+                }
+            }
+            Value::Map(entries) => {
+                for (name, node) in entries {
+                    match name.text() == Some(key) && node.text().is_some() {
+                        true => node.move_under(inner_key),
+                        false => node.expand_short_form(key, inner_key),
+                    }
+                }
+            }
+            Value::Blank | Value::Null | Value::Text(_) => {}
+        }
+    }
+
+    fn move_under(&mut self, key: &str) {
+        let number = self.number;
+        let node = |value| Self {
+            number,
+            value,
+            plain: None,
+        };
+        let inner = std::mem::replace(self, node(Value::Blank));
+        self.value = Value::Map(vec![(node(Value::Text(key.to_owned())), inner)]);
+    }
+
     /// Keys and values. Empty if this is not a mapping.
     pub fn entries(&self) -> &[(Self, Self)] {
         match &self.value {

@@ -187,3 +187,21 @@ fn without_a_sidecar_or_a_quorum_the_commands_exit_with_69() {
     // The cluster may have granted the claim all the same.
     assert_eq!(sidecar.count("DELETE"), 1);
 }
+
+#[test]
+fn the_name_of_a_lock_in_place_of_its_claim_id_is_explained() {
+    let dev = Dev::start(&[]);
+    for (name, code) in [("deploy/prod", 64), ("report", 1)] {
+        dev.expect(0, &["acquire", name, "--ttl", "1h"]);
+        for command in ["renew", "release", "release"] {
+            let output = dev.run_command(&[command, name]);
+            let error = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                error.contains("not the name of the lock"),
+                "{command}: {error}"
+            );
+            assert_eq!(output.status.code(), Some(code), "{error}");
+        }
+        dev.expect(1, &["acquire", "-n", name]);
+    }
+}

@@ -8,13 +8,14 @@ use sidelock::config::file::{OptionScope, apply_defaults};
 use sidelock::config::token_file::TokenFile;
 use sidelock::config::watched_file::WatchedFile;
 use sidelock::config::yaml::Document;
-use sidelock::config::{address, duration, list, text_file};
+use sidelock::config::{address, duration, list, prefix, text_file};
 use sidelock::core::auth::rules::{AccessRules, Right};
 use sidelock::views::policies::PolicyBody;
 use sidelock_testkit::cluster::child::TimedCommand;
 use tempfile::NamedTempFile;
 
 use crate::fake_sidecar::sidelock;
+use crate::operate::Dev;
 
 fn saved(content: impl AsRef<[u8]>) -> NamedTempFile {
     let file = NamedTempFile::with_suffix(".yaml").expect("a valid value");
@@ -280,11 +281,13 @@ fn doubtful_policies_are_refused_with_file_and_line() {
         ),
         ("- prefix: a\n  max_wait_ms: 2h", "between", 2),
         (
-            "- prefix: a\n  ttl_ms: 1h",
+            "- prefix: a\n  ttl_ms: [1h]",
             "the keys `default` and `max`",
             3,
         ),
         ("- prefix: a\n  consent: ops", "the keys `validators`", 3),
+        ("- prefix: a\n  ttl_ms: soon", "a time with a unit", 3),
+        ("  prefix: a\n  limit: 0", "between", 2),
         ("- deploy/", "expected a policy such as", 2),
         ("- prefix: a\n  delegate: never", "expected a boolean", 3),
         ("- prefix: a\n  order: strict", "`enforce` or `warn`", 3),
@@ -308,6 +311,49 @@ fn doubtful_policies_are_refused_with_file_and_line() {
             .output_in_time()
             .unwrap();
         assert_names(&String::from_utf8_lossy(&output.stderr), cause, line);
+    }
+}
+
+#[test]
+fn one_item_may_stand_for_a_list() {
+    let with = |prefixes| {
+        rules(&format!(
+            "rules:\n  identities: ops\n  may: claim\n  prefixes: {prefixes}"
+        ))
+    };
+    let written_out = rules("rules: [{identities: [ops], may: [claim], prefixes: [shop/]}]");
+    assert_eq!(with("shop/").unwrap(), written_out.unwrap());
+    for doubtful in ["''", "a/,b/", "a/ b/", "-a/"] {
+        assert_names(&with(doubtful).unwrap_err(), "in brackets", 4);
+    }
+    assert_names(&with("[]").unwrap_err(), "needs `prefixes`", 2);
+}
+
+#[test]
+fn a_policy_file_may_have_short_forms() {
+    let dev = Dev::start(&[]);
+    let file =
+        saved("policies:\n- {prefix: a/, ttl_ms: 30s, after: b/}\n- {prefix: b/, ttl_ms: 5000}");
+    let path = file.path().to_str().unwrap();
+    let applied = dev.run_command(&["policies", "apply", "--core-url", &dev.core_url, path]);
+    assert!(applied.status.success(), "{applied:?}");
+    let listed = dev.json(&["policies", "list", "--core-url", &dev.core_url, "--json"]);
+    let expected = serde_json::json!([
+        {"prefix": "a/", "ttl_ms": {"default": 30_000}, "after": ["b/"]},
+        {"prefix": "b/", "ttl_ms": {"default": 5_000}},
+    ]);
+    assert_eq!(listed["items"], expected);
+}
+
+#[test]
+fn a_name_prefix_without_a_separator_gets_a_warning() {
+    assert!(
+        prefix::name_prefix_warning("shop")
+            .unwrap()
+            .contains("`shoporders`")
+    );
+    for fine in ["", "shop/", "shop:", "shop-", "{shop}"] {
+        assert_eq!(prefix::name_prefix_warning(fine), None);
     }
 }
 

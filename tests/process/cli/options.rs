@@ -432,3 +432,15 @@ fn a_closed_stdout_is_not_an_error() {
         assert_eq!(text(&output), "");
     }
 }
+
+#[test]
+fn the_first_help_starts_with_valid_examples() {
+    let help = sidelock().arg("--help").output_in_time().unwrap().stdout;
+    let help = String::from_utf8(help).unwrap();
+    let heading = help.lines().find(|it| it.ends_with(':')).unwrap();
+    let commands = heading.split('`').skip(1).step_by(2).map(|example| {
+        let parsed = sidelock::cli::clap_command().try_get_matches_from(example.split(' '));
+        parsed.unwrap().remove_subcommand().unwrap().0
+    });
+    assert_eq!(Vec::from_iter(commands), ["dev", "run"]);
+}

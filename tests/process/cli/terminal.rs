@@ -7,6 +7,7 @@ use sidelock_testkit::cluster::child::{TimedChild, TimedPipe};
 use sidelock_testkit::cluster::wait::until_blocking;
 
 use crate::fake_sidecar::{Behavior, FakeSidecar, with_default_signals};
+use crate::operate::Dev;
 
 /// A command on its own terminal.
 struct Terminal {
@@ -165,7 +166,13 @@ fn dev_prints_a_welcome_and_no_log_lines() {
         shown.starts_with("Sidelock is ready on http://localhost:"),
         "{shown}"
     );
-    for part in ["/ui\r\n", "/docs\r\n", "curl -s http://localhost:"] {
+    for part in [
+        "/ui\r\n",
+        "/docs\r\n",
+        "curl -s http://localhost:",
+        "run --url http://localhost:",
+        "\"durable\": true",
+    ] {
         assert!(shown.contains(part), "{shown}");
     }
     terminal.wait_for("All locks are then deleted.\r\n\r\n");
@@ -185,4 +192,18 @@ fn dev_logs_events_with_the_option() {
         terminal.type_in("\u{3}");
         assert_eq!(terminal.end().1.code(), Some(0));
     }
+}
+
+#[test]
+fn run_says_whom_it_waits_for_only_on_a_terminal() {
+    let dev = Dev::start(&[]);
+    let held = dev.json(&["acquire", "a/b", "--ttl", "1h", "--json"]);
+    let piped = dev.run_command(&["run", "-w", "1", "a/b", "--", "true"]);
+    assert_eq!((piped.status.code(), piped.stderr), (Some(1), Vec::new()));
+    let mut terminal =
+        Terminal::start(&format!("$sidelock run --url {} a/b -- echo done", dev.url));
+    terminal.wait_for("sidelock: waiting for a/b: held by sidelock acquire");
+    dev.run_command(&["release", held["claim_id"].as_str().unwrap()]);
+    assert!(!terminal.wait_for("done").contains("waiting for"));
+    assert!(terminal.end().1.success());
 }

@@ -37,7 +37,7 @@ pub struct Args {
     /// The sidelock binary
     #[arg(long, default_value = "bin/sidelock")]
     sidelock: PathBuf,
-    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `single`, `queue`, `goodput` and `burst`
+    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `new-names`, `steady`, `single`, `queue`, `goodput` and `burst`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Folder with the binaries that `peers/install` has built
@@ -49,9 +49,8 @@ pub struct Args {
     /// Folder for the results
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Also write the short table between the markers of this file
-    #[arg(long, value_name = "FILE")]
-    readme: Option<PathBuf>,
+    #[command(flatten)]
+    pages: report::Pages,
 }
 
 pub async fn run(args: Args) -> anyhow::Result<()> {
@@ -99,7 +98,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         }
     }
     bench.finish()?;
-    report::write(&args.out, args.readme.as_deref())?;
+    report::write(&args.out, &args.pages)?;
     println!("{}", args.out.join("report.md").display());
     if !failed.is_empty() {
         bail!("failed: {}", failed.join(", "));

@@ -6,11 +6,10 @@ use std::path::PathBuf;
 pub struct Args {
     /// Folder with the results of `lockbench bench`
     folder: PathBuf,
-    /// Also write the short table between the markers of this file
-    #[arg(long, value_name = "FILE")]
-    readme: Option<PathBuf>,
+    #[command(flatten)]
+    pages: crate::report::Pages,
 }
 
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    crate::report::write(&args.folder, args.readme.as_deref())
+    crate::report::write(&args.folder, &args.pages)
 }

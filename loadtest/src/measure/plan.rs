@@ -43,6 +43,8 @@ pub enum Pace {
 pub enum Locks {
     /// Each worker has its own lock, with this prefix.
     Own(String),
+    /// Each pair has a name that was never used, with this prefix.
+    New(String),
     /// One of these locks, depending on the number of the worker.
     Named(Vec<String>),
     /// Mostly the own lock, sometimes that of another worker.

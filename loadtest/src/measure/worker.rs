@@ -10,7 +10,7 @@ use sidelock::platform::clock::{BootClock, Clock, Instant};
 use super::outcome::{Grant, Outcome};
 use super::plan::{Locks, Pace, Plan, Window};
 use super::schedule::Schedule;
-use crate::clients::{AcquireRequest, Client, Failure, Shape, WaitLimit};
+use crate::clients::{AcquireRequest, Client, Failure, Shape, WaitLimit, unique};
 
 /// The pause after a refusal or an error in a closed loop.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -152,6 +152,8 @@ async fn sleep_until(due: Instant) -> Instant {
 fn lock_name(plan: &Plan, number: usize, rng: &mut StdRng) -> String {
     match &plan.locks {
         Locks::Own(folder) => format!("{folder}/{number}"),
+        // Not from `rng`, which repeats its numbers in each run.
+        Locks::New(folder) => format!("{folder}/{}", unique()),
         Locks::Named(names) => names[number % names.len()].clone(),
         Locks::Local { folder, percent } => {
             let of = match rng.random_range(0..100) < *percent {

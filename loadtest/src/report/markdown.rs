@@ -15,18 +15,9 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
             ("acquire_max_ms", "max ms"),
         ],
     ),
-    (
-        "pairs",
-        &[
-            ("pairs_per_s", "pairs/s"),
-            ("acquire_p50_ms", "p50 ms"),
-            ("acquire_p99_ms", "p99 ms"),
-            ("acquire_p999_ms", "p99.9 ms"),
-            ("operations_per_entry", "operations per entry"),
-            ("operations_per_sync", "operations per sync"),
-            ("errors", "errors"),
-        ],
-    ),
+    ("pairs", PAIRS),
+    ("new-names", PAIRS),
+    ("steady", PAIRS),
     (
         "hot",
         &[
@@ -224,6 +215,18 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
     ),
 ];
 
+const PAIRS: &[(&str, &str)] = &[
+    ("pairs_per_s", "pairs/s"),
+    ("acquire_p50_ms", "p50 ms"),
+    ("acquire_p99_ms", "p99 ms"),
+    ("acquire_p999_ms", "p99.9 ms"),
+    ("operations_per_entry", "operations per entry"),
+    ("operations_per_sync", "operations per sync"),
+    ("cpu_core_us_per_entry", "µs of all nodes per entry"),
+    ("unserved", "never begun"),
+    ("errors", "errors"),
+];
+
 const RATES: &[(&str, &str)] = &[
     ("pairs_per_s", "pairs/s"),
     ("acquire_p50_ms", "p50 ms"),
@@ -250,7 +253,7 @@ pub fn report(raw: &Raw, ratios: Option<&str>, plots: &[String]) -> String {
         "# Measured side by side, {} ({})\n\n",
         raw.facts.date, raw.facts.form
     );
-    text.push_str("Medians over the rounds, in parentheses the least and the greatest. Compare only within this run.\n");
+    text.push_str("Medians over the rounds, in parentheses the least and the greatest. Ratios are taken within each round. Compare only within this run.\n");
     if let Some(ratios) = ratios {
         write!(text, "\n{ratios}").expect(TO_STRING);
     }
@@ -340,9 +343,7 @@ fn ratios(table: &Table, case: &Case, peer: &str) -> Vec<String> {
     };
     let bases = ["etcd-gateway", "etcd-grpc", "echo"];
     let ratio = |base| table.ratio(&case.scenario, &case.name, (peer, base), figure);
-    bases
-        .map(|base| ratio(base).map_or_else(String::new, digits))
-        .to_vec()
+    bases.map(|base| cell(ratio(base))).to_vec()
 }
 
 /// The processor time of each process with 64 workers.
@@ -471,7 +472,7 @@ mod tests {
         };
         let text = report(&raw, None, &[]);
         assert!(
-            text.contains("| 64 workers | sidelock | 450 (400–600) |  | 5 |  |"),
+            text.contains("| 64 workers | sidelock | 450 (400–600) |  | 5 (4.44–6.67) |  |"),
             "{text}"
         );
         assert!(text.contains("- dapr: not built"), "{text}");

@@ -9,12 +9,25 @@ pub mod raw;
 mod summary;
 pub mod table;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-/// Writes the report for a folder with raw data, and the short table into a page of the docs. Prints the ratios.
-pub fn write(folder: &Path, readme: Option<&Path>) -> anyhow::Result<()> {
+pub use ratios::HEADLINE_ROUNDS;
+
+/// The pages of the docs that get a table.
+#[derive(Debug, clap::Args)]
+pub struct Pages {
+    /// Also write the short table of all peers between the markers `bench` of this file
+    #[arg(long, value_name = "FILE")]
+    readme: Option<PathBuf>,
+    /// Also write the headline ratios between the markers `headline` of this file
+    #[arg(long, value_name = "FILE")]
+    headline: Option<PathBuf>,
+}
+
+/// Writes the report for a folder with raw data, and the tables of the docs. Prints the ratios.
+pub fn write(folder: &Path, pages: &Pages) -> anyhow::Result<()> {
     let raw = raw::Raw::read(folder)?;
     let table = table::Table::new(&raw.runs);
     let mut plots = plots::write(folder, &raw)?;
@@ -27,11 +40,19 @@ pub fn write(folder: &Path, readme: Option<&Path>) -> anyhow::Result<()> {
     if let Some(ratios) = ratios {
         println!("{ratios}");
     }
-    if let Some(readme) = readme {
-        let text = std::fs::read_to_string(readme)?;
-        let new = summary::between_markers(&text, &summary::markdown(&raw));
-        let new = new.with_context(|| format!("no markers in {}", readme.display()))?;
-        std::fs::write(readme, new)?;
+    if let Some(page) = &pages.readme {
+        fill_in(page, "bench", &summary::markdown(&raw))?;
+    }
+    if let Some(page) = &pages.headline {
+        let text = format!("{}\n{}", ratios::headline(&table)?, summary::machine(&raw));
+        fill_in(page, "headline", &text)?;
     }
     Ok(())
+}
+
+fn fill_in(page: &Path, marker: &str, table: &str) -> anyhow::Result<()> {
+    let text = std::fs::read_to_string(page).with_context(|| page.display().to_string())?;
+    let new = summary::between_markers(&text, marker, table);
+    let new = new.with_context(|| format!("no markers `{marker}` in {}", page.display()))?;
+    Ok(std::fs::write(page, new)?)
 }

@@ -1,7 +1,12 @@
 //! The ratios that show the time for each lock, for the measured binary and for the baseline.
 
-use super::markdown::digits;
-use super::table::Table;
+use anyhow::ensure;
+
+use super::markdown::cell;
+use super::table::{Spread, Table};
+
+/// A headline figure needs at least so many rounds.
+pub const HEADLINE_ROUNDS: usize = 9;
 
 struct Ratio {
     name: &'static str,
@@ -15,6 +20,52 @@ struct Ratio {
 
 const RATE: &str = "pairs_per_s";
 const SIDECAR_TIME: &str = "cpu_sidecar_us_per_pair";
+
+const ONE: &str = "1 worker";
+const MANY: &str = "64 workers";
+
+#[rustfmt::skip]
+const HEADLINE: &[Ratio] = &[
+    Ratio::new_names("pairs, 1 worker, times etcd's", "≥ 1.3", ONE, "*", "etcd-grpc"),
+    Ratio::new_names("pairs, 1 worker, asynchronous releases, times etcd's", "≥ 2", ONE, "*-async", "etcd-grpc"),
+    Ratio::new_names("pairs, 1 worker, the chart's settings, times etcd's with TLS", "", ONE, "*-tls", "etcd-grpc-tls"),
+    Ratio::new_names("pairs, 64 workers, times etcd's", "≥ 3", MANY, "*", "etcd-grpc"),
+    Ratio::new_names("pairs, 64 workers, asynchronous releases, times etcd's", "≥ 3.6", MANY, "*-async", "etcd-grpc"),
+    Ratio::new_names("pairs, 64 workers, the chart's settings, times etcd's with TLS", "", MANY, "*-tls", "etcd-grpc-tls"),
+    Ratio::new_names("pairs, 64 workers that reuse their locks, times etcd's with new names", "", MANY, "*-kept", "etcd-grpc"),
+    Ratio {
+        name: "hand-overs, 200 waiters, times etcd's",
+        target: "≥ 4",
+        scenario: "queue",
+        case: "session, 200 waiters",
+        dividend: ("*-kept", RATE),
+        divisor: ("etcd-grpc", RATE),
+    },
+    Ratio {
+        name: "acquire p99 at 2,000 pairs a second, times the previous release's",
+        target: "≤ 0.5",
+        scenario: "steady",
+        case: "2000 pairs/s",
+        dividend: ("*", "acquire_p99_ms"),
+        divisor: ("baseline", "acquire_p99_ms"),
+    },
+    Ratio {
+        name: "CPU of all three nodes for a log entry, 1 worker, µs",
+        target: "",
+        scenario: "new-names",
+        case: ONE,
+        dividend: ("*", "cpu_core_us"),
+        divisor: ("*", "entries"),
+    },
+    Ratio {
+        name: "the same, times the previous release's",
+        target: "",
+        scenario: "new-names",
+        case: ONE,
+        dividend: ("*", "cpu_core_us_per_entry"),
+        divisor: ("baseline", "cpu_core_us_per_entry"),
+    },
+];
 
 const RATIOS: &[Ratio] = &[
     Ratio {
@@ -81,14 +132,6 @@ const RATIOS: &[Ratio] = &[
         dividend: ("*-kept", RATE),
         divisor: ("etcd-grpc", RATE),
     },
-    Ratio {
-        name: "hand-overs, 200 waiters, times etcd's",
-        target: "≥ 4",
-        scenario: "queue",
-        case: "session, 200 waiters",
-        dividend: ("*-kept", RATE),
-        divisor: ("etcd-grpc", RATE),
-    },
     Ratio::entries(
         "log entries for a hand-over, session claims",
         "session, 16 waiters",
@@ -123,36 +166,93 @@ impl Ratio {
         }
     }
 
-    fn of(&self, table: &Table, binary: &str) -> Option<f64> {
-        let median = |(peer, figure): (&str, &str)| {
-            let peer = peer.replace('*', binary);
-            Some(
-                table
-                    .figure(self.scenario, self.case, &peer, figure)?
-                    .median,
-            )
-        };
-        Some(median(self.dividend)? / median(self.divisor)?).filter(|ratio| ratio.is_finite())
+    const fn new_names(
+        name: &'static str,
+        target: &'static str,
+        case: &'static str,
+        peer: &'static str,
+        etcd: &'static str,
+    ) -> Self {
+        Self {
+            name,
+            target,
+            scenario: "new-names",
+            case,
+            dividend: (peer, RATE),
+            divisor: (etcd, RATE),
+        }
+    }
+
+    /// The ratio in each round.
+    fn of(&self, table: &Table, binary: &str) -> Vec<f64> {
+        let [peer, base] = [self.dividend.0, self.divisor.0].map(|it| it.replace('*', binary));
+        let (dividend, divisor) = ((&*peer, self.dividend.1), (&*base, self.divisor.1));
+        table.round_ratios(self.scenario, self.case, dividend, divisor)
     }
 }
 
 /// Has only the ratios that were measured. `None` if there are none.
 pub fn markdown(table: &Table) -> Option<String> {
-    let rows = RATIOS.iter().filter_map(|ratio| {
-        let ours = digits(ratio.of(table, "sidelock")?);
-        let baseline = ratio.of(table, "baseline").map_or_else(String::new, digits);
+    let rows = HEADLINE.iter().chain(RATIOS).filter_map(|ratio| {
+        let values = ["sidelock", "baseline"].map(|binary| ratio.of(table, binary));
+        let rounds = values[0].len();
+        let [ours, baseline] = values.map(Spread::of).map(cell);
         let Ratio { name, target, .. } = ratio;
-        Some(format!("| {name} | {target} | {ours} | {baseline} |\n"))
+        (rounds > 0).then(|| format!("| {name} | {target} | {ours} | {baseline} | {rounds} |\n"))
     });
     let rows: String = rows.collect();
-    let head = "| ratio of medians | target | sidelock | baseline |\n|---|---|---|---|\n";
+    let head = "| median of the rounds' ratios | target | sidelock | baseline | rounds |\n|---|---|---|---|---|\n";
     (!rows.is_empty()).then(|| format!("{head}{rows}"))
+}
+
+/// The table for the docs. Fails unless each ratio has [`HEADLINE_ROUNDS`].
+pub fn headline(table: &Table) -> anyhow::Result<String> {
+    let mut text = "| | median (least–greatest) | rounds |\n|---|---|---|\n".to_owned();
+    for ratio in HEADLINE {
+        let values = ratio.of(table, "sidelock");
+        let (name, rounds) = (ratio.name, values.len());
+        ensure!(
+            rounds >= HEADLINE_ROUNDS,
+            "{name:?} has {rounds} rounds, but a headline figure needs {HEADLINE_ROUNDS}: see report.md"
+        );
+        text += &format!("| {name} | {} | {rounds} |\n", cell(Spread::of(values)));
+    }
+    Ok(text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::report::raw::Run;
+
+    #[test]
+    fn the_headline_needs_nine_rounds_of_each_ratio() {
+        let rounds = |count: usize| {
+            let mut runs = std::collections::BTreeMap::new();
+            for (round, ratio) in
+                (0..count).flat_map(|round| HEADLINE.iter().map(move |it| (round, it)))
+            {
+                for ((peer, figure), value) in [(ratio.dividend, 6.0), (ratio.divisor, 2.0)] {
+                    let run = Run {
+                        scenario: ratio.scenario.to_owned(),
+                        case: ratio.case.to_owned(),
+                        peer: peer.replace('*', "sidelock"),
+                        round,
+                        ..Run::default()
+                    };
+                    assert!(crate::peers::named(&run.peer).is_some(), "{peer}");
+                    let run = runs.entry((round, ratio.case, peer)).or_insert(run);
+                    run.figures.insert(figure.to_owned(), value);
+                }
+            }
+            headline(&Table::new(&Vec::from_iter(runs.into_values())))
+        };
+        assert_eq!(
+            rounds(9).unwrap().matches("| 3 | 9 |").count(),
+            HEADLINE.len()
+        );
+        assert!(rounds(8).unwrap_err().to_string().contains("has 8 rounds"));
+    }
 
     #[test]
     fn each_binary_is_compared_with_its_own_rows() {
@@ -171,7 +271,7 @@ mod tests {
         });
         let text = markdown(&Table::new(&runs)).unwrap();
         assert!(
-            text.ends_with("state directory | ≤ 1.15 | 1.1 | 1.5 |\n"),
+            text.ends_with("state directory | ≤ 1.15 | 1.1 | 1.5 | 1 |\n"),
             "{text}"
         );
         assert_eq!(text.lines().count(), 3);

@@ -1,13 +1,8 @@
 //! The short table of docs/performance.md. The report has all other rows.
 
-use super::markdown::{cell, digits};
+use super::markdown::cell;
 use super::raw::Raw;
 use super::table::Table;
-
-/// The marker before the short table.
-const START: &str = "<!-- bench:start -->";
-/// The marker after the short table.
-const END: &str = "<!-- bench:end -->";
 
 const HEAD: &str =
     "| | 1 worker: acquire p50, ms | 64 workers: pairs/s | × etcd |\n|---|---|---|---|\n";
@@ -55,7 +50,7 @@ impl Group {
         let rate = cell(Some(rate));
         let latency = cell(table.figure("single", "1 worker", peer, "acquire_p50_ms"));
         let ratio = table.ratio("pairs", "64 workers", (peer, self.etcd), "pairs_per_s");
-        let ratio = ratio.map_or_else(String::new, digits);
+        let ratio = cell(ratio);
         Some(format!("| {label} | {latency} | {rate} | {ratio} |\n"))
     }
 
@@ -75,6 +70,11 @@ pub fn markdown(raw: &Raw) -> String {
         .iter()
         .filter_map(|group| group.markdown(&table))
         .collect();
+    format!("{HEAD}{rows}\n{}", machine(raw))
+}
+
+/// The sentence below a table.
+pub fn machine(raw: &Raw) -> String {
     let fact = |name: &str| {
         raw.facts
             .machine
@@ -82,7 +82,7 @@ pub fn markdown(raw: &Raw) -> String {
             .map_or("unknown", String::as_str)
     };
     format!(
-        "{HEAD}{rows}\nMeasured on {} with {} cores ({}), {}.\n",
+        "Measured on {} with {} cores ({}), {}.\n",
         fact("processor"),
         fact("cores"),
         fact("file system"),
@@ -90,11 +90,12 @@ pub fn markdown(raw: &Raw) -> String {
     )
 }
 
-/// Replaces the text between the markers. `None` if there are no markers.
-pub fn between_markers(text: &str, new: &str) -> Option<String> {
-    let (before, rest) = text.split_once(START)?;
-    let (_, after) = rest.split_once(END)?;
-    Some(format!("{before}{START}\n{new}{END}{after}"))
+/// Replaces the text between the markers with this name. `None` if there are none.
+pub fn between_markers(text: &str, name: &str, new: &str) -> Option<String> {
+    let [start, end] = ["start", "end"].map(|side| format!("<!-- {name}:{side} -->"));
+    let (before, rest) = text.split_once(&start)?;
+    let (_, after) = rest.split_once(&end)?;
+    Some(format!("{before}{start}\n{new}{end}{after}"))
 }
 
 #[cfg(test)]
@@ -104,10 +105,10 @@ mod tests {
 
     #[test]
     fn only_what_is_between_the_markers_is_replaced() {
-        let text = format!("a\n{START}\nold\n{END}\nb\n");
-        let new = between_markers(&text, "new\n").expect("both markers are there");
-        assert_eq!(new, format!("a\n{START}\nnew\n{END}\nb\n"));
-        assert_eq!(between_markers("no markers", "new"), None);
+        let text = "a\n<!-- bench:start -->\nold\n<!-- bench:end -->\nb\n";
+        let new = between_markers(text, "bench", "new\n").expect("both markers are there");
+        assert_eq!(new, text.replace("old", "new"));
+        assert_eq!(between_markers(text, "headline", "new"), None);
     }
 
     #[test]
@@ -138,7 +139,10 @@ mod tests {
             runs: runs.into(),
             ..Raw::default()
         });
-        assert!(text.contains("|  | 450 (400–600) | 5 |"), "{text}");
+        assert!(
+            text.contains("|  | 450 (400–600) | 5 (4.44–6.67) |"),
+            "{text}"
+        );
         assert!(text.contains("|  | 240 | 3 |"), "{text}");
         assert!(!text.contains("Consul"), "{text}");
     }

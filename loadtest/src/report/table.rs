@@ -46,18 +46,25 @@ pub struct Case {
 #[derive(Debug)]
 pub struct Peer {
     pub name: String,
-    values: BTreeMap<String, Vec<f64>>,
+    /// The values of each figure, with their rounds.
+    values: BTreeMap<String, Vec<(usize, f64)>>,
 }
 
 impl Peer {
     pub fn figure(&self, name: &str) -> Option<Spread> {
-        Spread::of(self.values.get(name)?.clone())
+        Spread::of(
+            self.values
+                .get(name)?
+                .iter()
+                .map(|(_, value)| *value)
+                .collect(),
+        )
     }
 
     pub fn figures(&self) -> impl Iterator<Item = (&str, Spread)> {
         self.values
-            .iter()
-            .filter_map(|(name, values)| Some((name.as_str(), Spread::of(values.clone())?)))
+            .keys()
+            .filter_map(|name| Some((name.as_str(), self.figure(name)?)))
     }
 }
 
@@ -67,7 +74,10 @@ impl Table {
         for run in runs {
             let peer = table.case_mut(run).peer_mut(&run.peer);
             for (name, value) in &run.figures {
-                peer.values.entry(name.clone()).or_default().push(*value);
+                peer.values
+                    .entry(name.clone())
+                    .or_default()
+                    .push((run.round, *value));
             }
         }
         table
@@ -90,24 +100,46 @@ impl Table {
     }
 
     pub fn figure(&self, scenario: &str, case: &str, peer: &str, figure: &str) -> Option<Spread> {
-        let case = self.cases(scenario).find(|one| one.name == case)?;
-        case.peers
-            .iter()
-            .find(|one| one.name == peer)?
-            .figure(figure)
+        self.peer(scenario, case, peer)?.figure(figure)
     }
 
-    /// The median of `peer` divided by the median of `base`.
+    /// A figure of `peer`, divided by that of `base` in the same round.
     pub fn ratio(
         &self,
         scenario: &str,
         case: &str,
         (peer, base): (&str, &str),
         figure: &str,
-    ) -> Option<f64> {
-        let of = |name| Some(self.figure(scenario, case, name, figure)?.median);
-        let (peer, base) = (of(peer)?, of(base)?);
-        (base > 0.0).then(|| peer / base)
+    ) -> Option<Spread> {
+        Spread::of(self.round_ratios(scenario, case, (peer, figure), (base, figure)))
+    }
+
+    /// One ratio for each round that has both values. Dividend and divisor are each a peer and its figure. A ratio of
+    /// medians would compare different rounds, between which the machine's speed changes.
+    pub fn round_ratios(
+        &self,
+        scenario: &str,
+        case: &str,
+        dividend: (&str, &str),
+        divisor: (&str, &str),
+    ) -> Vec<f64> {
+        let values = |(peer, figure): (&str, &str)| {
+            let peer = self.peer(scenario, case, peer);
+            peer.and_then(|peer| peer.values.get(figure))
+                .into_iter()
+                .flatten()
+        };
+        let ratios = values(dividend).filter_map(|(round, value)| {
+            let (_, base) = values(divisor).find(|(other, _)| other == round)?;
+            (*base > 0.0).then(|| value / base)
+        });
+        ratios.collect()
+    }
+
+    fn peer(&self, scenario: &str, case: &str, peer: &str) -> Option<&Peer> {
+        let mut cases = self.cases.iter();
+        let case = cases.find(|one| one.scenario == scenario && one.name == case)?;
+        case.peers.iter().find(|one| one.name == peer)
     }
 
     fn case_mut(&mut self, run: &Run) -> &mut Case {
@@ -143,8 +175,9 @@ impl Case {
 mod tests {
     use super::*;
 
-    fn run(case: &str, peer: &str, rate: f64) -> Run {
+    fn run(case: &str, peer: &str, round: usize, rate: f64) -> Run {
         Run {
+            round,
             scenario: "pairs".to_owned(),
             case: case.to_owned(),
             peer: peer.to_owned(),
@@ -163,15 +196,16 @@ mod tests {
     }
 
     #[test]
-    fn rounds_of_one_case_come_together_and_ratios_are_of_medians() {
+    fn rounds_of_one_case_come_together_and_ratios_stay_within_a_round() {
         let runs = [
-            run("1 worker", "etcd", 10.0),
-            run("64 workers", "sidelock", 900.0),
-            run("64 workers", "etcd", 100.0),
-            run("64 workers", "sidelock", 500.0),
-            run("64 workers", "etcd", 200.0),
-            run("64 workers", "sidelock", 600.0),
-            run("64 workers", "etcd", 150.0),
+            run("1 worker", "etcd", 0, 10.0),
+            run("64 workers", "sidelock", 0, 900.0),
+            run("64 workers", "etcd", 0, 100.0),
+            run("64 workers", "sidelock", 1, 500.0),
+            run("64 workers", "etcd", 1, 200.0),
+            run("64 workers", "sidelock", 2, 50.0),
+            run("64 workers", "sidelock", 3, 600.0),
+            run("64 workers", "etcd", 3, 120.0),
         ];
         let table = Table::new(&runs);
         assert_eq!(table.scenarios(), ["pairs"]);
@@ -181,7 +215,8 @@ mod tests {
             .collect();
         assert_eq!(names, ["1 worker", "64 workers"]);
         let ratio = |base| table.ratio("pairs", "64 workers", ("sidelock", base), "pairs_per_s");
-        assert_eq!(ratio("etcd"), Some(4.0));
+        let Spread { min, median, max } = ratio("etcd").unwrap();
+        assert_eq!((min, median, max), (2.5, 5.0, 9.0));
         assert_eq!(ratio("consul"), None);
     }
 }

@@ -14,6 +14,7 @@ use crate::measure::outcome::Outcome;
 use crate::measure::plan::Plan;
 use crate::measure::probe;
 use crate::peers::{CONTESTANTS, Contestant, RunningSystem, Systems};
+use crate::report::HEADLINE_ROUNDS;
 use crate::report::raw::{Absent, Line, Run, Version, Writer};
 
 /// The scenario and the case of a run.
@@ -82,6 +83,15 @@ pub fn number(count: usize) -> f64 {
     count as f64
 }
 
+/// Every second round runs backwards, so that no peer always follows the same other one, or gains from a machine that slows down.
+pub fn in_turn<T>(peers: &[T], round: usize) -> Vec<&T> {
+    let mut order = Vec::from_iter(peers);
+    if round % 2 == 1 {
+        order.reverse();
+    }
+    order
+}
+
 impl Bench {
     pub fn new(
         form: Form,
@@ -122,6 +132,11 @@ impl Bench {
 
     pub fn runs(&self) -> usize {
         self.runs
+    }
+
+    /// The rounds of a case that has a headline figure.
+    pub fn headline_rounds(&self) -> usize {
+        self.options.rounds.unwrap_or(HEADLINE_ROUNDS)
     }
 
     /// One of three values, depending on the form.

@@ -10,7 +10,7 @@ pub enum Form {
     Smoke,
     /// About 10 minutes, for a comparison with the other services.
     Quick,
-    /// About 115 minutes with all scenarios, including the long run of 20 minutes.
+    /// About 125 minutes with all scenarios, including the long run of 20 minutes.
     Full,
 }
 

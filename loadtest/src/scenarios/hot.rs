@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::bench::{Bench, Case};
-use super::bench::{RunLabel, loaded, number};
+use super::bench::{RunLabel, in_turn, loaded, number};
 use super::hot_lock::{entrants, new_lock};
 use super::options::{ClaimKind, or_all, or_default, value_name};
 use crate::measure::fairness::{gaps, jain};
@@ -71,15 +71,15 @@ pub async fn run_queue(bench: &mut Bench) -> anyhow::Result<()> {
         let is_compared = kind == ClaimKind::Session;
         // The other kinds run for their counts of entries, which vary less than rates.
         let (usual, rounds): (&[usize], _) = match is_compared {
-            true => (&[16, 200], bench.rounds),
+            true => (&[16, 200], bench.headline_rounds()),
             false => (&[16], bench.options.rounds.unwrap_or(1)),
         };
         for waiters in or_default(&bench.options.waiters, usual) {
             let name = format!("{}, {waiters} waiters", value_name(&kind));
             let case = Case::new("queue", name, number(waiters));
             for round in 0..rounds {
-                for entrant in entrants
-                    .iter()
+                for entrant in in_turn(&entrants, round)
+                    .into_iter()
                     .filter(|one| is_compared || !one.pods().is_empty())
                 {
                     let plan = Plan {

@@ -65,6 +65,18 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |bench| Box::pin(pairs::run(bench)),
     },
     Scenario {
+        name: "new-names",
+        about: "acquire and release of locks that were never used",
+        from: Form::Full,
+        run: |bench| Box::pin(pairs::run_new_names(bench)),
+    },
+    Scenario {
+        name: "steady",
+        about: "latency at 2,000 pairs a second, beside the baseline",
+        from: Form::Full,
+        run: |bench| Box::pin(pairs::run_steady(bench)),
+    },
+    Scenario {
         name: "hot",
         about: "one lock that all workers claim",
         from: Form::Smoke,

@@ -13,16 +13,16 @@ pub const LONG_SECONDS: u64 = 1200;
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ScenarioOptions {
-    /// Rounds of each run [default: 3, or 1 in the form smoke and in `goodput`, `burst` and `give-up`]
+    /// Rounds of each run [default: 3; 9 in `new-names`, `steady` and `queue`; 1 in the form smoke and in `goodput`, `burst` and `give-up`]
     #[arg(long)]
     pub rounds: Option<usize>,
     /// Duration of `long` [default: 1200], and of the kinds hour-pairs and durable-pairs of `footprint` [default: 10]
     #[arg(long)]
     pub seconds: Option<u64>,
-    /// Numbers of workers in `pairs` [default: by the form]
+    /// Numbers of workers in `pairs` and `new-names` [default: by the form]
     #[arg(long, value_delimiter = ',', value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     pub workers: Vec<usize>,
-    /// Measured seconds of each run in `pairs`, `single` and the scenarios of contention [default: by the form]
+    /// Measured seconds of each run in `pairs`, `new-names`, `steady`, `single` and the scenarios of contention [default: by the form]
     #[arg(long, value_parser = positive)]
     run_seconds: Option<f64>,
     /// Kinds of traffic in `footprint` [default: all in the form full, else two]

@@ -116,6 +116,11 @@ impl Used {
     pub fn per_pair(&self, pairs: u64) -> Vec<(String, f64)> {
         let pairs = pairs as f64;
         let mut figures = self.counters.figures(pairs);
+        let entries = self.counters.entries.filter(|count| *count > 0.0);
+        if let Some((seconds, entries)) = self.cpu.get("core").zip(entries) {
+            figures.push(("cpu_core_us".to_owned(), seconds * 1e6));
+            figures.push(("cpu_core_us_per_entry".to_owned(), seconds / entries * 1e6));
+        }
         for (role, seconds) in &self.cpu {
             figures.push((format!("cpu_{role}_s"), *seconds));
             if pairs > 0.0 {

@@ -1,10 +1,11 @@
-"""Pastes the README, the tutorial and docs/guide/without-a-sidecar.md into a shell, as a new user does.
+"""Pastes the README, the tutorial, the trial of a fleet and the scripts for functions and CI jobs into a shell, as a new user does.
 
 A `text` or `json` block right after an `sh` block lists lines that the commands must print, in any order. `…` stands for any
 text, and tokens and durations may differ. The next block is pasted only when all these lines have appeared.
 """
 
 import contextlib
+import json
 import os
 import re
 import signal
@@ -12,6 +13,7 @@ import socket
 import sys
 from pathlib import Path
 
+import oidc_job
 import pages
 from copies import Copy, Wrong, living, same
 from pykit import ROOT, call, clean_environment, lock_path, reserve_port, run, wait_for, watch
@@ -84,9 +86,9 @@ class Terminals(contextlib.ExitStack):
 
 
 def readme(binary, directory):
-    """Another stage of CI runs the build. This starts what `make run` starts after it."""
+    """Other stages of CI run the build and the tests. This starts what `make run` starts after the build."""
     (_, first, _), *others = steps("README.md")
-    same("the first command", first, "make run\n")
+    same("the first commands", [line.partition("#")[0].strip() for line in first.splitlines()], ["make run", "make test"])
     server_command = re.search(r"^run: build .*\n\t@exec (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1]
     text = (ROOT / "README.md").read_text()
     same("the version", re.search(r"^Version (\S+)", text, re.MULTILINE)[1], run(binary, "--version").stdout.split()[1])
@@ -97,6 +99,7 @@ def readme(binary, directory):
         # curl exits with 0 whatever the status is.
         responses = [line for line in terminals.shell.said if line.startswith("{")]
         same("grant and renewal", ['"state":"granted"' in it and '"code"' not in it for it in responses], [True, True])
+        same("both are safe for most of their 60 s", [json.loads(it)["safe_for_ms"] > 30_000 for it in responses], [True, True])
         program = pages.only_block(ROOT / "README.md", "python")
         env = terminals.env | {"PYTHONPATH": str(ROOT / "clients/python")}
         same("the Python program", run(sys.executable, "-B", "-c", program, env=env).stdout.split()[0], "token")
@@ -119,7 +122,7 @@ def tutorial(binary, directory):
 def without_a_sidecar(binary, directory):
     """Both scripts deploy while they hold the lock, and free it. The second one calls the shared sidecar without the proxy."""
     os.mkdir(directory)
-    in_the_job, shared = pages.commands(ROOT / "docs/guide/without-a-sidecar.md")
+    in_the_job, _, shared = pages.scripts_without_a_sidecar()
     with ProductionCluster(binary, directory, Credentials(binary, f"{directory}/tls"), size=1) as cluster:
         living.add(cluster)
         Path(directory, "api-token").write_text(api_token := os.urandom(32).hex())
@@ -151,4 +154,26 @@ def without_a_sidecar(binary, directory):
             same(f"{name}: holders afterwards", holders(), 0)
 
 
-PAGES = {"readme": readme, "tutorial": tutorial, "without-a-sidecar": without_a_sidecar}
+def is_ready(address):
+    try:
+        return call(address, "GET", "/readyz")[0] == 200
+    except ConnectionError:
+        return False
+
+
+def fleet(binary, directory):
+    """The two clusters of docs/operate/fleets.md form a fleet. Only the ports are replaced."""
+    with Terminals(binary, directory) as terminals:
+        shift = int(terminals.address.split(":")[1]) - 5625
+        start, join = (re.sub(r"\b56\d\d\b", lambda port: str(int(port[0]) + shift), block)
+                       for block in pages.commands(ROOT / "docs/operate/fleets.md"))
+        nodes = re.findall(r"--http (\S+)", start)
+        env = terminals.env | {"PATH": f"{directory}/bin:{os.environ['PATH']}", "SIDELOCK_CORE_URL": f"http://{nodes[0]}"}
+        terminals.callback(Copy("servers", ["bash", "-c", f"{start}wait"], directory, env).kill)
+        wait_for("both nodes", lambda: all(map(is_ready, nodes)))
+        Copy("join", ["bash", "-euc", join], directory, env).finish()
+        statuses = {call(nodes[0], "GET", lock_path(f"orders/{number}"))[0] for number in range(20)}
+        same("the first cluster's responses about 20 locks", statuses, {200, 421})
+
+
+PAGES = {"readme": readme, "tutorial": tutorial, "without-a-sidecar": without_a_sidecar, "oidc-job": oidc_job.play, "fleet": fleet}

@@ -16,7 +16,6 @@ use openraft::{RaftSnapshotBuilder, StorageError as RaftStorageError};
 use sidelock::core::raft_types::{LogEntry, TypeConfig};
 use sidelock::core::storage::data_dir::Storage;
 use sidelock::core::storage::error::StorageError;
-use sidelock::core::storage::keys;
 use sidelock::core::storage::log_store::LogStore;
 use sidelock::core::storage::rocksdb_engine::RocksDbEngine;
 use sidelock::core::storage::snapshot_file::{Snapshot, SnapshotFile};
@@ -27,6 +26,7 @@ use sidelock::platform::storage_engine::{
     WriteBatch,
 };
 use sidelock::table::command::{Command, Operation, SequencedOperation};
+use sidelock::table::id::Revision;
 use sidelock::table::state::lock_table::StoredKey;
 use sidelock::table::version::NEWEST;
 use support::{Workload, append, apply, bytes, entry, log_id, open, opened, read_all, run, vote};
@@ -89,8 +89,14 @@ async fn a_restart_loads_the_state_and_replays_only_the_rest_of_the_log() {
 /// The first entry finalizes an upgrade, and starts a write of several parts. `idle` empty entries follow.
 fn upgrade_entries(idle: u64) -> Vec<LogEntry> {
     let mut workload = Workload::default();
-    let mut commands = vec![Command::SetTableVersion(4)];
-    commands.extend((0..1_500).flat_map(|_| workload.next()));
+    let mut commands = vec![
+        Command::SetTableVersion(4),
+        Command::LimitHistory {
+            records: 16_000,
+            up_to: Revision(0),
+        },
+    ];
+    commands.extend((0..7_000).flat_map(|_| workload.next()));
     commands.push(Command::SetTableVersion(NEWEST));
     commands.extend((0..200).flat_map(|_| workload.next()));
     let rest = (1..=idle).map(|index| entry(1, index, Vec::new()));
@@ -99,7 +105,7 @@ fn upgrade_entries(idle: u64) -> Vec<LogEntry> {
 
 #[tokio::test]
 async fn a_write_that_is_encoded_in_parts_is_stored_whole_or_not_at_all() {
-    for (idle, is_stored) in [(1, false), (30, true)] {
+    for (idle, is_stored) in [(1, false), (60, true)] {
         let dir = temporary();
         let mut node = open(dir.path()).expect("opens");
         let entries = upgrade_entries(idle);
@@ -138,7 +144,7 @@ async fn an_unfinished_write_spoils_no_snapshot() {
     let file = transfer(&snapshot, &follower.storage);
     let installed = follower.machine.install_snapshot(&snapshot.meta, file);
     installed.await.expect("installs");
-    let idle = upgrade_entries(30).split_off(2);
+    let idle = upgrade_entries(60).split_off(2);
     apply(&mut follower.machine, idle).await.expect("applies");
     drop(follower);
 

@@ -313,7 +313,7 @@ impl TableReader {
         let since = self.newest_older_than(HistorySource::Table, Duration::from_mins(1));
         let since = since.unwrap_or_default();
         let (grants, oldest) = self.read(|table| {
-            let recent = table.history().take_while(|(at, _)| *at > since);
+            let recent = table.gapless_history().take_while(|(at, _)| *at > since);
             let mut oldest = None;
             let grants = recent.filter(|(at, record)| {
                 oldest = Some(*at);

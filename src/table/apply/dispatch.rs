@@ -251,6 +251,14 @@ impl Table {
         });
     }
 
+    fn retire_lock(&mut self, name: &LockName) {
+        // The first review in a fleet fills the index by slot, and will not reach this lock any more.
+        if !self.policy_reviews.is_empty() {
+            self.placement.index_lock(name);
+        }
+        self.locks.retire(name);
+    }
+
     /// Recalls delegations of the changed locks, notifies watchers, and forgets the free locks beyond [`FREE_LOCKS_MAX`].
     fn finish_changed_locks(&mut self, context: &mut ApplyContext) {
         while let Some(name) = context.locks_to_recall.pop_first() {
@@ -273,7 +281,7 @@ impl Table {
                     self.free_locks
                         .insert(&lock.team, (revision, name.clone()), 1);
                     if self.has(Feature::Rings) {
-                        self.locks.retire(&name);
+                        self.retire_lock(&name);
                     }
                     self.report_free_lock(context, &name);
                 } else {

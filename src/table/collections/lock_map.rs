@@ -2,13 +2,14 @@
 //!
 //! A lock is either *listed* or *retired*. Listed locks are sorted by name, and each is stored under its name. Retired locks are
 //! free. They form a ring of chunks in the order in which they became free, and each chunk is stored as one object. So ten
-//! thousand names that were used once neither deepen the tree nor need a key each.
+//! thousand names that were used once neither slow the search for locks in use nor need a key each.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Bound;
 
 use super::dirty_keys::DirtyKeys;
+use crate::checksum::checksum;
 use crate::id::LockName;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -29,8 +30,7 @@ pub(crate) struct LockMap<L> {
     cells: Vec<Option<Box<L>>>,
     empty_cells: Vec<u32>,
     listed: BTreeMap<LockName, u32>,
-    /// Never iterated, because its order is random. Its size is bounded, and so is the time in which it grows.
-    retired: HashMap<LockName, Place>,
+    retired: BTreeMap<(u32, LockName), Place>,
     /// No chunk is empty.
     chunks: BTreeMap<u64, Vec<(LockName, u32)>>,
     /// The result of the last [`Self::select`]. A command asks for its lock a dozen times.
@@ -174,7 +174,7 @@ impl<L> LockMap<L> {
     fn search(&self, name: &LockName) -> Option<Place> {
         match self.listed.get(name) {
             Some(&cell) => Some(Place { cell, chunk: None }),
-            None => self.retired.get(name).copied(),
+            None => self.retired.get(&retired_key(name)).copied(),
         }
     }
 
@@ -196,7 +196,7 @@ impl<L> LockMap<L> {
         if let Some(number) = place.chunk {
             let locks = self.chunks.entry(number).or_default();
             locks.push((name.clone(), place.cell));
-            self.retired.insert(name.clone(), place);
+            self.retired.insert(retired_key(name), place);
         } else {
             self.listed.insert(name.clone(), place.cell);
         }
@@ -219,7 +219,7 @@ impl<L> LockMap<L> {
             self.dirty_names.record_removal(name.clone());
             return;
         };
-        self.retired.remove(name);
+        self.retired.remove(&retired_key(name));
         let locks = self.chunks.entry(number).or_default();
         locks.retain(|(_, cell)| *cell != place.cell);
         if locks.is_empty() {
@@ -238,6 +238,11 @@ impl<L> LockMap<L> {
     fn chunk_sizes(&self) -> impl Iterator<Item = (u64, usize)> {
         self.chunks.iter().map(|(number, it)| (*number, it.len()))
     }
+}
+
+/// The checksum comes first, so that a search reads no other names.
+fn retired_key(name: &LockName) -> (u32, LockName) {
+    (checksum(name.as_str()), name.clone())
 }
 
 impl<L: PartialEq> PartialEq for LockMap<L> {

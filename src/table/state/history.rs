@@ -78,6 +78,12 @@ impl Table {
         self.history.len()
     }
 
+    /// The newest records, as far back as none was dropped to make room. Newest first.
+    pub fn gapless_history(&self) -> impl Iterator<Item = (Revision, &HistoryRecord)> {
+        let gap = self.newest_evicted_record(|_| true);
+        self.history().take_while(move |(at, _)| *at > gap)
+    }
+
     fn has_excess_history(&self) -> bool {
         self.history.len() > self.history_limit() as usize || self.has_excess_history_bytes()
     }
@@ -215,14 +221,18 @@ impl Table {
             self.remove_record(at);
         }
         if mutants::is_active(Mutant::EarlyRecordsStay) {
-            self.dirty_keys.take();
+            self.dirty_records.take();
         }
     }
 
     fn record_new_history(&mut self, chunk: ChunkKey, at: Revision) {
-        let is_new = !chunk.is_stored() || chunk.start == at;
-        if !mutants::is_active(Mutant::HistoryNotStored) {
-            self.dirty_keys.record_put(stored_key(chunk, at), is_new);
+        if mutants::is_active(Mutant::HistoryNotStored) {
+            return;
+        }
+        let is_new = chunk.start == at;
+        match chunk.is_stored() {
+            true => self.dirty_chunks.record_put(chunk, is_new),
+            false => self.dirty_records.record_put(at, true),
         }
     }
 
@@ -289,19 +299,11 @@ impl Table {
         let mut remove_from =
             |class: &str| self.history_rings.remove(&record.team, class, at, bytes);
         let removal = remove_from(record.class()).or_else(|| remove_from(NO_CLASS))?;
-        let key = stored_key(removal.chunk.clone(), at);
-        match removal.ends_chunk || !removal.chunk.is_stored() {
-            true => self.dirty_keys.record_removal(key),
-            false => self.dirty_keys.insert(key),
+        match (removal.chunk.is_stored(), removal.ends_chunk) {
+            (true, true) => self.dirty_chunks.record_removal(removal.chunk.clone()),
+            (true, false) => self.dirty_chunks.insert(removal.chunk.clone()),
+            (false, _) => self.dirty_records.record_removal(at),
         }
         Some((record, removal))
-    }
-}
-
-/// The object in which a record is stored.
-fn stored_key(chunk: ChunkKey, at: Revision) -> StoredKey {
-    match chunk.is_stored() {
-        true => StoredKey::HistoryChunk(chunk),
-        false => StoredKey::History(at),
     }
 }

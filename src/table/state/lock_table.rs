@@ -1,6 +1,6 @@
 //! The state of the lock table: sessions, claims, locks, policies, history and counters.
 //!
-//! Only sorted maps are iterated, so that every replica sees the same order and stores the same bytes.
+//! All maps are sorted, so that every replica iterates over them in the same order and stores the same bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -110,8 +110,12 @@ pub struct Table {
     pub(crate) entry_hints: Option<(u64, GrantHints)>,
     /// Not replicated: the rules of the command that is being applied.
     pub(crate) rules: Rules,
-    /// Not replicated: all changed objects except locks since the last [`Table::take_changes`].
+    /// Not replicated: all changed objects except locks and history records since the last [`Table::take_changes`].
     pub(crate) dirty_keys: DirtyKeys<StoredKey>,
+    /// Not replicated: the same for the chunks of the history.
+    pub(crate) dirty_chunks: DirtyKeys<ChunkKey>,
+    /// Not replicated: the same for the history records that are stored one by one.
+    pub(crate) dirty_records: DirtyKeys<Revision>,
     /// Not replicated: the bytes of the large objects among these changes, history records included.
     pub(crate) unstored_large_bytes: u64,
     /// Not replicated: how many orphans, expired leases and lock-delays these changes remove.
@@ -538,6 +542,8 @@ impl PartialEq for Table {
             entry_hints: _,
             rules: _,
             dirty_keys: _,
+            dirty_chunks: _,
+            dirty_records: _,
             unstored_large_bytes: _,
             unstored_expiries: _,
             reported_revision: _,

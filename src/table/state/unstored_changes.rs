@@ -22,7 +22,7 @@ impl Table {
     /// From 100 on, the storage should call [`Self::take_changes`] soon.
     pub fn unstored_percent(&self) -> u64 {
         let revisions = self.counters.revision.0 - self.reported_revision.0;
-        let objects = self.dirty_keys.len() + self.locks.dirty_count();
+        let objects = self.dirty_keys.len() + self.dirty_chunks.len() + self.locks.dirty_count();
         let amounts = [
             (objects as u64, UNSTORED_OBJECTS_MAX),
             (self.unstored_expiries as u64, UNSTORED_EXPIRIES_MAX),
@@ -30,6 +30,8 @@ impl Table {
                 revisions.min(self.history.len() as u64),
                 UNSTORED_RECORDS_MAX,
             ),
+            // In a full history, each new record also deletes one.
+            (self.dirty_records.len() as u64, 2 * UNSTORED_RECORDS_MAX),
             (revisions, UNSTORED_REVISIONS_MAX),
             (self.unstored_large_bytes, UNSTORED_LARGE_BYTES_MAX),
         ];
@@ -48,6 +50,18 @@ impl Table {
     /// the object.
     pub fn take_changes(&mut self) -> Vec<StoredKey> {
         let mut keys = self.dirty_keys.take();
+        keys.extend(
+            self.dirty_chunks
+                .take()
+                .into_iter()
+                .map(StoredKey::HistoryChunk),
+        );
+        keys.extend(
+            self.dirty_records
+                .take()
+                .into_iter()
+                .map(StoredKey::History),
+        );
         let (names, chunks) = self.locks.take_dirty();
         keys.extend(names.into_iter().map(StoredKey::Lock));
         keys.extend(chunks.into_iter().map(StoredKey::FreeLocks));

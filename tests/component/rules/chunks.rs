@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use sidelock_table::Table;
 use sidelock_table::command::Command;
 use sidelock_table::id::Revision;
+use sidelock_table::invariants::checker;
 use sidelock_table::state::lock_table::{StoredKey, StoredObject};
 use sidelock_table::state::stored_objects::LoadError;
 use sidelock_table::version::NEWEST;
@@ -121,6 +122,33 @@ fn a_cluster_that_founds_a_fleet_knows_the_slots_of_its_free_locks() {
     test.apply(Command::Fleet(Box::new(update("one", false, &[]))));
     assert!(test.table.placement().fleet().is_some());
     test.check_whole();
+}
+
+#[test]
+fn a_lock_that_becomes_free_during_the_first_review_of_a_fleet_gets_its_slot() {
+    let (mut test, sessions) = LargeTable::with_sessions(1);
+    for lock in locks("a", 1_100, X) {
+        test.granted(sessions[0], waits(&[lock]));
+    }
+    let last = test.granted(sessions[0], waits(&locks("z", 1, X)));
+    test.apply(&Command::Fleet(Box::new(update("one", false, &[]))));
+    test.release(last);
+    assert!(test.table.has_deferred_queues(), "the review has ended");
+    test.serve_deferred_queues();
+    assert!(checker::check(&test.table).is_ok());
+    assert!(Table::load(test.table.objects()).unwrap() == test.table);
+}
+
+#[test]
+fn single_records_cause_no_write_before_most_of_them_are_dropped() {
+    let mut test = LargeTable::default();
+    test.apply(&Command::SetTableVersion(4));
+    let session = test.open(1);
+    for _ in 0..20_000 {
+        let claim = test.granted(session, waits(&locks("a", 1, X)));
+        test.release(claim);
+        assert!(test.table.unstored_percent() < 90);
+    }
 }
 
 /// Release 0.4.0 writes such records.

@@ -46,6 +46,7 @@ fn a_busy_class_drops_only_its_own_history() {
             use_locks(&mut test, prod, &[&format!("{busy}{number}")]);
         }
         assert_eq!(read(&test, quiet), kept, "{quiet} beside {busy}");
+        assert_eq!(test.table.gapless_history().count(), 20 - kept.0);
         assert_eq!(read(&test, busy), (20 - kept.0, true));
         test.check_whole();
     }

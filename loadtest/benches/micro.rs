@@ -74,7 +74,7 @@ impl TestTable {
         let command = self.command(operation);
         self.index += 1;
         black_box(self.table.apply(self.index, &command));
-        if self.table.is_worth_storing() {
+        if self.table.unstored_percent() >= 100 {
             black_box(self.table.take_changes());
         }
         Seq(self.seq)

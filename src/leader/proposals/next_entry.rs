@@ -34,9 +34,9 @@ pub enum Proposal {
 }
 
 impl Proposal {
-    /// `is_async` is the flag of the operation's frame.
-    pub fn of_operation(operation: SequencedOperation, is_async: bool) -> Self {
-        match is_async {
+    /// `can_wait` is the field `is_async` of the operation's frame.
+    pub fn of_operation(operation: SequencedOperation, can_wait: bool) -> Self {
+        match can_wait {
             true => Self::AsyncRelease(Command::Operate(operation)),
             false => Self::Command(Command::Operate(operation)),
         }

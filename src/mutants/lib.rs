@@ -128,9 +128,9 @@ mutants! {
     /// A restart of all nodes starts the leases of durable claims anew.
     RestartRenewsLeases by "service a_restart_continues_leases_with_their_remaining_time",
     /// The long poll of a durable waiter stays with a leader that was replaced.
-    WaitsStayWithOldLeader by "quorum 2",
+    WaitsStayWithOldLeader by "quorum 5",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum 18",
+    ReconfirmedGrantKept by "quorum 34",
     /// The table drops the value and the lease with which a waiting claim is renewed.
     WaiterRenewalDropped by "quorum 1",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
@@ -143,7 +143,7 @@ mutants! {
     /// Locks are delegated again while a list resolves their delegations.
     DelegatedDuringList by "service no_lock_is_delegated_while_a_list_covers_it",
     /// The list of contended locks lacks those whose waiters are all within one sidecar.
-    ListMissesLocalWaiters by "quorum 1",
+    ListMissesLocalWaiters by "quorum 2",
     /// The wait-for graph lacks the waiters within a sidecar.
     GraphMissesLocalWaiters by "quorum 1",
     // Policies.
@@ -165,7 +165,7 @@ mutants! {
     /// A cluster opens a slot at an epoch that it has seen before.
     SlotOpenedTwice by "rules a_slot_opens_only_at_a_greater_epoch",
     /// An operator gets the handover of another operator's move.
-    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 8",
+    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 14",
     /// The next cluster of a slot continues with its own tokens.
     MovedTokensRepeat by "rules tokens_increase_across_moves",
     /// A cluster grants locks of slots that it has given away.
@@ -301,11 +301,11 @@ mutants! {
     /// A leader goes on pausing before each entry although the disks have recovered.
     RecoveredDisksThrottled by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// A joint membership or a replacement stays unfinished when its caller or its leader has gone.
-    ChangeNotFinished by "quorum a_connected_majority_grants_whatever_the_others_do 81",
+    ChangeNotFinished by "quorum a_connected_majority_grants_whatever_the_others_do 90",
     /// Each node counts a voter that is down with the last settings that it has seen itself.
-    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 583",
+    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 633",
     /// A leader without a quorum goes on sending heartbeats, which keep their receivers from voting.
-    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 214",
+    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 303",
     /// Nodes and leaders ignore commits that contradict their own log.
     RollbackIgnored by "cluster a_cluster_that_has_gone_back_grants_no_held_lock_again",
     /// A node that catches up gets its entries on the connection of the heartbeats.

@@ -129,3 +129,15 @@ fn the_confirmation_carries_the_terms_of_a_renewal_that_the_cluster_lacks() {
         assert_eq!(sent(&mut bench).1, expected, "{case}");
     }
 }
+
+#[test]
+fn a_waiter_ends_if_its_id_belongs_to_somebody_else_by_now() {
+    let mut bench = Bench::open();
+    let waiter = enqueue(&mut bench, waiting("a", 60_000));
+    respond(&mut bench, waiter.poll, Err(NodeRefusal::Forbidden));
+    let result = bench.claim_result(waiter.caller);
+    assert!(
+        matches!(result, Err(ClaimError::Unavailable(_))),
+        "{result:?}"
+    );
+}

@@ -10,6 +10,8 @@ const DECISION_GRACE: Duration = Duration::from_millis(100);
 
 /// A withdrawal is always due before its timeout.
 const LEAD_MIN: Duration = Duration::from_millis(1);
+/// A withdrawn claim misses a lock that becomes free. The reply time may be that of an outage which is over.
+const LEAD_MAX: Duration = Duration::from_secs(1);
 
 /// Counts only while the claim is queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +35,7 @@ impl Withdrawal {
         if claims_ahead == 0 || mutants::is_active(Mutant::TimeoutBeforeWithdrawal) {
             return Self::Unplanned;
         }
-        Self::Planned((reply_time * 2).min(wait / 4).max(LEAD_MIN))
+        Self::Planned((reply_time * 2).min(wait / 4).clamp(LEAD_MIN, LEAD_MAX))
     }
 
     /// When to leave the queue, or to join it because the wait lasts longer than expected. `wait_end` is `None` for a wait
@@ -56,5 +58,19 @@ impl Withdrawal {
             Self::Sent(end) if end == deadline => deadline + DECISION_GRACE,
             _ => deadline,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_reply_shortens_a_wait_by_at_most_a_second() {
+        let [wait, reply_time, lead] = [60, 4, 1].map(Duration::from_secs);
+        assert_eq!(
+            Withdrawal::plan(1, wait, reply_time),
+            Withdrawal::Planned(lead)
+        );
     }
 }

@@ -133,6 +133,12 @@ impl Step<'_> {
                 self.refuse_claim(key, ClaimError::Conflict(id));
             }
             Ok(_) => self.end_unknown_lease(key),
+            // A sidecar may always ask for a claim that it took. So this one has ended, and somebody else has its id.
+            Err(Unavailable::Forbidden(_))
+                if matches!(step, LeaseStep::AwaitGrant | LeaseStep::Confirm) =>
+            {
+                self.end_unknown_lease(key);
+            }
             Err(Unavailable::OutcomeUnknown { cause, .. })
                 if is_limited_take && *cause == NOT_UNDERSTOOD =>
             {

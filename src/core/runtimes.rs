@@ -27,9 +27,9 @@ pub(super) struct NodeThreads {
 pub(super) struct Runtimes {
     /// Accepts on the gRPC port, and tells nodes from sidecars.
     pub(super) accept: Handle,
-    /// openraft, the connections between nodes, and failover. Nothing here may block or take the table's lock.
+    /// openraft, the connections between nodes, failover, and short entries. Nothing here may block or wait for the table's lock.
     pub(super) raft: Handle,
-    /// Applies entries to the table, and distributes their effects.
+    /// Applies all other entries to the table, and distributes their effects.
     pub(super) apply: Handle,
     /// Everything else: sidecars, proposals, reads, timers and HTTP. This is the runtime that has started the node.
     pub(super) edge: Handle,

@@ -23,7 +23,7 @@ const LINGER_MAX: Duration = Duration::from_millis(80);
 /// wait for the release's own entry.
 const RELEASE_LINGER_MIN: Duration = Duration::from_millis(1);
 const RELEASE_LINGER_MAX: Duration = Duration::from_millis(20);
-/// Entries in each of the maps. With the longest names, the hints of a log entry stay below 140 KiB.
+/// Entries in each of the maps. With the longest names, the leaving waiters of a log entry stay below 140 KiB.
 const TRACKED_MAX: usize = 256;
 
 #[derive(Debug, Default)]

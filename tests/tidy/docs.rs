@@ -90,7 +90,7 @@ fn every_protocol_rule_names_its_tests() {
     }
 }
 
-/// `scripts/mutants` runs these tests, but that takes minutes.
+/// `scripts/simulation/mutants` runs these tests, but that takes minutes.
 #[test]
 fn every_mutant_names_a_test_that_exists() {
     for (_, text) in rust_files("src/mutants") {

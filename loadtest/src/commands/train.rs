@@ -1,5 +1,5 @@
 //! `lockbench train`: runs typical load through an instrumented binary, whose processes then write the profile for
-//! `scripts/release`.
+//! `scripts/packaging/release`.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The values for Istio. `scripts/k8s bin/sidelock istio` renders the template with a real Istio.
+//! The values for Istio. `scripts/deploy/k8s bin/sidelock istio` renders the template with a real Istio.
 
 use serde_json::{Value, json};
 use sidelock::injector::istio_template::helm_values;

@@ -1,5 +1,5 @@
 //! Gray failures with real processes: runs rows of `tests/testkit/faults/rows.rs`, alone or in pairs, while apps hold and take
-//! locks of all kinds. Each run has namespaces of its own. `scripts/gray` builds and starts this program.
+//! locks of all kinds. Each run has namespaces of its own. `scripts/process/gray` builds and starts this program.
 
 mod apps;
 mod client;

@@ -172,7 +172,9 @@ fn run_seeds(test: &str, seeds: u64) -> Coverage {
     let (passed, failed) = (coverage.count("runs"), Vec::from_iter(failures.keys()));
     println!("{test}: {passed} seeds from {first} passed:{coverage}");
     for (seed, output) in &failures {
-        println!("seed {seed}: {output}\nreplay: scripts/quorum --replay {test} {seed}\n");
+        println!(
+            "seed {seed}: {output}\nreplay: scripts/simulation/quorum --replay {test} {seed}\n"
+        );
     }
     assert!(failed.is_empty(), "{test}: these seeds failed: {failed:?}");
     coverage

@@ -53,19 +53,19 @@ slow: setup ## Run the slow tests
 .PHONY: sim
 sim: setup ## Simulate sidecars and whole clusters under faults: make sim SEEDS=5000 SEED=0
 	@echo "to repeat this run: make sim SEEDS=$(or $(SEEDS),1000) SEED=$(seed)"
-	@scripts/sim $(or $(SEEDS),1000) $(seed)
-	@scripts/quorum --search $(or $(SEEDS),1000) $(seed)
+	@scripts/simulation/sim $(or $(SEEDS),1000) $(seed)
+	@scripts/simulation/quorum --search $(or $(SEEDS),1000) $(seed)
 
 .PHONY: mutants
 mutants: setup ## Check that the tests find each of the deliberate bugs (src/mutants/lib.rs)
-	@scripts/mutants
+	@scripts/simulation/mutants
 
 .PHONY: chaos
 chaos: build ## Kill and pause real processes for ten minutes, then run all gray failures: make chaos SECONDS=600 SEED=1
 	@echo "to repeat these faults: make chaos SECONDS=$(or $(SECONDS),600) SEED=$(seed)"
 	@SIDELOCK_CHAOS_SECONDS=$(or $(SECONDS),600) SIDELOCK_CHAOS_LOCKS=24 SIDELOCK_SEED=$(seed) \
 		scripts/test --test chaos -- --ignored --nocapture no_guarantee_breaks
-	@SIDELOCK_SEED=$(seed) scripts/gray bin/sidelock all
+	@SIDELOCK_SEED=$(seed) scripts/process/gray bin/sidelock all
 
 .PHONY: micro
 micro: setup ## Compare single functions with the stored baseline: make micro STORE=1 stores a new one
@@ -83,57 +83,57 @@ demo: build ## Run a demo: twelve workers, a leader that is killed, a late write
 
 .PHONY: release
 release: build ## Build bin/sidelock-release, fully optimised (20 to 40 minutes; SIDELOCK_PGO=no halves that)
-	@scripts/release
+	@scripts/packaging/release
 
 ARCHITECTURES ?= amd64 arm64
 
 .PHONY: dist
 dist: build ## Build everything that a release has into dist/, with checksums: make dist ARCHITECTURES="amd64 arm64"
-	for architecture in $(ARCHITECTURES); do scripts/release $$architecture; done
+	for architecture in $(ARCHITECTURES); do scripts/packaging/release $$architecture; done
 	rm -rf dist
-	. scripts/architectures; binaries=$$(for architecture in $(ARCHITECTURES); do release_binary $$architecture; done); \
-		for binary in $$binaries; do scripts/packages-server dist $$binary; scripts/packages-pip-npm dist $$binary; done; \
-		scripts/packages-image dist $$binaries
-	for language in python typescript rust go java; do scripts/packages-$$language dist; done
+	. scripts/packaging/architectures; binaries=$$(for architecture in $(ARCHITECTURES); do release_binary $$architecture; done); \
+		for binary in $$binaries; do scripts/packaging/server dist $$binary; scripts/packaging/pip-npm dist $$binary; done; \
+		scripts/packaging/image dist $$binaries
+	for language in python typescript rust go java; do scripts/packaging/$$language dist; done
 	cd dist && find . -type f ! -path ./SHA256SUMS -print0 | LC_ALL=C sort -z | xargs -0 sha256sum >SHA256SUMS
 
 .PHONY: ui
 ui: build ## Test the web page in Chromium: make ui IMAGES=1 renews the pictures in the docs
-	@scripts/ui bin/sidelock $(if $(IMAGES),--images docs/images)
+	@scripts/process/ui bin/sidelock $(if $(IMAGES),--images docs/images)
 
 .PHONY: alerts
 alerts: ## Test the alerts, and that each has a runbook
-	@scripts/alerts
+	@scripts/deploy/alerts
 
 .PHONY: dashboard
 dashboard: build ## Test the queries of the dashboard and the commands of the runbooks on a real cluster
-	@scripts/dashboard bin/sidelock
+	@scripts/deploy/dashboard bin/sidelock
 
 .PHONY: docker
 docker: build ## Build the image and test docker/compose.yaml while nodes are killed and cut off
-	@scripts/docker
+	@scripts/deploy/docker
 
 .PHONY: guide
 guide: build ## Run every program of the guides in docs/
-	@scripts/guide bin/sidelock
-	@scripts/proxies bin/sidelock
+	@scripts/process/guide bin/sidelock
+	@scripts/process/proxies bin/sidelock
 
 .PHONY: chart
 chart: build ## Test the Helm chart
-	@scripts/chart bin/sidelock
+	@scripts/deploy/chart bin/sidelock
 
 .PHONY: test-k8s
 test-k8s: build ## Run the manual's procedures in a real Kubernetes, as root: make test-k8s PARTS=all|ci|PART...
-	@scripts/k8s bin/sidelock $(or $(PARTS),all)
+	@scripts/deploy/k8s bin/sidelock $(or $(PARTS),all)
 
 .PHONY: test-cross
 test-cross: build ## Build the release for the other of amd64 and arm64, and test it in QEMU
-	@scripts/cross bin/sidelock
+	@scripts/deploy/cross bin/sidelock
 
 .PHONY: portable
 portable: setup ## Test the implementation for macOS on Linux, and type-check Sidelock for macOS
-	@scripts/portable
-	@scripts/macos
+	@scripts/process/portable
+	@scripts/process/macos
 
 .PHONY: bench
 bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|contention|figures|full

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Creates the files of the image: the binary, the libraries that it needs, a user, and directories for data.
 #   rootfs.sh IN ROOT WRITABLE EPOCH     IN contains sidelock and LICENSE; every file gets the time EPOCH
-# Runs in the stage `rootfs` of the Dockerfile, and takes the libraries from that system. scripts/packages-image passes them in
+# Runs in the stage `rootfs` of the Dockerfile, and takes the libraries from that system. scripts/packaging/image passes them in
 # IN/libraries instead, because they may be for another architecture.
 set -eu
 in=$1 root=$2 writable=$3 epoch=$4

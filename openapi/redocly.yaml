@@ -1,4 +1,4 @@
-# Redocly's recommended style rules, except one. scripts/openapi-lint runs it.
+# Redocly's recommended style rules, except one. scripts/openapi/lint runs it.
 extends: [recommended]
 rules:
   # The server is at localhost on purpose: apps use the sidecar next to them.

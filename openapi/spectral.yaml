@@ -1,2 +1,2 @@
-# Spectral's recommended style rules for OpenAPI. scripts/openapi-lint runs it.
+# Spectral's recommended style rules for OpenAPI. scripts/openapi/lint runs it.
 extends: [[spectral:oas, recommended]]

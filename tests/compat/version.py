@@ -2,7 +2,7 @@
 
     python3 tests/compat/version.py PATH_OF_SIDELOCK
 
-The Go modules, the server's packages and the image have no version in the checkout: scripts/packages-* read Cargo.toml.
+The Go modules, the server's packages and the image have no version in the checkout: scripts/packaging/* read Cargo.toml.
 """
 
 import re

@@ -170,7 +170,7 @@ class Filters(InFolder):
             self.expect([ROOT / "scripts/test", "--test", "cli", "name"], code, text)
 
     def test_an_unknown_mutant_fails(self):
-        self.expect([ROOT / "scripts/mutants", "Unknown"], 1, "no mutant is called Unknown")
+        self.expect([ROOT / "scripts/simulation/mutants", "Unknown"], 1, "no mutant is called Unknown")
 
 
 class Linters(InFolder):

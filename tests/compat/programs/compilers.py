@@ -1,4 +1,4 @@
-"""Compiles programs in an environment of scripts/packages-LANGUAGE.
+"""Compiles programs in an environment of scripts/packaging/LANGUAGE.
 
 Each function takes the sources by name, the environment, and a name for its own folder there. It returns the commands by name.
 """
@@ -33,7 +33,7 @@ def python(sources, environment, folder):
 def go(sources, environment, folder):
     programs = [name for name in sources if "/" not in name]
     write({f"{name}/main.go" if name in programs else name: text for name, text in sources.items()}, environment / folder, "{}")
-    variables = {"GOMODCACHE": CACHE / "go", "GOFLAGS": "-modcacherw", "GODEBUG": "goindex=0"}  # as in scripts/packages-go
+    variables = {"GOMODCACHE": CACHE / "go", "GOFLAGS": "-modcacherw", "GODEBUG": "goindex=0"}  # as in scripts/packaging/go
     call(environment / folder, "go", "build", "-o", "bin/", "./...", **variables)
     return {name: f"{environment}/{folder}/bin/{name}" for name in programs}
 
@@ -61,7 +61,7 @@ def typescript(sources, environment, folder):
 
 def rust(sources, environment, folder):
     write({name: f"#![allow(deprecated)]\n{text}" for name, text in sources.items()}, environment / "src/bin", folder + "_{}.rs")
-    # With the flags of scripts/packages-rust, so that the dependencies are not compiled again.
+    # With the flags of scripts/packaging/rust, so that the dependencies are not compiled again.
     call(environment, "cargo", "build", "--quiet", CARGO_TARGET_DIR=CACHE / "clients/target", RUSTFLAGS="--deny warnings")
     return {name: f"{CACHE}/clients/target/debug/{folder}_{name}" for name in sources}
 

@@ -130,8 +130,8 @@ def listing(world, image):
 
 
 def is_released_as_an_archive(world):
-    """`scripts/packages-image` writes an archive. The image in it runs after `docker load`, and is like that of the Dockerfile."""
-    command = [f"{os.path.dirname(__file__)}/../../../scripts/packages-image", world.directory, world.binary]
+    """`scripts/packaging/image` writes an archive. The image in it runs after `docker load`, and is like that of the Dockerfile."""
+    command = [f"{os.path.dirname(__file__)}/../../../scripts/packaging/image", world.directory, world.binary]
     subprocess.run(command, check=True, timeout=400)
     [archive] = glob.glob(f"{world.directory}/sidelock-*-image-*.tar.gz")
     name = world.docker("load", "--input", archive).removeprefix("Loaded image: ")

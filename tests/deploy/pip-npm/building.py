@@ -8,7 +8,7 @@ from pykit import ROOT, run
 
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 CPU = platform.machine()
-PACK, TAG = ROOT / "scripts/packages-pip-npm", ROOT / "scripts/platform-tag"
+PACK, TAG = ROOT / "scripts/packaging/pip-npm", ROOT / "scripts/packaging/platform-tag"
 
 
 def compile_c(output: Path, source: str, *flags: str | Path) -> Path:

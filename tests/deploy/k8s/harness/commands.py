@@ -1,4 +1,4 @@
-"""Runs programs, and waits for events. scripts/k8s has put the cluster's kubectl and Helm on the PATH."""
+"""Runs programs, and waits for events. scripts/deploy/k8s has put the cluster's kubectl and Helm on the PATH."""
 
 import functools
 import json

@@ -4,11 +4,11 @@ use std::fs;
 
 use sidelock::core::backup::reader::BackupReader;
 
-use crate::fixture::{Fixture, assert_unknown_format};
+use crate::fixture::{self, Fixture, assert_unknown_format};
 
 #[test]
 fn a_backup_of_each_release_has_its_whole_table() {
-    for name in ["da611dc", "60998d2", "72a9a6a", "edb67f6"] {
+    for name in fixture::releases() {
         let fixture = Fixture::unpack(name);
         let (table, summary) = BackupReader::open(&fixture.path("backup"))
             .unwrap()

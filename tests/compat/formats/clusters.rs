@@ -13,7 +13,7 @@ use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::in_time;
 
-use crate::fixture::{Fixture, NODES};
+use crate::fixture::{self, Fixture, NODES};
 
 /// Fields that depend on the moment, or whose wording may change.
 const UNSTABLE: [&str; 4] = ["age_ms", "sidelock_mode", "time", "sentence"];
@@ -148,21 +148,9 @@ async fn a_cluster_of_7d63024_continues() {
 }
 
 #[tokio::test]
-async fn a_cluster_of_da611dc_continues() {
-    cluster_continues("da611dc").await;
-}
-
-#[tokio::test]
-async fn a_cluster_of_60998d2_continues() {
-    cluster_continues("60998d2").await;
-}
-
-#[tokio::test]
-async fn a_cluster_of_72a9a6a_continues() {
-    cluster_continues("72a9a6a").await;
-}
-
-#[tokio::test]
-async fn a_cluster_of_edb67f6_continues() {
-    cluster_continues("edb67f6").await;
+async fn a_cluster_of_each_release_continues() {
+    for name in fixture::releases() {
+        println!("release {name}");
+        cluster_continues(name).await;
+    }
 }

@@ -17,7 +17,7 @@ use sidelock::table::id::Revision;
 use sidelock::table::state::lock_table::StoredKey;
 use sidelock_testkit::cluster::storage::{Opened, append, bytes, open, read_all, replay};
 
-use crate::fixture::{ALL, Fixture, NODES, assert_unknown_format};
+use crate::fixture::{self, Fixture, NODES, assert_unknown_format};
 
 fn engine(dir: &Path) -> RocksDbEngine {
     RocksDbEngine::open(&dir.join("db")).expect("opens")
@@ -52,7 +52,7 @@ fn table_bytes(node: &Opened) -> Vec<(StoredKey, Vec<u8>)> {
 /// Node 4 computes from the log what the old release has computed for the other nodes.
 #[tokio::test]
 async fn nodes_that_stopped_at_different_entries_get_equal_tables() {
-    for name in ALL {
+    for name in fixture::all() {
         let fixture = Fixture::unpack(name);
         let [mut leader, follower, lagging] =
             NODES.map(|node| open(&fixture.data_dir(node)).unwrap());
@@ -97,7 +97,7 @@ async fn a_new_node_can_install_the_migrated_snapshot() {
 /// An operator can go back to these releases.
 #[test]
 fn directories_of_later_releases_are_not_rewritten() {
-    for name in ["7d63024", "da611dc", "60998d2", "72a9a6a", "edb67f6"] {
+    for name in fixture::releases().chain(["7d63024"]) {
         let fixture = Fixture::unpack(name);
         for dir in NODES.map(|node| fixture.data_dir(node)) {
             let before = dump(&dir);

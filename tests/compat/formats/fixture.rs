@@ -1,5 +1,6 @@
 //! Unpacks a fixture; `record.py` describes its content.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -11,17 +12,33 @@ use sidelock::table::state::delegation_state::DelegationState;
 use sidelock_testkit::cluster::child::TimedCommand;
 use tempfile::TempDir;
 
-pub const ALL: [&str; 7] = [
-    "30decd0",
-    "30decd0-snapshot",
-    "7d63024",
-    "da611dc",
-    "60998d2",
-    "72a9a6a",
-    "edb67f6",
-];
 pub const NODES: [u16; 3] = [2, 3, 4];
 pub const TRACE_ID: &str = "0af7651916cd43dd8448eb211c80319c";
+
+/// The names of all fixtures. 7d63024 is a build between early 0.1.0 and 0.1.0.
+pub fn all() -> impl Iterator<Item = &'static str> {
+    releases().chain(["30decd0", "30decd0-snapshot", "7d63024"])
+}
+
+/// The fixtures of the releases from 0.1.0 on. They have a backup, and need no migration.
+pub fn releases() -> impl Iterator<Item = &'static str> {
+    include_str!("../releases.txt")
+        .lines()
+        .filter_map(|line| line.split_once(' '))
+        .filter(|(version, _)| !["#", "0.1.0-early"].contains(version))
+        .map(|(_, commit)| commit.get(..7).expect("is a commit"))
+}
+
+#[test]
+fn every_recorded_fixture_is_tested() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/formats/fixtures");
+    let recorded: BTreeSet<String> = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
+    let tested: BTreeSet<String> = all().map(|name| format!("{name}.tar.gz")).collect();
+    assert_eq!(recorded, tested);
+}
 
 pub struct Fixture {
     dir: TempDir,

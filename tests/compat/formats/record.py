@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 sys.path.append(str(Path(__file__).resolve().parents[2]))
 
-from pykit import Cluster, Failed, call, expect, lock_path, read, stop_all, wait_for
+from pykit import Cluster, Failed, call, expect, lock_path, read, released_commits, stop_all, wait_for
 
 HERE = Path(__file__).resolve().parent
 
@@ -42,10 +42,7 @@ FIXTURES = {
     "30decd0": Fixture(11_000),
     "30decd0-snapshot": Fixture(11_020, snapshot=True),
     "7d63024": Fixture(11_040, durable=True),
-    "da611dc": Fixture(11_060, durable=True, backup=True),
-    "60998d2": Fixture(11_080, durable=True, backup=True),
-    "72a9a6a": Fixture(11_100, durable=True, backup=True),
-    "edb67f6": Fixture(11_120, durable=True, backup=True),
+    **{commit: Fixture(11_060 + 20 * number, durable=True, backup=True) for number, commit in enumerate(released_commits()[1:])},
 }
 SNAPSHOT_ENTRIES = 100_000  # no release has a setting for this
 HOUR_MS = 3_600_000

@@ -9,7 +9,7 @@ use sidelock::sidecar::recovery::state_dir::StateDir;
 use sidelock::table::id::ClaimId;
 use sidelock::wire::state;
 
-use crate::fixture::{ALL, Fixture, TRACE_ID, assert_unknown_format};
+use crate::fixture::{self, Fixture, TRACE_ID, assert_unknown_format};
 
 fn frame(body: &[u8]) -> Vec<u8> {
     let length = (body.len() as u32).to_le_bytes();
@@ -51,7 +51,7 @@ fn adopt(dir: &Path, format: Option<u32>, appended: &[u8]) {
 
 #[test]
 fn state_directories_of_all_releases_keep_their_claims() {
-    for name in ALL {
+    for name in fixture::all() {
         let fixture = Fixture::unpack(name);
         adopt(&fixture.path("state-a"), None, &[]);
         let saved = StateDir::open(&fixture.path("state-a"))

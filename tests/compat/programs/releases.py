@@ -5,15 +5,24 @@ import re
 import subprocess
 from pathlib import Path
 
+from pykit import released_commits
+
 ROOT = Path(__file__).resolve().parents[3]
 FENCES = {"python": "python", "go": "go", "java": "java", "typescript": "ts", "rust": "rust(?:,no_run)?"}
+SOURCES_SINCE_DA611DC = {
+    "python": ["tests/conformance.py", "examples/leader.py", "examples/pool.py"],
+    "go": ["internal/conformance/*.go", "examples/*/main.go"],
+    "java": ["client/src/test/java/dev/sidelock/Conformance.java", "examples/*.java"],
+    "typescript": ["tests/conformance.ts", "examples/*.ts"],
+    "rust": ["examples/*.rs"],
+}
 
 
 @dataclasses.dataclass
 class Release:
     commit: str
-    readme: str  # in clients/LANGUAGE
-    sources: dict  # language -> patterns in clients/LANGUAGE
+    readme: str = "README.md"  # in clients/LANGUAGE
+    sources: dict = dataclasses.field(default_factory=SOURCES_SINCE_DA611DC.copy)  # language -> patterns in clients/LANGUAGE
     # (file, old, new): only for the cases in CHANGELOG.md where two releases contradict each other, and for code that no app can have.
     edits: tuple = ()
     more_steps: tuple = ()  # for its drivers, after those of its scenario
@@ -50,15 +59,7 @@ def name_of(path):
     return path.parent.name if path.stem == "main" else f"{path.parent.name}/{path.name}"
 
 
-SOURCES_SINCE_DA611DC = {
-    "python": ["tests/conformance.py", "examples/leader.py", "examples/pool.py"],
-    "go": ["internal/conformance/*.go", "examples/*/main.go"],
-    "java": ["client/src/test/java/dev/sidelock/Conformance.java", "examples/*.java"],
-    "typescript": ["tests/conformance.ts", "examples/*.ts"],
-    "rust": ["examples/*.rs"],
-}
-
-RELEASES = [
+SPECIAL_CASES = [
     Release(
         "30decd0",
         readme="../README.md",
@@ -86,12 +87,8 @@ RELEASES = [
              "fields": {"ttl_ms": 1}, "expect": {"code": "invalid-request"}},
         ),
     ),
-    Release("da611dc", readme="README.md", sources=SOURCES_SINCE_DA611DC),
-    Release("60998d2", readme="README.md", sources=SOURCES_SINCE_DA611DC),
-    Release("72a9a6a", readme="README.md", sources=SOURCES_SINCE_DA611DC),
     Release(
         "edb67f6",
-        readme="README.md",
         # Without keep.go, which imports an internal package. Only a step about slow disks needs it, and those are left out.
         sources=SOURCES_SINCE_DA611DC | {
             "go": [*(f"internal/conformance/{name}.go" for name in ("blocks", "giveup", "leaders", "main", "work")), "examples/*/main.go"],
@@ -102,3 +99,4 @@ RELEASES = [
         ),
     ),
 ]
+RELEASES = [next((it for it in SPECIAL_CASES if it.commit == commit), Release(commit)) for commit in released_commits()]

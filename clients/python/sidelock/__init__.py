@@ -30,11 +30,10 @@ not fail for that.
 from typing import TYPE_CHECKING
 
 from ._client import AsyncClient, Client
-from ._decorators import current_lock
 from ._durations import FOREVER
 from ._election import AsyncElection, Election
 from ._errors import ClaimSummary, LockError, LockLost
-from ._lock import AsyncLock, Lock
+from ._lock import AsyncLock, Lock, current_lock
 from ._options import LockSpec
 from ._reads import Holder, LockState
 

@@ -3,35 +3,25 @@
 import asyncio
 import concurrent.futures
 import contextlib
-import contextvars
 import functools
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from contextvars import ContextVar
+from typing import Any, ParamSpec, TypeVar, cast
 
 from ._lifecycle import Request
 
-if TYPE_CHECKING:
-    from ._lock import AsyncLock, Lock
-
 P = ParamSpec("P")
 T = TypeVar("T")
+L = TypeVar("L")  # a lock object
 
-_LAZY = (Iterator, AsyncIterator, contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager)
-
-_current: contextvars.ContextVar["Lock | AsyncLock"] = contextvars.ContextVar("sidelock.current")
-
-
-def current_lock() -> "Lock | AsyncLock":
-    """The lock of the innermost decorated function that is running, for its `token` and `check`.
-
-    Raises LookupError outside of such a function."""
-    if lock := _current.get(None):
-        return lock
-    raise LookupError("current_lock() works only in a function that client.lock(...) decorates")
+_LAZY = (Iterator, AsyncIterator, AbstractContextManager, AbstractAsyncContextManager)
 
 
-def locked_function(make: type["Lock"], request: Request, function: Callable[P, T]) -> Callable[P, T]:
+def locked_function(
+    make: Callable[[Request], AbstractContextManager[L]], current: ContextVar[L], request: Request, function: Callable[P, T]
+) -> Callable[P, T]:
     if inspect.iscoroutinefunction(function) or _is_generator_function(function):
         raise _refusal(function)
 
@@ -39,11 +29,11 @@ def locked_function(make: type["Lock"], request: Request, function: Callable[P, 
     def locked(*args: P.args, **kwargs: P.kwargs) -> T:
         result: Any = None  # if a release from elsewhere ends the call
         with make(request.for_call(args, kwargs)) as held:
-            outer = _current.set(held)
+            outer = current.set(held)
             try:
                 result = function(*args, **kwargs)
             finally:
-                _current.reset(outer)
+                current.reset(outer)
             if isinstance(result, concurrent.futures.Future):
                 with contextlib.suppress(concurrent.futures.CancelledError):
                     result.exception()
@@ -55,7 +45,10 @@ def locked_function(make: type["Lock"], request: Request, function: Callable[P, 
 
 
 def locked_coroutine_function(
-    make: type["AsyncLock"], request: Request, function: Callable[P, Awaitable[T]]
+    make: Callable[[Request], AbstractAsyncContextManager[L]],
+    current: ContextVar[L],
+    request: Request,
+    function: Callable[P, Awaitable[T]],
 ) -> Callable[P, Coroutine[Any, Any, T]]:
     if _is_generator_function(function):
         raise _refusal(function)
@@ -64,14 +57,14 @@ def locked_coroutine_function(
     async def locked(*args: P.args, **kwargs: P.kwargs) -> T:
         result: Any = None  # if a release from elsewhere ends the call
         async with make(request.for_call(args, kwargs)) as held:
-            outer = _current.set(held)
+            outer = current.set(held)
             try:
                 if not inspect.isawaitable(call := function(*args, **kwargs)):
                     _refuse_pending(function, call)
                 result = await call
             finally:
                 with contextlib.suppress(ValueError):  # the garbage collector closes a coroutine in another context
-                    _current.reset(outer)
+                    current.reset(outer)
             if asyncio.isfuture(result) or isinstance(result, concurrent.futures.Future):
                 await _until_done(result)
             else:

@@ -63,7 +63,7 @@ class BaseLock:
         self._acquisition: Acquisition | None = None
         self._wait: Wait | None = None
         self._block: Block | None = None
-        self._entry: Entry | None = None
+        self._entry: Entry[BaseLock] | None = None
         self._awaits_block = False  # acquired by the client, so one `with` may take it over
         self._acquirer: Actor | None = None
         self._work: Work | None = None

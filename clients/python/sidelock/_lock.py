@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import contextvars
 import functools
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
@@ -19,6 +20,17 @@ from ._work import Work
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+_current: contextvars.ContextVar["Lock | AsyncLock"] = contextvars.ContextVar("sidelock.current")
+
+
+def current_lock() -> "Lock | AsyncLock":
+    """The lock of the innermost decorated function that is running, for its `token` and `check`.
+
+    Raises LookupError outside of such a function."""
+    if lock := _current.get(None):
+        return lock
+    raise LookupError("current_lock() works only in a function that client.lock(...) decorates")
 
 
 class Lock(BaseLock):
@@ -49,7 +61,7 @@ class Lock(BaseLock):
         """Makes each call of the function take the lock, which `current_lock()` returns there.
 
         If the function returns a `concurrent.futures.Future`, the call waits for it. Generators and awaitables are refused."""
-        return locked_function(Lock, self._request, function)
+        return locked_function(Lock, _current, self._request, function)
 
     def __enter__(self) -> Self:
         return self._take(self._enter(sys._getframe(1)))
@@ -121,7 +133,7 @@ class AsyncLock(BaseLock):
         """Makes each call of the coroutine function take the lock, which `current_lock()` returns there.
 
         If the coroutine returns a task or future, the call waits for it. Generators and other awaitables are refused."""
-        return locked_coroutine_function(AsyncLock, self._request, function)
+        return locked_coroutine_function(AsyncLock, _current, self._request, function)
 
     async def __aenter__(self) -> Self:
         await self._enter(sys._getframe(1))

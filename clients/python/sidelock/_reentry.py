@@ -7,35 +7,34 @@ without a new context, and generators take turns in one thread. There, the holde
 import contextvars
 from collections.abc import Iterator
 from types import FrameType
-from typing import TYPE_CHECKING
+from typing import Any, Generic, TypeVar
 
 from ._caller import current_actor
 from ._connection import Json
 from ._owners import holding_frame, is_on_stack
 
-if TYPE_CHECKING:
-    from ._lifecycle import BaseLock
+L = TypeVar("L")  # a lock object
 
-_entries: contextvars.ContextVar[tuple["Entry", ...]] = contextvars.ContextVar("sidelock.reentry", default=())
+_entries: contextvars.ContextVar[tuple["Entry[Any]", ...]] = contextvars.ContextVar("sidelock.reentry", default=())
 
 
-class Entry:
+class Entry(Generic[L]):
     """The request of one reentrant lock object. `caller` has asked for the lock."""
 
     def __init__(self, link: object, body: Json, caller: FrameType) -> None:
         actor = current_actor()
         self._key = (link, actor, _lock_set(body))
         self._frame = holding_frame(caller, actor)
-        self._lock: BaseLock | None = None
+        self._lock: L | None = None
 
-    def holders(self) -> Iterator["BaseLock"]:
+    def holders(self) -> Iterator[L]:
         """The lock objects through which the caller already holds the same locks, innermost first."""
         for entry in reversed(_entries.get()):
             frame, lock = entry._frame, entry._lock
             if lock and entry._key == self._key and (not frame or is_on_stack(frame)):
                 yield lock
 
-    def open(self, lock: "BaseLock") -> None:
+    def open(self, lock: L) -> None:
         self._lock = lock
         _entries.set((*(entry for entry in _entries.get() if entry._lock), self))
 

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
 
-use crate::hold::{duration, is_old, race, Hold};
+use crate::hold::{duration, is_old, Hold};
 use crate::outage::{is_outage, Outage, FINAL_CODES};
+use crate::race::race;
 use crate::real_time::{sleep, timeout};
 use crate::request::millis;
 use crate::session::{random_id, Session};

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde_json::Value;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::hold::{race, Hold};
+use crate::hold::Hold;
+use crate::race::race;
 use crate::session::random_id;
 use crate::task::TaskId;
 use crate::{Client, Lock, LockError, Request};

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use crate::events::Events;
-use crate::hold::{race, Hold};
+use crate::hold::Hold;
+use crate::race::race;
 use crate::real_time::sleep;
 use crate::session::Session;
 use crate::sidecar::{in_time, locked, segment};

@@ -5,7 +5,7 @@ use std::mem::take;
 use serde_json::Value;
 use tokio::io::AsyncBufReadExt;
 
-use crate::sidecar::Connection;
+use crate::connection::Connection;
 
 /// All progress is kept here, so that dropping a future loses nothing.
 #[derive(Debug)]

@@ -1,10 +1,8 @@
 //! What is known about one claim: its deadline, and whether it is lost. Needs no task.
 
 use std::collections::BTreeMap;
-use std::future::{pending, poll_fn, Future};
-use std::pin::pin;
+use std::future::pending;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -237,14 +235,4 @@ pub(crate) fn is_old(asked: Instant, claim: &Value) -> bool {
 /// Zero if the field is absent.
 pub(crate) fn duration(ms: &Value) -> Duration {
     Duration::from_millis(ms.as_u64().unwrap_or_default())
-}
-
-/// The result of the future that is ready first. `tokio::select!` would make apps compile tokio's macros.
-pub(crate) async fn race<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    let (mut preferred, mut other) = (pin!(preferred), pin!(other));
-    poll_fn(|context| match preferred.as_mut().poll(context) {
-        Poll::Pending => other.as_mut().poll(context),
-        ready => ready,
-    })
-    .await
 }

@@ -6,7 +6,7 @@ use std::{io, thread};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
-use crate::hold::race;
+use crate::race::race;
 
 /// Drops its tasks and ends when this value is dropped, or when the app's runtime shuts down.
 pub(crate) struct KeeperThread {

@@ -3,6 +3,7 @@
 mod acquire;
 mod block;
 mod client;
+mod connection;
 mod deprecated;
 mod election;
 mod error;
@@ -12,6 +13,7 @@ mod keeper_thread;
 mod lock;
 mod lock_state;
 mod outage;
+mod race;
 mod real_time;
 mod request;
 mod retired;

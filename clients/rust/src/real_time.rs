@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use crate::hold::race;
+use crate::race::race;
 
 /// The time of a [`timeout`] is over.
 pub(crate) struct Elapsed;

@@ -15,8 +15,9 @@ use tokio::time::timeout_at;
 
 use crate::error::end_reason;
 use crate::events::Events;
-use crate::hold::{race, Hold};
+use crate::hold::Hold;
 use crate::keeper_thread::KeeperThread;
+use crate::race::race;
 use crate::real_time::{sleep, timeout};
 use crate::retired::RetiredStream;
 use crate::sidecar::{locked, segment, Pool, Sidecar, ANSWER_MAX, RETRY};

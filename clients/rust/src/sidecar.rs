@@ -1,6 +1,5 @@
 //! HTTP to the sidecar: requests on kept connections, and event streams.
 
-use std::fmt::Debug;
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -9,12 +8,13 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
 use tokio::runtime::{self, Handle};
 
+use crate::connection::Connection;
 use crate::events::Events;
 use crate::real_time::timeout;
 use crate::LockError;
@@ -25,10 +25,6 @@ pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
 pub(crate) const RETRY: Duration = Duration::from_millis(50);
 /// Connections in use have no limit, because each waiter needs one.
 const IDLE_CONNECTIONS_MAX: usize = 32;
-
-pub(crate) type Connection = BufReader<Box<dyn Socket>>;
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Socket for T {}
 
 /// Where the sidecar listens, and the file with the token that it requires, if it does.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-"""Tests that the scripts of CI report skipped and failed checks as such, and that `make build` takes its own binary.
+"""Tests that the scripts of CI report skipped and failed checks as such, that `make build` takes its own binary,
+and that the paths of scripts are right.
 
     python3 tests/tidy/scripts.py
 """
@@ -75,7 +76,8 @@ class Stages(InFolder):
 
     def test_the_main_stages_are_never_skipped_for_time(self):
         always = re.findall(r"^ *(?:beside \S+ )?stage (\S+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
-        for name in ("test", "slow", "properties", "sim", "quorum", "mutants", "contract", "upgrade", "proxies", "gray"):
+        for name in ("test", "slow", "properties", "sim", "quorum", "mutants", "contract", "upgrade", "proxies", "gray",
+                     "clients", "chart", "redis", "redis-timed", "guide"):
             self.assertIn(name, always)
 
     def test_a_killed_lane_fails_the_run(self):
@@ -89,6 +91,37 @@ class Stages(InFolder):
                                           ("new", "stage name 60 true", 0, 9)]:
             lines = f"tool_versions() {{ echo {tools}; }}; allow_for_installing 9; echo extra=$extra_seconds; {stage}"
             self.expect(self.script(lines), code, f"extra={extra}")
+
+
+class Paths(unittest.TestCase):
+    # Neither the variable $scripts nor the folder NAME.data/scripts of a wheel.
+    MENTION = re.compile(r"(?<![\w$-])(?<!\.data/)scripts/[a-z0-9_./-]*")
+
+    def missing(self, text):
+        """Of a path that ends in a variable or a placeholder, only the folder is checked."""
+        paths = {it.rstrip(".") for it in self.MENTION.findall(text)}
+        return sorted(it for it in paths if not (ROOT / it).exists())
+
+    def test_each_mentioned_script_exists(self):
+        # The changelog describes earlier releases.
+        search = ["git", "grep", "--no-index", "--exclude-standard", "-Il", "scripts/", "--", ":!CHANGELOG.md"]
+        files = subprocess.check_output(search, cwd=ROOT, text=True, timeout=300).splitlines()
+        self.assertIn(".ci/run", files)
+        self.assertEqual([f"{file}: {path}" for file in files for path in self.missing((ROOT / file).read_text())], [])
+
+    def test_a_wrong_path_is_noticed(self):
+        wrong = "scripts/" + "none"
+        for text in (f"See {wrong}.", f"\t@{wrong} all", f'"../../{wrong}"'):
+            self.assertEqual(self.missing(text), [wrong])
+
+    def test_each_script_finds_the_root_of_the_checkout(self):
+        for script in filter(Path.is_file, (ROOT / "scripts").rglob("*")):
+            for way_up in re.findall(r'\$\(dirname "\$0"\)/(\.[./]+)', script.read_text(errors="replace")):
+                self.assertEqual((script.parent / way_up).resolve(), ROOT, script)
+
+    def test_the_scripts_that_released_manuals_give_to_users_keep_their_paths(self):
+        for name in ("bench", "build", "packages-go", "packages-java"):
+            self.assertTrue(os.access(ROOT / "scripts" / name, os.X_OK), name)
 
 
 class Programs(InFolder):

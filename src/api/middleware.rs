@@ -18,11 +18,11 @@ use super::metrics;
 use super::origin::check_origin;
 use super::responses::mode::{SIDELOCK_MODE, mode_value};
 use super::spans::RequestTrace;
+use sidelock_http::request::accept::{accept_quality, accepts_by_name};
 use sidelock_http::route::ResponseFormat;
 use sidelock_http::server::check_admitted;
 use sidelock_platform::memory_budget::{BudgetFull, MemoryUse, Priority};
 use sidelock_sidecar::service::Unavailable;
-use sidelock_views::accept::{accept_quality, accepts_by_name};
 use sidelock_views::problem::{MEDIA_TYPE as PROBLEM, Problem, ProblemCode};
 
 /// These routes need no token: the kubelet cannot send one.

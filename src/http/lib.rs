@@ -6,5 +6,6 @@ pub mod json_object;
 pub mod locks;
 pub mod long_poll;
 pub mod openapi;
+pub mod request;
 pub mod route;
 pub mod server;

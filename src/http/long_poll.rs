@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::request::query::QueryParams;
 use sidelock_config::limits;
 use sidelock_views::problem::Problem;
-use sidelock_views::query::QueryParams;
 
 /// A request that waits for a change.
 #[derive(Debug, Clone, Copy)]

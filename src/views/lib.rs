@@ -1,6 +1,5 @@
 //! JSON that sidecars and nodes have in common: locks, history, deadlocks, waits, sessions and problems.
 
-pub mod accept;
 pub mod app;
 pub mod backup;
 pub mod claim_name;
@@ -19,7 +18,5 @@ pub mod locks;
 pub mod policies;
 mod policy_numbers;
 pub mod problem;
-pub mod query;
-pub mod request_body;
 pub mod sessions;
 pub mod waits;

@@ -22,6 +22,9 @@ use crate::stream_connection::StreamConnection;
 use sidelock_config::limits;
 use sidelock_http::json::{ACCEPTED, CREATED, NO_CONTENT, OK, json_response};
 use sidelock_http::long_poll::long_poll;
+use sidelock_http::request::accept::prefers_event_stream;
+use sidelock_http::request::body::{read_body, read_optional_body};
+use sidelock_http::request::query::last_event_id;
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_sidecar::service::{
     Binding, ClaimAnswer, ClaimError, ClaimRequest, ClaimView, ReleaseAnswer, ReleaseMode,
@@ -29,10 +32,7 @@ use sidelock_sidecar::service::{
 };
 use sidelock_table::id::ClaimId;
 use sidelock_telemetry::sidecar_metrics::DecisionOutcome;
-use sidelock_views::accept::prefers_event_stream;
 use sidelock_views::problem::Problem;
-use sidelock_views::query::last_event_id;
-use sidelock_views::request_body::{read_body, read_optional_body};
 
 /// A decision is late if it comes this much after the end of the claim's wait.
 const LATE_AFTER: Duration = Duration::from_secs(1);

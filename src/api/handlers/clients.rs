@@ -20,10 +20,10 @@ use crate::spans::LostClaims;
 use crate::stream_connection::StreamConnection;
 use sidelock_http::event_stream::json_event;
 use sidelock_http::json::{OK, json_response};
+use sidelock_http::request::body::read_body;
+use sidelock_http::request::query::path_name;
 use sidelock_sidecar::service::{Binding, ClaimError};
 use sidelock_views::problem::Problem;
-use sidelock_views::query::path_name;
-use sidelock_views::request_body::read_body;
 
 /// Open the stream of a client
 ///

@@ -10,11 +10,11 @@ use crate::openapi_params::ClaimIdPath;
 use crate::requests::action_bodies::{ConsentRequestBody, parse_consent};
 use crate::requests::query::{QueryParams, claim_id};
 use sidelock_http::json::{NO_CONTENT, OK, json_response};
+use sidelock_http::request::body::read_body;
 use sidelock_sidecar::service::Consistency;
 use sidelock_table::reply::VoteReply;
 use sidelock_views::consents::ConsentList;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_views::request_body::read_body;
 
 /// List the claims that await your consent
 ///

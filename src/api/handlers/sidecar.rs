@@ -14,12 +14,12 @@ use crate::requests::action_bodies::parse_empty;
 use crate::requests::query::QueryParams;
 use crate::responses::sidecar::{DrainBody, ModeBody, StatusBody};
 use sidelock_http::json::{ACCEPTED, HealthBody, OK, json_response};
+use sidelock_http::request::body::read_optional_body;
 use sidelock_sidecar::service::Sidecar;
 use sidelock_sidecar::service::{ModeReason, Unavailable};
 use sidelock_telemetry::registry::OPENMETRICS_MEDIA_TYPE;
 use sidelock_ui as ui;
 use sidelock_views::problem::Problem;
-use sidelock_views::request_body::read_optional_body;
 
 /// Half of the time that a Kubernetes probe has by default.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);

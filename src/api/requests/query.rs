@@ -1,11 +1,11 @@
-//! Names in paths that only the sidecar's API has. See `views::query` for the others.
+//! Names in paths that only the sidecar's API has. See `http::request::query` for the others.
 
 use axum::http::Uri;
 
+pub(crate) use sidelock_http::request::query::QueryParams;
+use sidelock_http::request::query::borrowed_path_name;
 use sidelock_table::id::ClaimId;
 use sidelock_views::problem::Problem;
-pub(crate) use sidelock_views::query::QueryParams;
-use sidelock_views::query::borrowed_path_name;
 
 /// The claim id in the path.
 pub(crate) fn claim_id(uri: &Uri) -> Result<ClaimId, Problem> {

@@ -15,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::client::Client;
 use crate::cli::exit::Failure;
+use crate::http::request::body::read_body;
 use crate::http::server::{Server, ServerLimits, render_problems};
 use crate::platform::memory_budget::MemoryBudget;
 use crate::ui::{file_response, is_cross_origin, is_loopback_host};
 use crate::views::problem::{Problem, ProblemCode};
-use crate::views::request_body::read_body;
 
 /// A browser opens six.
 const CONNECTIONS_MAX: usize = 128;

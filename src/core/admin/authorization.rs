@@ -18,13 +18,13 @@ use crate::auth::access::Rights;
 use crate::auth::rules::Right;
 use sidelock_config::limits;
 use sidelock_http::json_object::parse_document;
+use sidelock_http::request::body::{check_content_type, collect_body};
 use sidelock_http::server::{ClientConnection, check_admitted};
 use sidelock_telemetry::audit::BodyExcerpt;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_ui as ui;
 use sidelock_views::backup::RESTORE_PATH;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_views::request_body::{check_content_type, collect_body};
 use sidelock_wire::queries::Access;
 
 /// Probes and scrapers need no certificate for these.

@@ -21,6 +21,8 @@ use sidelock_http::json::{CREATED, NO_CONTENT, json_response};
 use sidelock_http::json_object;
 use sidelock_http::json_object::parse_object;
 use sidelock_http::locks::ConsistencyParam;
+use sidelock_http::request::body::check_content_type;
+use sidelock_http::request::query::{QueryParams, path_name};
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, Command};
@@ -28,8 +30,6 @@ use sidelock_table::id::{LOCK_NAME_BYTES_MAX, Revision};
 use sidelock_table::version::Feature;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_views::query::{QueryParams, path_name};
-use sidelock_views::request_body::check_content_type;
 
 /// One day.
 const GRACE_MS_MAX: u32 = 24 * 3_600_000;

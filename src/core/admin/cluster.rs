@@ -18,12 +18,12 @@ use crate::membership::{admission, finalize};
 use sidelock_http::json::{OK, json_response};
 use sidelock_http::json_object;
 use sidelock_http::json_object::parse_object;
+use sidelock_http::request::body::check_content_type;
+use sidelock_http::request::query::path_name;
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_views::cluster::ClusterStatusBody;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_views::query::path_name;
-use sidelock_views::request_body::check_content_type;
 
 pub(super) fn routes() -> Vec<Route<AdminContext>> {
     vec![

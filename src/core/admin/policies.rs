@@ -15,6 +15,7 @@ use crate::auth::rules::Right;
 use crate::reads::table_reader::TableReader;
 use sidelock_http::json::NO_CONTENT;
 use sidelock_http::locks::no_policy;
+use sidelock_http::request::query::{QueryParams, path_name};
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_table::apply::policy_set::single_changes;
 use sidelock_table::command::{Command, Policy};
@@ -23,7 +24,6 @@ use sidelock_table::version::Feature;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_views::policies::{PolicyBody, PolicyList, PolicyReplacement};
 use sidelock_views::problem::Problem;
-use sidelock_views::query::{QueryParams, path_name};
 
 pub(super) fn routes() -> Vec<Route<AdminContext>> {
     // The middleware has limited the body.

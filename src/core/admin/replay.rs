@@ -17,11 +17,11 @@ use crate::backup::replay::{MoveError, Target};
 use sidelock_http::json::{OK, json_response};
 use sidelock_http::json_object::parse_document;
 use sidelock_http::locks;
+use sidelock_http::request::body::read_body;
 use sidelock_http::server::{method_not_allowed, render_problems};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_ui::index;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_views::request_body::read_body;
 
 const PATH: &str = "/v1/replay";
 

@@ -12,11 +12,11 @@ use super::action_bodies::{
 use super::backend::{Backend, BreakOutcome, LockServer};
 use super::openapi_params::LockNamePath;
 use crate::json::{ACCEPTED, OK, json_response};
+use crate::request::body::read_body;
+use crate::request::query::{QueryParams, lock_name};
 use crate::route::{ResponseFormat, Route};
 use sidelock_table::views::locks::Consistency;
 use sidelock_views::problem::Problem;
-use sidelock_views::query::{QueryParams, lock_name};
-use sidelock_views::request_body::read_body;
 use sidelock_wire::queries::token::VerifyToken;
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {

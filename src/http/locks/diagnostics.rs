@@ -12,6 +12,7 @@ use super::openapi_params::{
     ConsistencyParam, GroupParam, LockNamePath, OrderParam, ScopeParam, SortParam, WindowParam,
 };
 use crate::json::read_response;
+use crate::request::query::{QueryParams, lock_name};
 use crate::route::{ResponseFormat, Route};
 use sidelock_config::limits;
 use sidelock_table::id::LOCK_NAME_BYTES_MAX;
@@ -24,7 +25,6 @@ use sidelock_views::freshness::Freshness;
 use sidelock_views::held_locks::HeldLockList;
 use sidelock_views::lock_order::LockOrderBody;
 use sidelock_views::problem::Problem;
-use sidelock_views::query::{QueryParams, lock_name};
 use sidelock_views::sessions::SessionList;
 use sidelock_views::waits::{DeadlockList, WaitGraphBody};
 use sidelock_wire::queries::contention::GetContention;

@@ -11,15 +11,15 @@ use super::backend::{Backend, LockServer};
 use super::history_events::history_events_response;
 use super::openapi_params::{ConsistencyParam, LockNamePath};
 use crate::json::read_response;
+use crate::request::accept::prefers_event_stream;
+use crate::request::query::{QueryParams, last_event_id, lock_name};
 use crate::route::{ResponseFormat, Route};
 use crate::server::ClientConnection;
 use sidelock_config::limits;
 use sidelock_table::id::Revision;
 use sidelock_table::views::locks::HistorySource;
-use sidelock_views::accept::prefers_event_stream;
 use sidelock_views::history::HistoryList;
 use sidelock_views::problem::Problem;
-use sidelock_views::query::{QueryParams, last_event_id, lock_name};
 use sidelock_wire::queries::history::{GetHistory, ListHistory};
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {

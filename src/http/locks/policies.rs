@@ -8,12 +8,12 @@ use utoipa::OpenApi;
 use super::backend::{Backend, LockServer};
 use super::openapi_params::ConsistencyParam;
 use crate::json::read_response;
+use crate::request::query::{QueryParams, path_name};
 use crate::route::{ResponseFormat, Route};
 use sidelock_table::apply::policy::longest_prefix;
 use sidelock_table::id::LockName;
 use sidelock_views::policies::{PolicyBody, PolicyList};
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_views::query::{QueryParams, path_name};
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![

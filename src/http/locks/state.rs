@@ -12,13 +12,13 @@ use super::lock_events::lock_events_response;
 use super::openapi_params::{ConsistencyParam, LockNamePath, LockStateParam};
 use crate::json::read_response;
 use crate::long_poll::long_poll;
+use crate::request::query::{QueryParams, last_event_id, lock_name};
 use crate::route::{ResponseFormat, Route};
 use crate::server::ClientConnection;
 use sidelock_config::limits;
 use sidelock_table::id::Revision;
 use sidelock_views::locks::{LockBody, LockList};
 use sidelock_views::problem::Problem;
-use sidelock_views::query::{QueryParams, last_event_id, lock_name};
 use sidelock_wire::queries::locks::{GetLock, ListLocks};
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {

@@ -22,6 +22,7 @@ use crate::kubernetes_version::KubernetesVersion;
 use crate::settings::{CaSource, Settings};
 use crate::{admission, istio_template};
 use sidelock_config::limits;
+use sidelock_http::request::body::collect_body;
 use sidelock_http::server::{Server, ServerLimits, ServerTls, method_not_allowed, render_problems};
 use sidelock_platform::file_descriptors;
 use sidelock_platform::memory_budget::MemoryBudget;
@@ -29,7 +30,6 @@ use sidelock_telemetry::metrics_push;
 use sidelock_telemetry::registry::{OPENMETRICS_MEDIA_TYPE, OptionalGauge, Registry};
 use sidelock_tls::chain;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_views::request_body::collect_body;
 
 /// From the headers of a review to the end of its body. The API server waits 5 s for the response, including the network.
 const BODY_TIMEOUT: Duration = Duration::from_secs(4);

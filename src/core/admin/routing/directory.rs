@@ -9,10 +9,10 @@ use crate::admin::authorization::AdminRequest;
 use crate::admin::consistent_read::{ALL_LOCKS, ConsistentRead};
 use crate::admin::context::{AdminContext, AdminState};
 use sidelock_http::locks::ConsistencyParam;
+use sidelock_http::request::query::QueryParams;
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_views::fleet::directory::FleetDirectory;
 use sidelock_views::problem::Problem;
-use sidelock_views::query::QueryParams;
 
 pub(in crate::admin) fn routes() -> Vec<Route<AdminContext>> {
     vec![(

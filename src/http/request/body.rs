@@ -8,9 +8,9 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 
-use crate::problem::{Problem, ProblemCode};
 use sidelock_config::limits;
 use sidelock_config::text_file::BYTE_ORDER_MARK;
+use sidelock_views::problem::{Problem, ProblemCode};
 
 /// Reads the body of a request that must have one.
 pub async fn read_body(request: Request) -> Result<Bytes, Problem> {

@@ -4,14 +4,14 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use http::{HeaderMap, Uri};
+use axum::http::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
 
-use crate::problem::Problem;
 use sidelock_table::id::{LOCK_NAME_BYTES_MAX, LockName, Revision};
 use sidelock_table::views::locks::{
     Consistency, HistoryQuery, HistorySource, ListQuery, LockStateFilter,
 };
+use sidelock_views::problem::Problem;
 
 /// Index of the name in `/v1/locks/{name}/...` and `/v1/claims/{claim_id}/...`, split at slashes.
 const NAME_SEGMENT: usize = 3;

@@ -8,6 +8,7 @@ pub mod cli;
 pub use sidelock_api as api;
 pub use sidelock_config as config;
 pub use sidelock_core as core;
+pub use sidelock_fleet as fleet;
 pub use sidelock_http as http;
 pub use sidelock_injector as injector;
 pub use sidelock_leader as leader;

@@ -15,6 +15,7 @@ const LAYERS: &[(&str, &str)] = &[
         "core",
         "config http leader platform telemetry timers tls ui views wire",
     ),
+    ("fleet", "views"),
     ("http", "config platform tls views wire"),
     ("injector", "config http platform telemetry tls views"),
     ("leader", "config platform timers wire"),

@@ -1,13 +1,13 @@
 //! Two operators move one slot to different clusters, while the command line or the nodes are those of 0.4.0.
 
 use serde_json::{Value, json};
+use sidelock::fleet::slot_move::{Move, MoveError, Pinning, SlotMove};
+use sidelock::fleet::survey::FleetSurvey;
 use sidelock::table::command::Command;
 use sidelock::table::fleet::command::FleetCommand;
 use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::fleet::placement::SlotState;
 use sidelock::views::fleet::moves::GiveAwayResult;
-use sidelock::views::fleet::slot_move::{Move, MoveError, Pinning, SlotMove};
-use sidelock::views::fleet::survey::FleetSurvey;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
 use super::{TestFleet, until_asked};

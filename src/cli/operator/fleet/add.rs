@@ -6,12 +6,12 @@ use super::rules;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
+use crate::fleet::membership::{Rejoin, join, token_floor};
+use crate::fleet::survey::ClusterList;
 use crate::platform::clock::unix_nanos;
 use crate::table::fleet::placement::FIRST_CLUSTER;
 use crate::views::fleet::body::FleetBody;
-use crate::views::fleet::membership::{Rejoin, join, token_floor};
 use crate::views::fleet::requests::FleetChange;
-use crate::views::fleet::survey::ClusterList;
 
 pub async fn run(
     core: &CoreEndpoint,

@@ -14,13 +14,13 @@ use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT};
 use crate::cli::exit::{self, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::operator::routing::nodes::best_node;
+use crate::fleet::slot_move::{Move, MoveError};
+use crate::fleet::survey::FleetSurvey;
 use crate::platform::clock::{BootClock, Clock};
 use crate::views::cluster::ClusterStatusBody;
 use crate::views::fleet::body::{ClusterBody, FleetBody};
 use crate::views::fleet::moves::GiveAwayResult;
 use crate::views::fleet::requests::{FleetChange, GiveAwayBody};
-use crate::views::fleet::slot_move::{Move, MoveError};
-use crate::views::fleet::survey::FleetSurvey;
 
 /// How long a request is repeated while a cluster elects a leader.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);

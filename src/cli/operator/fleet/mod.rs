@@ -6,7 +6,6 @@ mod clusters;
 mod command;
 mod moves;
 pub mod options;
-mod plan;
 mod progress;
 mod rules;
 mod status;

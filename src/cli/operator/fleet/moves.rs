@@ -6,21 +6,21 @@ use futures::future::{FutureExt, join_all};
 
 use super::clusters::Clusters;
 use super::options::MoveOptions;
-use super::plan::{parse_slot, rebalance as plan_moves, split_claims};
 use super::progress::MoveProgress;
 use super::rules;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
 use crate::cli::run::{Signals, wait_for_termination};
+use crate::fleet::membership::{self, Standing};
+use crate::fleet::owners::Owner;
+use crate::fleet::plan::{parse_slot, rebalance as plan_moves, split_claims};
+use crate::fleet::slot_move::{Move, MoveOutcome, Pinning, SlotAction, SlotMove};
 use crate::platform::clock::{BootClock, Clock};
 use crate::table::duration::millis_u32;
 use crate::table::version::Feature;
 use crate::views::fleet::body::JointClaimBody;
-use crate::views::fleet::membership::{self, Standing};
 use crate::views::fleet::moves::SlotHolderBody;
-use crate::views::fleet::owners::Owner;
-use crate::views::fleet::slot_move::{Move, MoveOutcome, Pinning, SlotAction, SlotMove};
 
 /// How many claims are named that kept a slot from moving.
 const HOLDERS_SHOWN_MAX: usize = 3;

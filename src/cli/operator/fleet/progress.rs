@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
 use crate::config::duration::HumanDuration;
-use crate::views::fleet::slot_move::Move;
+use crate::fleet::slot_move::Move;
 
 const BAR: &str = "{wide_bar} {pos}/{len} slots{msg}, {eta} left";
 

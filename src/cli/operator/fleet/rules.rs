@@ -13,7 +13,7 @@ use crate::cli::answers::{self, Page, PrefixRule};
 use crate::cli::client::{REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::exit::{self, Failure};
 use crate::cli::print;
-use crate::views::fleet::slot_move::Move;
+use crate::fleet::slot_move::Move;
 
 pub const ADVICE: &str = "repeat `sidelock policies apply`, `locks close` or `locks open`";
 

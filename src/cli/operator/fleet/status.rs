@@ -9,8 +9,8 @@ use super::rules::{self, RuleDifference};
 use crate::cli::exit::{self, CommandResult};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
+use crate::fleet::owners::{Owner, owners};
 use crate::views::fleet::body::FleetBody;
-use crate::views::fleet::owners::{Owner, owners};
 
 /// How many examples are printed of each kind.
 const EXAMPLES_MAX: usize = 5;

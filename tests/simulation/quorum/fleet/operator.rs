@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sidelock::fleet::membership::{Rejoin, Standing, updates};
+use sidelock::fleet::owners::Owner;
+use sidelock::fleet::slot_move::{GiveAwayStep, MoveOutcome, Pinning, SlotAction, SlotMove};
+use sidelock::fleet::survey::{ClusterList, FleetSurvey};
 use sidelock::table::fleet::command::{FleetCommand, FleetError, FleetReply};
 use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::id::Revision;
 use sidelock::views::fleet::body::{ClusterBody, FleetBody, SlotRange};
-use sidelock::views::fleet::membership::{Rejoin, Standing, updates};
 use sidelock::views::fleet::moves::{GiveAwayResult, HandoverBody};
-use sidelock::views::fleet::owners::Owner;
 use sidelock::views::fleet::requests::FleetChange;
-use sidelock::views::fleet::slot_move::{GiveAwayStep, MoveOutcome, Pinning, SlotAction, SlotMove};
-use sidelock::views::fleet::survey::{ClusterList, FleetSurvey};
 
 use super::operator_network::OperatorNetwork;
 use crate::random_claims::LOCKS;

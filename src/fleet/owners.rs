@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::body::{FleetBody, SlotRange};
+use sidelock_views::fleet::body::{FleetBody, SlotRange};
 
 /// A cluster that serves a slot, or for which the slot is intended.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use super::body::FleetBody;
 use super::owners::{Owner, restored_slots, slot_ranges};
-use super::requests::{FleetChange, OpenBody, UpdateBody};
 use super::survey::{ClusterList, FleetSurvey};
 use sidelock_table::token_floor::{UsedNumbers, rejoin_floor};
+use sidelock_views::fleet::body::FleetBody;
+use sidelock_views::fleet::requests::{FleetChange, OpenBody, UpdateBody};
 
 /// How many ranges of slots are sent at once.
 const RANGES_MAX: usize = 200;
@@ -141,7 +141,7 @@ pub fn token_floor(restored: &FleetBody, others: &FleetSurvey, unix_ms: u64) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::test_fleet::{RESTORE_FLOOR, SLOT, TestFleet};
+    use crate::test_fleet::{RESTORE_FLOOR, SLOT, TestFleet};
 
     /// Brings `b` back. `after_survey` runs before the first change.
     fn rejoin(fleet: &mut TestFleet, after_survey: impl FnOnce(&mut TestFleet)) -> Option<()> {

@@ -8,12 +8,12 @@
 //! The caller sends the request of a state, and hands in the response. Every request can be repeated, and only the clusters
 //! store anything. So after an interruption the machine starts again: the old cluster answers with the same handover.
 
-use super::body::FleetBody;
-use super::moves::{GiveAwayResult, SlotHolderBody};
 use super::owners::{Owner, refuses_slot};
-use super::requests::{FleetChange, GiveAwayBody, OpenBody};
 use super::survey::FleetSurvey;
 use sidelock_table::version::Feature;
+use sidelock_views::fleet::body::FleetBody;
+use sidelock_views::fleet::moves::{GiveAwayResult, SlotHolderBody};
+use sidelock_views::fleet::requests::{FleetChange, GiveAwayBody, OpenBody};
 
 /// A slot that should move.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -232,8 +232,8 @@ fn reached<'a>(fleet: &FleetSurvey<'a>, name: &str) -> Result<&'a FleetBody, Mov
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::membership::{Standing, remove, updates};
-    use crate::fleet::test_fleet::{LAST_TOKEN, LAST_VALUE, SLOT, TestFleet};
+    use crate::membership::{Standing, remove, updates};
+    use crate::test_fleet::{LAST_TOKEN, LAST_VALUE, SLOT, TestFleet};
     use sidelock_table::fleet::command::FleetCommand;
 
     /// A move has three commands: close, give away, open.

@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::body::{ClusterBody, FleetBody};
 use super::membership::{Standing, join, updates};
-use super::moves::GiveAwayResult;
 use super::owners::Owner;
-use super::requests::FleetChange;
 use super::slot_move::{GiveAwayStep, Move, Pinning, SlotAction, SlotMove};
 use super::survey::{ClusterList, FleetSurvey};
 use sidelock_table::apply::restore::RestorePoint;
@@ -15,6 +12,9 @@ use sidelock_table::fleet::command::{FleetCommand, FleetReply};
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::reply::Reply;
 use sidelock_table::{Table, version};
+use sidelock_views::fleet::body::{ClusterBody, FleetBody};
+use sidelock_views::fleet::moves::GiveAwayResult;
+use sidelock_views::fleet::requests::FleetChange;
 
 pub const SLOT: u16 = 7;
 pub const LAST_TOKEN: u64 = 500;

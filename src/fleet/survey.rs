@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::body::{ClusterBody, FleetBody};
 use super::owners::{Owner, owners};
+use sidelock_views::fleet::body::{ClusterBody, FleetBody};
 
 /// The clusters that have answered, by name. An answer may be outdated at once: clusters refuse requests that no longer fit.
 pub struct FleetSurvey<'a> {
@@ -72,7 +72,7 @@ impl<'a> FleetSurvey<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::test_fleet::TestFleet;
+    use crate::test_fleet::TestFleet;
 
     #[test]
     fn a_cluster_with_another_id_than_the_others_know_was_restored() {

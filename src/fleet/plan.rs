@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::table::fleet::hash_slot::{HASH_SLOTS, HashSlot};
-use crate::views::fleet::body::JointClaimBody;
-use crate::views::fleet::owners::Owner;
-use crate::views::fleet::slot_move::Move;
+use crate::owners::Owner;
+use crate::slot_move::Move;
+use sidelock_table::fleet::hash_slot::{HASH_SLOTS, HashSlot};
+use sidelock_views::fleet::body::JointClaimBody;
 
 /// The fewest moves after which each of the `targets` has the same number of slots, or one more. All slots of other clusters
 /// move. Slots in `fixed` stay.
